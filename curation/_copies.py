@@ -9,5 +9,6 @@ class CopiesConfig(Section):
     """What becomes of proxies, re-uploads and other copies of the same footage."""
 
     keep: Literal["all", "best"] = "all"
-    """``best``: exports and training leave out the samples that a better copy has too. The dataset keeps them. A build looks
-    for copies by itself; after ``curate``, run ``faceloom copies``."""
+    """Which of several duplicates to use. With ``best``, a sample is excluded from exports and training if the same
+    footage exists in better quality, but it stays in the dataset. ``build`` searches for duplicates automatically;
+    after ``curate``, run ``faceloom copies``."""

@@ -11,22 +11,26 @@ class PeopleConfig(Section):
     """Who is in the footage."""
 
     find: bool = False
-    """Store an embedding of every face in the analysis, and sort the faces into people. Embeddings are biometric data. It
-    needs ``run.store_analysis``. A build sorts them by itself; after ``curate``, run ``faceloom people``."""
+    """Whether to store an embedding of every face in the analysis, so that faces can be clustered by identity.
+    Embeddings are biometric data. Requires ``run.store_analysis``. ``build`` clusters them automatically; after
+    ``curate``, run ``faceloom people``."""
     model: Literal["dlib", "sface", "arcface"] = "dlib"
-    """The recognition network. ``dlib`` is downloaded; you must supply the file of the others."""
+    """The face recognition model. ``dlib`` is downloaded automatically; for the others, you must supply the weights."""
     max_distance: float | None = Field(None, gt=0)
-    """Groups of faces are one person if their embeddings are at most this far apart. By default, the network's own limit."""
+    """Maximum distance between the embeddings of two clusters of faces that count as the same person. The default is
+    the model's own threshold."""
     strict: bool = Field(False, exclude_if=lambda strict: not strict)
-    """Only a sure match joins the faces of two sources, with a limit that falls where many people look alike. Other matches
-    get ids of their own, and review offers them."""
+    """Whether faces from two videos are merged into one person only if the match is confident. The threshold becomes
+    stricter where many people look alike. Less confident matches get separate ids, and the review page suggests merging
+    them."""
     photos: tuple[str, ...] = Field((), exclude_if=lambda photos: not photos)
-    """The sha256 of each photo that a build was begun with. ``--person`` sets it."""
+    """The SHA-256 of each reference photo that the build was started with. It is set by ``--person``."""
     max_photo_distance: float | None = Field(None, gt=0, exclude_if=lambda distance: distance is None)
-    """A face that is further from all of these photos is not followed. ``--person`` sets a generous limit; with ``null``,
-    the build follows everybody."""
+    """A face is not tracked if its embedding is further than this from every reference photo. ``--person`` sets a
+    generous threshold; with ``null``, everyone is tracked."""
     short_shots: bool = Field(False, exclude_if=lambda wanted: not wanted)
-    """Also find the people in shots that are too short for a clip. ``--stills`` sets it in a new build."""
+    """Whether to also identify the people in shots that are too short for a sample. ``--stills`` turns this on in a new
+    build."""
 
     _faces: tuple[tuple[float, ...], ...] = PrivateAttr(())
     """The embeddings of the ``photos``, while a build has these. They are never stored."""

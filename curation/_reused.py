@@ -76,14 +76,14 @@ class ReuseTally:
         Args:
             earlier: How the text names the earlier build.
         """
-        clips_text = f"{self.clips['known']} of {pluralize(self.clips.total(), 'clip')}"
+        clips_text = f"{self.clips['known']} of {pluralize(self.clips.total(), 'video')}"
         samples_text = f"{self.videos} of {pluralize(self.samples, 'sample')}"
-        yield f"reused the analysis of {clips_text} from {earlier}, and took over {samples_text}"
+        yield f"reused the analysis of {clips_text} from {earlier}, and the encoded video of {samples_text}"
         causes = {
-            "changed": "the source has changed",
-            "new": "it has none with these settings",
+            "changed": "the video file has changed",
+            "new": "the earlier build has no analysis with these settings",
             "damaged": self.damage,
         }
         for category, cause in causes.items():
             if self.clips[category]:
-                yield f"note: analysed {pluralize(self.clips[category], 'clip')} again: {cause}"
+                yield f"note: analysed {pluralize(self.clips[category], 'video')} again: {cause}"

@@ -72,20 +72,21 @@ class ClipPoolConfig(PoolConfig):
     """A pool of workers that decode footage, with the limits beyond which a worker is replaced."""
 
     cpus: float = Field(0.5, gt=0)
-    """CPUs that Ray reserves for each worker. Half a CPU is enough: the two pools share the CPUs, and a clip is in only one
-    pool at a time."""
+    """Number of CPUs that Ray reserves for each worker. Half a CPU is enough, because the face and flow pools share the
+    CPUs, and a video is in only one pool at a time."""
     resources: dict[str, float] = Field(default_factory=dict)
-    """Further Ray resources that a node must offer to run workers of this pool, for example ``{face_node: 0.01}``."""
+    """Custom Ray resources that a node must provide to run workers of this pool, for example ``{face_node: 0.01}``."""
     gpus: float = Field(0.0, ge=0)
-    """GPUs that Ray reserves for each worker; 0.25 puts four workers on one GPU. The flow pool runs RAFT and SigLIP there,
-    and the face pool those measures that ``run.measure`` does not."""
+    """Number of GPUs that Ray reserves for each worker; 0.25 puts four workers on one GPU. The flow pool uses them for
+    RAFT and SigLIP, and the face pool for measures that do not run in the ``run.measure`` pool."""
     memory_mib: int = Field(gt=0)
-    """Resident memory, in MiB, beyond which a worker abandons its clip. If that happens twice with one clip, the clip has
-    failed. Ray's object store, which workers share, does not count."""
+    """Limit on a worker's resident memory, in MiB. A worker that exceeds it abandons its video, and a video fails if
+    this happens to it twice. Ray's shared object store does not count."""
     recycle_mib: int = Field(gt=0)
-    """Resident memory, in MiB, beyond which a worker is replaced after its clip, because decoders and models leak memory."""
+    """A worker whose resident memory exceeds this many MiB is restarted after its current video, because decoders and
+    models leak memory."""
     recycle_clips: int = Field(1000, ge=1)
-    """A worker is replaced after this many clips."""
+    """A worker is restarted after processing this many videos."""
 
     @property
     def needs(self) -> dict[str, float]:
@@ -98,13 +99,13 @@ class FacePoolConfig(ClipPoolConfig):
 
     deadline_s: float = Field(300.0, gt=0)
     deadline_s_per_gigapixel: float = Field(600.0, ge=0)
-    """Extra seconds for every 10⁹ pixels in the frames of the clip's span. A minute of 720p at 25 fps has 1.4 × 10⁹
-    pixels."""
+    """Seconds added to ``deadline_s`` for every 10⁹ pixels in the frames of a video or segment. One minute of 720p at
+    25 fps has 1.4 × 10⁹ pixels."""
     memory_mib: int = Field(6144, gt=0)
     recycle_mib: int = Field(3072, gt=0)
     kept_mib: int = Field(KEPT_MIB, ge=0)
-    """Memory, in MiB, for decoded frames. Those that do not fit are decoded again. The analysed frames of a minute take
-    950 MiB at 720p and 2140 MiB at 1080p; what is left serves the export."""
+    """Size of the cache of decoded frames, in MiB. Frames that do not fit are decoded again. The analysed frames of one
+    minute take 950 MiB at 720p and 2140 MiB at 1080p; any remaining space is used for the export."""
 
 
 class FlowPoolConfig(ClipPoolConfig):
@@ -124,13 +125,15 @@ class MeasurePoolConfig(Section):
     """The workers that run measures on GPUs for all face workers: ``transcript``, ``words``, and yours with ``uses_gpu``."""
 
     gpus: float = Field(0.0, ge=0, le=1)
-    """The share of a GPU that Ray reserves for each worker that runs `transcript`, `words` and other measures with
-    `uses_gpu`. 0: they run in the face workers. A build chooses a share if it has GPUs and such measures."""
+    """Fraction of a GPU that Ray reserves for each worker that runs `transcript`, `words` and other measures with
+    `uses_gpu`. With 0, these measures run in the face workers. A build sets this automatically if it has GPUs and such
+    measures."""
     workers: int = Field(0, ge=0)
-    """0: as many as fit on the GPUs, or on a quarter of them if another pool uses GPUs, and into a quarter of the memory."""
+    """Number of measure workers. With 0, as many are started as fit on the GPUs (or on a quarter of them if another
+    pool uses GPUs) and into a quarter of the memory."""
     deadline_s: float = Field(300.0, gt=0)
-    """Seconds that one window or piece of audio may take. If it takes longer, its worker is killed; the second time, the
-    clip has failed."""
+    """Time limit for one window or chunk of audio, in seconds. A worker that exceeds it is killed, and the video fails
+    if this happens twice."""
 
 
 class RunConfig(Section):
@@ -139,17 +142,19 @@ class RunConfig(Section):
     face: FacePoolConfig = FacePoolConfig()
     flow: FlowPoolConfig = FlowPoolConfig()
     block_clips: int = Field(0, ge=0)
-    """Clips of the manifest per block. The samples of one block make one shard. 0: 8 to 256 clips, depending on the size of
-    the manifest, so that the first samples are written soon. With ``video.piece_s``, a block also ends after 2 to 8 pieces of
-    footage or, in a large dataset, after up to an hour."""
+    """Number of manifest entries per block. A block is committed as a unit, and its samples form one shard. With 0, it
+    is 8 to 256, depending on the size of the manifest, so that the first samples are written soon. With
+    ``video.piece_s``, a block also ends after the duration of 2 to 8 segments or, in a large dataset, after up to an
+    hour of footage."""
     held_mib: int = Field(4096, ge=1)
-    """Memory, in MiB, for samples that are in progress or waiting to be written. When it is used up, no new block starts. One
-    block may always run, whatever it needs; on a cluster, two on each node."""
+    """Memory budget, in MiB, for samples that are in progress or waiting to be written. While it is used up, no new
+    block starts. One block (on a cluster, two per node) may always run, however much memory it needs."""
     wait_s: float = Field(900.0, gt=0)
-    """The run ends if a pool has clips but no worker for this many seconds. This gives an autoscaler time to add nodes."""
+    """The run stops if a pool has work but no workers for this many seconds. The wait gives an autoscaler time to add
+    nodes."""
     store_analysis: bool = False
-    """Whether shots, faces, landmarks and the results of measures are kept in the dataset's folder ``analysis``, for
-    ``build --reuse`` and ``what-if``."""
+    """Whether to store shots, faces, landmarks and the results of measures in the dataset's ``analysis`` folder.
+    ``build --reuse`` and ``what-if`` use them."""
     measure: MeasurePoolConfig = MeasurePoolConfig()
 
 
@@ -157,7 +162,8 @@ class _HistoryConfig(Section):
     """The number that all fixes of a release share."""
 
     fixes: int = Field(0, ge=0, le=CURRENT_FIX_LEVEL)
-    """Which releases' fixes apply; 0 is version 0.5.0. A new build takes all. A begun build keeps its number."""
+    """The level of bug fixes to apply; 0 behaves like version 0.5.0. A new build applies all fixes, and an existing
+    build keeps the level that it was started with."""
 
 
 class CurationConfig(Section):
@@ -198,8 +204,9 @@ class CurationConfig(Section):
     run: RunConfig = RunConfig()
     storage: StorageConfig = StorageConfig()
     measures: dict[str, dict[str, Any]] = Field(default_factory=dict, exclude_if=lambda measures: not measures)
-    """The settings of each measure that ``--measure`` adds, by its name: ``measures.words.max_drawn=0.25``.
-    ``measures.cover=false`` leaves out a measure that a config or a build would add."""
+    """The settings of each measure that ``--measure`` adds, under the measure's name, as in
+    ``measures.words.max_drawn=0.25``. To turn off a measure that a config or a build would add, set it to false, as in
+    ``measures.cover=false``."""
 
     # The added measures, sorted by name. `with_measures` and `recorded_config` fill this in.
     _own: tuple[DeclaredMeasure, ...] = PrivateAttr(())

@@ -30,10 +30,12 @@ from faceloom.shards._format.source_identity import format_sources
 
 _FACE_ENCODER_DESCRIPTIONS = {
     "siglip": "siglip",
-    "patches": "patches, which SkyReels-A1's model cannot be trained on; for that: --set face.encoder=siglip",
+    "patches": "patches (raw pixels); to train SkyReels-A1, add --set face.encoder=siglip",
     "none": "none; `faceloom add` can compute them later",
 }
 """How the plan describes each value of ``face.encoder``."""
+_PLAN_LABELS = {"clips": "videos", "run": "fingerprint"}
+"""The labels that the printed plan shows in place of some keys of :func:`plan_rows`, which ``--json`` prints."""
 
 
 def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSizes) -> dict[str, str]:
@@ -47,7 +49,9 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
 
     # If the run adds to a dataset, `additions.clips` counts the new clips, and `earlier` has the sizes of the existing
     # blocks.
-    additions_text = f"; {plan.additions.clips} new, {sum(manifest.earlier)} decided before" if plan.additions else ""
+    additions_text = (
+        f"; {plan.additions.clips} new, {sum(manifest.earlier)} already processed" if plan.additions else ""
+    )
 
     # `sizes` lists the clips per block if blocks are sized by duration, and is empty if they all have `block_clips`.
     block_size = f"up to {max(manifest.sizes)}" if manifest.sizes else manifest.block_clips
@@ -55,10 +59,10 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
     measure_workers_text = f", {sizes.measure} measure" if sizes.measure else ""
 
     # `_lacking` describes the models that the user must still supply. Without them, the run's fingerprint is not known.
-    model_notes = ["some are missing; see below"] if plan._lacking else []
+    model_notes = ["some are missing (see below)"] if plan._lacking else []
     model_notes += [f"to download when the run starts: {', '.join(plan.to_fetch)}"] if plan.to_fetch else []
     return {
-        "manifest": f"{plan.manifest.path} ({pluralize(plan._original_manifest.clips, 'clip')})",
+        "manifest": f"{plan.manifest.path} ({pluralize(plan._original_manifest.clips, 'video')})",
         **_describe_footage(plan),
         "clips": f"{manifest.clips} in {pluralize(manifest.blocks, 'block')} of {block_size}{additions_text}",
         "done": f"{len(plan.done)} blocks",
@@ -70,11 +74,11 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
         "models": "; ".join(model_notes) or "all present",
         "face tokens": _FACE_ENCODER_DESCRIPTIONS[plan.config.face.encoder],
         "crop": plan.config.crop.mode,
-        "windows": f"up to {max_windows} per clip"
+        "windows": f"up to {max_windows} per video"
         if (max_windows := plan.config.window.most) < _UNLIMITED_WINDOWS
         else "all that pass",
         "all statistics": "yes" if plan.all_statistics else "no",
-        "run": "not known without the missing models" if plan._lacking else plan.record.config_fingerprint,
+        "run": "unknown until the missing models are supplied" if plan._lacking else plan.record.config_fingerprint,
     }
 
 
@@ -84,10 +88,10 @@ def _describe_footage(plan: CurationPlan) -> dict[str, str]:
         return {}
 
     # `unread` counts the clips that were left whole because their files were not read. `seconds` has 0 for them.
-    unread_text = f"; not counted or cut yet: {pluralize(pieces.unread, 'clip')}" if pieces.unread else ""
+    unread_text = f"; not yet measured or split: {pluralize(pieces.unread, 'video')}" if pieces.unread else ""
     return {
-        "footage": f"{pieces.seconds.sum() / 60:,.1f} min; "
-        f"long clips in pieces of {compute_piece_s(plan.config):g} s{unread_text}"
+        "footage": f"{pieces.seconds.sum() / 60:,.1f} min; long videos are split into segments of "
+        f"{compute_piece_s(plan.config):g} s{unread_text}"
     }
 
 
@@ -110,7 +114,7 @@ def plan_table(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSi
     """Return the rows of :func:`plan_rows` as the table that ``--plan`` prints."""
     table = Table(title="plan", show_header=False, title_justify="left")
     for name, value in plan_rows(plan, resources, sizes).items():
-        table.add_row(name, Text(value))
+        table.add_row(_PLAN_LABELS.get(name, name), Text(value))
     return table
 
 
@@ -137,10 +141,10 @@ def outcome_table(ledger: pa.Table) -> Table:
     clips_by_reason = {(outcome, reason): count for outcome, reason, count in clip_counts}
 
     table = Table(title="outcomes", title_justify="left")
-    for column in ("outcome", "rule or error"):
+    for column in ("outcome", "filter or error"):
         table.add_column(column)
     has_further_windows = len(ledger) > sum(clips_by_reason.values())
-    for column in ("clips", "further windows") if has_further_windows else ("clips",):
+    for column in ("videos", "additional windows") if has_further_windows else ("videos",):
         table.add_column(column, justify="right")
     for outcome, reason, count in row_counts:
         num_clips = clips_by_reason.get((outcome, reason), 0)
@@ -157,21 +161,21 @@ def _build_time_table(breakdown: TimeBreakdown) -> Table:
     total_s = breakdown.seconds
     notes = []
     if breakdown.unmeasured:
-        notes.append(f"without {pluralize(breakdown.unmeasured, 'clip')} of unknown length")
+        notes.append(f"excluding {pluralize(breakdown.unmeasured, 'video')} of unknown length")
     if breakdown.estimated:
         notes.append(f"kept time is estimated for {pluralize(breakdown.estimated, 'sample', grouped=True)}")
 
     title = (
-        f"time: {format_footage_duration(total_s, total_s)} in {pluralize(breakdown.sources, 'source', grouped=True)}"
+        f"time: {format_footage_duration(total_s, total_s)} in {pluralize(breakdown.sources, 'video', grouped=True)}"
     )
     table = Table(title=title, title_justify="left", caption="; ".join(notes) or None, caption_justify="left")
-    for column in ("outcome", "rule or error", "meaning"):
+    for column in ("outcome", "filter or error", "meaning"):
         table.add_column(column, overflow="fold")
 
     has_several_people = any(cost.full_seconds > cost.seconds + 0.01 for cost in breakdown.costs)
     has_failures = any(cost.outcome == "failed" for cost in breakdown.costs)
-    percent_heading = "share of\nreadable" if has_failures and breakdown.unmeasured else "share"
-    for column in ("footage", percent_heading, *(["all people"] if has_several_people else [])):
+    percent_heading = "% of\nreadable" if has_failures and breakdown.unmeasured else "% of\ntotal"
+    for column in ("footage", percent_heading, *(["summed\nover people"] if has_several_people else [])):
         table.add_column(column, justify="right", no_wrap=True)
 
     for cost in breakdown.costs:
@@ -190,8 +194,8 @@ def print_clips(ledger: pa.Table, console: Console) -> None:
 
     This is meant for small datasets.
     """
-    table = Table(title="clips", title_justify="left")
-    for column in ("source", "outcome", "rule or error"):
+    table = Table(title="videos", title_justify="left")
+    for column in ("video", "outcome", "filter or error"):
         table.add_column(column, overflow="fold")
     for column in ("value", "threshold"):
         table.add_column(column, justify="right")

@@ -34,21 +34,27 @@ def plan_notes(plan: CurationPlan, given: CurationConfig) -> Iterator[str]:
         given: The configuration that the user passed, before it was adjusted to the existing dataset.
     """
     if former_defaults := kept_defaults(given, plan.config):
-        yield f"{plan.out} was begun with other defaults, which still apply to it: {', '.join(former_defaults)}"
+        yield f"{plan.out} was started with different defaults, which still apply to it: {', '.join(former_defaults)}"
 
     # `refused` counts the manifest's clips that a takedown keeps out.
     if plan.additions is not None and plan.additions.refused:
-        clips_text = pluralize(plan.additions.refused, "clip")
-        yield f"{plan.out} takes nothing more from {clips_text} of {plan.manifest.path}, taken down wholly or in part"
+        clips_text = pluralize(plan.additions.refused, "video")
+        yield f"{plan.out} skips {clips_text} of {plan.manifest.path} because of a full or partial takedown"
         yield from _describe_withheld_sources(plan._original_manifest, plan.additions.taken_down)
     if plan.finished:
         return
     if unused_columns := plan.manifest.unused:
-        yield f"{plan.manifest.path}: not used: {', '.join(unused_columns)}; put anything worth keeping in labels"
+        yield (
+            f"{plan.manifest.path}: these columns are ignored: {', '.join(unused_columns)}; to keep their values, "
+            "move them into the column labels"
+        )
     if note := stand_in_note(plan.config):
         yield note
     if plan.config.people.find and not plan.config.run.store_analysis:
-        yield "people.find has no effect, because embeddings are kept in the analysis; add --set run.store_analysis=true"
+        yield (
+            "people.find has no effect unless the analysis, which holds the embeddings, is stored; add --set "
+            "run.store_analysis=true"
+        )
 
 
 def _describe_withheld_sources(manifest: Manifest, taken_down: KeptOut) -> Iterator[str]:
@@ -70,8 +76,8 @@ def _describe_withheld_sources(manifest: Manifest, taken_down: KeptOut) -> Itera
     if withheld_sources:
         total_text = f", … {len(withheld_sources):,} in all" if len(withheld_sources) > _MAX_NAMED_SOURCES else ""
         yield (
-            f"{', '.join(list(withheld_sources)[:_MAX_NAMED_SOURCES])}{total_text}: withheld, because a person of this "
-            "name was taken down; if this is somebody else, give them another name in the list"
+            f"{', '.join(list(withheld_sources)[:_MAX_NAMED_SOURCES])}{total_text}: withheld, because a person with "
+            "this name was taken down; if this is someone else, use a different name for them in the list"
         )
 
 
@@ -106,7 +112,7 @@ def _describe_small_faces(dataset: Path, config: CurationConfig) -> str | None:
         return None
     setting = "window.tile=true" if config.crop.mode == "portrait" else "crop.mode=portrait"
     return (
-        f"in {num_small} of {pluralize(num_samples, 'sample')}, the face fills less than {100 * min_fraction:g} % of the "
-        "height, because character.min_face_window_share judges only the tightest crop; to avoid that, curate with "
-        f"--set {setting}, or use faceloom build"
+        f"in {num_small} of {pluralize(num_samples, 'sample')}, the face fills less than {100 * min_fraction:g} % of "
+        "the height, because character.min_face_window_share applies only to the tightest possible crop; to avoid "
+        f"this, curate with --set {setting}, or use faceloom build"
     )

@@ -482,7 +482,8 @@ def _refuse_lost_blocks(out: Path, old_record: DatasetRecord, committed_blocks: 
         if block not in committed_blocks and sealed_summary.block_rows(block)
     ]:
         raise UserError(
-            f"{ledger_path(out, lost_blocks[0])} is missing; `faceloom build` and `faceloom curate` repair that"
+            f"{ledger_path(out, lost_blocks[0])} is missing; run `faceloom build` or `faceloom curate` again to "
+            "repair it"
         )
 
 
@@ -794,8 +795,9 @@ def stand_in_note(config: CurationConfig) -> str | None:
     if config.face.encoder != "patches":
         return None
     return (
-        "the face tokens are raw pixels (face.encoder=patches), on which SkyReels-A1 cannot be trained; for SigLIP's, "
-        "curate with --set face.encoder=siglip, or run afterwards: faceloom add DATASET face-tokens"
+        "the face tokens are raw pixels (face.encoder=patches), which cannot be used to train SkyReels-A1; to get "
+        "SigLIP tokens, curate with --set face.encoder=siglip, or add them afterwards with: faceloom add DATASET "
+        "face-tokens"
     )
 
 
@@ -811,15 +813,17 @@ def large_block(config: CurationConfig) -> str | None:
         return None
     if max_windows >= _UNLIMITED_WINDOWS:
         return (
-            "without pieces, memory and the size of a shard grow with the length of a clip; add --set video.piece_s=60"
+            "long videos are not split into segments, so memory use and shard size grow with their length; add --set "
+            "video.piece_s=60"
         )
     clips_per_block = run.block_clips or _MAX_BLOCK_CLIPS
     block_mib = clips_per_block * max_windows * SAMPLE_MIB
     if block_mib <= run.held_mib:
         return None
     return (
-        f"a block of {clips_per_block} clips with up to {max_windows} samples each may take {block_mib} MiB, but "
-        f"run.held_mib is {run.held_mib}; lower run.block_clips to {max(1, run.held_mib // (max_windows * SAMPLE_MIB))}"
+        f"a block of {clips_per_block} videos with up to {max_windows} samples each may take {block_mib} MiB, but "
+        f"run.held_mib is {run.held_mib}; lower run.block_clips to "
+        f"{max(1, run.held_mib // (max_windows * SAMPLE_MIB))}"
     )
 
 
@@ -940,8 +944,8 @@ def tokens_fingerprint(config: FaceConfig) -> dict[str, str]:
         return {}
     if encoder.shape != (FACE_TOKENS, FACE_DIM):
         raise UserError(
-            f"face.siglip_model: {config.siglip_model!r} gives tokens of shape {list(encoder.shape)}, but the projector "
-            f"needs {[FACE_TOKENS, FACE_DIM]}; use google/siglip-so400m-patch14-384"
+            f"face.siglip_model: {config.siglip_model!r} produces tokens of shape {list(encoder.shape)}, but the "
+            f"projector needs {[FACE_TOKENS, FACE_DIM]}; use google/siglip-so400m-patch14-384"
         )
     return {"face_tokens": encoder.fingerprint}
 
@@ -964,7 +968,7 @@ def _check_people(config: CurationConfig, *, needs_model: bool = True) -> None:
         return
     if not config._fills_shots:
         raise UserError(
-            "people.find needs the lanes of each shot; add --set character.each=true, or --set people.find=false"
+            "people.find needs the face tracks of each shot; add --set character.each=true, or --set people.find=false"
         )
     if needs_model and (network := NETWORKS.get(config.people.model)):
         user_path(network.file, PEOPLE_KEY)
@@ -983,7 +987,8 @@ def _refuse_name_clashes(config: CurationConfig) -> None:
     for kind, names in (("rule", rule_names), ("column", column_names)):
         if duplicate_names := [name for name, count in Counter(names).items() if count > 1]:
             raise UserError(
-                f"an added measure would make a second {kind} {duplicate_names[0]}; rename the measure or its {kind}"
+                f"an added measure would create a second {kind} named {duplicate_names[0]}; rename the measure or its "
+                f"{kind}"
             )
     if (num_added_rules := len(rule_names) - len(RULES)) > _MAX_ADDED_RULES:
         raise UserError(f"the added measures have {num_added_rules} limits; at most {_MAX_ADDED_RULES} are supported")
@@ -1007,7 +1012,7 @@ def _refuse_absent_footage(manifest: Manifest) -> None:
     if not any(_source_exists(clip.path) for clip in first_clips):
         raise UserError(
             f"none of the first {len(first_clips)} files in {manifest.path} exist on this machine, for example "
-            f"{first_clips[0].path}; mount the footage, or make the manifest again with: faceloom ingest"
+            f"{first_clips[0].path}; mount the footage, or create the manifest again with: faceloom ingest"
         )
 
 
@@ -1098,8 +1103,8 @@ def _refuse_other_run(old_record: DatasetRecord, new_record: DatasetRecord, out:
         dict(_read_weight_versions(old_record.config)), dict(_read_weight_versions(new_record.config)), "weights"
     ):
         raise _OtherRunError(
-            f"{out} was begun with other weights ({', '.join(weight_changes)}); leave these settings out, or choose "
-            "another --out"
+            f"{out} was started with different weights ({', '.join(weight_changes)}); remove these settings, or "
+            "choose another --out"
         )
 
     old_declarations, new_declarations = (record.config.get(DECLARATIONS, {}) for record in (old_record, new_record))
@@ -1107,7 +1112,7 @@ def _refuse_other_run(old_record: DatasetRecord, new_record: DatasetRecord, out:
         if name not in old_declarations or name not in new_declarations:
             preposition = "without" if name in new_declarations else "with"
             raise _OtherRunError(
-                f"{out} was begun {preposition} the measure {name}; run {preposition} it, or choose another --out"
+                f"{out} was started {preposition} the measure {name}; run {preposition} it, or choose another --out"
             )
         if changed_keys := [
             key
@@ -1115,7 +1120,7 @@ def _refuse_other_run(old_record: DatasetRecord, new_record: DatasetRecord, out:
             if old_declarations[name].get(key) != new_declarations[name].get(key)
         ]:
             raise _OtherRunError(
-                f"the measure {name} has changed since {out} was begun (its {' and '.join(changed_keys)}); undo the "
+                f"the measure {name} has changed since {out} was started (its {' and '.join(changed_keys)}); undo the "
                 "change, or choose another --out"
             )
 
@@ -1132,7 +1137,7 @@ def _refuse_other_run(old_record: DatasetRecord, new_record: DatasetRecord, out:
 
     # The fingerprints also cover the settings, so report them only if nothing else explains the difference.
     if not changes:
-        changes = differences(old_record.fingerprints, new_record.fingerprints, "made by (revision, weights)")
+        changes = differences(old_record.fingerprints, new_record.fingerprints, "fingerprint (code revision, weights)")
     if changes:
         raise _OtherRunError(
             f"{out} belongs to another run; choose another --out, or undo these changes:\n"
@@ -1153,7 +1158,8 @@ def _refuse_foreign_fragment(fragment: Path, source: Path | BinaryIO, record: Da
     except (pa.ArrowException, OSError) as error:
         reason = str(error).splitlines()[0]
         raise UserError(
-            f"{fragment} cannot be read ({reason}); delete it and run the same command, which decides its clips again"
+            f"{fragment} cannot be read ({reason}); delete it and run the same command, which processes its videos "
+            "again"
         ) from None
     run_fingerprint = metadata.get(b"run", b"").decode()
     if run_fingerprint != record.config_fingerprint:

@@ -147,7 +147,7 @@ class Runner:
         # A takedown removes footage for good. The plan excludes only what had been taken down when it was made.
         if kept_out(plan.out).keys - (plan.additions.taken_down.keys if plan.additions else frozenset()):
             raise UserError(
-                f"clips were taken down from {plan.out} since this run was planned; run the same command again"
+                f"footage was taken down from {plan.out} after this run was planned; run the same command again"
             )
         # Between this driver's preflight and its lease, another driver may have committed more blocks.
         plan = self._plan = dataclasses.replace(plan, done=frozenset(committed(plan.out, plan.record.manifest.blocks)))
@@ -382,7 +382,7 @@ class Runner:
         measured.
         """
         base_decision = decision or Decision(clip, Kept())
-        message = f"{clip.path}: {loss.message('clip', _get_remedies(loss.pool))}"
+        message = f"{clip.path}: {loss.message('video', _get_remedies(loss.pool))}"
         return dataclasses.replace(base_decision, outcome=Failed(loss.pool, loss.error, message))
 
     def write(self, block: int, decisions: list[Decision], samples: list[ray.ObjectRef]) -> ray.ObjectRef:
@@ -491,14 +491,14 @@ def _get_failure(decision: Decision) -> Failure | None:
 
 def _get_remedies(pool: str) -> dict[str, str]:
     """Return advice for a clip that ``pool`` has given up, by error name. The empty key covers all other errors."""
-    removal_advice = "or remove the clip from the manifest"
+    removal_advice = "or remove the video from the manifest"
     return {
         "DeadlineExceeded": f"raise run.{pool}.deadline_s, {removal_advice}",
         "MemoryLimitError": f"raise run.{pool}.memory_mib, {removal_advice}",
         "WorkerDied": f"if its node ran out of memory, lower run.{pool}.workers; otherwise re-encode the file, "
         f"{removal_advice}",
         "NodeLost": f"re-encode the file, {removal_advice}",
-        "": "fix the machine, and run the same command again with --retry-failed",
+        "": "fix the problem on the machine, and run the same command again with --retry-failed",
     }
 
 

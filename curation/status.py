@@ -154,18 +154,21 @@ class Status:
         manifest = self.record.manifest
         state = summarise_jobs(self._jobs)["state"]
         total_text = (
-            pluralize(self._clips, "photo", "clips and photos")
+            pluralize(self._clips, "photo", "videos and photos")
             if self._photo_counts
-            else pluralize(self._clips, "clip")
+            else pluralize(self._clips, "video")
         )
         lines = [
-            f"{self.dataset}: {self.clips_decided} of {total_text} decided, {pluralize(self.samples, 'sample')}; {state}"
+            f"{self.dataset}: {self.clips_decided} of {total_text} processed, {pluralize(self.samples, 'sample')}; "
+            f"{state}"
         ]
         lines += [job.describe() for job in self._jobs]
         if not self.record.complete:
             lines.append(f"blocks: {self.blocks} of {manifest.blocks} committed")
             if self.record.continues:  # It lists the dataset's earlier checksums, so the dataset was complete before.
-                lines.append("readers see the dataset as it was before clips were added, until all are decided")
+                lines.append(
+                    "until all new videos are processed, readers see the dataset as it was before they were added"
+                )
         if self._photo_counts:
             photo_texts = (
                 f"{count} {outcome}" + (f" ({reason})" if reason else "")
@@ -283,13 +286,17 @@ def _describe_driver(driver: Sighting) -> list[str]:
         running_s = max(0.0, holder.renewed_at - holder.taken_at) + driver.seen_s
         headline = f"running: {holder} ({duration(running_s)}), {last_seen_text}"
     else:
-        headline = f"its driver is gone: {holder}, {last_seen_text}; the same command resumes it"
+        headline = f"its driver is no longer running: {holder}, {last_seen_text}; run the same command again to resume"
     waiting_lines = [f"  {reason}" for reason in holder.waiting if driver.at_work]
     state = read_state(holder.state)
     if state is None:  # The run has only just started, or another version wrote the state.
         return [headline, *waiting_lines]
     if not driver.at_work:
         state["clips_per_s"] = None
-    clips_text = f"{state['decided']} of {pluralize(state['clips'], 'clip')} decided, including those of open blocks"
-    blocks_text = f"{pluralize(state['blocks_committed'], 'block')} committed by this run, {state['blocks_open']} open"
+    clips_text = (
+        f"{state['decided']} of {pluralize(state['clips'], 'video')} processed, including those in uncommitted blocks"
+    )
+    blocks_text = (
+        f"{pluralize(state['blocks_committed'], 'block')} committed by this run, {state['blocks_open']} in progress"
+    )
     return [headline, *waiting_lines, *(f"  {line}" for line in [clips_text, *describe(state), blocks_text])]

@@ -9,11 +9,11 @@ class AnalysisConfig(Section):
     """What the analysis of the footage leaves out, to save time and space."""
 
     skip_hopeless: bool = Field(False, exclude_if=lambda skip: not skip)
-    """With ``character.each`` or ``window.tile``: whether a shot is rejected without following anybody, if the census shows
-    that every face is plainly too small, turned away, or cannot be cropped alone."""
+    """Whether to reject a shot without tracking anyone if face detection shows that every face is clearly too small,
+    turned away, or impossible to crop without other people. Requires ``character.each`` or ``window.tile``."""
     defer_others: bool = Field(False, exclude_if=lambda defer: not defer)
-    """Whether people who cannot get a sample are followed only when a window needs their lips, to tell who speaks. A
-    window that an earlier measure rejects then gets no values of the measure ``speaker``."""
+    """Whether to postpone tracking people who cannot get a sample until their lips are needed to determine who is
+    speaking. If an earlier measure rejects a window, the measure ``speaker`` then has no values for it."""
     compact: bool = Field(False, exclude_if=lambda compact: not compact)
-    """Whether the stored analysis is packed to less than half its size. For that, landmarks are rounded to a thousandth of
-    the face or finer, before any rule sees them."""
+    """Whether to compress the stored analysis to less than half its size. Landmarks are then rounded to a thousandth of
+    the face's size or finer, before any filter uses them."""

@@ -58,11 +58,11 @@ class VoiceConfig(Section):
     """The settings that choose where the voice is read from, for measures, samples and exports alike."""
 
     find: bool = False
-    """Whether each shot is heard from the file, track and channel that have speech. Without this, ``audio_path`` of the
-    manifest is not read, and the track is chosen by level."""
+    """Whether to search each shot for the audio file, track and channel that contain speech. If false, the manifest's
+    ``audio_path`` is ignored, and the track is chosen by its level."""
     quiet_db: float | None = Field(QUIET_DB, le=TARGET_SPEECH_DB)
-    """With ``find``: speech below this level, in dB of full scale, is turned up to -23 dB, or as far as it does not clip.
-    Null leaves every level as it is."""
+    """Speech that is quieter than this level, in dBFS, is amplified to -23 dBFS, or as far as possible without
+    clipping. Null turns this off. Requires ``find``."""
 
 
 @dataclass(frozen=True, eq=False)

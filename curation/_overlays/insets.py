@@ -20,9 +20,9 @@ class InsetConfig(Section):
     """When straight lines around a face are the border of an inset picture."""
 
     max_support: float = Field(0.7, gt=0, le=1)
-    """Maximum share of its faintest side along which a rectangle around the face may be visible. Above that, the face is in
-    an inset picture. Talking heads have no such rectangle: a door or a board behind a person has no lower side, because the
-    person hides it. Inset pictures with a border have 0.9 or more."""
+    """Threshold for detecting a face in an inset (picture-in-picture). A rectangle around the face counts as an inset's
+    border if even its faintest side is visible along more than this fraction of its length. Insets with a border score
+    0.9 or more. A door or a board behind a person does not count, because the person hides its lower side."""
 
 
 _WIDTH = 480

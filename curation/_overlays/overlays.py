@@ -41,18 +41,19 @@ class OverlayConfig(Section):
     """What an editor has laid over the picture. Crops leave it out; nothing is painted over."""
 
     find: bool = False
-    """With ``character.each`` or ``window.tile``: whether shots are searched for captions, logos, banners, slides, inset
-    pictures and blurred filler."""
+    """Whether to search shots for overlays: on-screen captions, logos, banners, slides, insets and blurred padding.
+    Crops then avoid them. Requires ``character.each`` or ``window.tile``."""
     thorough: bool = Field(False, exclude_if=lambda wanted: not wanted)
-    """With ``find``: whether two frames a second are searched, also for stickers and borders, and a fitted model tells
-    captions from text in the scene."""
+    """Whether to search two frames per second, also detect stickers and borders, and use a trained classifier to
+    distinguish on-screen captions from text in the scene. Requires ``find``."""
     probe: bool = Field(False, exclude_if=lambda wanted: not wanted)
-    """With ``find`` and the measure ``company``, whose network it shares: whether each crop gets a last check for graphics
-    and for the surround of an inset."""
+    """Whether to run a final check of each crop for graphics and for the area surrounding an inset. Requires ``find``
+    and the measure ``company``, whose model it shares."""
     watermarks: bool = Field(False, exclude_if=lambda wanted: not wanted)
-    """With ``find`` and ``thorough``: whether faces are searched for translucent lettering that stands still."""
+    """Whether to search faces for watermarks, meaning static translucent text. Requires ``find`` and ``thorough``."""
     max_share: float = Field(0.0, ge=0, le=1)
-    """Largest share of a crop that overlays may cover if no crop leaves them out. Signs and print on clothes do not count."""
+    """Maximum fraction of a crop that overlays may cover when no crop can avoid them. Signs and prints on clothing do
+    not count."""
 
 
 _MIN_INTERVAL_S = 1.0

@@ -17,30 +17,33 @@ class QualityConfig(Section):
     """When footage is frozen, badly exposed or out of focus."""
 
     still_change: float = Field(0.5, gt=0)
-    """Largest change at which a frame counts as a repeat of the previous one: the mean change, 0 to 255, in the cell of a
-    16 × 9 grid that changes most. Stills have 0.0 to 0.5, even if they are small or strongly compressed. If a person
-    barely moves, 3 to 8 % of the frames count as repeats. Over the whole frame, up to 90 % of them change by less than
-    0.3."""
+    """Maximum change at which a frame counts as a repeat of the previous one. The change is the mean pixel difference
+    (0 to 255) in the cell of a 16 × 9 grid that changes most. Still images score 0.0 to 0.5, even if they are small or
+    strongly compressed. If a person barely moves, 3 to 8 % of the frames count as repeats; averaged over the whole
+    frame instead, up to 90 % of them would change by less than 0.3."""
     max_frozen_share: float = Field(0.3, ge=0, le=1)
-    """Largest share of a window's frames that may repeat the previous one."""
+    """Maximum fraction of a window's frames that may repeat the previous frame."""
     min_sharpness: float = Field(30.0, ge=0)
-    """Minimum sharpness of the face: median variance of its Laplacian, scaled to 112 px. Talking heads have 120 to 500, even
-    at crf 35 or at half their size. A blur of 1/50 of the face leaves 10 to 40."""
+    """Minimum sharpness of the face, measured as the median variance of its Laplacian after scaling to 112 px. Talking
+    heads score 120 to 500, even at CRF 35 or at half their size. A blur of 1/50 of the face's size reduces this to
+    between 10 and 40."""
     max_held_s: float | None = Field(None, ge=0.3, exclude_if=lambda limit: limit is None)
-    """Longest freeze of which a window may show a part, in seconds."""
+    """Maximum duration of a freeze frame, in seconds. A window that overlaps a longer one is rejected."""
     max_clipped_share: float | None = Field(None, ge=0, le=1, exclude_if=lambda limit: limit is None)
-    """Largest share of the skin in which a colour may be at its limit, for a quarter of a window."""
+    """Maximum fraction of the skin in which a colour channel may be clipped (overexposed) for a quarter of a window."""
     min_contrast: float | None = Field(None, ge=0, le=1, exclude_if=lambda limit: limit is None)
-    """Least share by which shadows are darker than highlights: the mean of that in the face and in the picture."""
+    """Minimum contrast: how much darker the shadows are than the highlights, as a fraction. It is the mean of the
+    values for the face and for the whole image."""
     max_colour_jump: float | None = Field(None, ge=0, exclude_if=lambda limit: limit is None)
-    """Largest share by which the ratio of two colours of the skin may change within four analysed frames."""
+    """Maximum relative change in the ratio of two colour channels of the skin within four analysed frames."""
     grading: bool = Field(False, exclude_if=lambda wanted: not wanted)
-    """Whether the ledger says which footage looks ungraded. That rejects nothing."""
+    """Whether to record in the ledger which footage looks as if it was not colour-graded. This rejects nothing."""
     repeat_fps: float | None = Field(None, gt=0, exclude_if=lambda fps: fps is None)
-    """The frame rate at which ``video.max_repeated_share`` judges each window, counting also the frames that the source
-    itself repeats. A build sets it to the rate of its export."""
+    """The frame rate at which each window is checked against ``video.max_repeated_share``, including frames that are
+    already repeated in the source video. A build sets it to the frame rate of its export."""
     judge_exports: bool = Field(False, exclude_if=lambda wanted: not wanted)
-    """Whether every export leaves out the clips that break ``video.max_repeated_share`` at its own frame rate."""
+    """Whether every export excludes the clips that exceed ``video.max_repeated_share`` at the export's own frame
+    rate."""
 
 
 THUMBNAIL_WIDTH = 256

@@ -95,7 +95,7 @@ def call_measure_pool(mailbox: Any, clip: Clip, *request: object) -> Any:
     """
     reply = call_service(mailbox, clip.source_key, clip.clip_id, request)
     if reply.loss is not None:
-        raise MeasureError(reply.loss.message("clip", _REMEDIES))
+        raise MeasureError(reply.loss.message("video", _REMEDIES))
     if reply.error is not None:
         raise MeasureError(reply.error)
     return reply.value

@@ -26,31 +26,35 @@ class WindowConfig(Section):
     """The windows of a clip: 49 frames, as many as SkyReels-A1's model makes."""
 
     most: int = Field(4, ge=1)
-    """Maximum number of samples per clip of the manifest. Each is a window of its own, and those that move most are chosen.
-    The limit keeps a long source from outweighing many short ones. 4 samples cover 8 to 16 s of it, and those of 256 clips
-    fill ``run.held_mib``."""
+    """Maximum number of samples per manifest entry. The windows with the most motion are chosen. This keeps one long
+    video from outweighing many short ones. Four samples cover 8 to 16 s, and the samples of 256 videos then fill
+    ``run.held_mib``."""
     tile: bool = Field(False, exclude_if=lambda tile: not tile)
-    """Whether windows follow each other without overlap, so that as many seconds as possible become samples. Each shot is
-    then judged by itself. Raise ``most`` with it."""
+    """Whether to place windows one after another without overlap, so that as much footage as possible becomes samples.
+    Each shot is then filtered separately. If you turn this on, also raise ``most``."""
     per_minute: int | None = Field(None, ge=1, exclude_if=lambda limit: limit is None)
-    """With ``tile``: maximum number of samples per minute of a clip or piece. Those that move most are chosen."""
+    """Maximum number of samples per minute of a video or segment. The windows with the most motion are chosen. Requires
+    ``tile``."""
     stride: int = Field(25, ge=1)
-    """Without ``tile``, so not in a build: frames between the starts of candidate windows. At 25, neighbours share 24 of 49
-    frames, and both may be chosen."""
+    """Number of frames between the starts of candidate windows. At 25, neighbouring windows share 24 of 49 frames, and
+    both may be chosen. It has no effect with ``tile``, and therefore none in a build."""
     avoid_extremes: bool = Field(True, exclude_if=lambda avoid: not avoid)
-    """Without ``tile``, so not in a build: if no window passes, also try windows between extreme moments. The head is then
-    turned too far, moves too fast, leaves the picture or is covered."""
+    """If no window passes, whether to also try windows between the moments in which the head is turned too far, moves
+    too fast, leaves the frame or is covered. It has no effect with ``tile``, and therefore none in a build."""
     longer_s: float = Field(0.0, ge=0, le=10, exclude_if=lambda longer: longer == 0)
-    """Duration of a longer part of the same shot that is looked for around each sample, in seconds: for `faceloom
-    export-clips`, which cuts clips from the source again. All rules must hold there, too. 0 turns this off."""
+    """Duration, in seconds, of a longer time span to search for around each sample, within the same shot. `faceloom
+    export-clips` uses it to cut longer clips from the source video. The whole span must pass all filters. 0 turns this
+    off."""
     frames: int = Field(FRAMES, ge=2, le=_MAX_WINDOW_FRAMES, exclude_if=lambda frames: frames == FRAMES)
-    """Frames of a window. The rules judge all of them, and an export may use all; the sample shows the first 49."""
+    """Number of frames in a window. The filters check all of them, and an export may use all of them. The sample
+    contains the first 49."""
     min_frames: int = Field(33, ge=2, le=_MAX_WINDOW_FRAMES)
-    """Minimum number of frames in a stretch that can become a sample. If there are fewer than 49, the last one is repeated,
-    and ``n_valid`` says how many are real."""
+    """Minimum number of frames that a time span needs to become a sample. A sample with fewer than 49 is padded by
+    repeating its last frame, and ``n_valid`` records how many frames are real."""
     min_take_frames: int | None = Field(None, ge=2, le=FRAMES, exclude_if=lambda frames: frames is None)
-    """A lower minimum for a short take: a clip that as a whole is too short for 49 frames, so 4 s. Padding costs GPU time
-    in training, so longer clips keep ``min_frames``. Not for another trainer's clips."""
+    """A lower minimum number of frames for short takes, which are videos too short for 49 frames (4 s) as a whole.
+    Longer videos still need ``min_frames``, because padding wastes GPU time in training. It does not apply to clips
+    exported for another trainer."""
 
     @model_validator(mode="after")
     def _check_lengths(self) -> Self:

@@ -30,20 +30,25 @@ class EditConfig(Section):
     """When a change in the picture is an edit. No window spans one."""
 
     find: bool = False
-    """Whether every frame of the source is searched for jump cuts, flashes, wipes and zoom transitions."""
+    """Whether to search every frame of the source video for jump cuts, flashes, wipes and zoom transitions. No window
+    spans one of these edits."""
     min_jump: float = Field(0.32, gt=0)
-    """Minimum jump of head and body at a jump cut: by how much their sudden change exceeds any in the 0.2 s before and
-    after, as the mean logarithm of that factor. Captions that change do not count."""
+    """Minimum score for detecting a jump cut. The score is the mean logarithm of the factor by which the sudden change
+    of head and body exceeds every change in the 0.2 s before and after. Changing on-screen captions do not count."""
     min_burst: float = Field(5.0, gt=0)
-    """Minimum change of two thirds of the picture in a flash or transition, in grey levels per frame at 30 fps."""
+    """Minimum change for detecting a flash or transition, in grey levels per frame at 30 fps. Two thirds of the image
+    must change by this much."""
     min_burst_ratio: float = Field(4.0, gt=0)
-    """The same as a multiple of the usual change in the 2 s before and after, because a camera may be held in the hand."""
+    """Minimum change for detecting a flash or transition, as a multiple of the typical change in the 2 s before and
+    after. This avoids false detections in handheld footage."""
     recheck: bool = Field(False, exclude_if=lambda recheck: not recheck)
-    """With ``find``: whether optical flow tells cuts and transitions from jolts, pans, lost frames, key frames, captions and
-    steps of the exposure. A fitted model then finds jump cuts; ``min_jump`` applies to wipes, and where it is unsure."""
+    """Whether to use optical flow to distinguish cuts and transitions from camera jolts, pans, dropped frames,
+    keyframes, on-screen captions and exposure changes. A trained classifier then detects jump cuts, and ``min_jump``
+    applies only to wipes and to cases in which the classifier is unsure. Requires ``find``."""
     replays: bool = Field(False, exclude_if=lambda replays: not replays)
-    """Whether footage that comes again within a source is used once. No window then shows a loop, or a boomerang after its
-    first turn. With ``copies.keep=best``, a sample that repeats others of its source is a copy."""
+    """Whether footage that is repeated within one video is used only once. No window then contains a loop, or a
+    boomerang effect after its first reversal. With ``copies.keep=best``, a sample that repeats other samples of its
+    video counts as a duplicate."""
 
 
 _HEAD_MARGINS = np.array([-0.25, -0.4, 0.25, 0.2])

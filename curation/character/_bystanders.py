@@ -27,27 +27,31 @@ class BystanderConfig(Section):
     """When a second face counts as a picture or a mirror image. Both are judged over all census frames that show it."""
 
     min_looks: int = Field(6, ge=2)
-    """Minimum number of census frames that must show a still image or reflection; 6 are 3 s. A face that appears for less
-    time counts as a person."""
+    """Minimum number of face detection frames (see ``census.fps``) in which a second face must appear before it can be
+    classified as a still image or a reflection; 6 frames are 3 s. A face that appears more briefly counts as a
+    person."""
     max_still_move: float = 0.003
-    """Largest movement of a still image's centre, as a share of the frame's width. A face that moves more is a person."""
+    """Maximum movement of a face that counts as a still image, such as a poster. It is measured at the face's centre,
+    as a fraction of the frame's width. A face that moves more counts as a person."""
     max_still_activity: float = 0.03
-    """Largest deviation of a still image's expression, as the mean over the blendshapes. Noise and compression give a
-    still face up to 0.021. The calmest 3 s of eight talking heads that also keep that still have 0.041."""
+    """Maximum change of expression in a face that counts as a still image, measured as the mean deviation of the
+    blendshapes. Noise and compression cause up to 0.021 in a still face. In eight talking heads, the calmest 3 s
+    without head movement scored 0.041."""
     allow_small: bool = Field(False, exclude_if=lambda allowed: not allowed)
-    """With ``character.each`` or ``window.tile``: whether a still image that is too small for a second character only moves
-    the crop, as a living face of that size does, and rejects nothing."""
+    """Whether a still image of a face that is too small to count as a second person only moves the crop, as a real face
+    of that size does, instead of causing a rejection. Requires ``character.each`` or ``window.tile``."""
     allow_large: bool = Field(False, exclude_if=lambda allowed: not allowed)
-    """The same for a still image of any size. It still gives no samples itself."""
+    """Like ``allow_small``, but for a still image of any size. The still image itself never becomes a sample."""
     max_mirror_residual: float = Field(0.015, gt=0)
-    """Largest difference between the main face, flipped, and its mirror image: mean distance of the landmarks after the best
-    similarity transform, in face widths. A mirror image 56 px high has 0.006. One person at two times has 0.02 or more; two
-    people have 0.026 or more, with a median of 0.04."""
+    """Maximum difference between a second face and the flipped main face for it to count as a reflection. It is the
+    mean distance between the landmarks after the best similarity transform, in face widths. A reflection that is 56 px
+    high scores 0.006. The same person at two different times scores 0.02 or more, and two people score 0.026 or more,
+    with a median of 0.04."""
     max_moving_residual: float = Field(0.05, gt=0)
-    """Like ``max_mirror_residual``, for a face that also moves like a mirror image of the main one."""
+    """Like ``max_mirror_residual``, but for a face that also moves like a reflection of the main face."""
     min_mirror_correlation: float = Field(0.9, ge=0, le=1)
-    """A second face moves like a mirror image if its movement has at least this correlation with that of the main face: in y,
-    and in x with one of them reversed."""
+    """Minimum correlation between the movements of a second face and the main face for it to move like a reflection. It
+    applies to the vertical movement, and to the horizontal movement with one direction reversed."""
 
 
 @dataclass(frozen=True)

@@ -30,45 +30,52 @@ class CharacterConfig(Section):
     """When footage shows one character, large enough and for long enough."""
 
     each: bool = Field(False, exclude_if=lambda each: not each)
-    """Whether each person in the picture is followed, and gets a crop without the others. Windows are then chosen as with
-    ``window.tile``."""
+    """Whether to track every person in the frame, and give each a crop that excludes the others. Windows are then
+    chosen as with ``window.tile``."""
     max_people: float = Field(9.0, ge=1, exclude_if=lambda most: most == 9)
-    """With ``each`` or ``window.tile``: a shot with more characters at once is a crowd, and is not looked at further."""
+    """Maximum number of people in a shot at once, counting only sufficiently large faces. A shot with more counts as a
+    crowd, and is not analysed further. Requires ``each`` or ``window.tile``."""
     rejoin: bool = Field(False, exclude_if=lambda wanted: not wanted)
-    """With ``each`` or ``window.tile``: whether somebody who is lost in a pan, a turn or behind something keeps their lane.
-    Finding them at another place is then no cut."""
+    """Whether a person keeps their face track after tracking is lost during a pan, a turn or an occlusion. Their
+    reappearance at another position then does not count as a cut. Requires ``each`` or ``window.tile``."""
     own_panel: bool = Field(False, exclude_if=lambda wanted: not wanted)
-    """With ``each`` or ``window.tile``: whether overlays, other people and faults of the picture count only within a
-    person's own panel of a split screen."""
+    """Whether, in a split screen, overlays, other people and image defects count only if they are inside the person's
+    own panel. Requires ``each`` or ``window.tile``."""
     silhouettes: bool = Field(False, exclude_if=lambda wanted: not wanted)
-    """With ``each`` or ``window.tile``: whether crops also leave out people who show no face, where they can."""
+    """Whether crops also avoid people whose face is not visible, where possible. Requires ``each`` or
+    ``window.tile``."""
     max_silhouette_share: float | None = Field(None, ge=0, le=1, exclude_if=lambda share: share is None)
-    """With ``silhouettes``: the largest share of a crop that the boxes around other people may cover."""
+    """Maximum fraction of a crop that the bounding boxes of other people may cover. Requires ``silhouettes``."""
     max_passer_share: float | None = Field(None, ge=0, le=1, exclude_if=lambda share: share is None)
-    """With ``each`` or ``window.tile``: the largest share of a crop that people who walk past may cross. With a limit, every
-    frame is searched for them, and crops leave them out where they can."""
+    """Maximum fraction of a crop that passers-by may cross. If it is set, every frame is searched for them, and crops
+    avoid them where possible. Requires ``each`` or ``window.tile``."""
     min_face_px: float = 64.0
-    """Minimum median height of the face from forehead to chin, in source px."""
+    """Minimum median height of the face from forehead to chin, in pixels of the source video."""
     min_face_window_share: float = 0.15
-    """Minimum height of the face as a share of the smallest crop that ``crop.max_upscale`` allows. A full-body shot passes if
-    its face is large enough in that crop. With ``each`` or ``window.tile``, no crop is wider than this allows."""
+    """Minimum height of the face, as a fraction of the smallest crop that ``crop.max_upscale`` allows. A full-body shot
+    passes if the face is large enough in that crop. With ``each`` or ``window.tile``, every crop is tight enough for
+    the face to reach this fraction."""
     max_face_frame_share: float = 0.85
-    """Largest share of the frame's height that the face may fill; with ``each`` or ``window.tile``, of the crop's."""
+    """Maximum fraction of the frame's height that the face may fill. With ``each`` or ``window.tile``, it is a fraction
+    of the crop's height."""
     second_face_area: float = 0.15
-    """A second face counts as a second character from this share of the main face's area."""
+    """A second face counts as a second person in the shot if its area is at least this fraction of the main face's
+    area."""
     second_face_frame_share: float = 0.005
-    """A second face also counts as a second character from this share of the frame's area."""
+    """A second face also counts as a second person in the shot if its area is at least this fraction of the frame's
+    area."""
     max_contested_share: float = 0.05
-    """Largest share of census frames in which a second character is tolerated. If there are more, the parts that show it are
-    cut out. With ``each``, as in a build, crops leave the others out instead, and the rule ``second_face`` never fires."""
+    """Maximum fraction of the face detection frames (see ``census.fps``) that may show a second person. If more do, the
+    parts that show that person are cut out. With ``each``, as in a build, crops exclude other people instead, and the
+    filter ``second_face`` rejects nothing."""
     max_contested_run: int = 2
-    """Longest run of census frames in which a second character is tolerated. If there is a longer one, the parts that show it
-    are cut out."""
+    """Maximum number of consecutive face detection frames that may show a second person. If there are more, the parts
+    that show that person are cut out."""
     min_found_share: float = 0.95
-    """Minimum share of a window's frames in which the face must be tracked."""
+    """Minimum fraction of a window's frames in which the face must be tracked."""
     max_gap: int = Field(3, ge=0)
-    """Longest run of analysed frames without the face inside a window. Their landmarks are interpolated, and the frames are
-    flagged."""
+    """Maximum number of consecutive analysed frames in a window in which the face may be missing. Their landmarks are
+    interpolated, and the frames are flagged."""
 
 
 @dataclass(frozen=True)

@@ -60,38 +60,44 @@ class CensusConfig(Section):
     """Who is in the picture: a search for faces, ``fps`` times per second."""
 
     fps: float = Field(2.0, gt=0)
-    """Census frames per second."""
+    """Number of frames per second on which face detection runs. The ``census`` settings control this sparse face
+    detection."""
     detector: Literal["blazeface", "mtcnn", "both"] = "blazeface"
-    """``blazeface`` finds faces from 0.10 of the frame's height. A second character is at least that high, unless the main
-    face is below 0.26. ``mtcnn`` finds faces from 0.04, but takes three times as long and loads torch in every worker.
-    ``both`` uses MTCNN only where no face is above ``small_main_share``; use it for full-body footage. Measured with
-    bench/filtering/census.py."""
+    """The face detector. ``blazeface`` detects faces that are at least 0.10 of the frame's height, which includes every
+    face that counts as a second person unless the main face is below 0.26. ``mtcnn`` detects faces down to 0.04, but
+    takes three times as long and loads torch in every worker. ``both`` runs MTCNN only if no face reaches
+    ``small_main_share``; use it for full-body footage. These figures were measured with bench/filtering/census.py."""
     small_main_share: float = Field(0.26, gt=0, le=1)
-    """With ``detector: both``, MTCNN runs if no face has at least this height, as a share of the frame's. If the main face is
-    smaller, a second character (``character.second_face_area`` 0.15) can be too small for BlazeFace."""
+    """With ``detector: both``, MTCNN runs if no face is at least this high, as a fraction of the frame's height. If the
+    main face is smaller, a face that counts as a second person (``character.second_face_area`` 0.15) can be too small
+    for BlazeFace."""
     tiles: int = Field(0, ge=0)
-    """How BlazeFace searches for small faces. 0: with its full-range network, in squares of the frame's shorter side. 1 or
-    more: with its short-range network, in this number of tiles per side. Of faces at 0.10 of the frame's height, where they
-    begin to count as second characters, 0 and 4 find all, and 3 finds two in three. 4 takes 1.5 times as long as 0."""
+    """How BlazeFace searches for small faces. With 0, its full-range model runs on squares as large as the frame's
+    shorter side. With 1 or more, its short-range model runs on this many tiles per side. Faces begin to count as a
+    second person at 0.10 of the frame's height; 0 and 4 detect all faces of that size, and 3 detects two in three. 4
+    takes 1.5 times as long as 0."""
     overlap: float = Field(TILE_OVERLAP, ge=0, lt=1)
-    """Share of a tile's side that the next tile also covers. If only this is set, ``tiles`` is 4."""
+    """Overlap between neighbouring tiles, as a fraction of a tile's side. If you set this without ``tiles``, then
+    ``tiles`` is 4."""
     min_confidence: float = 0.5
-    """Minimum BlazeFace score of a candidate. Candidates below it are not verified."""
+    """Minimum BlazeFace score of a candidate face. Candidates with a lower score are discarded without verification."""
     mtcnn_min_share: float = Field(0.07, gt=0, le=1)
-    """Smallest face that MTCNN searches for, hair and chin included, as a share of the frame's height. 0.05 finds faces from
-    0.03 and takes a third longer; 0.1 finds them from 0.08."""
+    """Height of the smallest face that MTCNN searches for, including hair and chin, as a fraction of the frame's
+    height. With 0.05, it detects faces down to 0.03 and takes a third longer; with 0.1, it detects faces down to
+    0.08."""
     mtcnn_min_confidence: float = Field(0.95, ge=0.7, le=1)
-    """Minimum MTCNN score of a candidate. Candidates below it are not verified."""
+    """Minimum MTCNN score of a candidate face. Candidates with a lower score are discarded without verification."""
     verify_scale: float = Field(2.2, ge=1)
-    """Size of the crop in which a candidate is verified, as a multiple of its box."""
+    """Size of the crop in which a candidate face is verified, as a multiple of its bounding box."""
     verify_min_px: int = Field(256, ge=1)
-    """Minimum size of the crop in which a candidate is verified, in px. Smaller crops are enlarged."""
+    """Minimum size of the crop in which a candidate face is verified, in pixels. Smaller crops are upscaled."""
     rest: bool = Field(False, exclude_if=lambda rest: not rest)
-    """Whether detection is skipped between census frames while a followed face stays in place. The landmarks are still fitted
-    in every frame."""
+    """Whether to skip detection between the regular face detection frames while a tracked face stays in place.
+    Landmarks are still fitted in every frame."""
     skim: bool = Field(False, exclude_if=lambda skim: not skim)
-    """Whether small faces and silhouettes are searched for in only every second census frame, until a shot shows somebody
-    else. What a single census frame shows may then be missed. A face that stays in place is also verified less."""
+    """Whether to search for small faces and silhouettes in only every second face detection frame, until another person
+    appears in the shot. Anything that is visible in only one such frame may then be missed. A face that stays in place
+    is also verified less often."""
 
     @model_validator(mode="before")
     @classmethod

@@ -25,15 +25,16 @@ class IdentityCheckConfig(Section):
     """When a face counts as that of another person."""
 
     max_shift_cm: float | None = 0.42
-    """Largest difference in head shape between the two halves of a window or shot: mean distance of the rigid points, in cm,
-    where both halves show the head alike. It seldom tells two people apart, so a new build has no limit."""
+    """Maximum difference in head shape between the two halves of a window or shot: the mean distance between the rigid
+    points, in cm, where both halves show a similar view of the head. It rarely distinguishes two people, so new builds
+    turn this filter off."""
     model: Literal["none", "sface", "arcface"] = "none"
-    """A recognition network that also checks the face, twice a second. You must supply its file: see
+    """A face recognition model that also checks the identity, twice per second. You must supply its weights; see
     ``faceloom models list --json``."""
     min_similarity: float = Field(0.35, ge=-1, le=1)
-    """Minimum similarity (cosine) of any face in a window to the median of its shot. SFace's authors accept two faces as one
-    person's from 0.363; for ArcFace within one video, 0.5 is usual. Without ``model``, a new build compares the embeddings of
-    ``people.find`` on SFace's scale, and rejects the whole shot."""
+    """Minimum cosine similarity between each face in a window and the median face of its shot. SFace's authors treat
+    0.363 or more as the same person; for ArcFace within one video, 0.5 is usual. If ``model`` is not set, a new build
+    compares the embeddings of ``people.find`` on SFace's scale instead, and a failure rejects the whole shot."""
 
 
 _DEG_PER_BLENDSHAPE_UNIT = 5.0

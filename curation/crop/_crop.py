@@ -30,33 +30,37 @@ class CropConfig(Section):
     """Where the crop lies, and how far it may enlarge the source."""
 
     mode: Literal["mix", "wide", "portrait", "release"] = "mix"
-    """``wide``: the largest crop. ``portrait``: a crop of which the face fills a random share. ``mix``: one of the two, by
-    clip. ``release``: the centre crop or black side bars of the published inference code, wherever the face is. All random
-    choices depend on the clip id alone."""
+    """How to crop. ``wide`` takes the largest possible crop. ``portrait`` takes a crop in which the face fills a random
+    fraction of the height. ``mix`` chooses one of these two for each video. ``release`` uses the centre crop or black
+    side bars of SkyReels-A1's published inference code, wherever the face is. All random choices depend only on the
+    ``clip_id``."""
     portrait_min_share: float = Field(0.25, gt=0, le=1)
-    """Smallest height of the face as a share of the crop's height, in ``portrait`` mode."""
+    """Minimum height of the face in ``portrait`` mode, as a fraction of the crop's height."""
     portrait_max_share: float = Field(0.55, gt=0, le=1)
-    """Largest height of the face as a share of the crop's height, in ``portrait`` mode. Shares are drawn uniformly between
-    the two limits."""
+    """Maximum height of the face in ``portrait`` mode, as a fraction of the crop's height. The fraction is drawn
+    uniformly between the minimum and the maximum."""
     max_upscale: float = Field(4 / 3, gt=0)
-    """Largest enlargement, in output px per source px. The default requires a source of 360p."""
+    """Maximum upscaling factor, in output pixels per source pixel. With the default, the source video must be at least
+    360p."""
     max_pad_share: float = 0.5
-    """Largest share of the output's width that black bars may fill."""
+    """Maximum fraction of the output's width that may be padded with black bars."""
     max_outside_share: float = 0.1
-    """Largest share of frames in which more than 15 % of the face's box may be out of frame."""
+    """Maximum fraction of frames in which more than 15 % of the face's bounding box may be out of frame."""
     min_headroom: float = Field(0.1, exclude_if=lambda room: room == 0.1)
-    """With the framing ``auto``: minimum room above the forehead, in heights of the face. Hair takes about 0.3."""
+    """Minimum space above the forehead, in face heights. Hair takes up about 0.3. It applies to the framing
+    ``auto``."""
     max_off_centre: float = Field(0.27, ge=0, exclude_if=lambda share: share == 0.27)
-    """With the framing ``auto``: how far the face may be from the middle in 90 % of the frames, as a share of the crop's
-    width."""
+    """Maximum distance of the face from the centre, as a fraction of the crop's width. It must be met in 90 % of the
+    frames, and applies to the framing ``auto``."""
     search: bool = Field(False, exclude_if=lambda wanted: not wanted)
-    """With the framing ``auto`` and ``export.sizes``: whether all scales and places are searched for the crop that shows
-    least of other people and of what may be an overlay. It never cuts the head for that."""
+    """Whether to search all scales and positions for the crop that shows the least of other people and of possible
+    overlays. The search never cuts off the head. Requires the framing ``auto`` and ``export.sizes``."""
     max_above_head: float | None = Field(None, gt=0, le=1, exclude_if=lambda share: share is None)
-    """With ``search``: at most this share of a crop's height lies above the head, unless the source allows no such crop."""
+    """Maximum fraction of a crop's height that may be above the head, unless the source video allows no such crop.
+    Requires ``search``."""
     yuv: bool = Field(False, exclude_if=lambda wanted: not wanted)
-    """Whether samples are cropped and scaled in YUV, as exported clips are. Through RGB, that takes longer and makes them
-    one level of 255 darker than their source."""
+    """Whether to crop and scale samples in YUV, like exported clips. Converting through RGB is slower, and makes
+    samples one level (of 255) darker than the source video."""
 
 
 @dataclass(frozen=True)

@@ -60,28 +60,32 @@ class ExportConfig(Section):
     """The clips that will be exported. ``faceloom build --for`` sets this, so that the rules judge what a trainer gets."""
 
     sizes: tuple[tuple[_Side, _Side], ...] = ()
-    """Widths and heights to choose from. Each window is cropped to the one that fits it best, and its sample is that crop,
-    cut or padded to 3:2. Without any, ``crop.mode`` decides."""
+    """The allowed widths and heights of exported clips. Each window is cropped to the size that fits it best, and its
+    sample is the same crop, trimmed or padded to 3:2. If this is empty, ``crop.mode`` determines the crop."""
     small_size: tuple[_Side, _Side] | None = Field(None, exclude_if=lambda size: size is None)
-    """A last resort where ``sizes`` give no clean crop within ``crop.max_upscale``. A build without ``--size`` has one if its
-    trainer does not enlarge it again; null turns it off."""
+    """A fallback size for windows in which none of ``sizes`` allows a clean crop within ``crop.max_upscale``. A build
+    without ``--size`` sets one, unless its trainer would upscale the clips again. Null turns it off."""
     framing: Framing = "wide"
-    """``auto``: shape and crop are chosen for the person, who is whole and near the middle, or else a rule rejects the
-    window; this also holds for samples without ``sizes``. ``close``: a close-up. ``upper``: the upper body. ``wide``: as
-    wide as the source and the size of the face allow."""
+    """How to frame the person. ``auto`` chooses the aspect ratio and crop so that the person is not cut off and is near
+    the centre, and rejects the window if that is impossible; this also applies to samples without ``sizes``. ``close``
+    is a close-up, ``upper`` shows the upper body, and ``wide`` is as wide as the source video and the size of the face
+    allow."""
     seconds: float = Field(0.0, ge=0, le=10)
-    """Duration of an exported clip. If words are transcribed, windows are moved so that it begins and ends in a pause."""
+    """Duration of an exported clip, in seconds. If speech is transcribed, windows are shifted so that the clip starts
+    and ends in a pause."""
     frames: Annotated[tuple[PositiveInt, ...], AfterValidator(_sort_unique)] = Field(
         (), exclude_if=lambda frames: not frames
     )
-    """The numbers of frames that an exported clip may have. Each shot is filled with the longest, and one that is just long
-    enough is taken whole. ``seconds`` and ``window.frames`` are those of the longest. Without any, only ``window`` counts."""
+    """The allowed frame counts of an exported clip. Each shot is filled with clips of the largest count, and a shot
+    that is only just long enough is used whole. ``seconds`` and ``window.frames`` describe the longest clip. If this is
+    empty, only the ``window`` settings apply."""
     fps: int = Field(16, ge=1, exclude_if=lambda fps: fps == 16)
-    """The rate of those frames."""
+    """Frame rate of exported clips, to which ``frames`` refers."""
     video: SampleVideoConfig = Field(SampleVideoConfig(), exclude_if=lambda video: video == SampleVideoConfig())
     """How the videos of these sizes are compressed."""
     even_steps: bool = Field(False, exclude_if=lambda even: not even)
-    """Whether a frame of these videos that falls between two of the source is interpolated, instead of being the nearer."""
+    """Whether an exported frame that falls between two source frames is interpolated. If false, the nearest source
+    frame is used."""
 
     @property
     def all_sizes(self) -> tuple[tuple[int, int], ...]:

@@ -85,18 +85,20 @@ class FaceConfig(Section):
     """Which face tokens a sample holds. The aligned face itself is always stored, so tokens can be computed later."""
 
     encoder: Literal["patches", "siglip", "none"] = "patches"
-    """``patches``: the pixels themselves, without a network. ``siglip``: the tokens that SkyReels-A1 is trained on. ``none``:
-    no tokens."""
+    """The encoder of the face tokens. ``siglip`` computes the tokens that SkyReels-A1 is trained on, ``patches`` stores
+    raw pixels without running a model, and ``none`` stores no tokens."""
     siglip_model: str = _PAPER_MODEL
-    """A folder, or the id of a model on the Hugging Face hub, which every node fetches at first use."""
+    """The SigLIP model: a folder, or an id on the Hugging Face Hub, which every node downloads on first use."""
     device: Device = "auto"
-    """``auto`` uses a GPU if torch finds one."""
+    """The device that computes the face tokens. ``auto`` uses a GPU if torch finds one."""
     per: Literal["sample", "shot"] = Field("sample", exclude_if=lambda per: per == "sample")
-    """``shot``: all samples of one person in one shot get the tokens of the first, so the encoder runs once for them. A build
-    without GPUs chooses this for SigLIP. `faceloom add` always computes each sample's own."""
+    """Whether face tokens are computed per ``sample`` or per ``shot``. With ``shot``, all samples of one person in one
+    shot share the tokens of the first, so the encoder runs only once for them. A build without GPUs chooses this for
+    SigLIP. `faceloom add` always computes them per sample."""
     open_eyes: bool = Field(False, exclude_if=lambda on: not on)
-    """Whether the aligned face and reference images, also those of exports, are from frames with both eyes open, if the
-    sample has any. Otherwise they may show a blink. `faceloom add` keeps the frame that the sample has."""
+    """Whether to take the aligned face and the reference images (also in exports) from frames in which both eyes are
+    open, if the sample has any. If false, they may show a blink. `faceloom add` keeps the frame that was already
+    chosen."""
 
 
 class FaceEncoder(Protocol):

@@ -64,32 +64,36 @@ class FlowConfig(Section):
     model: Literal["raft-small", "raft-large", "raft-small-torchvision", "raft-large-torchvision", "none"] = (
         "raft-large"
     )
-    """Size of the RAFT network. ``none``: no flow; `faceloom add` can compute it later. ``…-torchvision`` is
-    torchvision's port under a fingerprint of its own; an error says when it is needed."""
+    """The RAFT model that computes optical flow. With ``none``, no flow is computed, and `faceloom add` can add it
+    later. The ``…-torchvision`` values select torchvision's port, which has its own fingerprint; an error message tells
+    you if you need it."""
     scale: float = Field(default=1.0, gt=0, le=1)
-    """Factor by which frames are shrunk for RAFT. The flow is scaled back to the full frame."""
+    """Factor by which frames are downscaled for RAFT. The flow is scaled back to the full frame."""
     iterations: int = Field(default=12, ge=1)
-    """Iterations of RAFT per pair of frames. Fewer are faster and less exact."""
+    """Number of RAFT iterations per pair of frames. Fewer are faster but less accurate."""
     every: int = Field(default=1, ge=1, le=STRIDE, exclude_if=lambda every: every == 1)
-    """RAFT sees every so many frames. Above 1, cheaper methods divide its flow among the pairs in between. That is better
-    for faces that hardly move, and a little worse for quick motion."""
+    """Run RAFT only on every Nth frame. Above 1, cheaper methods distribute its flow over the frame pairs in between.
+    This is more accurate for faces that barely move, and slightly less accurate for fast motion."""
     subtract_camera: bool = Field(default=False, exclude_if=lambda subtract: not subtract)
-    """Whether the camera's motion is subtracted, where the background shows it reliably. Off, the flow is the paper's."""
+    """Whether to subtract the camera's motion where it can be estimated reliably from the background. If false, the
+    flow is computed as in the SkyReels-A1 paper."""
     coarse: bool = Field(default=False, exclude_if=lambda coarse: not coarse)
-    """Saves CPU time: the foreground is found at RAFT's size, and the flow of frames that RAFT skips is refined less."""
+    """Whether to save CPU time by finding the foreground at RAFT's input resolution, and by refining the flow of the
+    frames that RAFT skips less thoroughly."""
     device: Device = "auto"
-    """``auto`` uses a GPU if torch finds one."""
+    """The device that computes the flow. ``auto`` uses a GPU if torch finds one."""
     dtype: Literal["auto", "fp32", "bf16", "tf32"] = Field(default="auto", exclude_if=lambda dtype: dtype == "auto")
-    """Number format of RAFT's convolutions. ``auto`` is bf16 on processors that compute it natively (AMX, AVX512-BF16), and
-    fp32 on others and on GPUs. The flow then differs by about 0.01 px between processors; set fp32 for equal results.
-    ``tf32`` uses the tensor cores of Ampere and later GPUs, and means fp32 elsewhere."""
+    """Precision of RAFT's convolutions. ``auto`` means bf16 on CPUs with native support (AMX, AVX512-BF16), and fp32 on
+    other CPUs and on GPUs. The flow then differs by about 0.01 px between processors; set ``fp32`` for identical
+    results. ``tf32`` uses the tensor cores of Ampere and later GPUs, and means fp32 elsewhere."""
     quick: bool = Field(default=False, exclude_if=lambda quick: not quick)
-    """In fp32 on a CPU, RAFT convolves with fewer multiplications, and takes small frames in larger batches. The flow
-    differs only by rounding."""
+    """Whether RAFT uses convolutions with fewer multiplications, and larger batches for small frames, when it runs in
+    fp32 on a CPU. The flow differs only by rounding errors."""
     batch_pairs: int = Field(default=4, ge=1)
-    """Pairs of frames per batch. More pairs take more memory."""
+    """Number of frame pairs per batch. Larger batches need more memory."""
     threads: int = Field(default=1, ge=1)
-    """CPU threads of torch in a flow worker. On a CPU, the last bits of the flow depend on their number."""
+    """Number of CPU threads that torch uses in a flow worker. On a CPU, the least significant bits of the flow depend
+    on it."""
 
 
 @dataclass(frozen=True)

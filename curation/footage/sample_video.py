@@ -26,16 +26,17 @@ class SampleVideoConfig(Section):
     """How the video of a sample is compressed."""
 
     crf: int = Field(14, ge=0, le=51)
-    """Constant rate factor of x264. 14 is visually lossless; higher values give smaller files."""
+    """The constant rate factor (CRF) of x264. 14 is visually lossless, and higher values produce smaller files."""
     preset: Literal[
         "ultrafast", "superfast", "veryfast", "faster", "fast", "medium", "slow", "slower", "veryslow", "placebo"
     ] = "medium"
-    """Preset of x264. Slower presets give smaller files."""
+    """The x264 preset. Slower presets produce smaller files."""
     quick: bool = Field(False, exclude_if=lambda quick: not quick)
-    """Whether frames are shrunk and audio is encoded in a quicker way, which gives other bytes."""
+    """Whether to use faster methods for downscaling frames and encoding audio. The resulting files are not
+    byte-identical to those of the slower methods."""
     constant_qp: bool = Field(False, exclude_if=lambda constant: not constant)
-    """Whether ``crf`` is a constant quantiser, for which x264 need not look ahead. ``ultrafast`` then also compresses
-    better."""
+    """Whether ``crf`` is used as a constant quantiser (QP), for which x264 needs no lookahead. The preset ``ultrafast``
+    then also compresses better."""
 
     @property
     def _writer_options(self) -> dict[str, Any]:

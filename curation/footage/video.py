@@ -66,24 +66,26 @@ class VideoConfig(Section):
     fps: float = Field(12.0, gt=0)
     """Frame rate of a sample, in frames per second."""
     max_fps: float = Field(16.0, gt=0)
-    """Highest frame rate of a sample. Clips of 3 to 4 s are sampled faster than ``fps``, up to this rate, so that they still
-    fill 49 frames."""
+    """Maximum frame rate of a sample. Videos of 3 to 4 s are sampled faster than ``fps``, up to this rate, so that they
+    still fill 49 frames."""
     max_repeated_share: float = 0.3
-    """Largest share of sampled frames that may repeat the previous one. Frames repeat if the source is slower than
-    ``fps``."""
+    """Maximum fraction of sampled frames that may repeat the previous frame. Frames repeat if the source video's frame
+    rate is below ``fps``."""
     piece_s: float = Field(0.0, ge=0, le=3600, exclude_if=lambda seconds: seconds == 0)
-    """Long clips are cut into pieces of about this many seconds, which are clips of their own, so that many workers share a
-    source. A piece holds a whole number of windows. 0 turns this off."""
+    """Long videos are split into segments of about this many seconds, which are processed separately, so that several
+    workers can share one video. A segment holds a whole number of windows. 0 turns this off."""
     piece_frames: int = Field(0, ge=0, le=100_000, exclude_if=lambda frames: frames == 0)
-    """With ``piece_s``: the exact number of analysed frames in a piece, in place of a whole number of windows. A build with
-    ``--reuse`` sets this if its windows would give other pieces than those that were analysed."""
+    """The exact number of analysed frames in a segment, instead of a whole number of windows. A build with ``--reuse``
+    sets this if its window length would otherwise produce different segments from those that were analysed. Requires
+    ``piece_s``."""
     salvage: bool = Field(False, exclude_if=lambda salvage: not salvage)
-    """Whether damage in a file costs only its seconds, up to the next clean keyframe."""
+    """Whether to use the intact parts of a damaged file. Only the damaged seconds, up to the next clean keyframe, are
+    then rejected."""
     decomb: bool = Field(False, exclude_if=lambda decomb: not decomb)
-    """Whether combing and telecine are looked for in the picture, whatever the file's flags say."""
+    """Whether to detect interlacing and telecine from the frames themselves, regardless of the file's flags."""
     vet: bool = Field(False, exclude_if=lambda vet: not vet)
-    """Whether footage is rejected if it is tagged as slow motion, time-lapse or 3D, lies on its side, or has red and blue
-    swapped; and whether the ledger says which files declare that they are generated."""
+    """Whether to reject footage that is tagged as slow motion, time-lapse or 3D, is sideways, or has its red and blue
+    channels swapped. This also records in the ledger which files declare that they are generated."""
 
 
 _MAX_CLIP_HOURS = 12

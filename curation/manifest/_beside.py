@@ -13,10 +13,12 @@ class BesideConfig(Section):
     """Which files with a video's name ``faceloom build`` reads. ``faceloom curate`` reads none."""
 
     captions: bool = False
-    """Whether a ``.txt`` file is the video's caption."""
+    """Whether a ``.txt`` file with the same name as a video is used as its caption."""
     metadata: bool = Field(False, exclude_if=lambda metadata: not metadata)
-    """Whether captions also come from tables in the folder, JSON, WebDataset keys, and a list's ``prompt`` or ``text``."""
+    """Whether captions are also read from tables in the folder, JSON files, WebDataset keys, and the ``prompt`` or
+    ``text`` column of a video list."""
     by_form: bool = Field(False, exclude_if=lambda by_form: not by_form)
-    """Whether a text is judged by its form: annotations are refused, pronouns only bring a note, and colour codes go."""
+    """Whether to check the form of a text before using it as a caption. Annotations are then not used, pronouns only
+    cause a note, and colour codes are removed."""
     downloads: bool = False
-    """Whether yt-dlp's ``.info.json`` gives the video's licence and address."""
+    """Whether to read a video's licence and URL from yt-dlp's ``.info.json`` file."""

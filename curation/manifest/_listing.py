@@ -12,12 +12,12 @@ class ListingConfig(Section):
     """What ``faceloom build`` lists. Unlike other settings, these may change after a build has begun."""
 
     all_shapes: bool = False
-    """Whether archives, HLS playlists, videos without a suffix and captions in a sibling folder are read."""
+    """Whether to read archives, HLS playlists, videos without a file extension, and captions in a sibling folder."""
     as_shown: bool = Field(False, exclude_if=lambda as_shown: not as_shown)
-    """Whether hidden files and animated pictures are left out, names in zips are read in their own language, and Parquet
-    files and folders named like videos are entered."""
+    """Whether to skip hidden files and animated images, decode file names in ZIP archives with their own code page, and
+    look inside Parquet files and folders that are named like videos."""
     frames_fps: float | None = Field(None, ge=1, le=1000)
-    """The frame rate at which folders of numbered frames are read as videos. Without one, they are not read."""
+    """The frame rate at which folders of numbered frames are read as videos. If it is not set, they are not read."""
 
 
 PLAIN_LISTING = ListingConfig()

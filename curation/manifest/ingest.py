@@ -193,7 +193,7 @@ def _ingest(
     with TemporaryDirectory(prefix="faceloom-ingest-") as scratch:
         spool = _Spool(Path(scratch) / "clips.arrow")
         with (Path(scratch) / "exclusions.csv").open("w+", encoding="utf-8", newline="") as exclusions_stream:
-            clips = iter_with_progress(_iter_clips(entries, tally, exclusions_stream), None, "clip")
+            clips = iter_with_progress(_iter_clips(entries, tally, exclusions_stream), None, "video")
             if name is not None or licence is not None:
                 clips = (_override_name_and_licence(clip, name, licence) for clip in clips)
             spool.write(record_batches(clips))

@@ -20,11 +20,11 @@ class Acoustics(Measure):
     """A measure of whether there is music or noise behind the voice, and whether high frequencies are missing."""
 
     max_music: float | None = Field(None, ge=0, le=1)
-    """Highest score for music. Prompts mention music above 0.8."""
+    """Maximum score for background music, from 0 to 1. Generated prompts mention music if the score is above 0.8."""
     min_snr_db: float | None = None
-    """How far the voice must lie above the background, in dB."""
+    """Minimum level of the voice above the background noise, in dB."""
     min_bandwidth_hz: float | None = Field(None, gt=0, le=SOUND_RATE // 2)
-    """The frequency that the audio must reach. 4500 rejects telephone audio."""
+    """Minimum bandwidth of the audio, in Hz. 4500 rejects telephone audio."""
 
     name = "acoustics"
     statistics = {

@@ -22,7 +22,7 @@ class Backlight(Measure):
     """A measure of the highlights inside the face. Eyes, teeth and the sheen of the skin depend least on the skin tone."""
 
     min_light: float | None = Field(70.0, ge=0, le=255)
-    """Least level, 0 to 255, of the highlights inside the face."""
+    """Minimum brightness of the highlights inside the face, from 0 to 255."""
 
     name = "backlight"
     statistics = {"light": ("levels", "95th percentile of the brightness in the middle of the face")}

@@ -24,7 +24,8 @@ class Company(Measure):
     """A measure of people behind the main person. It misses most of those who face the camera, as the main person does."""
 
     max_share: float | None = Field(0.02, ge=0, le=1)
-    """Largest share of the crop in which they may be found. They usually fill more than is found."""
+    """Maximum fraction of the crop in which people may be detected in the background. They usually cover more than the
+    detected area."""
 
     name = "company"
     revision = 2

@@ -30,11 +30,14 @@ class Cover(Measure):
     """A measure of occlusions of the mouth or the eyes, whether they pass by or stay for the whole take."""
 
     max_time_s: float | None = Field(0.1, ge=0)
-    """Longest time of a window in which the face may be covered. The default forgives one analysed frame."""
+    """Maximum time for which the face may be covered in a window, in seconds. The default tolerates one analysed
+    frame."""
     mouth_share: float = Field(0.25, gt=0, le=1)
-    """A frame counts as covered if more than this share of the mouth seems hidden. Pressed lips reach 0.22."""
+    """A frame counts as covered if more than this fraction of the mouth appears to be hidden. Tightly pressed lips
+    score up to 0.22."""
     eyes_share: float = Field(0.35, gt=0, le=1)
-    """The same for the eyes. 1 allows sunglasses."""
+    """A frame counts as covered if more than this fraction of the eyes appears to be hidden. Set it to 1 to allow
+    sunglasses."""
 
     name = "cover"
     statistics = {"time_s": ("s", "time in which something hides mouth or eyes")}

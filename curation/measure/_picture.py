@@ -61,13 +61,15 @@ class Picture(Measure):
     """A measure of the quality of the face's pixels, whatever resolution and bitrate the file has."""
 
     min_light: float | None = Field(40.0, ge=0, le=255)
-    """Least level, 0 to 255, of the highlights on and around the head."""
+    """Minimum brightness of the highlights on and around the head, from 0 to 255."""
     max_compression: float | None = Field(0.82, ge=0, le=1)
-    """Largest share of the face's structure that compression may have changed."""
+    """Maximum fraction of the face's structure that compression may have altered."""
     max_upscale: float | None = Field(1.5, gt=0)
-    """Most that a sample may enlarge the original of an enlarged video. A higher ``crop.max_upscale`` raises it."""
+    """For a video that was already upscaled, the maximum factor by which a sample may upscale the low-resolution
+    original. A higher ``crop.max_upscale`` raises it."""
     max_blur_px: float | None = Field(3.8, gt=0)
-    """Largest width of the face's finest detail. A sharp face has 1 px, and one that was enlarged four times has 4."""
+    """Maximum blur, measured as the width of the face's finest detail. It is 1 px for a sharp face, and 4 px for one
+    that was upscaled four times."""
 
     name = "picture"
     revision = 2

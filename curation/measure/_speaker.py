@@ -44,9 +44,9 @@ class Speaker(Measure):
     """A measure of whether the person speaks, listens or is silent. It compares everybody's lips with the audio."""
 
     max_listening_s: float | None = Field(None, ge=0)
-    """Longest time of a window in which only another voice may be heard."""
+    """Maximum time in a window during which only someone else is speaking, in seconds."""
     max_overlap_s: float | None = Field(None, ge=0)
-    """Longest time of a window in which a second person in the picture may speak too."""
+    """Maximum time in a window during which a second visible person speaks at the same time, in seconds."""
 
     name = SPEAKER_MEASURE
     revision = TURNS_REVISION

@@ -47,12 +47,13 @@ class Transcription(Measure):
     """A measure that transcribes the speech of each window, with its language and the time of each word."""
 
     model: str = CPU_MODEL
-    """Whisper in the format of transformers: a folder, or an id on the Hugging Face hub."""
+    """A Whisper model in the transformers format: a folder, or an id on the Hugging Face Hub."""
     language: str | None = None
-    """The code of the language that is spoken, such as `en` or `pt`; `zh-Hans` and `zh-Hant` also choose the script of
-    Chinese. By default it is detected."""
+    """The code of the spoken language, such as `en` or `pt`. For Chinese, `zh-Hans` and `zh-Hant` also select the
+    script. By default, the language is detected."""
     keep_signs: bool = Field(False, exclude_if=lambda keep_signs: not keep_signs)
-    """Whether a sign after a space, as in `Et vous ?` or `50 %`, stays with the word before it. New builds turn it on."""
+    """Whether a punctuation mark or symbol that follows a space, as in `Et vous ?` or `50 %`, stays attached to the
+    preceding word. New builds turn this on."""
 
     name = "transcript"
     statistics = {

@@ -51,13 +51,13 @@ class Hands(Measure):
     """A measure of how often a hand is in front of the face. Its settings are part of the section ``occlusion``."""
 
     hands: bool = Field(True, exclude_if=lambda hands: not hands)
-    """Whether networks look for hands in front of the face, twice a second. They also find hands that stay there, which the
-    skin colours do not show. Only windows that pass every other rule are searched."""
+    """Whether to run hand detection twice per second to find hands in front of the face. Unlike the skin colour check,
+    it also finds hands that do not move away. Only windows that pass all other filters are searched."""
     max_hand_share: float = Field(0.2, ge=0, le=1, exclude_if=lambda share: share == 0.2)
-    """Largest share of these frames that may show a hand in front of the face."""
+    """Maximum fraction of the searched frames that may show a hand in front of the face."""
     skim: bool = Field(False, exclude_if=lambda skim: not skim)
-    """Whether every second of these frames is searched first, and the others only if that finds a hand. A hand that stays
-    for less than a second may then be missed."""
+    """Whether hand detection first searches every second one of its frames, and the rest only if it finds a hand. A
+    hand that is visible for less than a second may then be missed."""
 
     name = "hands"
     statistics = {"hand_share": ("share", "share of looks, two a second, that show a hand before the face")}

@@ -21,16 +21,16 @@ class _SkinColourSettings(Section):
     """The thresholds for detecting an occlusion from the skin colours."""
 
     max_point_change: float = Field(20.0, gt=0)
-    """A point on nose, cheeks or chin counts as covered if it differs from its median over the window by more than this many
-    levels (0 to 255). The change of the forehead is subtracted first."""
+    """A point on the nose, cheeks or chin counts as covered if its colour differs from its median over the window by
+    more than this many levels (0 to 255). The change in the forehead's colour is subtracted first."""
     max_point_share: float = Field(0.3, gt=0, lt=1)
-    """A frame counts as occluded if more than this share of the points are covered. In talking heads, this is 0 to 6 % of a
-    window's frames."""
+    """A frame counts as occluded if more than this fraction of the points are covered. In ordinary talking heads, that
+    happens in 0 to 6 % of a window's frames."""
     max_turn_deg: float = Field(12.0, gt=0, exclude_if=lambda turn: turn == 180)
-    """Frames in which the head is turned further than this from its mean, in degrees, do not count as occluded: the light
-    then falls on other parts of the face, which changes their colours, too."""
+    """A frame does not count as occluded if the head is turned more than this many degrees from its mean pose. The
+    light then falls on other parts of the face, which also changes their colours."""
     max_occluded_share: float = Field(0.2, ge=0, le=1)
-    """Largest share of a window's frames that may be occluded."""
+    """Maximum fraction of a window's frames that may be occluded."""
 
 
 class OcclusionConfig(Hands, _SkinColourSettings):

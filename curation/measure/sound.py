@@ -70,35 +70,36 @@ class SoundConfig(Measure):
     """
 
     measure: bool = False
-    """Whether speech is detected, and the lips are compared with the audio. The other settings of this section need it."""
+    """Whether to detect speech and measure lip sync. All other ``sound`` settings require this."""
     min_speech_share: float | None = Field(None, gt=0, le=1)
-    """Smallest share of the shot that must have speech."""
+    """Minimum fraction of the shot that must contain speech."""
     required: bool = Field(False, exclude_if=lambda required: not required)
-    """Whether a clip without audio counts as having no speech, so that ``min_speech_share`` rejects it."""
+    """Whether a video without audio counts as having no speech, so that ``min_speech_share`` rejects it."""
     max_still_lips_share: float | None = Field(None, ge=0, lt=1)
-    """Largest share of the shot that may have speech while the lips are still."""
+    """Maximum fraction of the shot that may contain speech while the lips are still."""
     max_offset_ms: float | None = Field(None, gt=0)
-    """Largest offset between lips and audio, in ms. ``fix_sync`` does not change what is measured."""
+    """Maximum offset between lips and audio, in ms. The offset is measured before ``fix_sync`` corrects it."""
     min_sync_gain: float | None = None
-    """How well lip motion must match the audio. 0.2 is enough to find most dubbing and voices of others; with ``syncnet``,
-    use 3."""
+    """Minimum score for how well the lip motion matches the audio. 0.2 is enough to detect most dubbing and other
+    people's voices; with ``syncnet``, use 3."""
     fix_sync: bool = False
-    """Whether the audio of a sample is shifted if the lips are out of sync."""
+    """Whether to shift the audio of a sample if it is out of sync with the lips."""
     max_unfixed_ms: float | None = Field(None, gt=0, exclude_if=lambda most: most is None)
-    """With ``fix_sync``: a larger offset, in ms, is fixed even if ``sync_gain`` is below 0.3, so that none that was measured
-    stays in a sample."""
+    """An offset larger than this, in ms, is corrected even if ``sync_gain`` is below 0.3, so that no larger measured
+    offset remains in a sample. Requires ``fix_sync``."""
     sync_fit: str | None = None
-    """A file that ``faceloom calibrate --sync`` has made from your own footage, to compare lips and audio with. All workers
-    must be able to read it."""
+    """A lip-sync model that ``faceloom calibrate --sync`` has fitted to your own footage. All workers must be able to
+    read the file."""
     syncnet: bool = False
-    """Whether SyncNet compares lips and audio instead, from a file that you supply. ``min_sync_gain`` is then a limit for its
-    confidence."""
+    """Whether to measure lip sync with SyncNet, whose weights you must supply. ``min_sync_gain`` is then a threshold on
+    SyncNet's confidence."""
     own_turns: bool = Field(False, exclude_if=lambda own_turns: not own_turns)
-    """Whether the statistics cover only the person's turn, not the shot, so that the turns of a dialogue pass. A window with
-    another voice then has only ``speech_share``; the measure ``speaker`` has limits for it."""
+    """Whether the statistics cover only the person's own speaking turn instead of the whole shot, so that the turns of
+    a dialogue pass. A window that contains another voice then has only ``speech_share``; filter such windows with the
+    measure ``speaker``."""
     allow_silent: bool = Field(False, exclude_if=lambda allow_silent: not allow_silent)
-    """Whether a window passes if its person is silent, or only listens. It has none of these statistics, and
-    ``measures.speaker.max_listening_s`` spares it. ``build --silent-share`` sets this."""
+    """Whether a window passes if the person is silent or only listening. Such a window has no ``sound`` statistics, and
+    is exempt from ``measures.speaker.max_listening_s``. ``build --silent-share`` turns this on."""
 
     name = "sound"
     statistics = {

@@ -37,12 +37,13 @@ class TextConfig(Measure):
     """The measure of text in the image, with its settings. It runs only if one of these settings is given."""
 
     look: bool = False
-    """Whether networks look for text once a second, in windows that pass every other rule. A limit switches that on, too."""
+    """Whether to run text detection once per second, in windows that pass all other filters. Setting either threshold
+    also turns this on."""
     max_share: float | None = Field(None, ge=0, le=1)
-    """Largest share of the crop that text may cover. 0.001 rejects captions and most logos, 0.01 only larger text. Signs and
-    print on clothes count, too."""
+    """Maximum fraction of the crop that text may cover. 0.001 rejects on-screen captions and most logos, and 0.01
+    rejects only larger text. Signs and prints on clothing count too."""
     max_face_share: float | None = Field(None, ge=0, le=1)
-    """Largest share of the face's box that text may cover."""
+    """Maximum fraction of the face's bounding box that text may cover."""
 
     name = "text"
     statistics = {

@@ -34,15 +34,15 @@ class Phrase(Section):
     """
 
     text: _Captions
-    """A caption in English, or a list of them: ``a photo of a person wearing sunglasses``."""
+    """A caption in English, or a list of captions, such as ``a photo of a person wearing sunglasses``."""
     against: _Captions = ("a photo of a person",)
-    """The captions of the images that you do not mean."""
+    """Captions that describe the images that should not match."""
     of: Literal["face", "frame"] = "face"
-    """The aligned face, or the whole cropped frame."""
+    """Whether to score the aligned ``face`` or the whole cropped ``frame``."""
     min: float | None = Field(None, ge=0, le=1)
-    """Lowest score that is kept."""
+    """Minimum score. Windows with a lower one are rejected."""
     max: float | None = Field(None, ge=0, le=1)
-    """Highest score that is kept."""
+    """Maximum score. Windows with a higher one are rejected."""
 
 
 _DRAWN_FACE_PHRASE = Phrase(
@@ -64,11 +64,12 @@ class Words(Measure):
     """
 
     max_drawn: float | None = Field(None, ge=0, le=1)
-    """Highest score for "a drawing or computer graphics, not a photograph" that is kept. Try 0.25."""
+    """Maximum score for the face being a drawing or computer graphics instead of a photograph. Try 0.25."""
     phrases: dict[str, Phrase] = Field(default_factory=dict)
-    """Your own phrases, by name. Each is a text, or has `text`, `against`, `of` (face or frame), `min` and `max`."""
+    """Your own phrases for SigLIP to score, by name. Each is either a text, or a mapping with the keys `text`,
+    `against`, `of` (face or frame), `min` and `max`."""
     model: str = FaceConfig().siglip_model
-    """SigLIP with its text tower and `tokenizer.json`: a folder, or an id on the Hugging Face hub."""
+    """A SigLIP model that includes its text tower and `tokenizer.json`: a folder, or an id on the Hugging Face Hub."""
 
     memory_gib = 4.0
     window_s = 30.0

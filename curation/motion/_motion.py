@@ -29,39 +29,39 @@ class MotionConfig(Section):
     """
 
     mode: Literal["any", "all"] = "any"
-    """``any``: the head, the mouth or the expression must move. ``all``: the head must move, and also the mouth or the
-    expression, as the paper literally says."""
+    """Which motion is required. With ``any``, the head, the mouth or the expression must move. With ``all``, the head
+    must move, and so must the mouth or the expression; this is the literal reading of the SkyReels-A1 paper."""
     own: bool = Field(False, exclude_if=lambda own: not own)
-    """Whether only the person's own motion counts: not the camera's motion, and not the noise of the landmarks while the
+    """Whether to count only the person's own motion, ignoring camera motion and the jitter of the landmarks while the
     mouth is still."""
     measure_noise: bool = Field(False, exclude_if=lambda measure: not measure)
-    """With ``own``: whether that noise is measured. If not, it is guessed from the face's size and brightness, which asks
-    more of dark skin."""
+    """Whether to measure the jitter of the landmarks. If false, it is estimated from the face's size and brightness,
+    which makes the filter stricter for dark skin. Requires ``own``."""
     min_head_range_deg: float = Field(8.0, gt=0)
     """Minimum motion of the head, in degrees: the largest of the ranges of yaw, pitch and roll."""
     min_mouth_aspect_range: float = Field(0.18, gt=0)
-    """Minimum motion of the mouth: range of the inner lips' height over their width. Any of the three limits for the mouth is
-    enough."""
+    """Minimum motion of the mouth, measured as the range of the inner lips' height divided by their width. Reaching any
+    one of the three mouth thresholds is enough."""
     min_lip_gap_range_cm: float = Field(0.8, gt=0)
-    """Minimum motion of the mouth: range of the gap between the lips, in cm."""
+    """Minimum motion of the mouth, measured as the range of the gap between the lips, in cm."""
     min_jaw_open_range: float = Field(0.31, gt=0)
-    """Minimum motion of the mouth: range of the blendshape jawOpen."""
+    """Minimum motion of the mouth, measured as the range of the blendshape jawOpen."""
     min_expression_activity: float = Field(0.045, gt=0)
-    """Minimum motion of the expression: mean deviation of all blendshapes over time."""
+    """Minimum change of expression, measured as the mean deviation of all blendshapes over time."""
     min_expression_strength: float | None = Field(None, ge=0, exclude_if=lambda least: least is None)
-    """Minimum strength of the expression, whether it moves or is held. It applies in either ``mode``. A new build always
-    measures the strength; ``curate`` does so with any minimum, even 0."""
+    """Minimum intensity of the expression, whether it changes or is held. It applies in either ``mode``. A new build
+    always measures the intensity; ``curate`` measures it only if this is set, even to 0."""
     max_yaw_deg: float = 45.0
-    """How far the head may turn to the side, in degrees. 95 % of the frames must be below the limit."""
+    """Maximum yaw (turning the head to the side), in degrees. 95 % of the frames must be below it."""
     max_held_yaw_deg: float | None = Field(None, ge=0, exclude_if=lambda held: held is None)
-    """How far the head may stay turned to the side, in degrees. It must come back below the limit in 10 % of the frames."""
+    """Maximum sustained yaw, in degrees. At least 10 % of the frames must be below it."""
     max_pitch_deg: float = 30.0
-    """How far the head may nod from its median pitch, in degrees, in 95 % of the frames. The median itself may be this far
-    from level."""
+    """Maximum difference between the head's pitch (nodding) and its median pitch, in degrees. 95 % of the frames must
+    be below it. The median itself may also differ from level by this much."""
     max_roll_deg: float = 30.0
-    """How far the head may tilt to the side, in degrees, in 95 % of the frames."""
+    """Maximum roll (tilting the head to the side), in degrees. 95 % of the frames must be below it."""
     max_speed_deg_s: float = 240.0
-    """How fast the head may turn, in degrees per second, in 95 % of the frames."""
+    """Maximum rotation speed of the head, in degrees per second. 95 % of the frames must be below it."""
 
 
 _DEFAULTS = MotionConfig()

@@ -22,8 +22,9 @@ _NODE = {"CPU": 64.0, "memory": 512.0 * 2**30}
 _TARGETS = ("musubi", "ltx2")
 
 _INTRODUCTION = """\
-Change a setting with `--set KEY=VALUE`, or in a file for `--config`, under the name of its command.
-`build` reads the part `curate`:
+This page lists every setting of each command.
+Change one with `--set KEY=VALUE`, or put it under the command's name in a YAML file that you pass to `--config`.
+`build` reads the section `curate`:
 
 ```yaml
 extends: cpu            # optional: a packaged config from configs/
@@ -32,18 +33,20 @@ curate:
     max_yaw_deg: 35
 ```
 
-`faceloom settings COMMAND` prints these lists, with the values that your options and hardware give."""
+`faceloom settings COMMAND` prints the same lists, with the values for your options and hardware."""
 _OF_CURATION = """\
-The two commands have the same settings, but [other defaults](../project/curate.md).
-An empty cell under `curate` means the same value as for `build`.
+The two commands have the same settings, but [different defaults](../project/curate.md).
+An empty cell under `curate` means that the value is the same as for `build`.
+A *window* is a candidate time span, which becomes a sample if it passes all filters.
+A short name in a description, such as `find`, refers to a setting in the same section.
 `add` and `measure` read some of these settings too."""
 _OF_EFFECTS = """\
-A threshold can be checked again on the ledger.
-A setting that changes a measurement makes the statistics that depend on it stale, so they count as not measured.
+A changed threshold can be evaluated from the statistics in the ledger, without processing the videos again.
+A setting that changes a measurement makes the statistics that depend on it stale, so they are treated as missing.
 [`apply`](../guides/audit.md#apply-stricter-thresholds) refuses settings that change only the samples."""
 _OF_HISTORY = """\
-These settings are fixes and speed-ups, not choices.
-They keep working, so that begun builds, repairs and plain `curate` keep their results."""
+These settings turn on bug fixes and speed-ups, so you should not need to change them.
+They exist so that builds started by earlier versions, repairs and plain `curate` still produce the same results."""
 _KINDS = {"threshold": "a threshold", "measurement": "a measurement", "sample": "the samples", "nothing": "nothing"}
 
 
@@ -67,10 +70,10 @@ def page() -> Iterator[str]:
     meanings = _Meanings()
     *choices, history = _of_curation(meanings)
     yield from choices
-    yield from ("## What --for sets", "The settings in which two typical targets differ from a plain build.")
+    yield from ("## What --for sets", "`--for` changes these settings, shown here for two typical trainers.")
     yield _of_targets()
     yield from ("## What a change affects", _OF_EFFECTS)
-    yield table(("settings", "change", "because each", "stale only if"), _of_effects())
+    yield table(("settings", "what they change", "because each", "stale only if"), _of_effects())
     for command, model in _CONFIGS.items():
         if command != "curate":
             yield f"## {command}"
@@ -98,7 +101,7 @@ def _of_curation(meanings: _Meanings) -> Iterator[str]:
         build = _value(cpu) if cpu == gpu else f"{_value(cpu)}; with GPUs {_value(gpu)}"
         if cpu == gpu == setting.value:
             return f"`{setting.key}`", build, "", meaning
-        build = "fits the hardware" if setting.key.startswith("run.") else build
+        build = "depends on the hardware" if setting.key.startswith("run.") else build
         return f"`{setting.key}`", build, _value(setting.value), meaning
 
     headings = "setting", "`build`", "`curate`", "meaning"

@@ -31,15 +31,15 @@ class _DatasetGroup(TyperGroup):
         command = super().get_command(ctx, cmd_name)
         if command is None:
             names = ", ".join(name for name, subcommand in self.commands.items() if not subcommand.hidden)
-            raise UserError(f"there is no dataset {cmd_name!r}; choose one of: {names}")
+            raise UserError(f"unknown dataset {cmd_name!r}; choose one of: {names}")
         return command
 
 
 group = typer.Typer(
     name="ingest",
     cls=_DatasetGroup,
-    help="List the clips of a dataset in a manifest, with its people, labels and licence. `faceloom build` "
-    "takes one manifest or several.",
+    help="Write a manifest: a Parquet file that lists a dataset's videos with their people, labels and licence. Pass "
+    "one or more manifests to `faceloom build`.",
     epilog="Example: faceloom ingest demo --root demo-videos --out demo.parquet",
     no_args_is_help=True,
 )
@@ -50,30 +50,45 @@ def _make_ingest_command(dataset: Dataset) -> Callable[..., None]:
     # Only a folder of videos and a table may be given as a URL.
     parse_root = location if dataset in (FOLDER, LIST) else local_path
     if dataset is LIST:
-        root_option = typer.Option("--table", metavar="FILE", parser=parse_root, help=f"The list: {dataset.layout}.")
+        root_option = typer.Option(
+            "--table", metavar="FILE", parser=parse_root, help=f"The video list: {dataset.layout}."
+        )
     else:
         root_option = typer.Option(
-            "--root", metavar="DIR", parser=parse_root, help=f"Folder of the dataset: {dataset.layout}."
+            "--root", metavar="DIR", parser=parse_root, help=f"The dataset's folder. Layout: {dataset.layout}."
         )
 
     def command(
         root: Annotated[Path, root_option],
         out: Annotated[
             Path,
-            typer.Option("--out", metavar="MANIFEST", parser=location, help="Parquet file to write: a path or URL."),
+            typer.Option(
+                "--out",
+                metavar="MANIFEST",
+                parser=location,
+                help="Path or URL of the manifest to write, as a Parquet file.",
+            ),
         ],
         name: Annotated[
             str | None,
-            typer.Option("--dataset", help="Name to record instead of the dataset's own.", show_default=False),
+            typer.Option(
+                "--dataset",
+                help="Dataset name to record in the manifest, instead of the default name.",
+                show_default=False,
+            ),
         ] = None,
         licence: Annotated[
             str | None,
-            typer.Option(help=f"Licence to record in every sample instead of the dataset's own ({dataset.licence})."),
+            typer.Option(
+                help=f"Licence to record in every sample, instead of the dataset's default ({dataset.licence})."
+            ),
         ] = None,
         exclusions: Annotated[
             Path | None,
             typer.Option(
-                metavar="FILE", parser=local_path, help="CSV file to write, with everything that was left out and why."
+                metavar="FILE",
+                parser=local_path,
+                help="Write a CSV file that lists every skipped file or row, with the reason.",
             ),
         ] = None,
         as_json: AsJson = False,
@@ -82,12 +97,15 @@ def _make_ingest_command(dataset: Dataset) -> Callable[..., None]:
             bool,
             typer.Option(
                 "--all-shapes",
-                help="Read archives, HLS playlists and videos without a suffix, even if there are other videos.",
+                help="Also read archives, HLS playlists and videos without a file extension. By default, these are "
+                "read only if there are no other videos.",
             ),
         ] = False,
         frames_fps: Annotated[
             float | None,
-            typer.Option(metavar="FPS", min=1, max=1000, help="Read folders of numbered frames at this rate."),
+            typer.Option(
+                metavar="FPS", min=1, max=1000, help="Read folders of numbered frames as videos with this frame rate."
+            ),
         ] = None,
     ) -> None:
         from faceloom.curation.manifest.ingest import ingest
@@ -107,14 +125,17 @@ def _make_ingest_command(dataset: Dataset) -> Callable[..., None]:
         if as_json:
             print_json(asdict(report))
             return
-        typer.echo(f"{out}: {pluralize(report.clips, 'clip')}, {report.duplicates} of them identical to an earlier one")
+        typer.echo(
+            f"{out}: {pluralize(report.clips, 'video')}, {report.duplicates} of them identical to an earlier one"
+        )
         for line in report.ignored_lines():
             typer.echo(line)
         for line in report.warning_lines():
             typer.echo(line, err=True)
         if dataset not in (FOLDER, LIST, DEMO):
             typer.echo(
-                "note: give `build` the manifests of all your corpora, so that it finds people and copies across them"
+                "note: pass the manifests of all your corpora to one `build`, so that it can match people and "
+                "duplicates across them"
             )
         typer.echo(f"next: {_suggest_build(out)}")
 
@@ -136,14 +157,14 @@ def _make_ingest_command(dataset: Dataset) -> Callable[..., None]:
 def _suggest_build(manifest: Path) -> str:
     """Return the ``faceloom build`` command for a manifest, or advice to rename it if its suffix is not ``.parquet``."""
     if manifest.suffix.lower() != ".parquet":
-        return f"give {manifest} the suffix .parquet, by which `faceloom build` knows a manifest"
+        return f"rename {manifest} to end in .parquet, because `faceloom build` recognises a manifest by that extension"
     return format_command("build", manifest, "--out", find_free_name(f"{manifest.stem}-build"))
 
 
 def _format_example(dataset: Dataset) -> str:
     """Return the example that ends the help of a dataset's subcommand."""
     options_text = (
-        "--table clips.csv --out clips.parquet"
+        "--table videos.csv --out videos.parquet"
         if dataset is LIST
         else f"--root {dataset.name}-videos --out {dataset.name}.parquet"
     )
@@ -158,7 +179,7 @@ def _get_command_name(dataset: Dataset) -> str:
 for _dataset in DATASETS:
     group.command(
         _get_command_name(_dataset),
-        help=f"{_dataset.summary}\n\nFrom {_dataset.origin}.",
+        help=f"{_dataset.summary}\n\nSource: {_dataset.origin}.",
         epilog=_format_example(_dataset),
     )(_make_ingest_command(_dataset))
 group.command(LIST.name, hidden=True)(_make_ingest_command(LIST))  # The former name of `table` still works.

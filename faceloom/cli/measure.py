@@ -28,17 +28,21 @@ def measure(
         typer.Option(
             metavar="FILE",
             parser=local_path,
-            help="Table with video or clip_id, and columns to add: CSV, Excel, JSON or Parquet. "
-            "A bare list of names adds one column, which is true for them.",
+            help="Join this table (CSV, Excel, JSON or Parquet) to the dataset. It needs a column video or clip_id, "
+            "and its other columns are added. A plain list of names adds one boolean column, which is true for "
+            "the listed videos.",
         ),
     ] = None,
     name: Annotated[
-        str | None, typer.Option("--name", metavar="NAME", help="Store the table under this name. Default: the file's.")
+        str | None,
+        typer.Option("--name", metavar="NAME", help="Store the table under this name. Default: the file's name."),
     ] = None,
     columns: Annotated[
         list[str] | None,
         typer.Option(
-            "--column", metavar="HEADING[=NAME]", help="Add only these columns of the table. May be repeated."
+            "--column",
+            metavar="HEADING[=NAME]",
+            help="Add only this column of the table, optionally under another name. Can be repeated.",
         ),
     ] = None,
     texts: Annotated[
@@ -46,7 +50,8 @@ def measure(
         typer.Option("--text", metavar="HEADING", help="Read this column as text, even if it looks like numbers."),
     ] = None,
     skip_unknown: Annotated[
-        bool, typer.Option("--skip-unknown", help="Skip rows of the table whose video or clip is not in the dataset.")
+        bool,
+        typer.Option("--skip-unknown", help="Skip rows of the table that match no video or sample in the dataset."),
     ] = False,
     replace: Annotated[
         bool, typer.Option("--replace", help="Replace the stored values of this measure or table.")
@@ -55,21 +60,21 @@ def measure(
     address: RayAddress = None,
     log_file: LogFile = None,
 ) -> None:
-    """Add columns to the ledger of a finished dataset: measure its samples, or join a table.
+    """Add columns to a finished dataset, by running a measure on its samples or by joining a table.
 
-    The columns work in `audit sql`, on the audit page, and in the --where of `shards repack` and `export-clips`.
-    Measures take the settings measures.* and run.face.* of `faceloom curate`. The same command resumes.
+    A measure is a plug-in that computes statistics of each sample. The new columns are added to the ledger, the table of
+    per-video results. You can use them in `audit sql`, on the audit page, and in the --where option of `shards repack` and
+    `export-clips`. Measures use the settings measures.* and run.face.* of `faceloom curate`. To resume an interrupted run,
+    run the same command again.
     """
     if bool(measures) == (table is not None):
-        raise UserError("give either --measure FILE.py:CLASS or --table FILE")
+        raise UserError("pass either --measure FILE.py:CLASS or --table FILE")
     measure_options = {"--config": source, "--set": overrides, "--address": address, "--log-file": log_file}
     table_options = {"--name": name, "--column": columns, "--text": texts, "--skip-unknown": skip_unknown}
     if misplaced_options := [
         option for option, value in (table_options if measures else measure_options).items() if value
     ]:
-        raise UserError(
-            f"{misplaced_options[0]} works only with {'--table' if measures else '--measure'}; leave it out"
-        )
+        raise UserError(f"{misplaced_options[0]} works only with {'--table' if measures else '--measure'}; remove it")
     if table is None:
         from faceloom.managing.adding._columns.api import run_measure_plans
         from faceloom.managing.adding._columns.plan import prepare_measure_plans

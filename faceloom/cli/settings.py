@@ -46,7 +46,10 @@ _CONFIGS = {
 def settings(
     command: Annotated[
         Literal["build", "curate", "encode", "train", "animate", "evaluate", "pairs"],
-        typer.Argument(help="Command whose settings to list. `add` uses those of `curate`, `app` those of `animate`."),
+        typer.Argument(
+            help="The command whose settings to list. `add` uses the settings of `curate`, and `app` uses those of "
+            "`animate`."
+        ),
     ],
     source: ConfigSource = None,
     overrides: Overrides = None,
@@ -60,10 +63,11 @@ def settings(
     fps: Fps = None,
     silent_share: SilentShare = None,
 ) -> None:
-    """List every setting of a command, one per line: KEY=VALUE as --set takes it, and its meaning.
+    """List all settings of a command, with their values and descriptions.
 
-    The values are the defaults, unless --config and --set change them. For `build`, they are what a new build with the same
-    options would use on this machine, or on the cluster at --address.
+    Each line shows one setting as KEY=VALUE, in the form that --set accepts. The values are the defaults, unless you
+    change them with --config or --set. For `build`, they are the values that a new build with the same options would use
+    on this machine, or on the cluster at --address.
     """
     if measures and command not in ("build", "curate"):
         raise UserError("--measure adds settings to build and curate only; run: faceloom settings build --measure …")
