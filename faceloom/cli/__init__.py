@@ -8,7 +8,9 @@ The exit code is 0 for success, 1 if a check did not pass, 2 for wrong use or ba
 SIGTERM.
 """
 
+import inspect
 import logging
+import re
 import signal
 import sys
 from collections.abc import Sequence
@@ -63,8 +65,8 @@ logger = logging.getLogger("faceloom.command")
 
 _COMMANDS_BY_PANEL = {
     "Start here": ("build", "ingest", "review", "demo", "doctor"),
-    "Check and extend a dataset": ("add", "measure", "captions", "status", "verify"),
-    "See why clips were kept or dropped": ("audit", "explain", "what-if", "calibrate", "inspect", "landmarks"),
+    "Check a dataset, or add data to it": ("add", "measure", "captions", "status", "verify"),
+    "Find out why footage was kept or rejected": ("audit", "explain", "what-if", "calibrate", "inspect", "landmarks"),
     "Manage and export a dataset": ("export-clips", "shards", "people", "takedown"),
     "Train and animate": ("encode", "train", "export", "animate", "app", "evaluate"),
     "Models and settings": ("models", "settings"),
@@ -95,7 +97,8 @@ class _TaskPanelGroup(TyperGroup):
         """
         if cmd_name == "search" and not ctx.resilient_parsing:
             raise UserError(
-                "to search by words, run `faceloom add DIR search` once, and press F in `faceloom review DIR`"
+                "there is no `search` command; to search a dataset by text, run `faceloom add DIR search` once, then "
+                "press F in `faceloom review DIR`"
             )
         return super().get_command(ctx, cmd_name)
 
@@ -171,7 +174,7 @@ def _run(arguments: Sequence[str] | None) -> None:
             _report_problem("error", missing_dependency_message)
             sys.exit(2)
         if "No usable temporary directory" in str(error):
-            _report_problem("error", "no folder for temporary files can be written; set TMPDIR to one that can")
+            _report_problem("error", "cannot write temporary files; set TMPDIR to a writable folder")
             sys.exit(2)
 
         # An error that no storage library raised is unexpected, so it keeps its traceback. It is logged for JSON logs
@@ -191,6 +194,7 @@ def _build_command() -> Any:
     """Return the cached root command of :data:`app`, with Faceloom's changes to help texts and argument parsing."""
     command = typer.main.get_command(app)
     _show_plain_flags(command)
+    _unwrap_help(command)
     warn_on_repeated_options(command)
     if WINDOWS:
         _refuse_all_but_help(command)
@@ -228,6 +232,18 @@ def _show_plain_flags(command: Any) -> None:
             parameter.metavar = ""
     for subcommand in getattr(command, "commands", {}).values():
         _show_plain_flags(subcommand)
+
+
+def _unwrap_help(command: Any) -> None:
+    """Join the lines of each paragraph in the help of a command and its subcommands.
+
+    Typer keeps a docstring's line breaks, which leaves ragged lines in a narrower terminal. Indented lines, such as
+    code, and the items of a list stay on their own lines.
+    """
+    if command.help:
+        command.help = re.sub(r"(?m)^(\S.*)\n(?=\S)(?!- )", r"\1 ", inspect.cleandoc(command.help))
+    for subcommand in getattr(command, "commands", {}).values():
+        _unwrap_help(subcommand)
 
 
 def _report_problem(label: str, message: str) -> None:

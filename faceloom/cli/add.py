@@ -10,14 +10,15 @@ from faceloom.cli.options import ConfigSource, DatasetFolder, LogFile, Overrides
 commands = typer.Typer()
 
 
-@commands.command("add", epilog="Example: faceloom add talks flow face-tokens")
+@commands.command("add", epilog="Example: faceloom add talks colour.py:Colour")
 def add(
     dataset: DatasetFolder,
     layers: Annotated[
         list[str],
         typer.Argument(
             metavar="LAYER...",
-            help="What to add: flow, face-tokens, or both; search; or your own layers, each as FILE.py:CLASS.",
+            help="What to add: your own layers, each as FILE.py:CLASS; `flow`, `face-tokens` or both; or `search`. "
+            "Each of these three groups needs a separate command.",
         ),
     ],
     source: ConfigSource = None,
@@ -30,18 +31,49 @@ def add(
         typer.Option(
             "--phrase",
             metavar="NAME=TEXT",
-            help="Keep the search for TEXT as the column search_NAME; NAME= removes it. May be repeated.",
+            help="With `search`, store how well each sample matches TEXT in the column search_NAME. Pass NAME= "
+            "without a text to remove the column. Can be repeated.",
         ),
     ] = None,
     replace: Annotated[
-        bool, typer.Option("--replace", help="Discard your own stored layer, and compute it again.")
+        bool,
+        typer.Option(
+            "--replace",
+            help="Delete the stored arrays of your own layer and compute them again. Required after you change its "
+            "code or settings.",
+        ),
     ] = False,
 ) -> None:
-    """Add optical flow, SigLIP face tokens, vectors for search or your own arrays to a finished dataset, from its shards.
+    """Add a layer (extra arrays for each sample) to a finished dataset: your own, optical flow or face tokens.
 
-    The settings are those of `faceloom curate`. Like `faceloom build`, it fits workers and a new flow to the hardware.
-    Search takes measures.search.model, run.face.* and run.measure.gpus; later builds extend it.
-    Your own subclass of faceloom.Layer takes layers.NAME.*, run.face.* and run.measure.gpus.
+    To add your own layer, subclass faceloom.Layer. For example, save this as colour.py:
+
+        from faceloom import Layer
+        class Colour(Layer):
+            # name: (dtype, shape, description)
+            arrays = {"rgb": ("float32", ("frames", 3), "mean colour")}
+            def __call__(self, window):
+                frames = window.frames(per_s=None)  # uint8, T x 480 x 720 x 3
+                return {"rgb": frames.mean(axis=(1, 2))}
+
+    Then run `faceloom add talks colour.py:Colour`. The array becomes the field `colour.rgb`, named after the class in
+    snake case. Read it with `faceloom.open("talks").torch(["colour.rgb"])`.
+
+    The class is called once per sample. `window` also has `landmarks(per_s=None)` and `audio()`; `per_s=None` means
+    every frame. In a shape, "frames" stands for the number of frames. To use a model, return it from a method
+    `load(self, device)` and access it as `self.loaded`. Annotated attributes are settings, which you can change with
+    --set layers.NAME.KEY=VALUE. For details, see `help(faceloom.Layer)` or docs/guides/features.md.
+
+    The built-in layers are `flow` (optical flow) and `face-tokens` (SigLIP features of the face). They use the settings
+    of `faceloom curate`. As in `faceloom build`, the number of workers and the defaults for a new flow layer depend on
+    the hardware.
+
+    `search` stores embeddings for searching the samples by text, and later builds keep them up to date. Its model is
+    set by measures.search.model. The workers for `search` and for your own layers are configured by run.face.* and
+    run.measure.gpus.
+
+    Everything is computed from the dataset's shards, so the source videos are not needed. To resume an interrupted run,
+    or to process samples that were added later, run the same command again.
     """
     from faceloom.building._adding import AddRequest, run_add
 

@@ -14,7 +14,10 @@ commands = typer.Typer()
 
 @commands.command("card", epilog="Example: faceloom card talks")
 def card(dataset: DatasetFolder) -> None:
-    """Write a dataset's README.md, with sources, licences, rules and counts. Hugging Face `datasets` needs it."""
+    """Write the dataset card, a README.md that lists the sources, licences, filters and sample counts.
+
+    Hugging Face `datasets` needs this file to load the dataset.
+    """
     from faceloom._takedown.beside import BuildOutputs
     from faceloom.curation._card.card import update_card
     from faceloom.exports._packing.card import refresh_cards
@@ -30,7 +33,7 @@ def card(dataset: DatasetFolder) -> None:
     with lease_for_writing(dataset, "card"):
         # A card that somebody else wrote or edited is left alone. `update_card` then warns, and returns False.
         if not update_card(dataset):
-            raise UserError(f"the card of {dataset} was not written")
+            raise UserError(f"the dataset card (README.md) of {dataset} was not written")
     typer.echo(dataset / CARD_NAME)
     if (export := BuildOutputs.from_dataset(dataset).export) and refresh_cards(dataset, export):
         typer.echo(export / CARD_NAME)

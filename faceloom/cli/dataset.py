@@ -56,17 +56,22 @@ def verify(
         list[str] | None,
         typer.Option(
             metavar="NAME",
-            help="Accept that this file or folder is lost, such as decisions.jsonl. What it kept out "
-            "of training returns. For shards, the damaged blocks are emptied. For layers, analysis and "
-            "dataset.json, what is damaged is deleted. layers/NAME and measures/NAME are deleted whole. "
-            "For derivatives, the dataset forgets the exports, repacks and runs that are no longer there.",
+            help="Instead of verifying, accept the loss of a file or folder of the dataset, such as decisions.jsonl. "
+            "Samples that this file excluded from training are included again. Some names have a special "
+            "effect: `shards` removes all samples of the damaged shards; `layers`, `analysis` and "
+            "`dataset.json` delete the damaged files; `layers/NAME` and `measures/NAME` delete that whole layer "
+            "or measure; `derivatives` removes the records of exports, repacks and training runs that no longer "
+            "exist.",
         ),
     ] = None,
     address: RayAddress = None,
 ) -> None:
-    """Recompute every checksum, shape and position in a dataset. Exits with 1 and names every difference.
+    """Check a dataset for damaged or missing files.
 
-    It also checks an export for webdataset, alone or in a build. For other exports, it names the command that does.
+    This verifies every checksum, array shape and index entry. If there are problems, it lists them and exits with 1.
+
+    An export made with --for webdataset is checked too, whether you pass the export or its build. For other exports,
+    this prints the command that checks them.
     """
     from faceloom.shards._format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
     from faceloom.shards._side_tables.analysis import list_analysed_parts
@@ -108,7 +113,7 @@ def verify(
             if num_analysed_blocks
             else ""
         )
-        details += f"; so are the shards of {export_folder}" if has_export and not unchecked_message else ""
+        details += f"; the shards of {export_folder} are intact too" if has_export and not unchecked_message else ""
         text_console().print(f"{dataset}: every {'shard' if is_export else 'file'} is intact{details}", soft_wrap=True)
 
 
@@ -144,7 +149,7 @@ def _advise_repair(dataset: Path, damaged_files: list[str]) -> str:
     from faceloom.shards.dataset import DatasetRecord
 
     if any(map(is_block_file, damaged_files)) and is_repairable(DatasetRecord.load(dataset)):
-        return "; to make the damaged blocks again, run the same `build` or `curate` command with --repair"
+        return "; to rebuild the damaged files, run the same `build` or `curate` command with --repair"
     return ""
 
 
@@ -193,23 +198,28 @@ def _accept_losses(dataset: Path, names: list[str]) -> None:
 
                 emptied_text = pluralize(len(empty_damaged_blocks(dataset)), "damaged block")
                 typer.echo(
-                    f"emptied {emptied_text}; `build` or `curate` adds the footage that is still there", err=True
+                    f"emptied {emptied_text}; run `build` or `curate` again to add the videos that are still available",
+                    err=True,
                 )
                 continue
             if name == DERIVATIVES_FOLDER:
                 from faceloom._takedown.derivatives.finding import prune_derivative_entries
 
                 forgotten_names = ", ".join(prune_derivative_entries(dataset))
-                takedown_warning = "takedowns find what was made from these only if you name it"
+                takedown_warning = (
+                    "a takedown will no longer find these, or anything made from them, unless you pass their paths"
+                )
                 typer.echo(
                     f"forgot {forgotten_names}; {takedown_warning}"
                     if forgotten_names
-                    else "all derivatives are still there",
+                    else "nothing to forget: all recorded exports, repacks and runs still exist",
                     err=True,
                 )
                 continue
             lost_files = forget_lost_files(dataset, name)
-            typer.echo(f"{name} is accepted as it is, with {pluralize(len(lost_files), 'lost file')}", err=True)
+            typer.echo(
+                f"{name}: accepted in its current state, with {pluralize(len(lost_files), 'lost file')}", err=True
+            )
 
 
 @commands.command("status", epilog="Example: faceloom status talks --clips")
@@ -222,12 +232,13 @@ def status(
             help="Folder or URL of a build, a dataset, an export or a training run.",
         ),
     ],
-    clips: Annotated[bool, typer.Option("--clips", help="List every clip with its outcome.")] = False,
+    clips: Annotated[bool, typer.Option("--clips", help="List every input video or segment with its outcome.")] = False,
     as_json: AsJson = False,
 ) -> None:
-    """Show whether a run is running, stopped, failed or complete, what it is doing, and the outcomes of the clips.
+    """Show the state and progress of a build, an export or a training run.
 
-    For a training run, show its step, its loss and its last validation.
+    The state is running, stopped, failed or complete. For a dataset, this also shows how many videos were kept,
+    rejected or could not be processed. For a training run, it shows the step, the loss and the latest validation.
     """
     from faceloom.curation.display import _build_time_table, outcome_table, print_clips
     from faceloom.curation.status import status_of
@@ -262,7 +273,9 @@ def status(
         if len(videos := dataset_status._videos):
             console.print(outcome_table(videos))
         if "failed" in dataset_status.ledger["outcome"].unique().to_pylist():
-            console.print("to try the failed clips again, give `build` or `curate` --retry-failed", soft_wrap=True)
+            console.print(
+                "to retry the failed videos, run `build` or `curate` again with --retry-failed", soft_wrap=True
+            )
         if dataset_status.time.seconds:
             console.print(_build_time_table(dataset_status.time))
     if clips:

@@ -24,20 +24,24 @@ from faceloom.weights import _own, hub, models
 
 group = typer.Typer(
     name="models",
-    help="List, fetch and verify the models and demo videos that runs use.",
+    help="List, download and verify the pretrained models and demo videos that Faceloom uses.",
     epilog="Example: faceloom models list",
     no_args_is_help=True,
 )
 
 
 ModelNames = Annotated[
-    list[str] | None, typer.Argument(metavar="NAME", show_default=False, help="Names from `faceloom models list`.")
+    list[str] | None,
+    typer.Argument(metavar="NAME", show_default=False, help="Model names, as shown by `faceloom models list`."),
 ]
 
 
 @group.command("list", epilog="Example: faceloom models list --json")
 def models_list(as_json: AsJson = False) -> None:
-    """List every model and demo file, and Faceloom's own weights. --json adds the source, sha256 and path of each."""
+    """List all models and demo files, including the weights that ship with Faceloom.
+
+    With --json, each entry also has its source, SHA-256 checksum and local path.
+    """
     pinned_files = [models.locate(name) for name in models.files()]
     paths_by_user_file = {row: models.locate_user_file(name) for name, row in models.user_files().items()}
     states_by_hub_model = {row: "ready" if hub.is_ready(row) else "from hub" for row in models.hub_models().values()}
@@ -66,10 +70,12 @@ def models_list(as_json: AsJson = False) -> None:
     console = text_console()
     console.print(table)
     console.print(
-        "Files that you supply yourself have no pinned sha256 and are not checked. "
-        "--json shows where to get them and where to put them."
+        "Files marked 'supply it yourself' cannot be downloaded automatically, and Faceloom has no checksums for "
+        "them. Pass --json to see where to get them and where to put them."
     )
-    console.print("\nFaceloom's own weights are installed with it. A dataset keeps the versions that it began with.")
+    console.print(
+        "\nThe following weights ship with Faceloom. A dataset keeps using the versions that it was started with."
+    )
     for own_weights in _iter_own_weights():
         typer.echo(f"\n{own_weights['name']}, version {own_weights['version']}: {own_weights['note']}")
         typer.echo(
@@ -77,7 +83,7 @@ def models_list(as_json: AsJson = False) -> None:
         )
         # `unlisted` describes any data that the weights were fitted on, but that their list of inputs omits.
         typer.echo(
-            f"  not listed: {own_weights['unlisted']}"
+            f"  missing from the list of inputs: {own_weights['unlisted']}"
             if own_weights["unlisted"]
             else "  --json lists every input with its hash"
         )
@@ -91,27 +97,34 @@ def models_fetch(
         typer.Option(
             "--for",
             metavar="TRAINER|CONFIG",
-            help="Fetch what a build for this trainer needs, or what build and curate need with this config. "
-            "The config of a plain build is `build`.",
+            help="Download the models that `build --for TRAINER` needs, or those that `build` and `curate` need with "
+            "this config. For a build with default settings, pass `build`.",
         ),
     ] = None,
     source: ConfigSource = None,
     overrides: Overrides = None,
     measures: MeasuresOption = None,
     captioner: Annotated[
-        str | None, typer.Option("--captioner", metavar="MODEL", help="Also fetch the captioner of a build.")
+        str | None,
+        typer.Option(
+            "--captioner", metavar="MODEL", help="Also download this captioning model, as for `build --captioner`."
+        ),
     ] = None,
 ) -> None:
-    """Fetch models into the cache: the named ones, those that a build needs, or all but the large ones of the hub.
+    """Download models into the local cache.
 
-    With the --for, --config, --set, --measure and --captioner of a build, that build needs no more downloads, with or
-    without GPUs. Files that are up to date are kept.
+    Pass model names to download only those. Without arguments, this downloads everything except the large models on
+    the Hugging Face Hub. Files that are already up to date are skipped.
+
+    To prepare for an offline build, pass the same --for, --config, --set, --measure and --captioner options as you will
+    pass to `faceloom build`. That build then needs no further downloads, with or without GPUs.
     """
     if captioner:
         from faceloom.building._prompts.captioner import fetch_captioner_model, normalise_captioner
 
         typer.echo(
-            f"{captioner}: {fetch_captioner_model(normalise_captioner(captioner)) or 'a server needs no download'}"
+            f"{captioner}: "
+            f"{fetch_captioner_model(normalise_captioner(captioner)) or 'this is a server, so there is nothing to download'}"
         )
     has_run_options = for_config or source or overrides or measures
     # Without any name or option, fetch all pinned files.
@@ -122,7 +135,10 @@ def models_fetch(
 
 @group.command("verify", epilog="Example: faceloom models verify raft-large")
 def models_verify(names: ModelNames = None, as_json: AsJson = False) -> None:
-    """Hash the files again. Exits with 1 if a file is not the pinned one, or if a named file is missing."""
+    """Verify the checksums of the downloaded models.
+
+    Exits with 1 if a checksum is wrong, or if a model that you named is missing.
+    """
     pinned_files = models.verify(names or None)
     if as_json:
         print_json([_pinned_file_as_dict(pinned_file) for pinned_file in pinned_files])
@@ -200,7 +216,7 @@ def _fetch_for_run(
         file_names += build_models.files
         build_models.fetch_large()
     except UserError as error:
-        typer.echo(f"warning: a build may still lack models: {error}", err=True)
+        typer.echo(f"warning: some models that a build needs may still be missing: {error}", err=True)
     _fetch_models(file_names)
 
 

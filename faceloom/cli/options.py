@@ -4,10 +4,10 @@ A command uses one as the type of a parameter, as in ``as_json: AsJson = False``
 
 - A *build* is the output folder of ``faceloom build``. It holds a dataset, and possibly an *export* of clips for
   another trainer.
-- To *decide* a clip is to curate it, so that it is kept, rejected or failed.
-- A *block* is a group of consecutive clips that are written together.
+- A *video* is an input, a *sample* is an item of a dataset, and a *clip* is the MP4 of a sample in an export.
 - A *measure* is a plug-in that computes statistics of candidate samples.
-- A *source* is the video that a clip comes from. :data:`ConfigSource` is unrelated: it is the value of ``--config``.
+
+:data:`ConfigSource` is the value of ``--config``, and has nothing to do with source videos.
 """
 
 from pathlib import Path
@@ -34,35 +34,46 @@ ConfigSource = Annotated[
     typer.Option(
         "--config",
         metavar="FILE",
-        help="YAML file, or a packaged config: build, quick, cpu, cluster, demo, preview, stand_in, lora, "
-        "skyreels_a1, skyreels_a1_mediapipe. `faceloom settings COMMAND` lists all keys.",
+        help="A YAML file of settings, or the name of a built-in config: build, quick, cpu, cluster, demo, preview, "
+        "stand_in, lora, skyreels_a1, skyreels_a1_mediapipe. To list all settings, run `faceloom settings COMMAND`.",
     ),
 ]
 Overrides = Annotated[
     list[str] | None,
-    typer.Option("--set", metavar="A.B=C", help="Override a setting. `faceloom settings COMMAND` lists all of them."),
+    typer.Option(
+        "--set",
+        metavar="A.B=C",
+        help="Override one setting. Can be repeated. To list all settings, run `faceloom settings COMMAND`.",
+    ),
 ]
 ListColumns = Annotated[
     list[str] | None,
     typer.Option(
         "--column",
         metavar="HEADING=MEANING",
-        help="What a column of a list of clips is: path, start, end, duration, span, person, caption, licence, fps "
-        "or label. A time may have a unit: start_ms, end_frame.",
+        help="When the input is a table of videos, specify what one of its columns contains. MEANING is path, start, "
+        "end, duration, span, person, caption, licence, fps or label. Times can have a unit, as in start_ms or "
+        "end_frame. Can be repeated.",
     ),
 ]
 RayAddress = Annotated[
     str | None,
-    typer.Option("--address", help="Ray cluster to join. Default: $RAY_ADDRESS, or a new one on this machine."),
+    typer.Option(
+        "--address",
+        help="Address of the Ray cluster to use. Default: $RAY_ADDRESS if it is set, otherwise a new cluster on this "
+        "machine.",
+    ),
 ]
-PlanOnly = Annotated[bool, typer.Option("--plan", help="Check everything, print what would be done, and stop.")]
+PlanOnly = Annotated[
+    bool, typer.Option("--plan", help="Dry run: check the inputs and settings, print what would be done, and exit.")
+]
 LimitOption = Annotated[
     int | None,
     typer.Option(
         "--limit",
         min=1,
         metavar="N",
-        help="Decide only the first N videos or listed clips. A later run can decide more.",
+        help="Process only the first N videos, or the first N rows of a table. A later run can process the rest.",
     ),
 ]
 PlanSampleOption = Annotated[
@@ -71,7 +82,7 @@ PlanSampleOption = Annotated[
         "--sample",
         min=2,
         metavar="N",
-        help="With --plan: decide N clips, drawn at random, and estimate from them what the run will cost and keep.",
+        help="With --plan, process N random videos or segments to estimate the cost and yield of the full run.",
     ),
 ]
 LogFile = Annotated[
@@ -80,21 +91,26 @@ LogFile = Annotated[
         "--log-file",
         metavar="FILE",
         parser=local_path,
-        help="File for failures, lost workers and retries, as JSON lines. Default: in telemetry/ of a local output.",
+        help="Log failures, lost workers and retries to this file, as JSON lines. Default: a file in the output's "
+        "telemetry/ folder, if the output is local.",
         show_default=False,
     ),
 ]
 DatasetFolder = Annotated[
     Path,
-    typer.Argument(metavar="DATASET", parser=locate_dataset, help="Folder or URL of a build or a dataset."),
+    typer.Argument(
+        metavar="DATASET",
+        parser=locate_dataset,
+        help="Folder or URL of a dataset. The output folder of `faceloom build` also works.",
+    ),
 ]
 NewDataset = Annotated[
     Path,
-    typer.Option("--out", metavar="NEW", parser=local_path, help="Folder for the new dataset. Must not exist yet."),
+    typer.Option("--out", metavar="NEW", parser=local_path, help="Folder for the new dataset. It must not exist yet."),
 ]
 TRAINERS_HELP = (
-    f"{', '.join(list_target_names())}. webdataset is for shards, and folder for any other trainer. "
-    "Without a model, all but ltx2 are for Wan's image- and text-to-video models."
+    f"{', '.join(list_target_names())}. Use webdataset for tar shards, and folder for a trainer that is not listed. "
+    "If you omit :MODEL, the named trainers default to Wan's image-to-video and text-to-video models, except for ltx2."
 )
 """The part of the help of ``--for`` that lists the supported trainers."""
 TrainerOption = Annotated[
@@ -102,7 +118,8 @@ TrainerOption = Annotated[
     typer.Option(
         "--for",
         metavar="TRAINER[:MODEL]",
-        help=f"Export clips for another trainer, and compute no flow or face tokens: {TRAINERS_HELP}",
+        help="Also export the samples as MP4 clips for another trainer. This skips optical flow and face tokens. "
+        f"Choices: {TRAINERS_HELP}",
     ),
 ]
 Frames = Annotated[
@@ -110,14 +127,16 @@ Frames = Annotated[
     typer.Option(
         "--frames",
         metavar="N",
-        help="With --for: frames to train on. With several, such as 49,81, or with auto, each shot is filled with the "
-        "longest clips that fit. Default: the model's usual number.",
+        help="With --for, the number of frames per exported clip. If you pass several lengths, such as 49,81, or "
+        "auto, each shot is cut into the longest clips that fit. Default: the model's usual length.",
     ),
 ]
 PairsOption = Annotated[
     Path | None,
     typer.Option(
-        metavar="FILE", parser=local_path, help="Pairs that `faceloom pairs` has found. Needed for Wan-Animate 2."
+        metavar="FILE",
+        parser=local_path,
+        help="The file of sample pairs that `faceloom pairs` writes. Required for Wan-Animate 2.",
     ),
 ]
 MeasuresOption = Annotated[
@@ -125,8 +144,10 @@ MeasuresOption = Annotated[
     typer.Option(
         "--measure",
         metavar="FILE.py:CLASS",
-        help="A measure of your own, or `words` (filters in words), `speaker` (who speaks when), `acoustics` (music and "
-        "noise) or `transcript` (what is said). Its settings are measures.NAME.KEY. May be repeated.",
+        help="Add a measure: a plug-in that scores candidate samples and can reject them. Pass your own subclass of "
+        "faceloom.Measure, or a built-in one: `words` (filter by a text description), `speaker` (detect who is "
+        "speaking), `acoustics` (detect music and noise) or `transcript` (transcribe speech). Configure it with "
+        "--set measures.NAME.KEY=VALUE. Can be repeated.",
     ),
 ]
 SizeOption = Annotated[
@@ -134,8 +155,8 @@ SizeOption = Annotated[
     typer.Option(
         "--size",
         metavar="SIZE",
-        help="480p or 720p for the model's landscape, upright and square size, or WxH; several with commas. Each clip gets "
-        "the one that fits it best.",
+        help="Resolution of the exported clips: WxH, or 480p or 720p, which stand for the model's landscape, "
+        "portrait and square sizes. Separate several with commas. Each clip gets the size that fits it best.",
     ),
 ]
 FramingOption = Annotated[
@@ -143,28 +164,35 @@ FramingOption = Annotated[
     typer.Option(
         "--framing",
         metavar="auto|close|upper|wide",
-        help="Chosen for the person, a close-up, the upper body, or as wide as the source. Default: as the dataset was "
-        "made, which for a new build is auto.",
+        help="How to crop the exported clips: automatically for each person (auto), as a close-up (close), to the "
+        "upper body (upper), or as wide as the source video (wide). Default: the dataset's framing, which is "
+        "auto for a new build.",
     ),
 ]
 OtherVoices = Annotated[
     bool,
     typer.Option(
         "--other-voices",
-        help="Give a model that trains on audio also the clips of listeners, and of people who speak at once.",
+        help="When exporting for a model that trains on audio, also include clips in which someone else is speaking "
+        "or several people speak at the same time.",
     ),
 ]
 Fps = Annotated[
     int | None,
-    typer.Option("--fps", min=1, max=120, help="Frames per second, only with --for webdataset or folder. Default: 24."),
+    typer.Option(
+        "--fps",
+        min=1,
+        max=120,
+        help="Frame rate of the exported clips. Only with --for webdataset or --for folder. Default: 24.",
+    ),
 ]
 SilentShare = Annotated[
     float | None,
     typer.Option(
         "--silent-share",
-        metavar="SHARE",
-        help="For targets with audio: up to this share of the clips, such as 0.15, show a person who is silent or "
-        "listens. Their prompts say so.",
+        metavar="FRACTION",
+        help="When exporting for a model that trains on audio, let up to this fraction of the clips, such as 0.15, "
+        "show a person who is silent or listening. The prompts of these clips say so.",
     ),
 ]
 ControlOption = Annotated[
@@ -172,15 +200,17 @@ ControlOption = Annotated[
     typer.Option(
         "--control",
         metavar="KIND",
-        help="Add a control video to each clip: `landmarks` draws the face's expression. Also face-mask and lip-mask, for "
-        "trainers that read masks. Separate several with commas.",
+        help="Add a control (conditioning) video to each exported clip. KIND is `landmarks` for a drawing of the "
+        "facial landmarks, or `face-mask` or `lip-mask` for trainers that read masks. Separate several kinds "
+        "with commas.",
     ),
 ]
 VoiceReferences = Annotated[
     bool,
     typer.Option(
         "--voice-references",
-        help="Give each clip a piece of its person's voice from another clip. Only with --for ltx2 or musubi:h3.",
+        help="Add reference audio to each exported clip: the same person's voice, taken from another clip. Only with "
+        "--for ltx2 or --for musubi:h3.",
     ),
 ]
 MaxPerPerson = Annotated[
@@ -188,29 +218,41 @@ MaxPerPerson = Annotated[
     typer.Option(
         "--max-per-person",
         metavar="AMOUNT",
-        help="Take at most this much of each person: 90s, 10min, 1.5h or 200samples. Unnamed people whose faces were not "
-        "compared count as one per source, or per group that `faceloom copies` has found.",
+        help="Limit the amount of data per person, for example 90s, 10min, 1.5h or 200samples. If people have no "
+        "name and were not identified by face, the limit applies to each source video, or to each group found "
+        "by `faceloom copies`.",
     ),
 ]
 MaxPerSource = Annotated[
-    str | None, typer.Option("--max-per-source", metavar="AMOUNT", help="Take at most this much of each source.")
+    str | None,
+    typer.Option(
+        "--max-per-source",
+        metavar="AMOUNT",
+        help="Limit the amount of data per source video, for example 90s or 20samples.",
+    ),
 ]
 TakeOption = Annotated[
     str | None,
     typer.Option(
         "--take",
         metavar="AMOUNT",
-        help="Take this much in all, such as 20h, so that it covers people, sources, poses, expressions, framings and "
-        "languages best.",
+        help="Select a subset of this total size, for example 20h. The subset is chosen for diversity of people, "
+        "source videos, poses, expressions, framings and languages.",
     ),
 ]
 SelectionSeed = Annotated[
-    int | None, typer.Option("--seed", metavar="SEED", help="Seed for --take and the caps. Default: 0.")
+    int | None,
+    typer.Option(
+        "--seed", metavar="SEED", help="Random seed for --take, --max-per-person and --max-per-source. Default: 0."
+    ),
 ]
-RetryFailed = Annotated[bool, typer.Option("--retry-failed", help="Decide the clips that have failed again.")]
+RetryFailed = Annotated[
+    bool, typer.Option("--retry-failed", help="Retry the videos that could not be processed in an earlier run.")
+]
 RepairOption = Annotated[
     bool,
     typer.Option(
-        "--repair", help="Read all blocks and a build's export, and make what is damaged again from the footage."
+        "--repair",
+        help="Verify the dataset, and the export if the build has one, and rebuild damaged files from the source videos.",
     ),
 ]

@@ -44,12 +44,17 @@ from faceloom.runtime._nodes.needs import require_on_nodes
 from faceloom.storage.location import local_path, location
 
 _Where = Annotated[
-    str | None, typer.Option(metavar="SQL", help="Take only clips that meet this condition on the ledger's columns.")
+    str | None,
+    typer.Option(
+        metavar="SQL",
+        help="Select only the samples that satisfy this SQL condition. It can use the columns of the ledger, the "
+        "dataset's table of outcomes and statistics.",
+    ),
 ]
 commands = typer.Typer()
 group = typer.Typer(
     name="shards",
-    help="Show what a dataset's shards contain, or repack them.",
+    help="Summarise the contents of a dataset's shards (tar files), or repack them into a new dataset.",
     epilog="Example: faceloom shards stats talks",
     no_args_is_help=True,
 )
@@ -57,7 +62,7 @@ group = typer.Typer(
 
 @group.command("stats", epilog="Example: faceloom shards stats talks --json")
 def shards_stats(dataset: DatasetFolder, as_json: AsJson = False) -> None:
-    """Show how many shards, samples and bytes a dataset has, by layer and field."""
+    """Show the number of shards, samples and bytes in a dataset, for each field and each layer (group of fields)."""
     from faceloom.shards._contents.stats import analysis_stats, stats
     from faceloom.shards._contents.table import SampleTable
 
@@ -106,7 +111,7 @@ def shards_stats(dataset: DatasetFolder, as_json: AsJson = False) -> None:
 @group.command("composition", epilog="Example: faceloom shards composition talks --take 20h")
 def shards_composition(
     dataset: DatasetFolder,
-    top: Annotated[int, typer.Option(min=1, metavar="N", help="List the N largest values of each category.")] = 10,
+    top: Annotated[int, typer.Option(min=1, metavar="N", help="Show the N most common values in each category.")] = 10,
     where: _Where = None,
     max_per_person: MaxPerPerson = None,
     max_per_source: MaxPerSource = None,
@@ -114,9 +119,9 @@ def shards_composition(
     seed: SelectionSeed = None,
     as_json: AsJson = False,
 ) -> None:
-    """Show the shares of the kept time by person, source, head pose, expression, framing and language.
+    """Break down the dataset's duration by person, source video, head pose, expression, framing and language.
 
-    With --where, caps or --take, it shows what `shards repack` would select.
+    With --where, --take, --max-per-person or --max-per-source, this previews what `shards repack` would select.
     """
     from faceloom.shards._contents.table import SampleTable
     from faceloom.shards._decisions.left_out import describe_barred
@@ -146,7 +151,7 @@ def shards_composition(
     if note := table.describe_training_subset(traits.clip_id.filter(is_shown)):
         composition["notes"].append(note)
     if not record.complete:
-        composition["notes"].append("the dataset is unfinished; these are the samples so far")
+        composition["notes"].append("the dataset is unfinished; these figures cover the samples written so far")
     if as_json:
         print_json(composition)
         return
@@ -165,10 +170,10 @@ def shards_repack(
     dataset: DatasetFolder,
     out: Annotated[
         Path,
-        typer.Option(metavar="NEW", parser=location, help="Folder or URL for the new dataset. Must not exist yet."),
+        typer.Option(metavar="NEW", parser=location, help="Folder or URL for the new dataset. It must not exist yet."),
     ],
     samples_per_shard: Annotated[
-        int, typer.Option(min=1, help="Samples in each shard; the last one may have fewer.")
+        int, typer.Option(min=1, help="Number of samples per shard. The last shard may have fewer.")
     ] = 256,
     shuffle: Annotated[
         int | None,
@@ -178,13 +183,14 @@ def shards_repack(
     hold_out_people: Annotated[
         float | None,
         typer.Option(
-            metavar="SHARE",
+            metavar="FRACTION",
             min=0,
             max=0.5,
-            help="Write about this share of the samples to NEW-held-out instead, so that the two share no person and no "
-            "copy. With the same share and --shuffle, people keep their side. "
-            "Of one person, sources or a stretch are held out. "
-            "If the dataset does not know its people, run `faceloom copies` first.",
+            help="Write about this fraction of the samples to a validation set, NEW-held-out, that has no person and "
+            "no duplicate footage in common with NEW. With the same fraction and --shuffle seed, each person "
+            "stays in the same split in later repacks. If the dataset shows only one person, some source videos "
+            "or a time span are held out instead. If the dataset's people have not been identified, run "
+            "`faceloom copies` first.",
         ),
     ] = None,
     max_per_person: MaxPerPerson = None,
@@ -195,13 +201,18 @@ def shards_repack(
         str,
         typer.Option(
             metavar="not_dropped|training",
-            help="With training, the tars are right without Faceloom: only the samples that training gets, with caption "
-            "and person in meta.json, and no embeddings.",
+            help="Which samples to copy. not_dropped omits those that were dropped in review or replaced. training "
+            "also omits duplicates and people whom --person did not select, adds the caption and person to "
+            "meta.json, and omits the face-recognition embeddings. Use training for shards that will be read "
+            "without Faceloom.",
         ),
     ] = "not_dropped",
     address: RayAddress = None,
 ) -> None:
-    """Copy a dataset with its complete layers into shards of equal size, checking every byte."""
+    """Copy a dataset into shards of equal size, optionally shuffling, filtering or splitting it.
+
+    Added layers are copied too if they are complete. All data is verified against its checksums.
+    """
     from faceloom.managing._next_steps import find_layer, suggest_preparing, suggest_training
     from faceloom.managing.repack import repack
 
@@ -220,7 +231,7 @@ def shards_repack(
             scope=scope,
         )
     for name in result.left_out:
-        typer.echo(f"left out: layer {name}, which is not complete", err=True)
+        typer.echo(f"skipped the layer {name}, because it is not complete", err=True)
     typer.echo(
         f"{out}: {pluralize(result.samples, 'sample')} in {pluralize(result.shards, 'shard')}; "
         f"layers: {', '.join(result.layers)}"
@@ -230,7 +241,7 @@ def shards_repack(
     if result.held_out is not None:
         typer.echo(
             f"{result.held_out.path}: {pluralize(result.held_out.samples, 'sample')} "
-            f"of {pluralize(result.held_out.groups, 'group')} of people"
+            f"from {pluralize(result.held_out.groups, 'group')} of people"
         )
 
     # If the new dataset has latents that record their codec, it is ready for training. Otherwise it must be prepared.
