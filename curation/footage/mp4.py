@@ -16,6 +16,7 @@ from av.video.reformatter import VideoReformatter
 
 from faceloom.curation.footage.containers import _find_video_stream, open_footage, packets_of
 from faceloom.shards.schema import HEIGHT, WIDTH
+from faceloom.shards.video import _GENERATED_COMMENT
 from faceloom.storage.location import AnyPath, location
 
 AUDIO_RATE = 48_000
@@ -34,10 +35,10 @@ _CHEAP_X264_PARAMS = ":cabac=1:8x8dct=1:subme=1"
 def is_video(path: AnyPath) -> bool:
     """Return whether a local file is a video that a Faceloom command wrote with :class:`Mp4Writer`.
 
-    Such a file has no explicit mark. It is recognised by a combination that other programs are unlikely to produce: its
-    tags name no program, all three colour properties are BT.601, and x264 ran with one thread. The video of a training
-    sample does not count, because a user may have extracted it from a shard to use as a driving video. It is recognised
-    by its frame size, and by not having its index at the start.
+    Such a file is recognised by a combination that other programs are unlikely to produce: its only possible tag is the
+    comment of a generated video, all three colour properties are BT.601, and x264 ran with one thread. The video of a
+    training sample does not count, because a user may have extracted it from a shard to use as a driving video. It is
+    recognised by its frame size, and by not having its index at the start.
     """
     path = location(path)
     try:
@@ -47,6 +48,8 @@ def is_video(path: AnyPath) -> bool:
             packet = next(packets_of(container, video))
             colours = context.colorspace, context.color_primaries, context.color_trc
             custom_tags = container.metadata.keys() - {"major_brand", "minor_version", "compatible_brands"}
+            if container.metadata.get("comment", "").startswith(_GENERATED_COMMENT):
+                custom_tags.remove("comment")
             has_our_settings = (
                 not custom_tags
                 and colours == (_BT601,) * 3
@@ -116,6 +119,7 @@ class Mp4Writer:
         quick: Use FFmpeg's fast AAC coder.
         _layout: The pixel format to encode.
         _constant_qp: Use the value of ``crf`` as a constant quantiser instead.
+        _comment: The text of the container's ``comment`` tag.
     """
 
     def __init__(
@@ -131,10 +135,13 @@ class Mp4Writer:
         quick: bool = False,
         _layout: str = "yuv420p",
         _constant_qp: bool = False,
+        _comment: str | None = None,
     ) -> None:
         self._rate = Fraction(fps).limit_denominator(1001)
         options = {"fflags": "+bitexact"} | ({"movflags": "+faststart"} if faststart else {})
         self._container = av.open(target, "w", format="mp4", options=options)
+        if _comment:
+            self._container.metadata["comment"] = _comment
         self._video = self._container.add_stream("libx264", rate=self._rate)
         self._video.codec_context.pix_fmt = self._layout = _layout
         rate_control = "qp" if _constant_qp else "crf"
