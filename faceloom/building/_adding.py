@@ -71,7 +71,7 @@ def add(
     """
     specs = [layers] if isinstance(layers, str | Layer | type) else list(layers)
     if not specs:
-        raise UserError("layers is empty; give at least one")
+        raise UserError("layers is empty; pass at least one layer")
     config_path = None if config is None else str(expand_path(config))
     with api_call_context(quiet) as console:
         root = find_dataset(expand_path(dataset))
@@ -113,15 +113,20 @@ def run_add(request: AddRequest, console: Console) -> list[str]:
     names = [spec for spec in request.layers if isinstance(spec, str) and not {".", ":", "/"} & set(spec)]
     is_search = set(names) == {SEARCH_MEASURE} and len(names) == len(request.layers)
     if not is_search and (request.phrases or SEARCH_MEASURE in names):
-        raise UserError(f"search and its --phrase need a command of their own: {command} search")
+        raise UserError(
+            f"search and --phrase cannot be combined with other layers; run them separately: {command} search"
+        )
     if not names:
         return _add_own_layers(request, console)
     if len(names) < len(request.layers):
         raise UserError(
-            f"your own layers take other settings, so add the others separately: {command} {' '.join(names)}"
+            "built-in layers and your own layers use different settings, so add the built-in ones separately: "
+            f"{command} {' '.join(names)}"
         )
     if request.replace:
-        raise UserError("--replace applies only to your own layers; to remove another, see: faceloom verify --forget")
+        raise UserError(
+            "--replace applies only to your own layers; to remove a built-in layer, use: faceloom verify --forget"
+        )
 
     with ExitStack() as job_stack:
         # Each layer has its own stack, so that its job can end as soon as that layer is finished.

@@ -123,11 +123,11 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     """
     for name, value, minimum in (("limit", limit, 1), ("sample", sample, 2)):
         if value is not None and (type(value) is not int or value < minimum):
-            raise UserError(f"{name}={value!r}: give a number of clips, at least {minimum}")
+            raise UserError(f"{name}={value!r}: pass an integer of at least {minimum}")
     if fps is not None and (type(fps) is not int or not 1 <= fps <= 120):
-        raise UserError(f"fps={fps!r}: give a whole number from 1 to 120")
+        raise UserError(f"fps={fps!r}: pass an integer from 1 to 120")
     if not (paths := list(map(expand_path, list_paths(footage)))):
-        raise UserError("footage is empty; give a video, a folder of videos, a list of clips or manifests")
+        raise UserError("footage is empty; pass a video, a folder of videos, a list of videos, or manifests")
     request = BuildRequest(
         footage=paths[0],
         more_footage=paths[1:],

@@ -78,7 +78,10 @@ def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
     # --other-voices was passed.
     if config.export.seconds:
         if (export_folder := BuildOutputs.from_dataset(dataset).export) is None:
-            raise UserError(f"{dataset} has no export beside it yet; run the same `faceloom build` again to finish it")
+            raise UserError(
+                f"{dataset} was built for another trainer, but its export does not exist yet; run the same `faceloom "
+                "build` command again to finish it"
+            )
         record = read_record(export_folder)
         target = target_of(record.trainer, record.fps)
         default_config = BuildRecipe(record.trainer).make_config()

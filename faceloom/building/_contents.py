@@ -56,10 +56,10 @@ def record_contents(table: SampleTable, *, exported: bool) -> list[str]:
 
     # This phrase says how many samples training gets. It is None if no sample is left out.
     if note := table.describe_training_subset():
-        note += ", but the plain tars have them all"
+        note += ", but the tar files still contain all samples"
     elif not exported and table.count() and has_file(dataset, PROMPTS_NAME):
-        note = "the plain tars have no captions"
+        note = "the tar files do not contain the captions"
     else:
         return []
     command = f"faceloom shards repack {quote_path(dataset.parent)} --scope training --out DIR"
-    return [f"note: {note}; read with faceloom.open, or run: {command}"]
+    return [f"note: {note}; read the dataset with faceloom.open, or write tar files for other readers with: {command}"]

@@ -62,9 +62,11 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
         begin()
         relisting.apply()
         setup.print_lines(f"note: {note}" for note in plan_notes(plan, setup.config))
-        verb = "do" if request.target is None else "curate"
-        clips_label = f"of {request.footage_names}" + (" within --limit" if num_beyond_limit else "")
-        setup.print_lines([f"nothing to {verb}: all clips {clips_label} are decided in {request.dataset}"])
+        verb = "do" if request.target is None else "process"
+        clips_label = f"in {request.footage_names}" + (" within --limit" if num_beyond_limit else "")
+        setup.print_lines(
+            [f"nothing to {verb}: all videos {clips_label} have already been processed into {request.dataset}"]
+        )
         return num_beyond_limit
 
     # Refuse to go on if the build was begun with photos of --person that were not passed again, or if the captioning

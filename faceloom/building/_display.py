@@ -17,7 +17,6 @@ from faceloom.building._result import BuildResult, LossReason
 from faceloom.curation._stretches import LIMIT_REASON
 from faceloom.curation._time.words import format_footage_duration, format_time_percent, label_outcome
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.display import _name_flow_pool
 from faceloom.curation.preflight import PoolSizes
 from faceloom.exports._storage import get_trainer_path
 from faceloom.host._commands import quote_path
@@ -27,6 +26,8 @@ from faceloom.storage.location import is_remote
 
 _MAX_LISTED_REASONS = 5
 """How many reasons for lost footage get a line of their own. Failures get the same number of lines in addition."""
+_LABEL_WIDTH = 10
+"""The width of the summary's first column, which holds labels such as ``Input:``."""
 
 
 def describe_chosen_settings(
@@ -40,113 +41,129 @@ def describe_chosen_settings(
     flow = config.flow
     flow_details = "" if flow.model == "none" else f" at scale {flow.scale:g} with {flow.iterations} iterations"
     flow_details += f", every {flow.every} frames" if flow_details and flow.every > 1 else ""
-    yield (
-        f"{'as before' if begun else 'chosen'}: landmarks: {config.landmarks.backend}; flow: {flow.model}{flow_details}; "
-        f"face tokens: {config.face.encoder}"
+    yield format_summary_line(
+        "Models",
+        f"landmarks: {config.landmarks.backend}; flow: {flow.model}{flow_details}; face tokens: {config.face.encoder}"
+        + (" (as in the earlier run)" if begun else ""),
     )
+    flow_work = "face tokens" if flow.model == "none" else "optical flow"
     flow_device = "GPUs" if config.run.flow.gpus else "CPUs"
-    flow_workers = f", {sizes.flow} {_name_flow_pool(flow)} on {flow_device}" if sizes.flow else ""
-    measure_workers = f", {sizes.measure} measure on GPUs" if sizes.measure else ""
-    yield f"workers: {sizes.face} face{flow_workers}{measure_workers} (the cluster has {hardware})"
+    flow_workers = f", {sizes.flow} for {flow_work} on {flow_device}" if sizes.flow else ""
+    measure_workers = f", {sizes.measure} for measures on GPUs" if sizes.measure else ""
+    yield format_summary_line(
+        "Workers", f"{sizes.face} for face analysis{flow_workers}{measure_workers} (available: {hardware})"
+    )
+
+
+def format_summary_line(label: str, text: str) -> str:
+    """Return a line of the summary, with ``text`` in the column that follows the labels. The label may be empty."""
+    return f"{label + ':' if label else '':<{_LABEL_WIDTH - 1}} {text}"
 
 
 def describe_yield(result: BuildResult, config: CurationConfig) -> Iterator[str]:
-    """Yield the summary lines that say how much footage went in, how much came out, and why the rest was lost."""
-    if result.videos or not result.photos:
-        yield from _iter_video_lines(result, config)
-    if result.photos:
-        yield f"in:   {_format_count(result.photos, 'photo')}"
-    for reason in result.photo_reasons:
-        yield f"      {reason.clips:,} {reason.outcome} ({reason.name}), such as {reason.example}"
-    yield f"why:  {result.audit}"
+    """Yield the summary lines that say how much footage went in, how much came out, and why the rest was not used.
 
-
-def _iter_video_lines(result: BuildResult, config: CurationConfig) -> Iterator[str]:
-    """Yield the summary's lines ``in:``, ``out:`` and ``rest:`` for the videos, led by the main reason if no sample was
-    made.
+    An empty line ends each group of lines.
     """
+    if result.videos or not result.photos:
+        yield from _iter_total_lines(result, config)
+        yield ""
+        for lines in (_list_unused_lines(result, config), _list_failure_lines(result)):
+            yield from [*lines, ""] if lines else []
+    if result.photos:
+        yield format_summary_line("Photos", f"{_format_count(result.photos, 'photo')} in the input")
+        for reason in result.photo_reasons:
+            yield format_summary_line("", f"{reason.clips:,} {reason.outcome} ({reason.name}), e.g. {reason.example}")
+
+
+def _iter_total_lines(result: BuildResult, config: CurationConfig) -> Iterator[str]:
+    """Yield the lines ``Input:``, ``Kept:`` and ``Output:``, led by the main reason if no sample was made."""
     total_s = result.seconds_in
-    estimate_prefix = "about " if result.estimated else ""
+    has_failures = any(reason.outcome == "failed" for reason in result.reasons)
+    format_percent = partial(format_time_percent, whole_s=total_s, has_failures=has_failures)
+
     # A file that cannot be opened has no duration, but must not go unmentioned.
-    failure_reasons = [reason for reason in result.reasons if reason.outcome == "failed"]
-    num_unknown_length = result.clips_of_unknown_length if failure_reasons else 0
-    unknown_length_text = (
-        f", with {_format_count(num_unknown_length, 'clip')} of unknown length" if num_unknown_length else ""
-    )
-    readable_text = " of what could be read" if num_unknown_length else ""
-    format_percent = partial(format_time_percent, whole_s=total_s, has_failures=bool(failure_reasons))
-    kept_percent = f" ({format_percent(result.seconds_out)}{readable_text})" if total_s else ""
-    kept_duration = format_footage_duration(result.seconds_out, total_s)
-    per_person_duration = format_footage_duration(result.person_seconds_out, total_s)
-    per_person_text = (
-        "" if per_person_duration == kept_duration else f", {per_person_duration} with each person counted"
-    )
+    num_unknown_length = result.clips_of_unknown_length if has_failures else 0
+    whole = "the readable footage" if num_unknown_length else "the footage"
 
     if not result.samples and result.reasons:
         main_reason = result.reasons[0]
-        lost_percent = (
-            f", in {format_percent(main_reason.seconds)}{readable_text or ' of the footage'}" if total_s else ""
-        )
-        yield f"no samples: {label_outcome(main_reason.outcome, main_reason.name, config)} ({main_reason.name}){lost_percent}"
-    yield f"in:   {format_footage_duration(total_s, total_s)} in {_format_count(result.videos, 'video')}{unknown_length_text}"
-    yield (
-        f"out:  {estimate_prefix}{kept_duration}{kept_percent} in {_format_count(result.samples, 'sample')}"
-        f"{per_person_text}: {result.dataset}"
-    )
+        label = label_outcome(main_reason.outcome, main_reason.name, config)
+        extent = f", in {format_percent(main_reason.seconds)} of {whole}" if total_s else ""
+        yield f"No samples were made. The main reason: {label} ({main_reason.name}){extent}"
 
-    # List the costliest reasons, and combine the others in one row.
-    ranked_reasons = sorted(result.reasons, key=lambda reason: -reason.full_seconds)
-    loss_reasons = [reason for reason in ranked_reasons if reason.outcome != "failed" and reason.full_seconds]
-    listed_reasons = [
-        reason
-        for reason in ranked_reasons
-        if reason in loss_reasons[:_MAX_LISTED_REASONS] + failure_reasons[:_MAX_LISTED_REASONS]
-    ]
-    rows = [
-        (
-            format_footage_duration(reason.seconds, total_s),
-            _format_per_person_cost([reason], total_s) + _describe_reason(reason, config),
-        )
-        for reason in listed_reasons
-    ]
-    if other_reasons := loss_reasons[_MAX_LISTED_REASONS:] + failure_reasons[_MAX_LISTED_REASONS:]:
-        description = _format_per_person_cost(other_reasons, total_s) + _format_count(
-            len(other_reasons), "other reason"
-        )
-        rows.append((format_footage_duration(sum(reason.seconds for reason in other_reasons), total_s), description))
-    width = max((len(duration) for duration, _ in rows), default=0)
-    for index, (duration, description) in enumerate(rows):
-        yield f"{'' if index else 'rest:':6}{duration:>{width}}  {description}"
+    input_text = f"{_format_count(result.videos, 'video')}, {format_footage_duration(total_s, total_s)}"
+    if num_unknown_length:
+        input_text += f" (not counting {_format_count(num_unknown_length, 'video')} of unknown length)"
+    yield format_summary_line("Input", input_text)
+
+    kept_duration = format_footage_duration(result.seconds_out, total_s)
+    kept_percent = f" ({format_percent(result.seconds_out)} of {whole})" if total_s else ""
+    yield format_summary_line("Kept", f"{'about ' if result.estimated else ''}{kept_duration}{kept_percent}")
+
+    output_text = f"{_format_count(result.samples, 'sample')} in {result.dataset}"
+    if (per_person_duration := format_footage_duration(result.person_seconds_out, total_s)) != kept_duration:
+        output_text += f", {per_person_duration} in total (people who share a shot get separate samples)"
+    yield format_summary_line("Output", output_text)
+
+
+def _list_unused_lines(result: BuildResult, config: CurationConfig) -> list[str]:
+    """Return the table of the reasons why footage was not used, longest first, or no lines if all of it was used."""
+    total_s = result.seconds_in
+
+    # Select by the time per person, so that a filter which rejects only one of two people in a shot is listed too.
+    reasons = [reason for reason in result.reasons if reason.outcome != "failed" and reason.full_seconds]
+    reasons.sort(key=lambda reason: -reason.full_seconds)
+    listed_reasons = sorted(reasons[:_MAX_LISTED_REASONS], key=lambda reason: -reason.seconds)
+
+    def format_row(row_reasons: list[LossReason], text: str) -> str:
+        duration = format_footage_duration(sum(reason.seconds for reason in row_reasons), total_s)
+        per_person_duration = format_footage_duration(sum(reason.full_seconds for reason in row_reasons), total_s)
+        if per_person_duration != duration:
+            text += f" ({per_person_duration} if each person is counted separately)"
+        return f"{duration:>{_LABEL_WIDTH - 2}}  {text}"
+
+    lines = ["Not used:"] if reasons else []
+    for reason in listed_reasons:
+        label = label_outcome(reason.outcome, reason.name)
+        # A user's own rule has no label other than its name, which must keep its case.
+        title = label if label == reason.name else f"{label[:1].upper()}{label[1:]} ({reason.name})"
+        lines.append(format_row([reason], f"{title}, {_format_count(reason.videos, 'video')}"))
+        if detail := _describe_detail(reason, config):
+            lines.append(format_summary_line("", detail))
+    if other_reasons := reasons[_MAX_LISTED_REASONS:]:
+        lines.append(format_row(other_reasons, _format_count(len(other_reasons), "other reason")))
+    return lines
+
+
+def _describe_detail(reason: LossReason, config: CurationConfig) -> str | None:
+    """Return the line under a reason for unused footage: an example, or the settings that caused it."""
+    # This footage fails no filter, but exceeds the limit on samples per video or per minute. So name those settings.
+    if reason.name == LIMIT_REASON:
+        per_minute = f" and window.per_minute={config.window.per_minute}" if config.window.per_minute else ""
+        return f"limited by window.most={config.window.most}{per_minute}"
+    return None if reason.outcome == "unused" else f"e.g. {reason.example}"
+
+
+def _list_failure_lines(result: BuildResult) -> list[str]:
+    """Return two lines for each of the main errors that made videos fail: their number, and an example."""
+    failures = [reason for reason in result.reasons if reason.outcome == "failed"]
+    lines: list[str] = []
+    for reason in failures[:_MAX_LISTED_REASONS]:
+        duration = f", {format_footage_duration(reason.seconds, result.seconds_in)}" if reason.seconds else ""
+        text = f"{_format_count(reason.videos, 'video')}{duration} ({reason.name})"
+        lines.append(format_summary_line("" if lines else "Failed", text))
+        lines.append(format_summary_line("", f"{'e.g. ' if reason.clips > 1 else ''}{reason.example}"))
+    if other_failures := failures[_MAX_LISTED_REASONS:]:
+        duration = format_footage_duration(sum(reason.seconds for reason in other_failures), result.seconds_in)
+        lines.append(format_summary_line("", f"{_format_count(len(other_failures), 'other error')}, {duration}"))
+    return lines
 
 
 def suggest_review_command(result: BuildResult) -> list[str]:
     """Return the line that suggests ``faceloom review``, or no line if the dataset is empty or remote."""
     can_review = (result.samples or result.stills) and not is_remote(result.dataset)
     return [f"see:  faceloom review {quote_path(result.dataset.parent)}"] if can_review else []
-
-
-def _format_per_person_cost(reasons: list[LossReason], total_s: float) -> str:
-    """Return a prefix with the time that ``reasons`` cost if each person is counted, or "" if it equals their footage.
-
-    Args:
-        total_s: The duration of all footage, which determines the format.
-    """
-    per_person_duration = format_footage_duration(sum(reason.full_seconds for reason in reasons), total_s)
-    is_same = per_person_duration == format_footage_duration(sum(reason.seconds for reason in reasons), total_s)
-    return "" if is_same else f"({per_person_duration} with each person counted) "
-
-
-def _describe_reason(reason: LossReason, config: CurationConfig) -> str:
-    """Return a phrase that explains one reason for lost footage, and says in how many videos it occurred."""
-    description = (
-        f"{label_outcome(reason.outcome, reason.name)} ({reason.name}) in {_format_count(reason.videos, 'video')}"
-    )
-
-    # This footage fails no filter, but exceeds the limit on samples per clip or per minute. So name those settings.
-    if reason.name == LIMIT_REASON:
-        per_minute = f", window.per_minute={config.window.per_minute}" if config.window.per_minute else ""
-        return f"{description}: window.most={config.window.most}{per_minute}"
-    return description if reason.outcome == "unused" else f"{description}, such as {reason.example}"
 
 
 def suggest_next_command(

@@ -136,7 +136,7 @@ def run_export_step(setup: BuildSetup, report_progress: Callable[[int, int], Non
             checksums = _load_checksums(setup)
             if num_copied := _cut_clips(plan, request.address, setup.console, checksums):
                 setup.print_lines(
-                    [f"took over {pluralize(num_copied, 'exported clip')} from {request.reused_build_names}"]
+                    [f"copied {pluralize(num_copied, 'exported clip')} from {request.reused_build_names}"]
                 )
     remove_leftover_precuts(request.dataset)  # These belong to clips that the export left out.
 
@@ -163,7 +163,7 @@ def _repair_existing_export(dataset: Path) -> list[str]:
         return []
     changes = repair_export(dataset, export_folder)
     record = read_record(export_folder)
-    status = "all are there" if record.complete else "some clips must be cut"
+    status = "all files are intact" if record.complete else "some clips must be exported again"
     return [f"checked the files of {export_folder}: {status}", *changes.iter_notes(record.target)]
 
 
@@ -291,9 +291,9 @@ def _cut_as_recorded(plan: ExportPlan, address: str | None) -> None:
         dataset = quote_path(plan.dataset)
         out = quote_path(plan.out)
         raise UserError(
-            f"{plan.out} has followed all else, but a clip must be cut, and it does not say where its pairs are; run the "
-            f"command that made it again, such as: faceloom export-clips {dataset} --for {record.trainer} --frames "
-            f"{format_frames_option(record.lengths)} --pairs PAIRS --out {out}"
+            f"{plan.out} is up to date except for clips that must be cut again, which requires the pairs file; repeat "
+            f"the command that created the export, for example: faceloom export-clips {dataset} --for "
+            f"{record.trainer} --frames {format_frames_option(record.lengths)} --pairs PAIRS --out {out}"
         )
 
     # Checksums are stored only for the build's own export, and only if the dataset has a stored analysis.
@@ -321,6 +321,11 @@ def _describe_lag(request: BuildRequest) -> list[str]:
     record = read_record(folder)
     if record.complete and record.dataset == DatasetRecord.load(dataset).checksum:
         if request.person:
-            return [f"note: {folder} does not follow this choice yet; run the command that made it again"]
+            return [f"note: {folder} does not reflect this selection of people yet; repeat the command that created it"]
         return []
-    return [f"note: {folder} lacks some samples; to export them, run this again with --for {record.trainer}"]
+    return [
+        (
+            f"note: some samples are not in {folder} yet; to export them, run this command again with --for "
+            f"{record.trainer}"
+        )
+    ]

@@ -59,7 +59,7 @@ def list_footage(
         UserError: If the footage is missing, has no clips, or does not suit the options.
     """
     if not footage.exists():
-        raise UserError(f"{footage} does not exist; give a video, a folder of videos, a list of clips or a manifest")
+        raise UserError(f"{footage} does not exist; pass a video, a folder of videos, a list of videos or a manifest")
 
     # Choose the adapter. A file that is neither an archive, a photo nor a video is taken for a table.
     if not footage.is_file() or is_read_as_folder(footage, listing):
@@ -79,7 +79,10 @@ def list_footage(
     else:
         kind = LIST
     if columns and kind is not LIST:
-        raise UserError(f"--column is for a list of clips, and {footage} is not one; leave it out")
+        raise UserError(
+            f"--column applies only to a list of videos, such as a CSV file, and {footage} is not one; remove the "
+            "option"
+        )
 
     with use_listing_cache() as listing_cache:
         listing_cache.photos = photos and kind is _FOLDER_KIND

@@ -124,8 +124,9 @@ def _refuse_lost_gpus(config: CurationConfig, hardware: ClusterHardware) -> None
     with_gpu = ClusterHardware([{"GPU": 1.0}])
     if hardware.lost_gpu_hosts and uses_gpus(config, with_gpu) and not uses_gpus(config, hardware):
         raise UserError(
-            f"the cluster has lost all its GPUs with {', '.join(hardware.lost_gpu_hosts)}, and the dataset would keep the "
-            "cheaper settings for CPUs for good; start Ray there again, or accept them with --set run.flow.gpus=0"
+            f"all of the cluster's GPUs were lost with {', '.join(hardware.lost_gpu_hosts)}, and the dataset would "
+            "permanently get the cheaper settings for CPUs; restart Ray there, or accept those settings with --set "
+            "run.flow.gpus=0"
         )
 
 
@@ -270,7 +271,7 @@ def choose_pool_defaults(config: CurationConfig, hardware: ClusterHardware) -> d
     if not on_gpus:
         return {"run": pools | held_setting}
     if fault := _find_cuda_fault(hardware):
-        raise UserError(f"{fault}; or work without the GPU: --set run.flow.gpus=0")
+        raise UserError(f"{fault}; or run without the GPU: --set run.flow.gpus=0")
     pools["flow"]["gpus"] = flow_gpus
     return {"run": pools | held_setting, "flow": {"device": "cuda"}, "face": {"device": "cuda"}}
 
@@ -284,8 +285,8 @@ def describe_memory_shortage(config: CurationConfig, hardware: ClusterHardware) 
     if not hardware.nodes or needed_gib <= available_gib:
         return None
     return (
-        f"the workers may need {needed_gib:g} GiB of memory, but there are {available_gib:.1f}; if they are killed, "
-        "build with --set face.encoder=none, and run `faceloom add` on a larger machine"
+        f"the workers may need {needed_gib:g} GiB of memory, but only {available_gib:.1f} GiB is available; if they "
+        "are killed, build with --set face.encoder=none, and run `faceloom add` on a larger machine"
     )
 
 
@@ -300,7 +301,7 @@ def describe_cpu_whisper(config: CurationConfig, hardware: ClusterHardware) -> s
     model = _get_whisper_model(config)
     fault = _find_cuda_fault(hardware)
     cost = (
-        f"Whisper runs on CPUs, for about {_WHISPER_CPU_S_PER_S[model]:.1f} core hours per hour of clips"
+        f"Whisper runs on CPUs, and needs about {_WHISPER_CPU_S_PER_S[model]:.1f} core hours per hour of samples"
         if model
         else None
     )

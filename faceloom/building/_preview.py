@@ -47,7 +47,12 @@ def show_plan(setup: BuildSetup, machine: str | None, hours: float | None) -> No
     other_hardware = None if machine is None else parse_machine_spec(machine)
     if damaged_blocks := find_damaged_blocks(setup.request.dataset, thorough=setup.request.repair):
         setup.print_lines(
-            [f"to be repaired first: {format_block_list(damaged_blocks)}; the rest can be planned afterwards"]
+            [
+                (
+                    f"these must be repaired first: {format_block_list(damaged_blocks)}; the rest of the build can be "
+                    "planned afterwards"
+                )
+            ]
         )
         return
 
@@ -87,13 +92,13 @@ def estimate_build_cost(setup: BuildSetup, clips: int) -> "Budget":
         plan, sizes = setup.join_cluster(manifest, setup.prepare_plan(setup.config, manifest, stores=False))
         _print_plan(setup, plan, sizes)
         reusable_analysis = ReusableAnalysis.from_datasets(*setup.reused) if setup.reused else None
-        with progress_display(setup.console, "deciding a sample") as report:
+        with progress_display(setup.console, "processing a random subset") as report:
             estimate = budget(
                 plan, clips, lambda trial_plan: Runner(trial_plan, sizes, report, reusable_analysis).run()
             )
     setup.console.print(estimate.table())
     if setup.request.target is not None:
-        setup.print_lines(["note: the estimate is for the dataset; the export takes more time and space"])
+        setup.print_lines(["note: the estimate covers only the dataset; the export needs additional time and space"])
     return estimate
 
 
@@ -119,7 +124,7 @@ def _print_plan(
     if plan._before is not None:
         relisting = Relisting(request, plan, setup.sources)
         setup.print_lines(relisting.describe_changes())
-        for name, counts in {"sources": setup.sources.counts, "rows": relisting.count_changes()}.items():
+        for name, counts in {"videos": setup.sources.counts, "rows": relisting.count_changes()}.items():
             table.add_row(name, ", ".join(f"{count:,} {label}" for label, count in counts.items()))
     if options := setup.options:
         details = f"; {options.size}, {options.framing}" if options.size else ""
@@ -129,9 +134,9 @@ def _print_plan(
             "export", Text(f"{request.export}: {describe_lengths(options.frames)} frames for {request.target}{details}")
         )
     if prompts := setup.prompts.describe():
-        table.add_row("prompts", Text(prompts))
+        table.add_row("captions", Text(prompts))
     if request.person:
         table.add_row("person", Text(setup.wanted.describe(plan.config)))
     if setup.transcripts is not None:
-        table.add_row("words", "samples without a transcript get one")
+        table.add_row("transcripts", "samples without a transcript will be transcribed")
     setup.console.print(table)

@@ -146,7 +146,9 @@ class BuildRecipe:
         options |= {"--fps": self.fps, "--control": self.control or None, "--silent-share": self.silent_share}
         options["--other-voices"] = self.other_voices or None
         if self.target is None and (option := next((name for name in options if options[name] is not None), None)):
-            raise UserError(f"{option} is for the clips of another trainer; name that with --for, or leave it out")
+            raise UserError(
+                f"{option} applies only to an export for another trainer; pass --for TRAINER, or remove the option"
+            )
 
     def _load_config(self, *defaults: Mapping[str, Any]) -> CurationConfig:
         """Load the user's config and overrides on top of the settings trees ``defaults``."""
@@ -204,7 +206,7 @@ class BuildRecipe:
         small_size = None if self.size or user_config.export.sizes else target._choose_small_size(lengths, crops.sizes)
         if user_config.export.small_size not in (None, small_size):
             choices = f"{list(small_size)} or null" if small_size else "null with this trainer, length and size"
-            raise UserError(f"export.small_size must be {choices}; name sizes of your own with --size")
+            raise UserError(f"export.small_size must be {choices}; use --size to choose other sizes")
 
         # These calls only validate. They raise if the model does not accept a length, if a clip would be too long, or
         # if the trainer cannot have a bucket for each length and size.

@@ -193,15 +193,15 @@ class BuildRequest:
             )
             if self.selection is not None:
                 raise UserError(
-                    f"{next(iter(self.selection.limits))} selects the clips for another trainer; name that with --for, or "
-                    f"build without it, and then run: "
-                    f"faceloom shards repack {quote_path(self.dataset)} --out NEW {self.selection}"
+                    f"{next(iter(self.selection.limits))} selects the clips to export for another trainer; pass --for "
+                    "TRAINER, or build without the option and then run: faceloom shards repack "
+                    f"{quote_path(self.dataset)} --out NEW {self.selection}"
                 )
             return None
         target = target_of(self.target, self.fps)
         refuse_unpaired(self.target, target, self.pairs)
         if self.pairs is not None and not self.pairs.is_file():
-            raise UserError(f"--pairs {self.pairs}: there is no such file; make it with: faceloom pairs")
+            raise UserError(f"--pairs {self.pairs}: there is no such file; create it with: faceloom pairs")
 
         # Resolve the frame rate and the control videos, which an existing export fixes.
         export_record = read_record(self.export) if exported_frames(self.export, self.target)[0] else None
@@ -213,8 +213,8 @@ class BuildRequest:
                     f"--control {','.join(export_record.control)}" if export_record.control else "no --control"
                 )
                 raise _OtherRunError(
-                    f"{self.export} holds an export with {export_record.target.fps} frames per second and {saved_options}; "
-                    "move it away, or choose another --out"
+                    f"{self.export} already contains an export with {export_record.target.fps} frames per second and "
+                    f"{saved_options}; move it away, or choose another --out"
                 )
             fps = export_record.fps
             control = export_record.control
@@ -256,11 +256,15 @@ class BuildRequest:
         )
         if not is_same_format and (existing_files := exclude_job_files(file_names(self.export))):
             contents = "an export for another trainer, length or size" if RECORD in existing_files else "other files"
-            raise _OtherRunError(f"{self.export} holds {contents}; move it away, or choose another --out")
+            raise _OtherRunError(f"{self.export} already contains {contents}; move it away, or choose another --out")
         if export_record is not None and self.selection not in (None, export_record.selection):
-            saved_options = f"with {export_record.selection}" if export_record.selection else "without caps or --take"
+            saved_options = (
+                f"with {export_record.selection}"
+                if export_record.selection
+                else "without --max-per-person, --max-per-source or --take"
+            )
             raise _OtherRunError(
-                f"{self.export} holds an export {saved_options}; move it away, or choose another --out"
+                f"{self.export} already contains an export {saved_options}; move it away, or choose another --out"
             )
 
         # Each time limit must allow at least one clip of the longest length.
@@ -270,7 +274,8 @@ class BuildRequest:
             validate_voice_references(self.target, self.dataset, config)
             if export_record is not None and not export_record.voice_references:
                 raise _OtherRunError(
-                    f"{self.export} holds an export without {VOICE_REFERENCES_OPTION}; move it away, or choose another --out"
+                    f"{self.export} already contains an export without {VOICE_REFERENCES_OPTION}; move it away, or "
+                    "choose another --out"
                 )
         options = replace(
             options, voice_references=export_record.voice_references if export_record else self.voice_references
@@ -287,7 +292,8 @@ class BuildRequest:
             and not self.voice_references
         ):
             raise UserError(
-                f"{self.dataset} keeps silent clips; give --silent-share, such as 0.15, or 0 to export none"
+                f"{self.dataset} includes samples in which the person is silent; pass --silent-share, such as 0.15, "
+                "or 0 to export none of them"
             )
         options = replace(options, fps=fps, control=control, silent_share=silent_share)
         return replace(options, selection=selection, other_voices=self._other_voices(target, config, export_record))
@@ -305,7 +311,8 @@ class BuildRequest:
         validate_silent_share(self.silent_share, self.target, self.dataset, config, has_voices=has_voices)
         if export_record is not None and export_record.silent_share is None:
             raise _OtherRunError(
-                f"{self.export} holds an export without --silent-share; move it away, or choose another --out"
+                f"{self.export} already contains an export without --silent-share; move it away, or choose another "
+                "--out"
             )
         return self.silent_share
 
@@ -324,10 +331,14 @@ class BuildRequest:
         if self.read_stored_settings() is not None and all(
             speaker_limits.get(name) is not None for name in SPEAKER_LIMITS
         ):
-            raise _OtherRunError(f"--other-voices: {self.dataset} was begun without them; choose another --out")
+            raise _OtherRunError(
+                f"--other-voices: {self.dataset} was started without this option, and rejects such footage; choose "
+                "another --out"
+            )
         if export_record is not None and not export_record.other_voices:
             raise _OtherRunError(
-                f"{self.export} holds an export without --other-voices; move it away, or choose another --out"
+                f"{self.export} already contains an export without --other-voices; move it away, or choose another "
+                "--out"
             )
         return True
 

@@ -131,7 +131,7 @@ def describe_failure(result: BuildResult) -> str | None:
         return None
     if defect := next((reason for reason in failures if is_defect(reason.name)), None):
         return (
-            f"there is no sample, and the cause may lie in Faceloom, a library or a measure: {defect.example}; "
+            f"no samples were made, possibly because of a bug in Faceloom, a library or a measure: {defect.example}; "
             "run `faceloom doctor`, fix the cause, and run the same command again"
         )
 
@@ -139,8 +139,8 @@ def describe_failure(result: BuildResult) -> str | None:
     # processed.
     if result.rejected > sum(reason.clips for reason in reasons if reason.name == "duplicate"):
         return None
-    remedy = "; fix the cause, and add --retry-failed" if may_retry(result) else ""
-    return f"every clip has failed, such as {failures[0].example}{remedy}"
+    remedy = "; fix the cause, and run the same command with --retry-failed" if may_retry(result) else ""
+    return f"every video failed, e.g. {failures[0].example}{remedy}"
 
 
 def may_retry(result: BuildResult) -> bool:

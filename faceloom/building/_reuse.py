@@ -70,11 +70,13 @@ class EarlierBuild:
         """
         dataset = find_dataset(reuse_path)
         if RECORD_NAME not in file_names(dataset):
-            raise UserError(f"--reuse {reuse_path}: there is no build; give the --out of an earlier `faceloom build`")
+            raise UserError(
+                f"--reuse {reuse_path}: no build was found there; pass the --out folder of an earlier `faceloom build`"
+            )
         if resolve(dataset) == resolve(new):
             raise UserError(f"--reuse {reuse_path} is this build itself; choose another --out")
         if resolve(dataset) in resolve(new).parents:
-            raise UserError(f"--out lies in {dataset}, which is only read; choose another --out")
+            raise UserError(f"--out is inside {dataset}, which --reuse must not modify; choose another --out")
         # Avoid `DatasetRecord.load`, which would finish an interrupted takedown. Until that is finished, its receipt
         # may be missing, so such a build is refused.
         record_path = dataset / RECORD_NAME
@@ -87,8 +89,8 @@ class EarlierBuild:
             ) from None
         if record.has_next:
             raise UserError(
-                f"--reuse {reuse_path}: a takedown from it is not finished; finish it first: "
-                f"faceloom status {quote_path(dataset)}"
+                f"--reuse {reuse_path}: it has an unfinished takedown; to finish that first, run: faceloom status "
+                f"{quote_path(dataset)}"
             )
         raise_if_files_lost(dataset, but=[COPIES_NAME, RELATIONS_NAME])  # The new build reads neither.
         read_decisions(dataset)  # Refuse a bad line now, and not after the curation.
@@ -145,12 +147,12 @@ class EarlierBuild:
             command = format_command("takedown", self.dataset, self.new)
             # A track is identified by the id of its first sample, which is different in another build.
             track_advice = (
-                "; a track has another id there, so name it again with --track"
+                "; tracks have different ids there, so specify them again with --track"
                 if _has_closed_source(missed_keys)
                 else ""
             )
             raise UserError(
-                f"clips were taken down from {self.dataset} since {self.new} was begun; remove them there, too: "
+                f"footage was taken down from {self.dataset} after {self.new} was started; remove it there too: "
                 f"{command}{track_advice}"
             )
         return taken_down
@@ -179,8 +181,9 @@ class EarlierBuild:
         for clip in unblocked_clips:
             if (clip.dataset, clip.source_key) not in known_sources:
                 raise UserError(
-                    f"clips of {clip.path} were taken down from {self.dataset}, but would come back as "
-                    f"{clip.dataset}/{clip.source_key}; give the footage as it was given to that build, or leave it out"
+                    f"footage from {clip.path} was taken down from {self.dataset}, but would return under the name "
+                    f"{clip.dataset}/{clip.source_key}; pass the footage in the same way as for that build, or remove "
+                    "the file from the input"
                 )
 
     def pass_on_takedowns(self) -> None:
@@ -216,9 +219,11 @@ class EarlierBuild:
             notes.append(f"{self.dataset} has no stored analysis, so all footage is analysed again")
         if keys := kept_out(self.dataset).keys:
             closed_note = (
-                "; a video from which one person was removed stays out as a whole" if _has_closed_source(keys) else ""
+                "; a video from which one person was removed is excluded entirely" if _has_closed_source(keys) else ""
             )
-            notes.append(f"what was taken down from {self.dataset} stays out of this build{closed_note}")
+            notes.append(
+                f"footage that was taken down from {self.dataset} is also excluded from this build{closed_note}"
+            )
         return notes
 
     def describe_uninherited(self) -> list[str]:
@@ -230,7 +235,8 @@ class EarlierBuild:
             read_people(self.new, ["chosen"])
         ):
             notes.append(
-                f"note: {self.dataset} has chosen people, but this build keeps everybody; to choose, add --person"
+                f"note: {self.dataset} is limited to selected people, but this build keeps everybody; to select "
+                "people, add --person"
             )
 
         # These kinds of files are neither inherited nor remade by the new build ("left"), and `command` is the
@@ -239,7 +245,7 @@ class EarlierBuild:
             for name in sorted(_list_entries(self.dataset, kind.name) - _list_entries(self.new, kind.name)):
                 command = "add" if _is_made_by_add(name.removeprefix(f"{LAYERS_FOLDER}/")) else kind.command
                 notes.append(
-                    f"note: {self.dataset / name} is not taken over; `faceloom {command}` makes it for this cut"
+                    f"note: {self.dataset / name} was not copied; run `faceloom {command}` to create it for this build"
                 )
         return notes
 

@@ -71,8 +71,8 @@ _PLANNED_FILES = 1000
 """``--plan`` reads the durations of at most this many files, so that it stays quick."""
 
 _NOT_SMIRK_NOTE = (
-    "note: these landmarks are MediaPipe's, which suit a new model. To fine-tune SkyReels-A1's released weights, build with "
-    "--set landmarks.backend=smirk; that cannot be added later"
+    "note: this build uses MediaPipe's landmarks, which are suitable for training a new model. To fine-tune the "
+    "released SkyReels-A1 weights, build with --set landmarks.backend=smirk instead; this cannot be changed later"
 )
 
 
@@ -115,12 +115,13 @@ class BuildSetup:
             if piece_overrides := first_build.list_required_overrides(request.recipe.make_config()):
                 request = replace(request, overrides=[*piece_overrides, *request.overrides])
                 self._notes.append(
-                    f"long videos are cut into the same pieces as in {first_path} (--set {piece_overrides[0]})"
+                    f"long videos are split into the same segments as in {first_path} (--set {piece_overrides[0]})"
                 )
             if inherited_overrides := first_build.inherit_settings(request.recipe):
                 request = replace(request, overrides=[*inherited_overrides, *request.overrides])
                 self._notes.append(
-                    f"these settings stay as in {first_path}, to reuse its work: {', '.join(inherited_overrides)}"
+                    f"these settings are kept from {first_path}, so that its work can be reused: "
+                    f"{', '.join(inherited_overrides)}"
                 )
 
         # --stills keeps its value from an earlier run or a reused build. With stills, a new build also finds the people
@@ -258,7 +259,7 @@ class BuildSetup:
 
         # `sources.revision` names the clips that must be processed again. `sources.continues` says that the footage
         # belongs to this dataset, even if none of its clips is there yet.
-        with self.console.status("reading the lengths of the clips"), self._suggest_rebuild_on_conflict():
+        with self.console.status("reading the lengths of the videos"), self._suggest_rebuild_on_conflict():
             plan = _prepare_plan(
                 config,
                 manifest,
@@ -290,7 +291,8 @@ class BuildSetup:
                 raise
             command = suggest_rebuild_command(self.request, self.config)
             raise UserError(
-                f"{error}\nto build it in a new folder, with this analysis and review:\n  {command}"
+                f"{error}\nto build into a new folder, reusing this build's analysis and review decisions, run:\n  "
+                f"{command}"
             ) from None
 
     def _join_running_cluster(self) -> float:

@@ -13,6 +13,7 @@ from rich.console import Console
 from rich.status import Status
 
 from faceloom.host._counting import ProgressThrottle, format_count
+from faceloom.host._step_labels import label_step
 from faceloom.runtime._job import JobLease
 
 logger = getLogger("faceloom.build")
@@ -24,7 +25,7 @@ _Result = TypeVar("_Result")
 
 
 class BuildStep(Enum):
-    """The steps of a build, in the order in which they run. Each value is the name that users see."""
+    """The steps of a build, in the order in which they run. Each value is the name in the job state and the log."""
 
     LIST = "listing the footage"
     CURATE = "curating"
@@ -45,6 +46,11 @@ class BuildStep(Enum):
     ADVICE = "trying other settings"
     NOTES = "looking at the samples"
 
+    @property
+    def label(self) -> str:
+        """The text that users see for this step."""
+        return label_step(self.value)
+
 
 _WITH_OWN_DISPLAY = {
     BuildStep.CURATE,
@@ -58,7 +64,7 @@ _WITH_OWN_DISPLAY = {
 
 
 class StepDisplay:
-    """Prints the number and name of each step, and shows its progress.
+    """Prints the number and label of each step, and shows its progress.
 
     Args:
         hidden: The steps that are neither announced nor counted.
@@ -75,14 +81,14 @@ class StepDisplay:
         self._spinner: Status | None = None
 
     def announce(self, step: BuildStep) -> None:
-        """Make ``step`` the current step, and print and log its name unless it is hidden."""
+        """Make ``step`` the current step, and print its label and log its name unless it is hidden."""
         self._step_name = step.value
         self._throttle = ProgressThrottle()
         self._spinner = None
         if self._job is not None:
             self._job.update_state(step=step.value)
         if step in self._shown_steps:
-            self._print(f"step {self._shown_steps.index(step) + 1} of {len(self._shown_steps)}: {step.value}")
+            self._print(f"step {self._shown_steps.index(step) + 1} of {len(self._shown_steps)}: {step.label}")
             logger.info("step started: %s", step.value, extra={"step": step.value})
 
     def run(
@@ -92,7 +98,7 @@ class StepDisplay:
         self.announce(step)
         if step in _WITH_OWN_DISPLAY or step not in self._shown_steps or not self._console.is_terminal:
             return work(*args, **kwargs)
-        with self._console.status(step.value) as self._spinner:
+        with self._console.status(step.label) as self._spinner:
             return work(*args, **kwargs)
 
     def report_progress(self, done: int, total: int | None, unit: str = "block") -> None:
@@ -105,9 +111,11 @@ class StepDisplay:
         is_due = self._throttle.is_due(done)
         if not is_due and (self._spinner is None or now - self._last_spinner_update_s < _SPINNER_INTERVAL_S):
             return
-        text = f"{self._step_name}: {format_count(done, total, unit)}"
+        count = format_count(done, total, unit)
         if is_due:
-            logger.info("%s", text, extra={"step": self._step_name, "done": done, "total": total, "unit": unit})
+            fields = {"step": self._step_name, "done": done, "total": total, "unit": unit}
+            logger.info("%s: %s", self._step_name, count, extra=fields)
+        text = f"{label_step(self._step_name)}: {count}"
         if self._spinner is None:
             self._print(text)
         else:

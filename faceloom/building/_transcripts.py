@@ -94,7 +94,7 @@ class LateTranscripts:
             # refused.
             plans = plan_measures(self.dataset, self._make_config(config))
             if not is_up_to_date:
-                console.print("transcribing the samples, so that prompts get their words", highlight=False)
+                console.print("transcribing the samples, so that the prompts can include their speech", highlight=False)
                 from faceloom.managing.adding._columns.api import run_measure_plans  # imports DuckDB
 
                 run_measure_plans(plans, console, address)
@@ -105,7 +105,7 @@ class LateTranscripts:
             message = str(error).replace("add --replace", remedy)
             if self.needed:
                 raise UserError(message) from None
-            console.print(f"note: the transcripts are not up to date: {message}", highlight=False, soft_wrap=True)
+            console.print(f"note: the transcripts are out of date: {message}", highlight=False, soft_wrap=True)
 
     def _make_config(self, config: CurationConfig) -> CurationConfig:
         """Return the settings for transcribing: the user's overrides on top of those of the stored transcripts.

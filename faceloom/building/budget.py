@@ -88,10 +88,10 @@ class Budget:
 
     def table(self) -> Table:
         """Return the estimates as a table for the terminal."""
-        title = f"estimate for {pluralize(self.clips, 'clip')}, from {self.decided} of them"
+        title = f"estimate for {pluralize(self.clips, 'video')}, based on {self.decided} of them"
         is_too_few = self.decided < min(_MIN_RELIABLE_CLIPS, self.clips)
         hint = (
-            f"The intervals are too narrow for fewer than {_MIN_RELIABLE_CLIPS} clips: raise --sample."
+            f"With fewer than {_MIN_RELIABLE_CLIPS} videos, the intervals are too narrow. Increase --sample."
             if is_too_few
             else None
         )
@@ -123,7 +123,10 @@ def budget(plan: CurationPlan, count: int, decide: Callable[[CurationPlan], obje
     """
     sampled_clips, num_remaining = sample(plan, count)
     if not sampled_clips:
-        raise UserError(f"all clips of {plan.manifest.path} are decided in {plan.out}, so there is nothing to estimate")
+        raise UserError(
+            f"all videos in {plan.manifest.path} have already been processed into {plan.out}, so there is nothing to "
+            "estimate"
+        )
     trial_folder = plan.out / TRIAL_FOLDER
 
     # With 0, the size of the blocks is chosen to suit the small manifest of the trial.

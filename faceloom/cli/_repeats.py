@@ -38,7 +38,7 @@ def warn_on_repeated_options(command: Any) -> None:
         option_names += [f"--set {override.partition('=')[0]}" for override in dict.fromkeys(overrides)]
         for name, count in Counter(option_names).items():
             if count > 1 and not context.resilient_parsing:
-                typer.echo(f"note: {name} is given {count} times; only the last one counts", err=True)
+                typer.echo(f"note: {name} was passed {count} times; only the last value is used", err=True)
         return remaining_arguments
 
     command.parse_args = parse_and_note

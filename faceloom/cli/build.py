@@ -62,7 +62,7 @@ _OPTIONS_BY_HEADING = {
         "--pairs",
         "--voice-references",
     ),
-    "Choose people and clips": (
+    "Select people and samples": (
         "--person",
         "--max-per-person",
         "--max-per-source",
@@ -73,8 +73,8 @@ _OPTIONS_BY_HEADING = {
     ),
     "Captions": ("--caption", "--trigger", "--captioner"),
     "Settings": ("--config", "--set", "--measure"),
-    "Plan and try first": ("--plan", "--sample", "--machine", "--hours", "--limit"),
-    "For schedulers": ("--json", "--min-yield", "--max-failed"),
+    "Estimate the cost, or do a trial run": ("--plan", "--sample", "--machine", "--hours", "--limit"),
+    "For scripts and schedulers": ("--json", "--min-yield", "--max-failed"),
 }
 """The panels of ``build --help``, with their options in order. The other options come first, under "Options"."""
 
@@ -103,14 +103,18 @@ def build(
         typer.Argument(
             metavar="FOOTAGE...",
             parser=location,
-            help="A video, a folder, an archive, a list of clips or a manifest: a path or URL. Several manifests "
-            "are combined.",
+            help="Path or URL of a video, a folder, an archive, a list of videos (such as a CSV file), or a "
+            "manifest from `faceloom ingest`. To combine several inputs, pass several manifests.",
         ),
     ],
     out: Annotated[
         Path,
         typer.Option(
-            "--out", metavar="DIR", parser=location, help="Folder for manifest, dataset, audit page and export."
+            "--out",
+            metavar="DIR",
+            parser=location,
+            help="Output folder. It receives the dataset, the manifest (the list of input videos), an HTML report "
+            "and, with --for, the exported clips.",
         ),
     ],
     target: TrainerOption = None,
@@ -119,8 +123,9 @@ def build(
         typer.Option(
             "--person",
             metavar="WHO",
-            help="Export and train on only this person: a photo, a folder of photos, a name from your list, or an id of "
-            "`faceloom people`. May be repeated. The choice stays until you make another; `all` takes it back.",
+            help="Export and train on this person only. Pass a photo, a folder of photos, a name from your list of "
+            "videos, or an id from `faceloom people`. Can be repeated. The selection is saved for later runs; "
+            "pass `all` to clear it.",
         ),
     ] = None,
     caption: Annotated[
@@ -128,8 +133,8 @@ def build(
         typer.Option(
             "--caption",
             metavar="TEXT",
-            help="The caption of clips that have none, in place of one from what was measured. It stays until you give "
-            "another; `none` takes it back.",
+            help="Default caption for samples that have none. Without this option, a caption is generated from each "
+            "sample's measurements. The value is saved for later runs; pass `none` to clear it.",
         ),
     ] = None,
     trigger: Annotated[
@@ -137,7 +142,8 @@ def build(
         typer.Option(
             "--trigger",
             metavar="WORD",
-            help="Put this word before every caption that lacks it. It stays; `none` takes it back.",
+            help="Trigger word to put at the start of every caption that does not already contain it. The value is "
+            "saved for later runs; pass `none` to clear it.",
         ),
     ] = None,
     captioner: Annotated[
@@ -145,8 +151,9 @@ def build(
         typer.Option(
             "--captioner",
             metavar="MODEL_OR_URL",
-            help="A vision-language model that describes the clips: a folder, an id such as Qwen/Qwen3-VL-8B-Instruct, or "
-            "an OpenAI-compatible server such as http://localhost:8000/v1. It stays; `none` takes it back.",
+            help="Generate captions with a vision-language model. Pass a local folder, a Hugging Face id such as "
+            "Qwen/Qwen3-VL-8B-Instruct, or the URL of an OpenAI-compatible server such as "
+            "http://localhost:8000/v1. The value is saved for later runs; pass `none` to clear it.",
         ),
     ] = None,
     source: ConfigSource = None,
@@ -172,8 +179,8 @@ def build(
             "--reuse",
             metavar="DIR",
             parser=location,
-            help="An earlier build of the same footage. Only what it lacks is analysed; its decisions and takedowns hold. "
-            "Repeat it to join builds.",
+            help="Reuse the analysis from an earlier build of the same footage, and compute only what is missing. "
+            "Review decisions and takedowns carry over. Repeat the option to merge several builds.",
         ),
     ] = None,
     voice_references: VoiceReferences = False,
@@ -182,12 +189,13 @@ def build(
         typer.Option(
             "--machine",
             metavar="KEY=VALUE,...",
-            help="With --plan: plan for other hardware, such as cores=128,gib=512,gpus=8,gpu=A800,nodes=1.",
+            help="With --plan, estimate the cost on other hardware, for example "
+            "cores=128,gib=512,gpus=8,gpu=A800,nodes=1.",
         ),
     ] = None,
     hours: Annotated[
         float | None,
-        typer.Option("--hours", metavar="N", help="With --plan: compute the forecast for N hours of such footage."),
+        typer.Option("--hours", metavar="N", help="With --plan, estimate the cost of N hours of similar footage."),
     ] = None,
     retry_failed: RetryFailed = False,
     stills: Annotated[
@@ -195,8 +203,8 @@ def build(
         typer.Option(
             "--stills",
             metavar="N",
-            help="Add up to N pictures of each person to the export: the photos in FOOTAGE first, then frames of its "
-            "videos. It stays until you give another number; 0 takes it back.",
+            help="Add up to N still images per person to the export. Photos in FOOTAGE are used first, then video "
+            "frames. The value is saved for later runs; pass 0 to turn this off.",
         ),
     ] = None,
     repair: RepairOption = False,
@@ -204,7 +212,8 @@ def build(
         list[str] | None,
         typer.Option(
             metavar="KEY",
-            help="Bring back the samples that this source had before its file was overwritten. Repeatable.",
+            help="Restore the samples that were made from video KEY before its file was overwritten. KEY is the "
+            "video's name as the build prints it. Can be repeated.",
         ),
     ] = None,
     fps: Fps = None,
@@ -214,31 +223,36 @@ def build(
         bool,
         typer.Option(
             "--json",
-            help="Print the summary as one JSON object, and all text on standard error. With --plan, it needs --sample, "
-            "and prints the estimate.",
+            help="Print the summary as one JSON object, and send all other output to standard error. With --plan, "
+            "this requires --sample and prints the estimate.",
         ),
     ] = False,
     min_yield: Annotated[
         float | None,
         typer.Option(
             "--min-yield",
-            metavar="SHARE",
-            help="At the end, exit with 1 if the samples show less than this share of the readable footage, such as 0.2.",
+            metavar="FRACTION",
+            help="After the build, exit with code 1 if less than this fraction of the readable footage was kept, for "
+            "example 0.2.",
         ),
     ] = None,
     max_failed: Annotated[
         float | None,
         typer.Option(
             "--max-failed",
-            metavar="SHARE",
-            help="At the end, exit with 1 if more than this share of the clips has failed, in curation or in the export.",
+            metavar="FRACTION",
+            help="After the build, exit with code 1 if more than this fraction of the videos failed with an error. "
+            "The same threshold applies separately to the exported clips.",
         ),
     ] = None,
 ) -> None:
-    """Turn footage into a dataset with landmarks, optical flow and face tokens, or into clips for another trainer.
+    """Turn videos of people into a training dataset, or into clips for another trainer.
 
-    It fits the packaged config `build` to your hardware; `faceloom settings build` prints the result. The same command
-    resumes an interrupted run, and picks up new and changed footage.
+    Tracks every face, rejects unusable footage, and writes the rest as samples of about four seconds, each cropped to one
+    person. A sample holds video, audio, facial landmarks, optical flow and face tokens (image embeddings of the face).
+
+    Run the same command again to resume an interrupted build, or to add new and changed videos. The default settings are
+    adapted to your hardware; `faceloom settings build` prints them.
     """
     from faceloom.building._reporting.verdict import BuildSuccessLimits
     from faceloom.building._request import BuildRequest
@@ -248,13 +262,15 @@ def build(
 
     for option, value in {"--machine": machine, "--hours": hours}.items():
         if value is not None and (sample or not plan):
-            raise UserError(f"{option} is only for the forecast; give it with --plan, and without --sample")
+            raise UserError(f"{option} requires --plan, and cannot be combined with --sample")
     if machine is not None and address is not None:
-        raise UserError("--machine and --address both name the hardware; leave one out")
+        raise UserError("--machine and --address both specify the hardware; pass only one of them")
     if hours is not None and not _MIN_FORECAST_HOURS <= hours <= _MAX_FORECAST_HOURS:
-        raise UserError(f"--hours {hours:g}: give a number from {_MIN_FORECAST_HOURS} to {_MAX_FORECAST_HOURS}")
+        raise UserError(f"--hours {hours:g}: pass a number from {_MIN_FORECAST_HOURS} to {_MAX_FORECAST_HOURS}")
     if plan and as_json and not sample:
-        raise UserError("the forecast of --plan is only text; leave out --json, or add --sample N for an estimate")
+        raise UserError(
+            "--plan on its own prints only text; remove --json, or add --sample N to get an estimate as JSON"
+        )
     success_limits = BuildSuccessLimits(min_yield, max_failed)
     if not plan:
         warn_ignored_options({"--sample": sample}, "--plan")

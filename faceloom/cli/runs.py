@@ -46,7 +46,10 @@ def curate(
     manifest: Annotated[
         Path,
         typer.Option(
-            "--manifest", metavar="FILE", parser=location, help="Manifest written by `faceloom ingest`: a path or URL."
+            "--manifest",
+            metavar="FILE",
+            parser=location,
+            help="Path or URL of a manifest (the table of input videos) written by `faceloom ingest`.",
         ),
     ],
     out: Annotated[
@@ -55,17 +58,23 @@ def curate(
             "--out",
             metavar="DIR",
             parser=location,
-            help="Folder or URL of the dataset. An unfinished run there is resumed; to a complete one, new clips are added.",
+            help="Output folder or URL. If it holds an unfinished run, that run is resumed. If it holds a complete "
+            "dataset, new videos are added to it.",
         ),
     ],
     source: ConfigSource = None,
     overrides: Overrides = None,
     plan: PlanOnly = False,
     sample: PlanSampleOption = None,
-    as_json: Annotated[bool, typer.Option("--json", help="With --plan: print JSON instead of text.")] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="With --plan, print JSON instead of text.")] = False,
     limit: LimitOption = None,
     all_statistics: Annotated[
-        bool, typer.Option("--all-statistics", help="Measure all statistics, even after a rule has failed. For audits.")
+        bool,
+        typer.Option(
+            "--all-statistics",
+            help="Compute all statistics, even for videos that have already failed a filter. This is slower, but makes "
+            "`audit` and `what-if` more complete.",
+        ),
     ] = False,
     fix_sync: Annotated[
         bool,
@@ -77,7 +86,10 @@ def curate(
     retry_failed: RetryFailed = False,
     repair: RepairOption = False,
 ) -> None:
-    """Decide every clip of a manifest, and write the kept ones as WebDataset shards with checksums."""
+    """Filter the videos in a manifest, and write the samples as WebDataset shards with checksums.
+
+    This is the central step of `faceloom build`, with different default settings. Most users should run `build` instead.
+    """
     from faceloom.curation._planning.revisions import find_failed_clips, plan_revision
     from faceloom.curation._repair.run import repair_blocks
     from faceloom.curation.config import CurationConfig, with_measures
@@ -130,8 +142,10 @@ def curate(
             console.print(f"note: {note}", highlight=False, soft_wrap=True)
         if curation_plan.finished and not plan:
             num_clips = curation_plan.manifest.count(limit)
-            subject_text = f"1 clip of {manifest} is" if num_clips == 1 else f"all {num_clips} clips of {manifest} are"
-            console.print(f"nothing to do: {subject_text} decided in {out}")
+            subject_text = (
+                f"the video in {manifest} has" if num_clips == 1 else f"all {num_clips} videos in {manifest} have"
+            )
+            console.print(f"nothing to do: {subject_text} already been processed into {out}")
         else:
             if not plan or sample:
                 bring_to_node(weights(settings))
@@ -152,7 +166,7 @@ def curate(
                     from faceloom.building.budget import budget
 
                     # Curate random clips into a temporary dataset, and estimate the remaining work from them.
-                    with progress_display(text_console(stderr=True), "deciding a sample") as report_progress:
+                    with progress_display(text_console(stderr=True), "processing a random subset") as report_progress:
                         sample_budget = budget(
                             curation_plan,
                             sample,
@@ -181,13 +195,21 @@ def encode(
     source: ConfigSource = None,
     overrides: Overrides = None,
     layer: Annotated[
-        str, typer.Option("--layer", help="Name of the layer: latents, or latents-NAME for a further layer.")
+        str,
+        typer.Option(
+            "--layer",
+            help="Name of the layer to write: `latents`, or `latents-NAME` to keep several encodings side by side.",
+        ),
     ] = "latents",
     plan: PlanOnly = False,
     address: RayAddress = None,
     log_file: LogFile = None,
 ) -> None:
-    """Encode a dataset's videos, landmark drawings and reference frames into a layer of latents."""
+    """Precompute the latents that `faceloom train` needs.
+
+    Encodes each sample's video, landmark drawings and reference frame, and stores the result in the dataset as a layer (a
+    set of extra tar files). Pass the same --config that you will train with.
+    """
     if suggested_command := _encode(dataset, source, overrides, layer, plan, address, log_file):
         typer.echo(f"next: {suggested_command}")
 
@@ -276,7 +298,7 @@ def _encode_layer(
     # layout and landmark mode.
     encode_plan = _prepare_encode_plan(settings, dataset, layer, is_shown=plan)
     if note := SampleTable(dataset, encode_plan.base).describe_training_subset():
-        print_note(f"{note}; all are encoded, since that can change")
+        print_note(f"{note}; all samples are encoded anyway, because the selection can change later")
     for note in _describe_kept_settings(encode_plan, settings):
         print_note(note)
     if encode_plan.finished and not plan:

@@ -25,8 +25,8 @@ def warn_about_cpu_time(work: str, flops: float, cores: float | None = None) -> 
     seconds = flops / (_measure_core() * cores)
     unit, unit_s = next((time_unit for time_unit in _TIME_UNITS if seconds >= 2 * time_unit[1]), ("seconds", 1))
     getLogger("faceloom.device").warning(
-        "%s runs on CPUs, and takes roughly %s on %g cores, going by their speed in a matrix product; to see why no GPU is "
-        "used, run: faceloom doctor",
+        "%s runs on CPUs, and will take roughly %s on %g cores (estimated from a matrix multiplication benchmark); "
+        "to see why no GPU is used, run: faceloom doctor",
         work,
         f"{seconds / unit_s:,.0f} {unit}",
         cores,

@@ -14,5 +14,5 @@ def refuse_windows(what: str) -> None:
     """
     if WINDOWS:
         raise UserError(
-            f"{what} does not work on Windows itself; use Faceloom in WSL, which you get with: wsl --install"
+            f"{what} is not supported on native Windows; use Faceloom in WSL, which you can install with: wsl --install"
         )

@@ -55,8 +55,10 @@ def faults() -> Iterator[str]:
             continue  # Another package, such as opencv-python-headless, may provide the module.
         if installed_version is None or not requirement.specifier.contains(installed_version, prereleases=True):
             faulty_packages.add(name)
-            status = "is not installed" if installed_version is None else f"is installed in version {installed_version}"
-            yield f"{name} {status}; get it with: pip install '{name}{requirement.specifier}'"
+            status = (
+                "is not installed" if installed_version is None else f"has the unsupported version {installed_version}"
+            )
+            yield f"{name} {status}; fix this with: pip install '{name}{requirement.specifier}'"
 
     for module, name in _NATIVE_MODULES.items():
         if name not in faulty_packages:
@@ -80,16 +82,16 @@ def cuda_fault(driver: str | None) -> str | None:
     driver_major = int(major_text) if (major_text := (driver or "").partition(".")[0]).isdecimal() else math.inf
     remedy = _recommend_torch_build(driver_major, capabilities)
     if cuda_version is None:
-        return f"this torch cannot use the GPU; {remedy}"
+        return f"the installed torch was built without CUDA, so it cannot use the GPU; {remedy}"
     if driver_major < (min_driver := _MIN_DRIVER_BY_CUDA.get(int(cuda_version.partition(".")[0]), 0)):
         import torch
 
         with warnings.catch_warnings(action="ignore"):
             if not torch.cuda.is_available():  # With NVIDIA's cuda-compat, an older driver works too.
                 requirement = f"whose CUDA {cuda_version} needs {min_driver} or newer"
-                return f"the GPU's driver, {driver}, is too old for this torch, {requirement}; {remedy}"
+                return f"the GPU's driver, {driver}, is too old for the installed torch, {requirement}; {remedy}"
     if unsupported := [capability for capability in capabilities if not _has_kernels(capability)]:
-        return f"this torch has no kernels for a GPU of compute capability {unsupported[0] / 10}; {remedy}"
+        return f"the installed torch has no kernels for a GPU of compute capability {unsupported[0] / 10}; {remedy}"
     return None
 
 

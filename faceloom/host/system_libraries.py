@@ -19,6 +19,6 @@ def missing_library(text: str) -> str | None:
     if match is None:
         return None
     return (
-        f"the system has no {match[1]}, which OpenCV needs; on Debian and Ubuntu, get it with: "
+        f"the system library {match[1]}, which OpenCV needs, is missing; on Debian and Ubuntu, install it with: "
         f"apt-get install {DEBIAN_PACKAGES}"
     )

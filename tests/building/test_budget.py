@@ -99,7 +99,7 @@ def test_a_sample_is_of_clips_that_are_left_and_always_the_same(tmp_path: Path) 
 def test_nothing_left_to_decide_is_said(tmp_path: Path) -> None:
     run = plan(tmp_path, 4)
     decide(run)
-    with pytest.raises(UserError, match=r"are decided in .*, so there is nothing to estimate"):
+    with pytest.raises(UserError, match=r"already been processed .* nothing to estimate"):
         budget.budget(plan(tmp_path, 4), 4, lambda _: pytest.fail("something is decided"))
 
 
@@ -118,7 +118,8 @@ def test_the_command_prints_plan_and_estimate(tmp_path: Path, run: Run, monkeypa
     code, told, _ = run(*command)
     assert code == 0
     assert [
-        word in told for word in ("2 face, 2 flow", "estimate for 6 clips, from 4", "GPU hours", "raise --sample")
+        word in told
+        for word in ("2 face, 2 flow", "estimate for 6 videos, based on 4", "GPU hours", "Increase --sample")
     ] == [*(True, True, False, True)]
 
     code, told, _ = run(*command, "--json")

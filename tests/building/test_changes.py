@@ -84,7 +84,7 @@ def test_a_rule_that_loses_one_of_two_people_is_tried(monkeypatch):
     lost = [SimpleNamespace(name="yaw", seconds=0, full_seconds=9)]
     result = SimpleNamespace(seconds_in=9, seconds_out=9, reasons=lost)
     told, _ = advice._suggest_best_changes(request, request.recipe.make_config(), result, 1)
-    assert told.endswith("gives about 8.0 s more, with each person counted:")
+    assert told.endswith("about 8.0 s (counting each person separately):")
 
 
 def test_a_dataset_that_lost_short_takes_offers_them(monkeypatch):
@@ -111,7 +111,7 @@ def test_advice_that_fails_does_not_fail_the_build(monkeypatch):
     monkeypatch.setattr(advice, "can_reselect", lambda *_: True)
     monkeypatch.setattr(advice, "_suggest_best_changes", lambda *_: [1 / 0])
     (line,) = advice.suggest_changes(SimpleNamespace(dataset=None), BuildRecipe().make_config(), None)
-    assert line == "note: no other settings were tried: division by zero"
+    assert line == "note: the yield of other settings could not be estimated: division by zero"
 
 
 @pytest.mark.parametrize("hardware", [None, ClusterHardware([{"CPU": 16, "GPU": 1, "memory": 64 * 2**30}])])

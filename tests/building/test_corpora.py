@@ -85,7 +85,7 @@ def test_a_remote_manifest_joins_a_build_of_one(studio, corpora, s3):
     build(studio, "x")
     s3.client().put_object(Bucket="footage", Key="y.parquet", Body=Path("y.parquet").read_bytes())
     assert len(build(studio, "x", "s3://footage/y.parquet")) == 2
-    assert "s3://footage/y.parquet: 2 clips of y" in studio.output.getvalue()
+    assert "s3://footage/y.parquet: 2 videos from y" in studio.output.getvalue()
     assert read_rows(studio.dataset) == as_rows([*corpora["x"], *corpora["y"]])
 
 
@@ -118,17 +118,17 @@ def test_two_corpora_of_one_name_are_refused_or_noted(studio, corpora, tmp_path)
     assert not studio.out.exists()
     write_manifest([replace(clips[0], source_key="3.mp4")], "other.parquet")
     assert len(build(studio, "x", "other")) == 3
-    assert "several manifests have the dataset x, so equal person ids" in studio.output.getvalue()
+    assert "several manifests use the dataset name x, so equal person ids" in studio.output.getvalue()
 
 
 @pytest.mark.parametrize(
     ("other", "told"),
     [
         ("./y", "faceloom ingest folder --root y --out"),
-        ("y/1.mp4", "give their folder"),
+        ("y/1.mp4", "pass their folder"),
         ("clips.csv", "faceloom ingest table --table clips.csv --out"),
         ("gone", "gone.parquet does not exist"),
-        ("out/manifest.parquet", "is written anew by this build"),
+        ("out/manifest.parquet", "would be overwritten by this build"),
         ("z", "none of the first 2 files in z.parquet exist"),
     ],
 )
@@ -194,7 +194,7 @@ def test_a_folder_of_corpora_is_walked_once_and_no_table_is_taken_for_a_caption(
         ]
     assert walk.call_count == 1
     assert [line.split(": ")[1] for line in lines if "rename it" in line] == ["hdtf/notes.txt"]
-    assert sum("only `faceloom ingest" in line for line in lines) == 4
+    assert sum("only by `faceloom ingest" in line for line in lines) == 4
 
 
 @pytest.mark.parametrize(

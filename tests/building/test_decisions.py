@@ -56,16 +56,16 @@ def new(tmp_path):
 def test_another_cut_inherits_once_and_what_was_undone_there_stays_undone(old, new):
     drop = decide(old, "drop", "a", 8)
     before = files(old)
-    assert sync_decisions(new, old) == [f"took over 1 decision from {old}"]
+    assert sync_decisions(new, old) == [f"copied 1 review decision from {old}"]
     assert (dropped_times(new), files(old)) == ([("a", 5), ("a", 9)], before)
-    assert "leave out 2 samples dropped in review" in describe_drops(SampleTable(new))[0]
+    assert "exclude 2 samples dropped in review" in describe_drops(SampleTable(new))[0]
     record_contents(SampleTable(new), exported=False)
     assert "(2 dropped in review)" in (new / "README.md").read_text()
     undone = undo(new, drop)
     with lease_for_decisions(new, "review"):
         assert sync_decisions(new, old) == []
         later = decide(old, "drop", "b", 8)
-        with pytest.raises(UserError, match=r"new decisions of .* cannot be taken over: .* is in use"):
+        with pytest.raises(UserError, match=r"decisions in .* cannot be copied: .* is in use"):
             sync_decisions(new, old)
     sync_decisions(new, old)
     assert [each.id for each in read_decisions(new)] == [drop.id, undone.id, later.id]
@@ -111,7 +111,7 @@ def test_a_dropped_person_stays_dropped_in_added_footage_and_without_the_videos_
     assert dropped_times(new) == [("f", 0), ("g", 0)]
     (new / PEOPLE_NAME).unlink()
     forget_lost_files(new, PEOPLE_NAME)
-    assert "this build does not tell people apart" in describe_drops(SampleTable(new))[1]
+    assert "--set people.find=true" in describe_drops(SampleTable(new))[1]
 
 
 def test_decisions_follow_a_renamed_video_into_a_new_build(old, tmp_path):
@@ -128,7 +128,7 @@ def test_decisions_follow_a_video_that_was_renamed_within_the_footage(old, has_c
     decide(old, "drop", "a", 8)
     mark_dataset_growing(old)
     build(old, "a", "b", "talks/a")
-    with lease_for_decisions(old, "review"), pytest.raises(UserError, match="end the review"):
+    with lease_for_decisions(old, "review"), pytest.raises(UserError, match="close the review"):
         sync_decisions(old, None)
     sync_decisions(old, None)
     assert dropped_times(old) == [("a", 8), ("talks/a", 8)]

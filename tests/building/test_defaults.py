@@ -112,7 +112,7 @@ def test_settings_lists_added_measures_beside_that_of_the_recipe(printed):
 
 @pytest.mark.parametrize(
     ("arguments", "fix"),
-    [(["build", "--frames", "49"], "name that with --for"), (["curate", "--for", "ltx2"], "settings build --for")],
+    [(["build", "--frames", "49"], "pass --for TRAINER"), (["curate", "--for", "ltx2"], "settings build --for")],
 )
 def test_settings_refuses_an_option_that_would_change_nothing(run, arguments, fix):
     code, _, errors = run("settings", *arguments)

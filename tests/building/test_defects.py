@@ -57,7 +57,7 @@ def test_beside_a_sample_only_another_installation_tries_again(studio, monkeypat
 @pytest.mark.parametrize(
     ("error", "keys", "told"),
     [
-        ("EmptyFileError", ABC, "every clip has failed, such as a.mp4: no luck"),
+        ("EmptyFileError", ABC, "every video failed, e.g. a.mp4: no luck"),
         ("TypeError", ["b.mp4"], "a library or a measure: b.mp4: no luck"),
         ("EmptyFileError", ["b.mp4"], None),
     ],

@@ -36,7 +36,7 @@ def test_a_caption_follows_its_face_and_its_time(tmp_path, texts, source, own, e
     said = "".join(inherit_captions(new, old))
     assert "".join(faceloom.open(new).samples()["caption"].to_pylist()) == expected
     assert f"fits {lacking} samples" in said if lacking else "note" not in said
-    assert "took over" not in "".join(inherit_captions(new, old))
+    assert "copied" not in "".join(inherit_captions(new, old))
 
 
 @pytest.mark.parametrize(("checksum", "is_taken"), [("a", True), ("a+audio", True), ("other", False)])
@@ -46,4 +46,4 @@ def test_another_video_under_the_same_name_gets_no_caption(tmp_path, checksum, i
     write_captions(old, 0, {clip: Caption("talks", "table")})
     parts = pa.table({"clip_id": [clip], "source": [checksum]})
     write_analysis(new, 0, [{"parts": parts}], ledger_path(new, 0).read_bytes())
-    assert ("took over" in "".join(inherit_captions(new, old))) == is_taken
+    assert ("copied" in "".join(inherit_captions(new, old))) == is_taken

@@ -58,5 +58,5 @@ def test_a_sample_is_decided_aside_and_leaves_nothing(footage, runs, run, tmp_pa
 
 @pytest.mark.parametrize("asked", [{"limit": 0}, {"sample": 1}, {"limit": 2.5}])
 def test_python_refuses_the_numbers_that_the_command_refuses(asked, tmp_path):
-    with pytest.raises(UserError, match="give a number of clips"):
+    with pytest.raises(UserError, match="an integer of at least"):
         faceloom.build(tmp_path, tmp_path / "out", **asked)

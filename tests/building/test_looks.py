@@ -47,7 +47,7 @@ def test_ungraded_samples_are_counted_and_rejected_footage_is_not(tmp_path):
     write_whole_dataset(tmp_path / "some", [[rejected], rows])
     write_whole_dataset(tmp_path / "none", [[rejected], rows[:2]])
     (told,) = describe_ungraded_samples(tmp_path / "some")
-    assert told.startswith("note: in 1 of 3 samples, such as those of 2.mp4, the picture looks ungraded")
+    assert told.startswith("note: in 1 of 3 samples, such as those of 2.mp4, the image looks ungraded")
     assert not list(describe_ungraded_samples(tmp_path / "none"))
 
 
@@ -121,8 +121,8 @@ def test_a_shot_or_source_that_dominates_is_noted(tmp_path):
         write_whole_dataset(tmp_path / name, [rows, [Decision(clip, Kept(), {}) for clip in CLIPS[:others]]])
         return "".join(describe_variety(SampleTable(tmp_path / name)))
 
-    assert "4 of 12 samples are from one shot of long.mp4" in noted("shot", [0, 0, 0, 0], 8)
-    assert "4 of 5 samples are from long.mp4" in noted("source", [0, 1, 2, 3], 1)
+    assert "4 of 12 samples come from one shot of long.mp4" in noted("shot", [0, 0, 0, 0], 8)
+    assert "4 of 5 samples come from long.mp4" in noted("source", [0, 1, 2, 3], 1)
     assert not noted("varied", [0, 0, 2, 2], 8)
 
 

@@ -107,7 +107,7 @@ def test_a_text_file_with_the_name_of_a_video_is_its_caption(anywhere):
     anywhere.write({"b.txt": "the farther name", "empty.txt": "", "._a.txt": b"\0\5\x16\7"})
     assert anywhere.build().splitlines() == [
         "captions: from text files for 7 of 10 samples",
-        "not used: b.txt: its video has another such file; keep one",
+        "not used: b.txt: its video has a second file",
         "not used: empty.txt: it is empty; write in it what is seen",
     ]
     assert anywhere.captions == {video: f"shows {video}" for video in named}
@@ -129,7 +129,7 @@ def test_a_table_wins(here, run):
     here.videos("a.mp4", "b.mp4", "c.mp4")
     here.write({f"{name}.txt": "of the file" for name in "abc"})
     here.write({"l.csv": "video,Caption\na.mp4,of the list\nb.mp4,\nc.mp4,\n", "t.csv": "source,caption\nb.mp4,later"})
-    assert "not used: a.txt: your table has a caption" in here.build(here.folder / "l.csv")
+    assert "not used: a.txt: the caption in your table" in here.build(here.folder / "l.csv")
     assert run("captions", here.dataset, "--table", here.folder / "t.csv")[0] == 0
     assert "not used: a.txt, b.txt: your table" in here.build(here.folder / "l.csv")
     assert here.captions == {"a.mp4": "of the list", "b.mp4": "later", "c.mp4": "of the file"}
@@ -163,8 +163,8 @@ def test_a_build_that_began_without_them_reads_none_and_says_so(here):
     listed = here.manifest.read_bytes()
     told = here.build(config=BuildRecipe().make_config(begun={}).beside)
     assert (here.manifest.read_bytes(), here.captions) == (listed, {})
-    assert "not used: a.txt: this build does not read it" in told
-    assert "not used: a.info.json: this build does not read it" in told
+    assert "not used: a.txt: this build does not read such files" in told
+    assert "not used: a.info.json: this build does not read such files" in told
 
 
 @pytest.mark.parametrize(
@@ -205,7 +205,7 @@ def test_beside_a_long_video_a_short_text_is_used_with_a_note_and_a_long_one_is_
     here.write({"a.txt": "zxq_person", "b.txt": "The talk covers taxes. " * 20})
     told = here.build(seconds=600.0)
     assert here.captions == {"a.mp4": "zxq_person"}
-    assert "note: a.txt: every sample of a long video" in told
+    assert "note: a.txt: every sample of this long video" in told
     assert "not used: b.txt: it has over 60 words" in told
 
 
@@ -216,8 +216,8 @@ def test_a_huge_file_is_not_read_and_costs_only_itself(here):
         os.truncate(here.folder / name, 1 << 40)  # no memory holds it
     told = here.build()
     assert (here.captions, [clip.licence for clip in here.clips]) == ({"b.mp4": "a woman"}, ["unknown", "CC0"])
-    assert "not used: a.txt: it has more than 64 KiB" in told
-    assert "not used: a.info.json: it has more than 8 MiB" in told
+    assert "not used: a.txt: it is larger than 64 KiB" in told
+    assert "not used: a.info.json: it is larger than 8 MiB" in told
 
 
 def info(**fields):
@@ -339,9 +339,9 @@ def test_unused_files_are_listed_by_kind_in_a_few_lines(here):
     pq.write_table(paired, here.manifest)
     assert [line.partition(";")[0] for line in neighbours.format_lines()] == [
         "not used: a.en.srt: subtitles are not read",
-        "not used: b.mp4.part: a download that is not complete",
-        "not used: lone.WAV: audio that is paired with no video",
-        "not used: notes.txt: no video beside it has its name",
+        "not used: b.mp4.part: this download is incomplete",
+        "not used: lone.WAV: this audio file matches no video",
+        "not used: notes.txt: no video in its folder has the same name",
         "not used: stills/000.jpg, stills/001.jpg and 298 more: images are not read",
         "not used: 100 other files (2 .1, 1 .10, 1 .11, 1 .12, 1 .13, 1 .14, …)",
     ]
@@ -414,4 +414,4 @@ def test_a_plan_counts_only_the_captions_that_can_be_used(here):
     plan = "\n".join(here.list().format_plan_lines())
     assert "captions: 1 video has a text file" in plan
     assert "b.txt: it has over 600 words" in plan
-    assert "c.txt: it has more than 64 KiB" in plan
+    assert "c.txt: it is larger than 64 KiB" in plan

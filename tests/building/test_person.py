@@ -64,10 +64,10 @@ def test_a_choice_stays_until_another_is_made(tmp_path):
     assert choose(out) == ""
     told = choose(out, photos=[face("anna", 9)])
     assert chosen(out) == ["anna.mp4"]
-    assert f"kept: {id_of(out, 'anna.mp4')}" in told
-    assert "12.0 s in 2 samples\n      exports and training leave out 6.0 s in 1 sample of other people" in told
+    assert f"Selected: {id_of(out, 'anna.mp4')}" in told
+    assert "12.0 s in 2 samples\n          exports and training exclude 6.0 s in 1 sample of other people" in told
     assert choose(out) == told
-    with pytest.raises(UserError, match="nobody in the footage looks like this"):
+    with pytest.raises(UserError, match="no face in the footage matches"):
         choose(out, photos=[face("carl")])
     assert chosen(out) == ["anna.mp4"]
     choose(out, ids=[id_of(out, "bob.mp4")])
@@ -93,7 +93,7 @@ def test_all_groups_of_a_person_are_taken_but_nobody_who_was_seen_with_them(tmp_
 
 @pytest.mark.parametrize(
     ("distances", "message"),
-    [((0.41, 0.43), "no one person matches clearly; the nearest are"), ((0.5, 0.7), "nobody matches clearly")],
+    [((0.41, 0.43), "the closest matches are"), ((0.5, 0.7), "the closest match is")],
 )
 def test_the_user_settles_a_doubt(tmp_path, distances, message):
     out = built(tmp_path, video("a.mp4", *(Seen(away(each, at), lane=at) for at, each in enumerate(distances))))
@@ -107,17 +107,17 @@ def test_the_user_settles_a_doubt(tmp_path, distances, message):
 def test_a_photo_of_somebody_who_looks_alike_is_named(tmp_path):
     out = built(tmp_path, video("a.mp4", Seen(face("carl")), Seen(away(0.55, 0), lane=1)))
     told = choose(out, photos=[away(0.2, 1), away(0.55, 0), away(0.2, 2)])
-    assert "note: 1.jpg seems to show somebody else" in told
+    assert "note: 1.jpg seems to show a different person" in told
     assert [row["lane"] for row in read_people(out / "dataset").to_pylist() if row["chosen"]] == [0]
 
 
 def test_a_build_that_skips_others_exports_nobody_by_default_and_serves_nobody_else(tmp_path):
     skipped = video("bob.mp4", replace(Seen(face("bob")), rule="other_person"))
     out = built(tmp_path, ANNA, skipped, photos=["begun"], max_photo_distance=0.6)
-    with pytest.raises(UserError, match="nobody is chosen"):
+    with pytest.raises(UserError, match="no person is selected"):
         choose(out)
     for asked in ({"photos": [face("bob", 1)]}, {"ids": [id_of(out, "bob.mp4")]}):
-        with pytest.raises(UserError, match=r"photos of somebody else.* new folder, with --reuse"):
+        with pytest.raises(UserError, match=r"photos of a different person.* new folder, with --reuse"):
             choose(out, **asked)
     assert chosen(out) == []
     assert "6.0 s of other people's faces were skipped" in choose(out, photos=[face("anna", 9)])
@@ -170,7 +170,8 @@ def test_a_trigger_word_for_several_people_is_noted_until_one_is_chosen(tmp_path
     write_prompts(dataset, PromptsRecord(trigger="ohwx"))
     (note,) = describe_variety(SampleTable(dataset))
     assert (
-        f"ohwx goes to 2 different people; choose one, as with --person {id_of(tmp_path, 'anna.mp4')} (3 of 4" in note
+        f"ohwx is used for 2 different people; select one, for example with --person {id_of(tmp_path, 'anna.mp4')} (3 of 4"
+        in note
     )
     choose(tmp_path, names=["anna"])
     assert not list(describe_variety(SampleTable(dataset)))

@@ -83,13 +83,13 @@ def test_what_cannot_be_meant_is_refused_before_any_work(planned, astronaut, tmp
         ("bad", r"both.jpg shows 2 faces; crop.*\n.*broken.HEIC cannot be read.*\n.*helmet.png shows no face"),
         ("two", "several people, such as [ab].jpg and [ab].jpg"),
         ("empty", "has no photos"),
-        ("two/c.jpg", "there is no such file, name"),
-        ("ana", "the nearest is Anna"),
-        (["all", "Anna"], "give it alone"),
+        ("two/c.jpg", "not a file, a name"),
+        ("ana", "the closest match is Anna"),
+        (["all", "Anna"], "cannot be combined"),
     ):
         with pytest.raises(UserError, match=message):
             planned(person)
-    with pytest.raises(UserError, match=r"needs people\.find"):
+    with pytest.raises(UserError, match=r"requires people\.find"):
         planned("Anna", **{"people.find": False})
     assert not (tmp_path / "out").exists()
 
@@ -102,7 +102,7 @@ def test_a_build_goes_on_only_with_the_photos_that_it_was_begun_with(planned, as
     for name in ("._1.JPG", "1.txt"):
         (tmp_path / "her" / name).write_text("no picture")
     begun = planned("her", quiet=False)
-    assert "stray.png seems to show somebody else" in capsys.readouterr().err
+    assert "stray.png was ignored, because it seems to show a different person" in capsys.readouterr().err
     assert len(begun.photos) == len(begun._faces) == 3
 
     astronaut.save("her/later.png")
@@ -122,5 +122,5 @@ def test_nobody_is_skipped_if_not_all_are_known_by_photos(planned, astronaut, mo
 def test_a_face_from_the_side_is_refused(planned, astronaut, monkeypatch):
     astronaut.save("her.jpg")
     monkeypatch.setattr(AS_SEEN, "measure_turns_deg", lambda *_: np.array([60.0]))
-    with pytest.raises(UserError, match="give a photo from the front"):
+    with pytest.raises(UserError, match="from the front"):
         planned("her.jpg")

@@ -113,7 +113,7 @@ def test_a_sentence_says_what_the_face_does(tmp_path):
         (moving(yaw=[16], smile=[0, 0, 0.6, 0, 0]), "of a person"),
     ]
     built = Built(tmp_path, [made for made, _ in cases])
-    assert built.run() == "prompts: 11 measured; 11 different texts"
+    assert built.run() == "Captions: 11 generated from a template (11 unique)"
     for text, (_, words) in zip(built.texts, cases, strict=True):
         assert text.endswith(f" {words}.")
 
@@ -218,7 +218,7 @@ def test_options_stay_until_they_are_changed_or_taken_back_and_the_users_caption
     clips = [Clip("set", "a", "a"), Clip("set", "b", "b", labels=label_text(Caption="zxq waves"))]
     built = Built(tmp_path, [moving(lips_hz=2.0)] * 2, clips)
     told = built.run(caption=AWKWARD, trigger="zxq")
-    assert told == "prompts: 1 from --caption, 1 from your table; 2 different texts; trigger: zxq"
+    assert told == "Captions: 1 from --caption, 1 from your table (2 unique); trigger word: zxq"
     assert (built.run(new=False), built.texts) == (told, [f"zxq, {AS_TEXT}", "zxq waves"])
     built.run(new=False, caption="None", trigger="安娜")
     assert (built.texts, trigger_of(built.dataset)) == ([f"安娜, {TALKS}", "安娜, zxq waves"], "安娜")
@@ -235,10 +235,10 @@ def test_a_text_file_wins_for_as_long_as_it_is_there(tmp_path):
     here.write({"a.txt": "a man"})
     assert "not used" not in here.build()
     assert built.texts == ["a man", TALKS]
-    assert built.run().startswith("prompts: 1 from text files, 1 measured")
+    assert built.run().startswith("Captions: 1 from text files, 1 generated")
     (here.folder / "a.txt").unlink()
     here.build()
-    assert built.run() == "prompts: 2 measured; 1 different text"
+    assert built.run() == "Captions: 2 generated from a template (1 unique)"
 
 
 def test_other_commands_replace_what_only_stands_in_and_keep_the_trigger(tmp_path, run):
@@ -310,7 +310,7 @@ def test_a_captioner_sees_the_exported_span_without_bars_and_is_asked_again_only
     monkeypatch.setenv("FACELOOM_CAPTIONER_KEY", "secret")
     built, view = with_bars(tmp_path, video, 480), ClipFormat((33,), 16)
     assert built.run(view, captioner=f"{server.url}/chat/completions", caption="unused").startswith(
-        "prompts: 1 from see;"
+        "Captions: 1 from see ("
     )
     ((question, seen, key),) = server.asked
     assert (built.texts, key) == (["480 px"], "Bearer secret")
@@ -326,7 +326,7 @@ def test_a_captioner_sees_the_exported_span_without_bars_and_is_asked_again_only
     assert (built.texts, len(server.asked)) == (["abc, 480 px"], 2)
     with pytest.raises(UserError, match="404"):
         built.run(view, captioner=f"{server.url}#typo")
-    assert built.run(view).startswith("prompts: 1 from see;")
+    assert built.run(view).startswith("Captions: 1 from see (")
     built.run(view, captioner="none")
     assert built.texts == ["abc, unused"]
 
@@ -340,7 +340,9 @@ def test_a_clip_without_an_answer_falls_back_and_a_captioner_that_only_fails_end
     with pytest.raises(UserError, match="see has given no caption 2 times in a row: the answer is empty"):
         built.run(captioner=server.url)
     told = built.run(captioner=server.url)
-    assert told.startswith("prompts: 2 from see, 2 measured; 2 different texts; the captioner failed at 2 samples")
+    assert told.startswith(
+        "Captions: 2 from see, 2 generated from a template (2 unique); the captioner failed on 2 samples"
+    )
     assert built.texts == [AS_TEXT, TALKS, TALKS, AS_TEXT]
     assert [seen[0].width for _, seen, _ in server.asked].count(100) == 1
     server.answer = lambda _: "at last"
@@ -377,7 +379,7 @@ def test_a_captioner_sees_what_the_export_has_beyond_the_sample(tmp_path, video,
 def test_refusals_fall_back_and_end_no_run(tmp_path, video, server, monkeypatch):
     monkeypatch.setattr("faceloom.managing.captions._captioning._MAX_CONSECUTIVE_FAILURES", 1)
     built, server.answer = with_bars(tmp_path, video, 100), lambda _: SORRY
-    assert "the captioner failed at 1 sample" in built.run(captioner=server.url)
+    assert "the captioner failed on 1 sample" in built.run(captioner=server.url)
     assert built.texts == [TALKS]
 
 
@@ -398,7 +400,7 @@ def test_only_a_model_that_refuses_everything_is_given_up(tmp_path, video, serve
         with pytest.raises(UserError, match="refused 2 samples"):
             built.run(captioner=server.url)
     else:
-        assert "failed at 2 samples" in built.run(captioner=server.url)
+        assert "failed on 2 samples" in built.run(captioner=server.url)
 
 
 def test_a_remote_source_is_fetched_once_for_all_its_clips(tmp_path, video, server, monkeypatch):
@@ -491,13 +493,13 @@ def test_a_wrong_captioner_is_refused_before_any_clip(footage, runs, server, run
     server.models, out = ["see", "other"], tmp_path / "out"
     for captioner, told in {
         "no/such/folder": "there is no such folder",
-        "localhost:8000/v1": "an address such as http://",
+        "localhost:8000/v1": "a URL such as http://",
         "us/typo": "neither a folder nor in the local cache",
         tmp_path / "text": "it is a gpt2 model",
         f"http://127.0.0.1:{reserved_port()}/v1": "it cannot be reached",
         server.url.removesuffix("/v1"): "HTTP 404",
-        server.url: rf"serves 2 models \(see, other\); name one: {server.url}#MODEL",
-        f"{server.url}#typo": "gives no caption: 404",
+        server.url: rf"serves 2 models \(see, other\); select one with {server.url}#MODEL",
+        f"{server.url}#typo": "did not return a caption: 404",
         f"{server.url}?key=1": "set FACELOOM_CAPTIONER_KEY",
     }.items():
         with pytest.raises(UserError, match=told):

@@ -62,7 +62,7 @@ def test_a_plan_and_a_sample_leave_out_what_was_taken_down_and_write_nothing(foo
 
 def test_a_file_that_was_taken_down_does_not_come_back_under_another_name(footage, old, tmp_path):
     take([old], ANNA)
-    with pytest.raises(UserError, match=r"would come back as videos/set/anna\.mp4; give the footage as it was"):
+    with pytest.raises(UserError, match=r"under the name videos/set/anna\.mp4; pass the footage in the same way"):
         would_be_sampled(footage.parent, old, tmp_path / "new")
     (footage / "anna.mp4").unlink()
     assert would_be_sampled(footage.parent, old, tmp_path / "new") == ["bob.mp4"]
@@ -74,7 +74,7 @@ def test_an_interrupted_takedown_is_neither_finished_nor_overlooked(old, tmp_pat
         with pytest.raises(KeyboardInterrupt):
             take([old], ANNA)
     before = files(old)
-    with pytest.raises(UserError, match="a takedown from it is not finished; finish it first: faceloom status"):
+    with pytest.raises(UserError, match=r"unfinished takedown.*: faceloom status"):
         EarlierBuild.from_path(old.parent, tmp_path / "new")
     assert files(old) == before
     assert run("status", old)[0] == 0
@@ -85,7 +85,7 @@ def test_an_interrupted_takedown_is_neither_finished_nor_overlooked(old, tmp_pat
 def test_a_build_that_was_begun_before_a_takedown_goes_on_only_after_the_same(old, tmp_path):
     earlier = EarlierBuild.from_path(old, shutil.copytree(old, tmp_path / "new"))
     take([old], ANNA)
-    with pytest.raises(UserError, match=f"remove them there, too: faceloom takedown {old} {earlier.new}$"):
+    with pytest.raises(UserError, match=f"there too: faceloom takedown {old} {earlier.new}$"):
         earlier.read_takedowns()
     take([old, earlier.new], takedown.Request())
     assert earlier.read_takedowns() == kept_out(earlier.new)
@@ -141,10 +141,12 @@ def test_a_second_cut_is_compared_on_the_videos_of_both_builds(tmp_path):
     assert list(describe_comparison(compare_builds(new, old), "old", [])) == [
         "changed since old:",
         "      motion.max_yaw_deg: 45 before, 70 after",
-        "      samples: 2 (8.0 s) before, 4 (15.0 s) after: 3 new, 1 gone, in the 1 video of both builds",
+        "      samples: 2 (8.0 s) before, 4 (15.0 s) after: 3 new, 1 gone, in the 1 video that both builds have",
         "      only in old: 1 video with 1 sample (3.0 s)",
         "      only in this build: 1 video with 0 samples (0.0 s)",
     ]
     assert files(old) == before
     ledger_path(old, 0).write_bytes(b"damaged")
-    assert next(describe_comparison(compare_builds(new, old), "old", [])).startswith("note: not compared with old: ")
+    assert next(describe_comparison(compare_builds(new, old), "old", [])).startswith(
+        "note: this build could not be compared with old: "
+    )

@@ -206,5 +206,5 @@ def test_bad_videos_come_with_their_reason_and_the_caller_keeps_its_threads(tmp_
 
 @pytest.mark.parametrize("own", [{"flow": "raft"}, {"encoder": mean_red, "settings": BARE}])
 def test_a_network_that_would_not_run_is_refused(own):
-    with pytest.raises(UserError, match="takes a function"):
+    with pytest.raises(UserError, match="must be a function"):
         next(faceloom.make_samples([], **own))

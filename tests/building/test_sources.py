@@ -241,7 +241,7 @@ def test_missing_files_are_named_and_others_may_take_their_place(studio):
         path.unlink()
     with pytest.raises(UserError, match="no video"):
         studio.build()
-    assert "a.mp4, b.mp4, c.mp4: the file is missing, but its clips stay" in studio.output.getvalue()
+    assert "a.mp4, b.mp4, c.mp4: the file is missing, but its samples remain" in studio.output.getvalue()
     studio.put("d.mp4", "d")
     assert studio.build() == ["d.mp4"]
 
@@ -451,7 +451,7 @@ def test_a_namesake_of_the_folder_replaces_nothing(studio, tmp_path):
     studio.footage = tmp_path / "tuesday/talks"
     studio.footage.mkdir(parents=True)
     studio.put("a.mp4", "x")
-    with pytest.raises(UserError, match="other videos under the same names"):
+    with pytest.raises(UserError, match="different videos with the same names"):
         studio.build()
 
 
@@ -498,7 +498,10 @@ def test_a_second_cut_names_the_videos_that_only_the_first_has(studio, tmp_path)
     studio.build()
     (studio.footage / "b.mp4").unlink()
     studio.build(out=tmp_path / "cut", reuse=[studio.out])
-    assert f"note: b.mp4: not in this footage, so only {studio.out}/dataset has its clips" in studio.output.getvalue()
+    assert (
+        f"note: b.mp4: not part of this build's input, so its samples exist only in {studio.out}/dataset"
+        in studio.output.getvalue()
+    )
 
 
 def test_a_takedown_knows_the_new_name_of_a_file_unless_two_have_it(studio, run):

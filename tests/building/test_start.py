@@ -50,7 +50,7 @@ def test_a_plan_starts_no_ray_and_counts_the_hardware_as_ray_does(run, footage, 
     monkeypatch.setenv("RAY_OVERRIDE_RESOURCES", f'{{"CPU": 6, "GPU": 0, "memory": {64 << 30}}}')
     code, told, _ = run("build", footage, "--out", tmp_path / "out", "--plan")
     assert code == 0
-    assert "workers: 6 face, 6 flow on CPUs (the cluster has 6 CPU, 0 GPU, 64 GiB for workers)" in told
+    assert "6 for face analysis, 6 for optical flow on CPUs (available: 6 CPU, 0 GPU, 64 GiB for workers)" in told
 
 
 def test_nor_does_the_plan_of_curate(run, footage, tmp_path):
@@ -62,4 +62,4 @@ def test_nor_does_the_plan_of_curate(run, footage, tmp_path):
 
 def test_a_plan_without_flow_has_no_flow_workers(run, footage, tmp_path):
     told = run("build", footage, "--for", "musubi", "--out", tmp_path / "out", "--plan")[1]
-    assert " face (the cluster has" in told
+    assert " for face analysis (available:" in told

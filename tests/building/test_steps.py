@@ -5,6 +5,7 @@ import re
 import shutil
 from collections import Counter
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from rich.console import Console
@@ -18,7 +19,7 @@ from tests.archives import unpack
 from tests.released.make_builds import FOOTAGE
 from tests.released.make_reviewed import REVIEWED
 
-REPEATED = "note: --set run.block_clips is given 2 times; only the last one counts\n"
+REPEATED = "note: --set run.block_clips was passed 2 times; only the last value is used\n"
 
 
 @pytest.fixture
@@ -34,7 +35,7 @@ def build(run, tmp_path, monkeypatch):
 def test_a_log_has_one_numbered_line_for_each_step(build, more, hidden):
     code, told, _ = build(*more)
     names = [
-        step.value
+        step.label
         for step in BuildStep
         if step
         not in {BuildStep.TRANSCRIPTS, BuildStep.SEARCH, BuildStep.CATALOGUE, BuildStep.STILLS, BuildStep.CUTS, *hidden}
@@ -46,17 +47,8 @@ def test_a_log_has_one_numbered_line_for_each_step(build, more, hidden):
 
 def test_the_summary_goes_from_the_yield_to_the_next_command(build):
     summary = build()[1].partition("\n\n")[2]
-    subjects = [
-        "in: ",
-        "see: ",
-        "found ",
-        "kept: ",
-        "is a copy",
-        "dropped in review",
-        "prompts: ",
-        "export: ",
-        "next: ",
-    ]
+    subjects = ["Input:", "Output:", "People:", "Selected:", "Captions:", "Report:", "duplicate", "dropped in review"]
+    subjects += ["export: ", "see: ", "next: "]
     assert sorted(subjects, key=summary.index) == subjects
 
 
@@ -89,7 +81,18 @@ def test_a_log_gets_a_count_every_ten_seconds(monkeypatch):
             steps.report_progress(clock[0], 30)
 
     steps.run(BuildStep.COPIES, work)
-    assert written.getvalue().splitlines()[1:] == [f"looking for copies: {done} of 30 blocks" for done in (11, 22)]
+    assert written.getvalue().splitlines()[1:] == [
+        f"finding duplicate footage: {done} of 30 blocks" for done in (11, 22)
+    ]
+
+
+def test_programs_still_get_the_stored_name_of_a_step_with_another_label(caplog):
+    job, written = Mock(), io.StringIO()
+    with caplog.at_level("INFO", "faceloom.build"):
+        StepDisplay(Console(file=written), job=job).announce(BuildStep.PEOPLE)
+    job.update_state.assert_called_once_with(step="sorting faces into people")
+    assert [record.step for record in caplog.records] == ["sorting faces into people"]
+    assert "clustering faces by identity" in written.getvalue()
 
 
 def test_a_terminal_gets_the_place_and_the_count_at_once(monkeypatch):
@@ -99,12 +102,12 @@ def test_a_terminal_gets_the_place_and_the_count_at_once(monkeypatch):
         Console(file=written, force_terminal=True), hidden=set(BuildStep) - {BuildStep.LIST, BuildStep.COPIES}
     )
     steps.run(BuildStep.COPIES, steps.report_progress, 3, 30)
-    assert "step 2 of 2: looking for copies" in written.getvalue()
-    assert "looking for copies: 3 of 30 blocks" in written.getvalue()
+    assert "step 2 of 2: finding duplicate footage" in written.getvalue()
+    assert "finding duplicate footage: 3 of 30 blocks" in written.getvalue()
 
 
 def test_the_largest_copies_are_named_and_the_others_counted():
     lines = describe_copies(Counter({(f"{samples}.mp4", "best.mp4"): samples for samples in range(1, 8)}))
-    assert "leave out 28 samples" in lines[0]
-    assert "7.mp4 is a copy of best.mp4 (7 samples)" in lines[1]
+    assert "exclude 28 samples" in lines[0]
+    assert "7.mp4 is a duplicate of best.mp4 (7 samples)" in lines[1]
     assert "and 3 more" in lines[-2]

@@ -62,7 +62,7 @@ def test_limits_fail_a_stored_build_and_may_change(studio, run, monkeypatch):
     studio.decided, studio.read = [], []
     command = "build", studio.footage, "--out", studio.out, *(f"--set={each}" for each in test_sources.SETTINGS)
     code, out, error = run(*command, "--json", "--max-failed", "0.5")
-    told = "the share of failed clips is 0.667 (2 of 3), above --max-failed 0.5"
+    told = "the fraction of failed videos is 0.667 (2 of 3), above --max-failed 0.5"
     assert (code, json.loads(out)["error"], error.endswith(f"failed: {told}\n")) == (1, told, True)
     assert [(each["name"], each["clips"]) for each in json.loads(out)["failures"]] == [("EmptyFileError", 2)]
     last = parse((studio.dataset / "telemetry/build.jsonl").read_text())[-1]

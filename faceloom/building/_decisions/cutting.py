@@ -70,7 +70,7 @@ def resume_cuts(dataset: Path, request: BuildRequest) -> list[str]:
         and (rows := _read_pieces(dataset, set(unfinished_revisions[0].replaced), unfinished_revisions[0].parts))
     ):
         if fault := next(filter(None, _check_sources(dataset, rows)), None):
-            raise UserError(f"the cuts from the review cannot be finished: {fault}")
+            raise UserError(f"the cuts requested in review cannot be finished: {fault}")
         return _curate_pieces(dataset, rows, None, request)
     return []
 
@@ -95,10 +95,15 @@ def make_cuts(dataset: Path, request: BuildRequest) -> list[str]:
     cuts_before = cuts_after = read_cuts(dataset, decisions)
     if cuts_before.outdated:
         if not DatasetRecord.load(dataset).in_work(dataset).complete:
-            return ["note: the cuts from the review wait for an unfinished build; run its command again"]
+            return [
+                (
+                    "note: the cuts requested in review were postponed, because the build is unfinished; run its command "
+                    "again"
+                )
+            ]
         rows = _read_pieces(dataset, cuts_before.outdated, cuts_before.outdated.values())
         faults = list(_check_sources(dataset, rows))
-        lines = [f"note: a cut from the review has to wait: {fault}" for fault in dict.fromkeys(faults) if fault]
+        lines = [f"note: a cut requested in review was postponed: {fault}" for fault in dict.fromkeys(faults) if fault]
         rows = [row for row, fault in zip(rows, faults, strict=True) if not fault]
         if revision := plan_revision(dataset, clips=[*map(_as_clip, rows)]):
             lines += _curate_pieces(dataset, rows, revision.model_copy(update={"recut": True}), request)
@@ -106,15 +111,15 @@ def make_cuts(dataset: Path, request: BuildRequest) -> list[str]:
 
     for cut in (decision for decision in decisions if decision.id in cuts_after.refused):
         location = f"{cut.places[0].source} at {cut.places[0].t0_s:.1f} s"
-        lines.append(f"note: your cut of {location} cannot be followed: {cuts_after.refused[cut.id]}")
+        lines.append(f"note: your cut of {location} cannot be applied: {cuts_after.refused[cut.id]}")
     if len(lines) > _MAX_NOTES:
         lines[_MAX_NOTES:] = [f"note: and {len(lines) - _MAX_NOTES:,} more; `faceloom review` shows them"]
     if sourceless_cuts := cuts_after.without_source:
         # One line covers them all, because a build of less footage may inherit many.
         place = sourceless_cuts[-1].places[0]
         lines.append(
-            f"note: skipped {pluralize(len(sourceless_cuts), 'cut')} of footage that this build does not have, such as "
-            f'source "{place.source}" of dataset "{place.dataset}"; if that is misspelled, correct it in '
+            f"note: skipped {pluralize(len(sourceless_cuts), 'cut')} of footage that is not in this build, such as "
+            f'source "{place.source}" of dataset "{place.dataset}"; if that name is misspelled, correct it in '
             f"{dataset / DECISIONS_NAME}"
         )
 
@@ -122,7 +127,9 @@ def make_cuts(dataset: Path, request: BuildRequest) -> list[str]:
         "made": cuts_before.waiting - cuts_after.waiting - cuts_after.refused.keys(),
         "undid": cuts_before.undone - cuts_after.undone,
     }
-    return [f"{verb} {pluralize(len(ids), 'cut')} from the review" for verb, ids in ids_by_verb.items() if ids] + lines
+    return [
+        f"{verb} {pluralize(len(ids), 'cut')} requested in review" for verb, ids in ids_by_verb.items() if ids
+    ] + lines
 
 
 def _read_pieces(dataset: Path, ids: Collection[str], parts: Iterable[int]) -> list[Row]:
@@ -186,7 +193,8 @@ def _curate_pieces(dataset: Path, rows: list[Row], revision: _Revision | None, r
     # The blocks of this run follow those of the earlier manifests.
     new_blocks = range(len(plan.record.manifest.earlier), plan.record.manifest.blocks)
     return _describe_lacking(dataset, request) + [
-        f"note: {row['source_key']} failed when it was cut again ({row['message']}); run `build` with --retry-failed"
+        f"note: {row['source_key']} failed while your cuts were applied ({row['message']}); run `build` with "
+        "--retry-failed"
         for _, table in ClipTable(dataset, new_blocks).iter_blocks(["source_key", "outcome", "message"])
         for row in table.to_pylist()
         if row["outcome"] == "failed"
@@ -214,7 +222,7 @@ def _describe_lacking(dataset: Path, request: BuildRequest) -> list[str]:
         f"the layer {name}": format_rerun_advice(layer_command(dataset, name)) for name in layer_names(dataset)
     }
     return [
-        f"note: the clips around your cuts have new ids, and lack {name}; {advice}"
+        f"note: the samples around your cuts have new ids, so {name} is missing for them; {advice}"
         for name, advice in advice_by_name.items()
     ]
 

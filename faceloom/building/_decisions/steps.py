@@ -61,12 +61,12 @@ def sync_decisions(dataset: Path, earlier: Path | None) -> list[str]:
             inherited = find_decisions_to_inherit(earlier, earlier_decisions, dataset, current_decisions)
             write_decisions(dataset, merge_decisions(current_decisions, earlier_decisions, inherited))
     except UserError as error:
-        raise UserError(f"the new decisions of {earlier} cannot be taken over: {error}") from None
+        raise UserError(f"the new review decisions in {earlier} cannot be copied: {error}") from None
 
     # A ``check`` is a step of a spot check and changes no sample, so it is not counted.
     num_inherited = sum(decision.action != "check" for decision in inherited)
     return (
-        [*lines, f"took over {pluralize(num_inherited, 'decision', grouped=True)} from {earlier}"]
+        [*lines, f"copied {pluralize(num_inherited, 'review decision', grouped=True)} from {earlier}"]
         if num_inherited
         else lines
     )
@@ -116,7 +116,10 @@ def _trace_decisions(dataset: Path, first_block: int, decisions: list[ReviewDeci
         with lease_for_decisions(dataset, "build"):
             write_decisions(dataset, map(trace, read_decisions(dataset)))
     except UserError as error:
-        raise UserError(f"decisions must follow the new footage; end the review, and run this again: {error}") from None
+        raise UserError(
+            "the review decisions must be updated for the new footage; close the review, and run this command again: "
+            f"{error}"
+        ) from None
 
     # For each decision that has not been undone, compare its places before and after tracing. Places in overwritten
     # videos do not count, so a decision that is left without any has lost its footage.
@@ -126,7 +129,9 @@ def _trace_decisions(dataset: Path, first_block: int, decisions: list[ReviewDeci
     ]
     lines = []
     if num_carried := sum(bool(new_places - old_places) for old_places, new_places in place_pairs):
-        lines.append(f"found the footage of {pluralize(num_carried, 'decision', grouped=True)} in new files")
+        lines.append(
+            f"applied {pluralize(num_carried, 'review decision', grouped=True)} to the same footage in new files"
+        )
     lost_sources = pa.array(
         sorted({place.source for old_places, new_places in place_pairs if not new_places for place in old_places}),
         pa.string(),
@@ -146,13 +151,13 @@ def describe_drops(table: SampleTable) -> list[str]:
     lines = []
     if num_dropped := len(table.sources.dropped):
         lines.append(
-            f"note: exports and training leave out {pluralize(num_dropped, 'sample', grouped=True)} dropped in review; "
-            f"to see them: faceloom review {quote_path(dataset)}"
+            f"note: exports and training exclude {pluralize(num_dropped, 'sample', grouped=True)} dropped in review; "
+            f"to see them, run: faceloom review {quote_path(dataset)}"
         )
     if not has_people(dataset) and any(map(_drops_person, list_active_decisions(read_decisions(dataset)))):
         lines.append(
-            "note: a person was dropped in review, but this build does not tell people apart, so most of their clips stay; "
-            "build into a new folder with --reuse and --set people.find=true"
+            "note: a person was dropped in review, but this build does not cluster faces by identity, so most of "
+            "their samples remain; build into a new folder with --reuse and --set people.find=true"
         )
     return lines
 

@@ -81,7 +81,7 @@ def update_page_on_exit(request: BuildRequest, console: Console) -> Iterator[Non
         UserError: On entry, if all clips of the dataset were taken down.
     """
     if not DatasetRecord.load(request.dataset).manifest.clips:
-        raise UserError(f"all clips of {request.footage_names} were taken down; add other footage")
+        raise UserError(f"all videos in {request.footage_names} were taken down; add other footage")
     try:
         yield
     except UserError:

@@ -26,18 +26,19 @@ def describe_copies(pairs: Counter[tuple[str, str]]) -> list[str]:
         return []
     largest_pairs = sorted(pairs, key=lambda pair: (-pairs[pair], pair))[:_MAX_NAMED_PAIRS]
     lines = [
-        f"{source} {'repeats itself' if source == better_source else 'is a copy of ' + better_source} "
+        f"{source} {'repeats its own footage' if source == better_source else 'is a duplicate of ' + better_source} "
         f"({_format_sample_count(pairs[source, better_source])})"
         for source, better_source in largest_pairs
     ]
     if num_unlisted := pairs.total() - sum(map(pairs.__getitem__, largest_pairs)):
-        lines.append(f"and {num_unlisted:,} more; `faceloom explain` names the better copy of each")
+        lines.append(f"and {num_unlisted:,} more; `faceloom explain` shows which version of each was kept")
     lines.append("to keep them all, build into a new folder with --reuse and --set copies.keep=all")
     better_label = (
         "another sample" if any(source == better_source for source, better_source in pairs) else "a better video"
     )
     return [
-        f"note: exports and training leave out {_format_sample_count(pairs.total())} that {better_label} has too:",
+        f"note: exports and training exclude {_format_sample_count(pairs.total())} whose footage is also in "
+        f"{better_label}:",
         *(f"      {line}" for line in lines),
     ]
 

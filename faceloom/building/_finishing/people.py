@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pyarrow.compute as pc
 
-from faceloom.host._commands import quote_path
-from faceloom.host._plural import pluralize
+from faceloom.building._display import format_summary_line
+from faceloom.host._commands import format_command
 from faceloom.managing._copies.renaming import SourceRenaming
 from faceloom.shards._decisions.replaced import read_replaced
 from faceloom.shards._format.photos import PHOTO_DURATION_S
@@ -38,12 +38,12 @@ def run_people_step(dataset: Path, command: str, reused: Sequence[Path]) -> list
     people = read_replaced(dataset).drop_replaced(find_people(dataset, command, reused, columns))
     if not len(people):
         return []
-    summary = pluralize(len(people["person"].unique()), "person", "people", grouped=True)
+    summary = f"{len(people['person'].unique()):,} found"
     # Skip this count if there are only photos, which give no samples. A photo's lane always ends at this tiny duration.
     if pc.max(people["t1_s"]).as_py() != PHOTO_DURATION_S:
         people_with_samples = people["person"].filter(people["track"].is_valid())
         summary += f", {len(people_with_samples.unique()):,} with samples"
-    return [f"found {summary}; to list them: faceloom people {quote_path(dataset)}"]
+    return [format_summary_line("People", f"{summary}. To list them, run: {format_command('people', dataset)}")]
 
 
 def _inherit_sides(dataset: Path, reused: Path, command: str) -> None:

@@ -52,5 +52,5 @@ def embed_new_samples(
             # Without settings of its own, the plan uses the model of the stored record.
             run_measure_plans([plan_search(dataset, config, {})], console, address)
     except UserError as error:
-        return [f"note: the vectors for search are not up to date: {error}"]
+        return [f"note: the embeddings for search are out of date: {error}"]
     return []

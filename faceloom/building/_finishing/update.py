@@ -153,15 +153,15 @@ def update_export(dataset: Path, export: Path, address: str | None = None) -> li
             pass  # Only taking a lease can tell a running command from one that has died.
     if not (export / RECORD).is_file():
         command = f"faceloom export-clips {quote_path(dataset)} --for TRAINER --out {quote_path(export)}"
-        raise UserError(f"{export} is not an export; make one with: {command}")
+        raise UserError(f"{export} is not an export; create one with: {command}")
 
     # Only the address is passed, so all other options have their defaults. The build's folder is the dataset's parent.
     request = BuildRequest(dataset, dataset.parent, address=address)
     revisions_before = DatasetRecord.load(dataset).revisions
 
     def update_clips() -> ExportSummary:
-        moved = "the export's lists now have the paths of this folder"
-        unchanged = moved if is_moved(export) else "the export was up to date"
+        moved = "updated the paths in the export's file lists, because the folder was moved"
+        unchanged = moved if is_moved(export) else "the export was already up to date"
         return ExportSummary(None, finish_export(_plan_resumed_export(dataset, export), address, unchanged))
 
     silent_steps = StepDisplay(Console(quiet=True), hidden=set(BuildStep))
@@ -181,7 +181,7 @@ def update_export(dataset: Path, export: Path, address: str | None = None) -> li
         and prompts.captioner
     ):
         lines.append(
-            "note: the captioner was not asked about the clips that you have cut; to ask it, run `build` again"
+            "note: the captioner has not described the samples that you cut; run `build` again to caption them"
         )
     return [*results.exported.report, *lines]
 

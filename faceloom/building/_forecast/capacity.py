@@ -55,7 +55,7 @@ def warn_of_surplus_workers(
         key, unit = ("gpus", "GPU") if lacks_gpus else ("cpus", "CPU")
         warnings.append(
             f"warning: only {num_startable:,} of the {num_wanted:,} {name} workers can start, because each reserves "
-            f"{getattr(pool, key):g} {unit} and the cluster has {hardware.total(unit):g}. The forecast counts "
+            f"{getattr(pool, key):g} {unit} and the cluster has {hardware.total(unit):g}. The forecast assumes "
             f"{num_startable:,}. Add nodes, or lower run.{name}.{key} or run.{name}.workers."
         )
     return warnings
@@ -65,17 +65,17 @@ def advise_on_pool(name: str, startable: PoolSizes, run: RunConfig, hardware: Cl
     """Say which setting gives more workers to the pool ``name``, which is ``flow`` or ``measure``."""
     pool = getattr(run, name)
     if not pool.gpus or (pool.workers and _has_spare_gpus(pool.gpus, startable, run, hardware)):
-        return f"more of them would help (run.{name}.workers), if there is memory for them"
+        return f"more workers would help (run.{name}.workers), if there is enough memory for them"
 
     # The workers have reserved all GPUs, so more of them can start only if each reserves less.
     smaller_fraction = min(1.0, pool.gpus) / 2
     needed_gib = math.floor(1 / smaller_fraction) * GPU_GIB_PER_WORKER
     if any((gpu.free_mib or 0) < needed_gib * 1024 for gpu in hardware.gpus):
-        return "more GPUs would help; these have no memory for further workers"
+        return "more GPUs would help; the present ones do not have enough memory for more workers"
     more_workers = f" and a higher run.{name}.workers" if pool.workers == getattr(startable, name) else ""
     return (
-        f"more of them would help: --set run.{name}.gpus={smaller_fraction:g}{more_workers}, "
-        f"which needs {needed_gib} GiB on each GPU"
+        f"more workers would help: --set run.{name}.gpus={smaller_fraction:g}{more_workers}, which needs {needed_gib} "
+        "GiB on each GPU"
     )
 
 

@@ -46,14 +46,14 @@ from faceloom.shards._side_tables.prompts import read_prompts
 from faceloom.storage.location import is_remote
 
 _REMEDIES = {
-    CORES_LABEL: "more of them would help",
-    GPUS_LABEL: "more of them would help, or less work for them, such as a lower flow.scale",
-    FACE: "more cores, and memory for them, would help",
-    LONGEST_PIECE_LABEL: "there is too little footage for all workers; --hours computes for more",
+    CORES_LABEL: "more cores would help",
+    GPUS_LABEL: "more GPUs would help, or less work for them, such as a lower flow.scale",
+    FACE: "more cores, with enough memory for their workers, would help",
+    LONGEST_PIECE_LABEL: "there is too little footage to keep all workers busy; pass --hours to estimate a larger amount",
     overhead.WRITERS_LABEL: "more nodes would help",
     overhead.NETWORK_LABEL: "more nodes would help",
     overhead.DISPATCH_LABEL: "more and smaller nodes would help",
-    overhead.DRIVER_LABEL: "several builds side by side would help",
+    overhead.DRIVER_LABEL: "splitting the footage into several parallel builds would help",
 }
 """The advice for each resource that can be the bottleneck, except the pools whose advice depends on their settings."""
 _LOW_YIELD = 0.01
@@ -76,7 +76,10 @@ def format_forecast(
         hours: Forecast this many hours of similar footage instead of the actual amount.
     """
     if (footage := estimate_remaining_footage(plan)) is None:
-        return [f"no forecast: {'no clip that is left has a known length' if plan.blocks_left else 'no clip is left'}"]
+        reason = (
+            "the lengths of the remaining videos are unknown" if plan.blocks_left else "no video is left to process"
+        )
+        return [f"no forecast: {reason}"]
     footage = footage.scale_to_duration(3600 * hours) if hours else footage
     gpu = find_slowest_gpu(hardware)
     config = plan.config
@@ -107,7 +110,10 @@ def format_forecast(
 
     # The yield is the least certain input, so state it, and show the result for a much lower one.
     assumed_yield = work.samples * work.filled * config.window.frames / config.video.fps / footage.seconds
-    rows["yield"] = f"assumes that {100 * assumed_yield:.0f} % of the footage becomes samples, as in clean talks"
+    rows["yield"] = (
+        f"assumes that {100 * assumed_yield:.0f} % of the footage becomes samples, which is typical of clean "
+        "talking-head videos"
+    )
     if assumed_yield > _LOW_YIELD:
         low_work, _, low_wall_time = estimate(_LOW_YIELD / assumed_yield)
         rows["low yield"] = _describe_low_yield(low_work, low_wall_time)
@@ -115,19 +121,21 @@ def format_forecast(
 
     # ``busy_s`` lists only the resources that have work, so this tests whether any GPU is used.
     if GPUS_LABEL in wall_time.busy_s:
-        name = gpu.name if gpu else f"{A800.name}, because yours is not known"
-        rows["GPU times"] = f"from counted operations and assumed speeds for the model {name}"
+        name = gpu.name if gpu else f"{A800.name}, because your GPU model is unknown"
+        rows["GPU times"] = f"estimated from operation counts and the assumed speed of the {name}"
     if run_size.fetched_bytes or run_size.remote_out:
-        fetched_text = f", and {_format_size(run_size.fetched_bytes)} of footage" if run_size.fetched_bytes else ""
+        fetched_text = (
+            f", and {_format_size(run_size.fetched_bytes)} of footage to download" if run_size.fetched_bytes else ""
+        )
         rows["assumed"] = (
             f"{1000 * overhead.REQUEST_LATENCY_S:g} ms per request, "
             f"{_format_size(overhead.STREAM_BYTES_PER_S)}/s per transfer, "
             f"{_format_size(overhead.NODE_BYTES_PER_S)}/s per node{fetched_text}"
         )
     uncounted = [*list_unknown_costs(config), *_iter_uncounted_effects(request, options, plan)]
-    rows["not counted"] = "; ".join([*uncounted, "model downloads, slow disks and retries"])
+    rows["excludes"] = "; ".join([*uncounted, "model downloads, slow disks and retries"])
     return [
-        "forecast (computed, not measured; --plan --sample N measures your footage on your hardware):",
+        "forecast (from a cost model; use --plan --sample N to measure your footage on your hardware):",
         *(f"  {name + ':':13}{text}" for name, text in rows.items()),
         *warn_of_surplus_workers(sizes, startable, config.run, hardware),
     ]
@@ -181,10 +189,10 @@ def _format_rows(
 ) -> dict[str, str]:
     """Return the text of each main row of the forecast, by its heading."""
     length_text = f"{footage.seconds / 3600:,.1f} h" if footage.seconds >= 3600 else _format_time(footage.seconds)
-    size_text = "of unknown size, taken to be"
+    size_text = "of unknown resolution, assumed to be"
     if footage.pixels_per_s:
         size_text = f"with {_format_two_digits(footage.pixels_per_s / PIXELS_PER_S_720P)} times the pixels of"
-    unread_text = f"; the mean length is assumed for {pluralize(footage.unread, 'clip')}" if footage.unread else ""
+    unread_text = f"; the average length is assumed for {pluralize(footage.unread, 'video')}" if footage.unread else ""
 
     # ``added_s`` has the phases that come on top of curation and export.
     phase_seconds = {"curation": wall_time.curation_s, "export": wall_time.export_s}
@@ -198,14 +206,14 @@ def _format_rows(
         if name != LONGEST_PIECE_LABEL
     }
     busy_percent = {name: percent for name, percent in busy_percent.items() if percent >= 0.5 or name == CORES_LABEL}
-    export_text = f", of which the export has {_format_size(work.export_bytes)}" if work.export_bytes else ""
+    export_text = f", including {_format_size(work.export_bytes)} for the export" if work.export_bytes else ""
     return {
         "footage": f"{length_text}, {size_text} 720p at 30 fps{unread_text}",
         "time": (
             f"{_format_time(wall_time.seconds)}, or "
             f"{_format_two_digits(footage.seconds / wall_time.seconds)} h of footage per hour"
         ),
-        "of that": ", ".join(f"{name} {_format_time(seconds)}" for name, seconds in phase_seconds.items() if seconds),
+        "breakdown": ", ".join(f"{name} {_format_time(seconds)}" for name, seconds in phase_seconds.items() if seconds),
         "samples": _format_two_digits(round(work.samples)),
         "storage": _format_size(work.dataset_bytes + work.export_bytes) + export_text,
         "bottleneck": _describe_bottleneck(wall_time, remedies),
@@ -216,9 +224,9 @@ def _format_rows(
 def _describe_low_yield(work: WorkEstimate, wall_time: WallTimeEstimate) -> str:
     """Summarise the forecast for footage of which only :data:`_LOW_YIELD` is kept."""
     return (
-        f"at {100 * _LOW_YIELD:g} %, as in a web crawl: {_format_two_digits(round(work.samples))} samples, and at most "
-        f"{_format_size(work.dataset_bytes + work.export_bytes)} and {_format_time(wall_time.seconds)}, "
-        f"with curation limited by {wall_time.bottleneck}"
+        f"if only {100 * _LOW_YIELD:g} % is kept, as in a web crawl: {_format_two_digits(round(work.samples))} "
+        f"samples, and at most {_format_size(work.dataset_bytes + work.export_bytes)} and "
+        f"{_format_time(wall_time.seconds)}, with curation limited by {wall_time.bottleneck}"
     )
 
 
@@ -227,7 +235,7 @@ def _describe_bottleneck(wall_time: WallTimeEstimate, remedies: Mapping[str, str
     if wall_time.added_s[overhead.CLOSING_STEPS_LABEL] > max(wall_time.curation_s, wall_time.export_s):
         return f"the {overhead.CLOSING_STEPS_LABEL}; {remedies[overhead.DRIVER_LABEL]}"
     if wall_time.export_s > wall_time.curation_s:
-        return f"cores, in the export; {remedies[CORES_LABEL]}"
+        return f"cores, during the export; {remedies[CORES_LABEL]}"
     return f"{wall_time.bottleneck}; {remedies[wall_time.bottleneck]}"
 
 
@@ -239,7 +247,7 @@ def _iter_uncounted_effects(request: BuildRequest, options: ExportOptions | None
     if captioner and str(captioner).lower() != "none":
         yield "the captioner"
     if plan.done:
-        yield "the closing steps for the samples of earlier runs"
+        yield "the final steps for the samples of earlier runs"
     if request.target is not None:
         if plan.done:
             yield "exporting the samples of earlier runs"
@@ -249,7 +257,9 @@ def _iter_uncounted_effects(request: BuildRequest, options: ExportOptions | None
     # ``--take`` is not listed, because the estimate of the export already applies it.
     selection_limits = options.selection.limits if options and options.selection else {}
     saving_options = {"--reuse": request.reuse, "--person": request.person, **selection_limits}
-    yield from (f"what {option} saves" for option, value in saving_options.items() if value and option != "--take")
+    yield from (
+        f"the savings from {option}" for option, value in saving_options.items() if value and option != "--take"
+    )
 
 
 def _format_time(seconds: float) -> str:

@@ -48,15 +48,15 @@ def _parse_values(text: str) -> dict[str, str]:
     for item in text.split(","):
         key, _, value = map(str.strip, item.partition("="))
         if key not in _KEYS:
-            raise ValueError(f"{key!r} is none of {', '.join(_KEYS)}")
+            raise ValueError(f"unknown key {key!r}; the keys are {', '.join(_KEYS)}")
         if key in values:
-            raise ValueError(f"{key} is given twice")
+            raise ValueError(f"{key} appears twice")
         min_value = 0 if key == "gpus" else 1
         if key != "gpu" and not (re.fullmatch(r"[0-9]{1,4}", value) and int(value) >= min_value):
             raise ValueError(f"{key} must be a whole number from {min_value} to 9999")
         values[key] = value
     if "cores" not in values:
-        raise ValueError("say how many cores a node has")
+        raise ValueError("the key cores (the number of cores per node) is required")
     return values
 
 

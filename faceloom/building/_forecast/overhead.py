@@ -93,7 +93,7 @@ WRITERS_LABEL = "writers"
 DRIVER_LABEL = "the driver"
 DISPATCH_LABEL = "dispatching"
 NETWORK_LABEL = "the network"
-CLOSING_STEPS_LABEL = "closing steps"
+CLOSING_STEPS_LABEL = "final steps"
 
 
 @dataclass(frozen=True)
@@ -195,7 +195,7 @@ def estimate_overhead(load: RunSize, nodes: int, cores: float) -> BuildOverhead:
         "transfers": transfer_wait_s / max(1.0, min(cores, load.pieces)),
         CLOSING_STEPS_LABEL: _estimate_closing_s(load, cores),
         "stills": _estimate_stills_s(load, num_tasks),
-        "the export's files": _estimate_placing_s(load, nodes, num_tasks) if load.clips else 0.0,
+        "moving the export's files": _estimate_placing_s(load, nodes, num_tasks) if load.clips else 0.0,
     }
 
     # The remaining parts run concurrently with the workers.

@@ -18,7 +18,7 @@ from faceloom.curation.preflight import PoolSizes
 
 CORES_LABEL = "cores"
 GPUS_LABEL = "GPUs"
-LONGEST_PIECE_LABEL = "the longest piece"
+LONGEST_PIECE_LABEL = "the longest segment"
 FACE = "face workers"
 """The label of the face pool in :attr:`WallTimeEstimate.busy_s`."""
 FLOW = "flow workers"
@@ -106,5 +106,5 @@ def estimate_wall_time(
     return WallTimeEstimate(
         nonzero_busy_s,
         work.export_s / min(num_cores, max_parallel),
-        {"start and end": work.fixed_s, **overhead.added_s},
+        {"startup and shutdown": work.fixed_s, **overhead.added_s},
     )

@@ -181,7 +181,7 @@ def list_unknown_costs(config: CurationConfig) -> Iterator[str]:
         "SMIRK": config.landmarks.backend == "smirk",
         "MTCNN": config.census.detector != "blazeface",
         "SyncNet": bool(config.sound.syncnet),
-        "the search for text": bool(config.text.wanted_by),
+        "text detection": bool(config.text.wanted_by),
     }
     yield from (name for name in is_used if is_used[name])
 

@@ -329,7 +329,7 @@ def read_caption(path: str, video_s: float, *, by_form: bool = True) -> tuple[st
     """
     max_kib = _MAX_JSON_KIB if is_json(path) else _MAX_TEXT_KIB
     if (data := read_small_file(path, max_kib << 10)) is None:
-        return None, f"it has more than {max_kib} KiB, far too much for a caption; shorten it"
+        return None, f"it is larger than {max_kib} KiB, which is too long for a caption; shorten it"
     try:
         text, note = (
             _extract_json_caption(decode_text(data), by_form=by_form) if is_json(path) else (decode_text(data), None)
@@ -366,10 +366,12 @@ def _extract_json_caption(text: str, *, by_form: bool) -> tuple[str | None, str 
     if timed_keys := [key for key in caption_keys if _is_timed(cells[key])]:
         caption_keys = [key for key in caption_keys if key not in timed_keys]
         if not find_captions(cells, caption_keys):
-            return None, f"{timed_keys[0]!r} has times, like subtitles; give one caption for the whole video"
+            return None, f"{timed_keys[0]!r} has timestamps, like subtitles; provide one caption for the whole video"
         alternative_keys = [key for key in alternative_keys if key != caption_keys[0]]
     note = (
-        f"{alternative_keys[0]!r} is not taken for the caption; if it is, call it caption" if alternative_keys else None
+        f"the key {alternative_keys[0]!r} was not used as the caption; to use it, rename it to caption"
+        if alternative_keys
+        else None
     )
     if texts := find_captions(cells, caption_keys, by_form=by_form):
         return texts[0], SEVERAL_CAPTIONS_NOTE if texts[1:] else note
@@ -396,7 +398,7 @@ def unpack_answer(path: str, answer: Any, result: Captioned) -> Caption | None:
     Args:
         answer: What :func:`read_caption` returned, or the ``OSError`` that it raised.
     """
-    text, reason = (None, f"it cannot be read ({answer.strerror}); fix that") if isinstance(answer, OSError) else answer
+    text, reason = (None, f"it cannot be read ({answer.strerror})") if isinstance(answer, OSError) else answer
     if reason:
         (result.refused if text is None else result.notes).setdefault(path, reason)
     return None if text is None else Caption(text, FROM_FILE)
@@ -419,5 +421,5 @@ def _explain_outranked(winning_caption: Caption) -> str:
     """Return the message for a file that is not used because another caption takes precedence."""
     # "label" is the user's list of clips, and "table" a table that was passed to `faceloom captions`.
     if winning_caption.source in ("label", "table"):
-        return "your table has a caption, which wins; change it there"
-    return "`faceloom captions` has given a caption, which stays; change it with its --table and --replace"
+        return "the caption in your table takes precedence; change it there"
+    return "a caption from `faceloom captions` takes precedence; change it with that command's --table and --replace"

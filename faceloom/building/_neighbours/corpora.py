@@ -78,8 +78,9 @@ def advise_ingest(corpora: Sequence[DetectedCorpus]) -> Iterator[str]:
             ("copy or unpack it to a local DIR, and ", "DIR") if _is_url(f"{root}/") else ("", Path(root))
         )
         yield (
-            f"note: {escape_non_utf8(root)} looks like the corpus {dataset.name}, but is read as plain videos; "
-            f"for the corpus's own clips, labels and licence, {preparation}build the manifest that this writes:"
+            f"note: {escape_non_utf8(root)} looks like the public dataset {dataset.name}, but is read as plain "
+            f"videos; to use its own segments, labels and licence, {preparation}build from the manifest that this "
+            "command writes:"
         )
         yield f"  {format_command('ingest', dataset.name, '--root', root_arg, '--out', f'{name}.parquet', *name_args)}"
     if len(corpora) > 1:

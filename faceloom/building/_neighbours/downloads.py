@@ -31,7 +31,7 @@ _MAX_INFO_MIB = 8
 """
 _MAX_FIELD_CHARS = 500
 """The longest licence or address that is stored. It is limited because both are repeated for every sample."""
-_OTHER_JSON_REASON = "only the .json of video2dataset is read; give other metadata in a list of clips"
+_OTHER_JSON_REASON = "only .json files from video2dataset are read; put other metadata in a list of videos"
 _BATCH_ROWS = 65_536
 
 
@@ -80,7 +80,7 @@ def add_download_info(
         # a list. A string is the reason why the file is unusable.
         for path in (path for batch in path_batches for path in batch.to_pylist()):
             if isinstance(answer := path and parse_read_result(next(texts)), OSError):
-                unused.mark_refused(path, f"it cannot be read ({answer.strerror}); fix that")
+                unused.mark_refused(path, f"it cannot be read ({answer.strerror})")
             elif isinstance(answer, str):
                 unused.mark_refused(path, answer)
             yield DownloadInfo(*answer) if isinstance(answer, list) and any(answer) else None
@@ -123,14 +123,14 @@ def read_download_info(path: str) -> DownloadInfo | str:
     is_yt_dlp = path.lower().endswith(INFO_JSON_SUFFIX)
     try:
         if (data := read_small_file(path, _MAX_INFO_MIB << 20)) is None and is_yt_dlp:
-            return f"it has more than {_MAX_INFO_MIB} MiB; write it again with yt-dlp --no-write-comments"
+            return f"it is larger than {_MAX_INFO_MIB} MiB; download it again with yt-dlp --no-write-comments"
         info = json.loads(data or b"")
     except (ValueError, RecursionError):
         info = None
     if not is_yt_dlp and (info := _convert_video2dataset_info(info)) is None:
         return _OTHER_JSON_REASON
     if not isinstance(info, dict):
-        return "it is damaged; write it again with yt-dlp --write-info-json --skip-download"
+        return "it is damaged; download it again with yt-dlp --write-info-json --skip-download"
     licence, address = (_clean_text(info.get(key)) for key in ("license", "webpage_url"))
     is_public = address is not None and address.startswith(("http://", "https://")) and not holds_secret(address)
     return DownloadInfo(

@@ -44,7 +44,7 @@ _MAX_JSON_TABLES = 1024
 """If there are more ``.json`` tables, whatever their names, they are taken for per-video annotations and none is read."""
 _MAX_TABLE_MIB = 2048
 _MAX_JSON_MIB = 256
-_TABLE_AS_FOOTAGE_ADVICE = "give the table in place of the folder"
+_TABLE_AS_FOOTAGE_ADVICE = "pass the table instead of the folder"
 
 
 class TableCaption(NamedTuple):
@@ -101,7 +101,7 @@ class MetadataCaptions:
                 if not (size := folders.survey.stamp(path)[0]) or size > max_mib << 20:
                     unused.mark_refused(
                         path,
-                        f"it has more than {max_mib} MiB; {_TABLE_AS_FOOTAGE_ADVICE}" if size > 0 else "it is empty",
+                        f"it is larger than {max_mib} MiB; {_TABLE_AS_FOOTAGE_ADVICE}" if size > 0 else "it is empty",
                     )
                     continue
                 local_path = str(local_copy := _download_if_remote(location(path)))
@@ -202,14 +202,15 @@ class MetadataCaptions:
         # Use or refuse the table as a whole. With time columns and several captions for one video, its rows describe
         # parts of videos.
         has_times = any(_is_time_heading(heading) for heading in table.headings if heading not in table.files)
-        other_columns_advice = f"{', '.join(map(repr, table.passed_over))}; to choose a column, call it caption"
+        other_columns_advice = f"{', '.join(map(repr, table.passed_over))}; to select a column, rename it to caption"
         if not table.captions:
-            self._unused.mark_refused(path, f"no captions are recognised in {other_columns_advice}")
+            self._unused.mark_refused(path, f"no captions were recognised in {other_columns_advice}")
         elif has_times and videos_with_several:
-            self._unused.mark_refused(path, f"its captions are for parts of videos; {_TABLE_AS_FOOTAGE_ADVICE}")
+            self._unused.mark_refused(path, f"its captions describe segments of videos; {_TABLE_AS_FOOTAGE_ADVICE}")
         elif not caption_by_video:
             self._unused.mark_refused(
-                path, "no row with a caption names one of the videos; write paths from its folder"
+                path,
+                ("none of its rows with a caption names one of the videos; use paths relative to the table's folder"),
             )
         else:
             # This also stores the captions. A video that has one from an earlier table keeps it.
@@ -222,14 +223,19 @@ class MetadataCaptions:
                 (videos_with_several, SEVERAL_CAPTIONS_NOTE),
                 (
                     has_times,
-                    f"its times are not read, so each caption is for a whole video; otherwise {_TABLE_AS_FOOTAGE_ADVICE}",
+                    "its time columns are ignored, so each caption applies to a whole video; to use the times, "
+                    f"{_TABLE_AS_FOOTAGE_ADVICE}",
                 ),
                 (table.passed_over, f"the captions are from {table.captions[0]!r}, not from {other_columns_advice}"),
                 (
                     num_unmatched,
-                    f"not used: {pluralize(num_unmatched, 'row', grouped=True)} whose name fits no video, or several",
+                    f"ignored {pluralize(num_unmatched, 'row', grouped=True)} whose file name matches no video, or "
+                    "more than one",
                 ),
-                (num_outranked, "its captions are not used where another table has one; keep one table"),
+                (
+                    num_outranked,
+                    "its captions are ignored for videos that have one in another table; keep only one table",
+                ),
             ):
                 if applies:
                     self._unused.add_note(path, note)

@@ -52,18 +52,20 @@ from faceloom.shards._format.photos import is_photo
 from faceloom.shards._side_tables.sources import hash_sources
 
 _DISABLED_REASON = (
-    "this build does not read it ({}=false, as in builds of earlier versions); build into a new --out, with --reuse"
+    "this build does not read such files ({}=false, as in builds from earlier versions); build into a new --out, "
+    "with --reuse"
 )
-_READY_MANIFEST_REASON = "a manifest is taken as it is; fill in its column licence, or give the folder"
-_SECOND_FILE_REASON = "its video has another such file; keep one"
-_CAPTION_FOLDER_REASON = "this build reads no captions from a folder of their own; add --set listing.all_shapes=true"
-_CAPTION_ELSEWHERE_REASON = "its video has a caption elsewhere, which wins; keep one"
-_UNREAD_JSON_REASON = "it is not searched for a caption, because another file or your table comes first"
-_OUTRANKED_TABLE_NOTE = "its captions are not used where a video has a text file, which wins"
+_READY_MANIFEST_REASON = "a manifest is used unchanged; fill in its licence column, or pass the folder instead"
+_SECOND_FILE_REASON = "its video has a second file of this kind; keep only one"
+_CAPTION_FOLDER_REASON = "this build does not read captions from a separate folder; add --set listing.all_shapes=true"
+_CAPTION_ELSEWHERE_REASON = "its video has another caption, which takes precedence; keep only one"
+_UNREAD_JSON_REASON = "it was not searched for a caption, because another file or your table takes precedence"
+_OUTRANKED_TABLE_NOTE = "its captions are ignored for videos that have a text file, which takes precedence"
 _AUXILIARY_VIDEO_NOTE = (
-    "taken for a control, mask, pose or face video, which gets no clip's caption; move it away if it is no footage"
+    "this looks like a control, mask, pose or face video, so it does not get the main video's caption; move it away "
+    "if it is not footage"
 )
-_SHARED_CAPTION_NOTE = "every video with its key gets this caption; check that it is true of each"
+_SHARED_CAPTION_NOTE = "every video with the same base name gets this caption; check that it describes each of them"
 _BATCH_ROWS = 8192
 _MAX_PLANNED_READS = 1000
 """How many caption files a plan reads to see whether they can be used. Reading all of a large corpus would be slow."""
@@ -238,7 +240,10 @@ class SidecarFiles:
         """
         are_photos = np.asarray(self._captions["photo"], bool)
         if num_photos := are_photos.sum():
-            yield f"photos: {num_photos:,} of the clips; they give only stills, and no forecast counts them"
+            yield (
+                f"photos: {num_photos:,} of the inputs; they can only become stills, and the forecast does not "
+                "include them"
+            )
         if self._config.captions:
             files = self._captions.filter(self._captions["path"].is_valid())
             unread_paths = files["path"].filter(files["text"].is_null()).unique()
@@ -288,8 +293,8 @@ class SidecarFiles:
             self._notes.append(f"captions: from text files for {result.from_files:,} of {samples_text}")
         if result.of_long_videos:
             self._notes.append(
-                f"note: {self._unused.format_first_paths(result.of_long_videos)}: "
-                "every sample of a long video gets this caption; check that it is true of each"
+                f"note: {self._unused.format_first_paths(result.of_long_videos)}: every sample of this long video "
+                "gets the same caption; check that it describes each of them"
             )
 
     def add_captions(self, dataset: Path) -> None:
@@ -305,7 +310,10 @@ class SidecarFiles:
         """Yield the lines that report which sidecar files were used, and why others were not."""
         yield from self._notes
         if unlisted := self._folders.unlisted:
-            yield f"note: {min(unlisted)} cannot be listed, so the files beside its videos are not read; fix its permissions"
+            yield (
+                f"note: {min(unlisted)} cannot be listed, so the sidecar files of its videos are not read; fix its "
+                "permissions"
+            )
         yield from self._unused.format_lines(self._manifest)
 
     def _note_unused_caption_label(self, manifest: str) -> None:

@@ -28,25 +28,33 @@ from faceloom.storage._archives.names import is_archive
 
 _MAX_NAMED_FILES = 2
 _MAX_LISTED_SUFFIXES = 6
-_NO_VIDEO_REASON = "no video beside it has its name"
-_FRAME_RATE_ADVICE = "give their rate, as in --set listing.frames_fps=25"
+_NO_VIDEO_REASON = "no video in its folder has the same name"
+_FRAME_RATE_ADVICE = "pass their frame rate, as in --set listing.frames_fps=25"
 _NUMBERED_FRAMES_ADVICE = (
-    f"taken for the frames of a video; {_FRAME_RATE_ADVICE}, or if they are photos, "
-    f"give each a {CAPTION} or another name"
+    f"these look like the numbered frames of a video; {_FRAME_RATE_ADVICE}, or if they are photos, rename them or add "
+    f"a {CAPTION} file for each"
 )
 _ADVICE_BY_SUFFIX_GROUP = {
-    SUBTITLE_SUFFIXES: "subtitles are not read; words come from the audio, with --measure transcript",
+    SUBTITLE_SUFFIXES: "subtitles are not read; to transcribe the audio, pass --measure transcript",
     (CAPTION,): f"{_NO_VIDEO_REASON}; rename it if it is a caption",
-    (INFO_JSON_SUFFIX,): f"{_NO_VIDEO_REASON}; rename it if it is about one",
-    tuple(AUDIO_SUFFIXES): "audio that is paired with no video; give it the name of its video, or merge the two",
-    (".part", ".ytdl", ".crdownload", ".partial", ".download", ".aria2"): "a download that is not complete; finish it",
-    (".gz", ".xz"): "a single compressed file is not opened; unpack it",
-    (".braw", ".r3d", ".crm", ".ari", ".nev"): "a camera's raw format is not read; export it as MP4 or ProRes",
-    PHOTO_SUFFIXES: f"images are not read; photos are with --stills N, and numbered frames if you {_FRAME_RATE_ADVICE}",
+    (INFO_JSON_SUFFIX,): f"{_NO_VIDEO_REASON}; rename it if it belongs to a video",
+    tuple(AUDIO_SUFFIXES): "this audio file matches no video; give it the same name as its video, or merge the two",
+    (".part", ".ytdl", ".crdownload", ".partial", ".download", ".aria2"): "this download is incomplete; finish it",
+    (".gz", ".xz"): "single compressed files are not opened; unpack it",
+    (".braw", ".r3d", ".crm", ".ari", ".nev"): "raw camera formats are not supported; export it as MP4 or ProRes",
+    PHOTO_SUFFIXES: (
+        f"images are not read by default; for photos, pass --stills N, and for numbered frames, {_FRAME_RATE_ADVICE}"
+    ),
     RAW_SUFFIXES: RAW_ADVICE,
-    (".gif", ".exr", ".jxl", ".psd"): "this kind of image is not read; convert it to PNG, or to MP4 if it moves",
+    (
+        ".gif",
+        ".exr",
+        ".jxl",
+        ".psd",
+    ): "this image format is not supported; convert it to PNG, or to MP4 if it is animated",
     (".csv", ".tsv", ".xlsx", ".json", ".jsonl", ".parquet"): (
-        "no caption was taken from it; if it is a table, give it in place of the folder, or to `faceloom captions --table`"
+        "no captions were read from it; if it is a table, pass it instead of the folder, or to `faceloom captions "
+        "--table`"
     ),
 }
 ADVICE_BY_SUFFIX = {suffix: advice for suffixes, advice in _ADVICE_BY_SUFFIX_GROUP.items() for suffix in suffixes}
@@ -131,12 +139,19 @@ class UnusedFiles:
             ]
             files_text = pluralize(counts_by_suffix.total(), "other file", grouped=True)
             ellipsis = ", …" * (len(counts_by_suffix) > _MAX_LISTED_SUFFIXES)
-            yield f"not used: {files_text} ({', '.join(counts)}{ellipsis}); if one is a video, give it a video's extension"
+            yield (
+                f"not used: {files_text} ({', '.join(counts)}{ellipsis}); if one of them is a video, rename it with a "
+                "video file extension"
+            )
 
     def _get_ingest_advice(self, path: str) -> str | None:
         """Return the advice to use ``faceloom ingest`` if a file is a table of a known corpus, otherwise None."""
         owner = next((corpus for corpus in self._folders.corpora if corpus.has_table(path)), None)
-        return None if owner is None else f"only `faceloom ingest {owner.dataset.name}` reads this corpus's tables"
+        return (
+            None
+            if owner is None
+            else f"the tables of this public dataset are read only by `faceloom ingest {owner.dataset.name}`"
+        )
 
     def format_first_paths(self, paths: Iterable[str]) -> str:
         """Format the first few paths for a message, followed by the number of further ones."""

@@ -112,7 +112,7 @@ class LimitProximity:
         value = f"{self.value[row]:.3g}"
         limit = f"{self.threshold[row]:.3g}"
         side = "above" if rule.at_most else "below"
-        comparison = f"at its limit, {limit}" if value == limit else f"{value}, rejected {side} {limit}"
+        comparison = f"at its threshold, {limit}" if value == limit else f"{value}, rejected {side} {limit}"
 
         # Name the statistic only if the rule reads exactly one, which `min` takes out of the set.
         statistic_names = statistics_in(rule.value)

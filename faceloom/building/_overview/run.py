@@ -67,8 +67,8 @@ class ReviewOverview:
         record = DatasetRecord.load_complete(dataset)
         if (num_samples := _count_samples(record)) > MAX_REVIEWED_SAMPLES:
             raise UserError(
-                f"{dataset} has {num_samples:,} samples, and review shows at most {MAX_REVIEWED_SAMPLES:,}; "
-                "take a part of it with faceloom shards repack --where"
+                f"{dataset} has {num_samples:,} samples, but review shows at most {MAX_REVIEWED_SAMPLES:,}; create a "
+                "subset with faceloom shards repack --where"
             )
         self.table = SampleTable(dataset, record, reviewed=False)
         self.is_large = num_samples >= MIN_CACHED_SAMPLES

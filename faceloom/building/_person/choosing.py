@@ -19,6 +19,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.building._display import format_summary_line
 from faceloom.building._person.remembering import recall_choice, remember_choice
 from faceloom.building._person.shares import PerPersonTotals, count_per_person
 from faceloom.building._person.wanted import PersonQuery, describe_unused_photo, suggest_new_build
@@ -107,7 +108,7 @@ def choose_people(request: BuildRequest, query: PersonQuery, config: CurationCon
         notes: list[str] = []
         if ALL_PEOPLE in request.person:
             store_choice(None)
-            return PersonChoiceResult(["kept: everybody"])
+            return PersonChoiceResult([format_summary_line("Selected", "everybody")])
 
         totals = count_per_person(request.dataset, people)
         if request.person:
@@ -118,7 +119,7 @@ def choose_people(request: BuildRequest, query: PersonQuery, config: CurationCon
         if not pc.any(people["chosen"], min_count=0).as_py():
             remedy = "" if config.people.photos else f", or --person {ALL_PEOPLE}"
             return PersonChoiceResult(
-                refusal=UserError(f"nobody is chosen in {request.out}; give --person WHO{remedy}")
+                refusal=UserError(f"no person is selected in {request.out}; pass --person WHO{remedy}")
             )
         lines = [*_describe_choice(request, config, people, totals), *notes]
         remember_choice(request, query, lines)
@@ -145,12 +146,13 @@ class _PersonSearch:
     def find_all_ids(self) -> list[str]:
         """Return the sorted ids of all the people whom the user has asked for."""
         # ``names`` come from the user's list of clips, and ``given`` names were assigned by a reviewer.
-        id_groups = [self._find_by_name(person_id, "nobody has this id now") for person_id in self.wanted.ids]
+        id_groups = [self._find_by_name(person_id, "no person has this id any more") for person_id in self.wanted.ids]
         id_groups += [
-            self._find_by_name(name, "no clip with this name shows one face alone") for name in self.wanted.names
+            self._find_by_name(name, "none of the videos with this name shows exactly one face")
+            for name in self.wanted.names
         ]
         id_groups += [
-            self._find_by_name(name, "nobody in this footage has this name now") for name in self.wanted.given
+            self._find_by_name(name, "no person in this footage has this name any more") for name in self.wanted.given
         ]
         named_ids = {person for ids in id_groups for person in ids}
         for ids in id_groups:
@@ -173,7 +175,7 @@ class _PersonSearch:
         """
         if ids := find_people_by_name(self.people, id_or_name):
             return ids
-        raise UserError(f"--person {id_or_name}: {failure_reason}; give a photo, or {self._listing}")
+        raise UserError(f"--person {id_or_name}: {failure_reason}; pass a photo, or {self._listing}")
 
     def _find_by_photos(
         self, matcher: "PhotoMatcher", photo_path: Path, photos: Sequence[EmbeddedPhoto], named_ids: Collection[str]
@@ -205,8 +207,8 @@ class _PersonSearch:
             if seconds or num_photos:
                 amount = format_duration(seconds) if seconds else pluralize(num_photos, "photo")
                 self.notes.append(
-                    f"note: {candidate.person} ({amount}, {_describe_sighting(candidate)}) looks a little like "
-                    f"{photo_path}, and is left out; if it is the same person, add --person {candidate.person}"
+                    f"note: {candidate.person} ({amount}, {_describe_sighting(candidate)}) slightly resembles "
+                    f"{photo_path}, but was excluded; if it is the same person, add --person {candidate.person}"
                 )
         return matched_ids
 
@@ -244,12 +246,12 @@ class _PersonSearch:
 
         if not candidates:
             return UserError(
-                f"--person {photo_path}: nobody in the footage looks like this; give a clearer photo, or {self._listing}"
+                f"--person {photo_path}: no face in the footage matches; pass a clearer photo, or {self._listing}"
             )
         headline = (
-            "no one person matches clearly; the nearest are"
+            "no person matches clearly; the closest matches are"
             if len(candidates) > 1
-            else "nobody matches clearly, but this is the nearest"
+            else "no person matches clearly; the closest match is"
         )
         lines = [
             f"  {candidate.person}: distance {candidate.distance:.2f}, "
@@ -257,7 +259,7 @@ class _PersonSearch:
             for candidate in candidates
         ]
         options = " or ".join(f"--person {candidate.person}" for candidate in candidates)
-        remedy = f"if you see the person, add {options} to the same command"
+        remedy = f"if one of these is the right person, add {options} to the same command"
         sheet_line = write_people_sheet(self.wanted.request, candidates)
         return UserError("\n".join([f"--person {photo_path}: {headline}:", *lines, sheet_line, remedy]))
 
@@ -266,14 +268,14 @@ class _PersonSearch:
         if sum(self.shares.skipped_s[person_id] - self.shares.seconds[person_id] for person_id in ids) > 0:
             request = self.wanted.request
             raise UserError(
-                f"{request.out} was begun with photos of somebody else, and has skipped {', '.join(ids)}; "
+                f"{request.out} was started with photos of a different person, and skipped {', '.join(ids)}; "
                 f"{suggest_new_build(request)}"
             )
 
     @property
     def _listing(self) -> str:
         """The advice to list the dataset's people, with the command."""
-        return f"look at the people: faceloom people {quote_path(self.wanted.request.dataset)}"
+        return f"list the people with: faceloom people {quote_path(self.wanted.request.dataset)}"
 
 
 def _describe_sighting(candidate: "PersonCandidate") -> str:
@@ -313,19 +315,23 @@ def _describe_choice(
     listed_ids = [person for person in ranked_ids[:_MAX_LISTED_PEOPLE] if person in people_with_data] or ranked_ids[:1]
     for index, person in enumerate(listed_ids):
         yield (
-            f"{'' if index else 'kept:':6}{person}{f' ({names[person]})' if names[person] else ''}, "
-            f"{format_amount([person])}"
+            format_summary_line(
+                "" if index else "Selected",
+                f"{person}{f' ({names[person]})' if names[person] else ''}, {format_amount([person])}",
+            )
         )
     if unlisted_ids := [person for person in ranked_ids[_MAX_LISTED_PEOPLE:] if person in people_with_data]:
-        yield f"      and {len(unlisted_ids):,} more, {format_amount(unlisted_ids)}"
+        yield format_summary_line("", f"and {len(unlisted_ids):,} more, {format_amount(unlisted_ids)}")
     if other_ids := people_with_data - names.keys():
-        undo_hint = "" if config.people.photos else f"; --person {ALL_PEOPLE} brings them back"
-        yield f"      exports and training leave out {format_amount(other_ids)} of other people{undo_hint}"
+        undo_hint = "" if config.people.photos else f"; pass --person {ALL_PEOPLE} to include them"
+        yield format_summary_line(
+            "", f"exports and training exclude {format_amount(other_ids)} of other people{undo_hint}"
+        )
     lost_s = sum(totals.skipped_s[person] for person in names)
     if skipped_s := sum(seconds for person, seconds in totals.skipped_s.items() if person not in names):
-        yield f"      {format_duration(skipped_s)} of other people's faces were skipped"
+        yield format_summary_line("", f"{format_duration(skipped_s)} of other people's faces were skipped")
     if lost_s:
         yield (
-            f"note: {format_duration(lost_s)} of the chosen people were skipped as too unlike the photos; to get them, "
-            f"{suggest_new_build(request)} and --person {ranked_ids[0]}"
+            f"note: {format_duration(lost_s)} of the selected people were skipped, because they differ too much from "
+            f"the photos; to include that footage, {suggest_new_build(request)} and --person {ranked_ids[0]}"
         )

@@ -44,7 +44,7 @@ def write_people_sheet(request: BuildRequest, candidates: Sequence["PersonCandid
     """
     path = request.people_sheet
     if path.exists() and not is_people_sheet(path):
-        return f"there are no pictures, because {path} is another file"
+        return f"the faces were not saved, because {path} already exists and was not written by Faceloom"
     rows = [_read_clip_row(request.dataset, candidate) for candidate in candidates]
     sources = SourceFinder(request.dataset).find(rows, [candidate.lane["part"] for candidate in candidates])
     face_requests = [
@@ -56,7 +56,7 @@ def write_people_sheet(request: BuildRequest, candidates: Sequence["PersonCandid
     # message, and its tile stays white.
     faces = list(read_in_subprocesses(_read_face_crop, face_requests, _DEADLINE_S))
     if all(isinstance(face, str) for face in faces):
-        return f"there are no pictures: {faces[0]}"
+        return f"the faces could not be saved: {faces[0]}"
 
     sheet = Image.new("RGB", (_FACE_SIZE_PX * len(faces), _FACE_SIZE_PX + _LABEL_HEIGHT_PX), "white")
     for index, (face, candidate) in enumerate(zip(faces, candidates, strict=True)):
@@ -71,7 +71,7 @@ def write_people_sheet(request: BuildRequest, candidates: Sequence["PersonCandid
     png_info.add_text("Software", PEOPLE_SHEET_MARK)
     sheet.save(data, "PNG", pnginfo=png_info)
     write_atomic(path, data.getvalue())
-    return f"pictures: {path}"
+    return f"their faces are shown in {path}"
 
 
 def remove_people_sheet(request: BuildRequest) -> None:

@@ -98,7 +98,7 @@ class PersonQuery:
         """
         is_new = request.read_stored_settings() is None
         if is_new and config.people.photos:
-            raise UserError("people.photos is set by --person; give the photos to that")
+            raise UserError("people.photos cannot be set directly; pass the photos to --person")
         if not request.person:
             return cls(request)
         if ALL_PEOPLE in request.person:
@@ -108,16 +108,18 @@ class PersonQuery:
         # This setting clusters the faces into people.
         if not config.people.find:
             remedy = (
-                "leave people.find, character.each and run.store_analysis on" if is_new else suggest_new_build(request)
+                "keep people.find, character.each and run.store_analysis enabled"
+                if is_new
+                else suggest_new_build(request)
             )
-            raise UserError(f"--person needs people.find, which this build does not have; {remedy}")
+            raise UserError(f"--person requires people.find, which is off in this build; {remedy}")
 
         ids, names, reviewer_names, photo_paths = _classify_person_values(request, manifest, reused)
         files_by_path = {path: list_photo_files(path) for path in photo_paths}
         if not files_by_path:
             return cls(request, ids, names, given=reviewer_names)
         if not downloads and needs_download(config.people.model):
-            return cls(request, notes=["note: the photos are checked when the build has fetched its networks"])
+            return cls(request, notes=["note: the photos will be checked once the build has downloaded its models"])
 
         # ``stranger_distance`` is the embedding distance beyond which two photos show different people.
         embedded_photos, stranger_distance = read_photos(
@@ -170,21 +172,24 @@ class PersonQuery:
         if config.people.photos and not config.people._faces:
             photos_text = pluralize(len(config.people.photos), "photo")
             raise UserError(
-                f"{self.request.out} was begun with {photos_text}, of which it keeps nothing, and skips other people; "
-                f"to go on, give the same to --person again; for somebody else, {suggest_new_build(self.request)}"
+                f"{self.request.out} was started with {photos_text} and skips other people, but photos are not "
+                "stored; to continue, pass the same ones to --person again; for a different person, "
+                f"{suggest_new_build(self.request)}"
             )
 
     def describe(self, config: CurationConfig) -> str:
         """Describe the query in one line for the build's plan."""
-        skip_text = "; faces that are far from the photos are skipped" if config.people.photos else ""
+        skip_text = "; faces that do not resemble the photos are skipped" if config.people.photos else ""
         return ", ".join(map(str, self.request.person)) + skip_text
 
 
 def describe_unused_photo(photo: EmbeddedPhoto, folder: Path) -> str:
     """Return the note for a photo that is ignored, because it shows a profile or else seems to show another person."""
     if photo.turn_deg > _MAX_TURN_DEG:
-        return f"note: {photo.path} shows the face from the side, and does not count"
-    return f"note: {photo.path} seems to show somebody else than the other photos in {folder}, and does not count"
+        return f"note: {photo.path} was ignored, because it shows the face from the side"
+    return (
+        f"note: {photo.path} was ignored, because it seems to show a different person from the other photos in {folder}"
+    )
 
 
 def _check_all_people_option(request: BuildRequest, config: CurationConfig) -> None:
@@ -192,10 +197,10 @@ def _check_all_people_option(request: BuildRequest, config: CurationConfig) -> N
     people.
     """
     if len(request.person) > 1:
-        raise UserError(f"--person {ALL_PEOPLE} takes everybody; give it alone")
+        raise UserError(f"--person {ALL_PEOPLE} selects everybody, so it cannot be combined with another --person")
     if config.people.photos:
         raise UserError(
-            f"{request.out} was begun with photos, and has skipped other people; {suggest_new_build(request)}"
+            f"{request.out} was started with photos, and skipped all other people; {suggest_new_build(request)}"
         )
 
 
@@ -232,7 +237,8 @@ def _classify_person_values(
         )
         if len(matching_names) > 1:
             raise UserError(
-                f"--person {value}: several datasets have this name; give one of {', '.join(map(str, matching_names))}"
+                f"--person {value}: this name occurs in several datasets; pass one of "
+                f"{', '.join(map(str, matching_names))}"
             )
         if matching_names:
             names.append(str(matching_names[0]))
@@ -270,14 +276,14 @@ def _make_unknown_person_error(
 ) -> UserError:
     """Create the error for a value of ``--person`` that matches nothing, suggesting a similar name or id if there is one."""
     if "://" in value:
-        return UserError(f"--person {value}: photos must be on this machine; download it first")
+        return UserError(f"--person {value}: photos must be local files; download it first")
     known_by_lower_case = {known_value.lower(): known_value for known_value in known_values}
-    remedy = "give a photo, or a folder of photos"
+    remedy = "pass a photo, or a folder of photos"
     if close_matches := difflib.get_close_matches(value.lower(), known_by_lower_case, n=1):
-        remedy = f"the nearest is {known_by_lower_case[close_matches[0]]}"
+        remedy = f"the closest match is {known_by_lower_case[close_matches[0]]}"
     elif has_people:
-        remedy += f", or list the people: faceloom people {quote_path(request.dataset)}"
-    return UserError(f"--person {value}: there is no such file, name in the list of clips, or person's id; {remedy}")
+        remedy += f", or list the people with: faceloom people {quote_path(request.dataset)}"
+    return UserError(f"--person {value}: this is not a file, a name in your list of videos, or a person's id; {remedy}")
 
 
 def _select_photos_of_one_person(
@@ -289,7 +295,9 @@ def _select_photos_of_one_person(
         UserError: If all photos are profiles, or if no more than half of the remaining photos are that close.
     """
     if not (photos := [photo for photo in photos if photo.turn_deg <= _MAX_TURN_DEG]):
-        raise UserError(f"--person {folder}: the face is turned too far to be recognised; give a photo from the front")
+        raise UserError(
+            f"--person {folder}: the face is turned too far to be recognised; pass a photo taken from the front"
+        )
     embeddings = np.array([photo.embedding for photo in photos])
     medoid = embeddings[np.argmin([np.linalg.norm(embeddings - embedding, axis=1).sum() for embedding in embeddings])]
     matching_photos = [photo for photo in photos if np.linalg.norm(photo.embedding - medoid) <= stranger_distance]
@@ -297,6 +305,6 @@ def _select_photos_of_one_person(
         outlier = next(photo for photo in photos if photo not in matching_photos)
         raise UserError(
             f"--person {folder}: the photos seem to show several people, such as {matching_photos[0].path.name} and "
-            f"{outlier.path.name}; give each person a folder and a --person of their own"
+            f"{outlier.path.name}; use a separate folder and a separate --person for each"
         )
     return matching_photos

@@ -65,8 +65,8 @@ def track_captioner_failures(
     # In a later run, the clips that always fail come one after another. They must not abort every such run.
     if not failed_before and (fault := failures.count(answer)):
         raise UserError(
-            f"--captioner: {name} {fault}: {reason}; the same command resumes from here, and with --captioner none it "
-            "does without"
+            f"--captioner: {name} {fault}: {reason}; run the same command to resume, or pass --captioner none to "
+            "continue without a captioner"
         )
 
 

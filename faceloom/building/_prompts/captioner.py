@@ -41,7 +41,8 @@ _STILL_WITHOUT_LOOKS = _STILL_QUESTION_TEMPLATE.format(
 _CONCURRENT_REQUESTS = 8
 """The number of requests that are sent to a server concurrently."""
 _VALID_FORMS_ADVICE = (
-    "give a model's folder, its id such as Qwen/Qwen3-VL-8B-Instruct, or an address such as http://localhost:8000/v1"
+    "pass a model's folder, a Hugging Face id such as Qwen/Qwen3-VL-8B-Instruct, or a URL such as "
+    "http://localhost:8000/v1"
 )
 
 
@@ -63,11 +64,11 @@ def normalise_captioner(captioner: str) -> str:
     except ValueError:
         parts = None
     if parts is None or not parts.hostname:
-        raise UserError(f"--captioner: the address has no host; {_VALID_FORMS_ADVICE}")
+        raise UserError(f"--captioner: the URL has no host; {_VALID_FORMS_ADVICE}")
     if "@" in parts.netloc or parts.query:
         raise UserError(
-            f"--captioner: the address is stored in the dataset, so leave out its password or query; set {KEY_VARIABLE} "
-            "to the server's key"
+            "--captioner: the URL is stored in the dataset, so it must not contain a password or a query; set "
+            f"{KEY_VARIABLE} to the server's API key instead"
         )
     return parts._replace(path=parts.path.rstrip("/").removesuffix("/chat/completions")).geturl()
 
@@ -161,20 +162,22 @@ class BuildCaptioner:
         # instead.
         if (source := self._server) is not None:
             with (
-                console.status("asking the captioner") as status,
+                console.status("running the captioner") as status,
                 lease_for_writing(root, "build", "captions") as lease,
             ):
                 _request_captions(
                     source,
                     work,
                     lease,
-                    lambda num_done, num_parts: status.update(f"asking the captioner: {num_done} of {num_parts} parts"),
+                    lambda num_done, num_parts: status.update(
+                        f"running the captioner: {num_done} of {num_parts} parts"
+                    ),
                 )
             return
         from faceloom.managing.captions._model_run import CaptionModelRunner
 
         connect(address)
-        with progress_display(console, "asking the captioner") as report:
+        with progress_display(console, "running the captioner") as report:
             CaptionModelRunner(root, self.given, self.question, None, report).run_workload(work, sizes)
 
     @property
@@ -195,14 +198,16 @@ class BuildCaptioner:
                 sources._try_model(self._server)
         except UserError as error:
             raise UserError(
-                f"--captioner {self.given} gives no caption: {strip_max_tokens_hint(str(error))}; "
-                "check that the server runs, that the address ends before /chat/completions, that the model takes pictures, "
-                f"and that {KEY_VARIABLE} has the key if one is needed; --captioner none does without"
+                f"--captioner {self.given} did not return a caption: {strip_max_tokens_hint(str(error))}; check that "
+                "the server is running, that the URL ends before /chat/completions, that the model accepts images, "
+                f"and that {KEY_VARIABLE} holds the API key if one is needed; pass --captioner none to build without "
+                "a captioner"
             ) from None
         if len(model_names) != 1:
             names_text = f" ({', '.join(model_names[:5])}{', …' * (len(model_names) > 5)})" * bool(model_names)
             raise UserError(
-                f"--captioner {self.given} serves {len(model_names)} models{names_text}; name one: {self.given}#MODEL"
+                f"--captioner {self.given} serves {len(model_names)} models{names_text}; select one with "
+                f"{self.given}#MODEL"
             )
         return model_names[0]
 

@@ -80,14 +80,14 @@ def inherit_captions(dataset: Path, earlier: Path) -> list[str]:
             num_unmatched += len(replaceable_ids) - len(new_captions)
 
     lines = (
-        [f"took over the captions of {pluralize(num_inherited, 'sample', grouped=True)} from {earlier}"]
+        [f"copied the captions of {pluralize(num_inherited, 'sample', grouped=True)} from {earlier}"]
         if num_inherited
         else []
     )
     if num_unmatched:
         lines.append(
-            f"note: no caption of {earlier} fits {pluralize(num_unmatched, 'sample', grouped=True)} of the captioned videos; "
-            "to describe them, run `faceloom captions` here, too"
+            f"note: {earlier} has no matching caption for {pluralize(num_unmatched, 'sample', grouped=True)} of the "
+            "captioned videos; to caption them, run `faceloom captions` on this build too"
         )
     return lines
 

@@ -127,7 +127,11 @@ def read_captioner_frames(
                     for frame in SOURCE_FRAME_READER.read(sample, meta, source, view)
                 ]
         except VideoError as error:
-            logger.warning("%s: the captioner sees only the sample: %s", sample.clip_id, error)
+            logger.warning(
+                "%s: the captioner gets the stored sample, because the source video cannot be read: %s",
+                sample.clip_id,
+                error,
+            )
         except (FetchError, OSError) as error:
             raise UserError(str(error)) from None
 

@@ -87,7 +87,8 @@ class BuildPrompts:
                 options[option], *other_values = {getattr(record, option) for record in records}
                 if other_values:
                     raise UserError(
-                        f"{request.reused_build_names} differ in their --{option}; give one for this build, or `none`"
+                        f"{request.reused_build_names} have different values of --{option}; pass one for this build, "
+                        "or `none`"
                     )
 
         self._is_active = new or stored_record is not None or bool(options)
@@ -102,11 +103,11 @@ class BuildPrompts:
         """
         if not self._is_active:
             return None
-        origin = "the text of --caption" if self._record.caption else "measured"
+        origin = "the text of --caption" if self._record.caption else "generated from a template"
         if self._captioner is not None:
             origin = f"from {self._captioner.given}{' (to be downloaded)' * self._captioner.needs_download}"
-        trigger_text = f"; trigger: {self._record.trigger}" if self._record.trigger else ""
-        return f"{origin}, unless you have a caption{trigger_text}"
+        trigger_text = f"; trigger word: {self._record.trigger}" if self._record.trigger else ""
+        return f"{origin}, for samples without a caption of your own{trigger_text}"
 
     def check(self, *, downloads: bool = True) -> None:
         """Raise :class:`UserError` if the captioner cannot be used.
@@ -182,7 +183,10 @@ class BuildPrompts:
             yield from describe_prompt_origins(self._root)
         if self._uninherited_captioner:
             option = shlex.join(["--captioner", self._uninherited_captioner])
-            yield f"note: the build that was reused has a captioner; to ask it here, too, run this again with {option}"
+            yield (
+                "note: the reused build has a captioner, which is not inherited; to use it here too, run this "
+                f"command again with {option}"
+            )
 
     def _store_fallback_captions(self, view: ClipFormat, lease: Lease, *, redescribe: bool, forget: bool) -> None:
         """Store the captions that need no model, where the writers have not made them or they are outdated.
@@ -237,7 +241,7 @@ def _normalise_option(option: str, value: object) -> str | None:
     invalid.
     """
     if not isinstance(value, str) and not (option == "captioner" and isinstance(value, Path)):
-        raise UserError(f'{option}={value!r}: give a text, or "" to take it back')
+        raise UserError(f'{option}={value!r}: pass a string, or "" to clear the value')
     text = str(value).strip() if option == "captioner" else to_single_line(str(value))
     if text.lower() in ("", _CLEAR_KEYWORD):
         return None

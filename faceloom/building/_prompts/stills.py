@@ -84,7 +84,7 @@ def caption_stills(
         captioner.ask(dataset, work, console or Console(quiet=True), address, sizes)
     num_failed = sum(CAPTIONER_FAILED_SUFFIX in still["caption_source"] for still in stills)
     return (
-        [f"note: the captioner failed at {pluralize(num_failed, 'still')} (give it again to retry)"]
+        [f"note: the captioner failed on {pluralize(num_failed, 'still')} (pass --captioner again to retry)"]
         if num_failed
         else []
     )
@@ -165,5 +165,5 @@ def _read_still_image(root: Path, name: str) -> list[Image.Image]:
         ]
     except (OSError, Image.DecompressionBombError):
         raise UserError(
-            f"{root / name} cannot be read; find all damage with: faceloom verify {quote_path(root)}"
+            f"{root / name} cannot be read; to check the whole dataset, run: faceloom verify {quote_path(root)}"
         ) from None

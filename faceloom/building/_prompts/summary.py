@@ -13,6 +13,7 @@ from pathlib import Path
 
 import numpy as np
 
+from faceloom.building._display import format_summary_line
 from faceloom.host._plural import pluralize
 from faceloom.managing.captions._by_build import (
     BUILD_SOURCE_PREFIX,
@@ -25,8 +26,8 @@ from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._side_tables.captions import COLUMNS
 
 _PHRASE_BY_SOURCE = {
-    MEASURED: "measured",
-    "measured": "measured",
+    MEASURED: "generated from a template",
+    "measured": "generated from a template",
     CAPTION_OPTION_SOURCE: "from --caption",
     FROM_FILE: "from text files",
     "label": "from your table",
@@ -59,9 +60,9 @@ def describe_prompt_origins(root: Path) -> Iterator[str]:
         return
     # Count the distinct hashes by sorting them, because a set would take gigabytes.
     num_distinct_texts = 1 + int(np.count_nonzero(np.diff(np.sort(np.concatenate(caption_hashes)))))
-    line = f"prompts: {', '.join(f'{count:,} {phrase}' for phrase, count in counts_by_phrase.most_common())}"
-    line += f"; {pluralize(num_distinct_texts, 'different text', grouped=True)}"
-    line += f"; trigger: {trigger}" if trigger else ""
+    line = ", ".join(f"{count:,} {phrase}" for phrase, count in counts_by_phrase.most_common())
+    line += f" ({num_distinct_texts:,} unique)"
+    line += f"; trigger word: {trigger}" if trigger else ""
     if num_failed:
-        line += f"; the captioner failed at {pluralize(num_failed, 'sample', grouped=True)} (give it again to retry)"
-    yield line
+        line += f"; the captioner failed on {pluralize(num_failed, 'sample', grouped=True)} (pass --captioner again to retry)"
+    yield format_summary_line("Captions", line)

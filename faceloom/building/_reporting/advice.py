@@ -81,7 +81,7 @@ _SHORTER_CLIP_FRACTION = 0.6
 """A suggested shorter clip has at most about this fraction of the current length."""
 _SHORT_TAKE_FRAMES = 17
 """The suggested minimum length for videos that are too short for a full sample, as in the config ``skyreels_a1``."""
-_GAIN_TEMPLATES = ("about {} more", "up to {} that was not analysed", "perhaps {} more")
+_GAIN_TEMPLATES = ("would add about {}", "may add up to {} that has not been analysed yet", "may add roughly {}")
 """The wording for each field of a :class:`GainEstimate`, in order.
 
 These are the seconds that reselecting has shown to be gained (``sure_s``), those that may pass but lack the analysis
@@ -129,7 +129,7 @@ def suggest_changes(
         yield from lines if lines or result.samples else list(_suggest_best_changes(request, config, result, 2, note))
         yield from _suggest_trainer_build(request, config, result)
     except Exception as error:  # The build has finished, and a failure here must not keep it from saying so.
-        yield f"note: no other settings were tried: {message_of(error)}"
+        yield f"note: the yield of other settings could not be estimated: {message_of(error)}"
 
 
 def _suggest_best_changes(
@@ -206,7 +206,7 @@ def _suggest_best_changes(
             reason.seconds for reason in result.reasons if reason.name in change.rules
         )
         result_text = (
-            f"{change.words} gives {', and '.join(gain_phrases)}{', with each person counted' * counts_each_person}"
+            f"{change.words} {', and '.join(gain_phrases)}{' (counting each person separately)' * counts_each_person}"
         )
         options = "--set " * ("=" in change.words) + change.words
         is_sure = gains[change].sure_s > min_gain_s
@@ -289,7 +289,7 @@ def _suggest_trainer_build(request: BuildRequest, config: CurationConfig, result
         # If the trainer can mix clips of different lengths, allow several unless the user has chosen the length.
         if target_of(str(request.target), request.fps).loader.several_lengths:
             recipe = override_recipe(recipe, frames=request.frames or AUTO)
-        yield f"try:  this build was begun without --for; one that cuts and crops for {request.target} may export more:"
+        yield f"try:  this build was started without --for; a build that cuts and crops for {request.target} may export more:"
 
         # The last argument picks a folder name that the other suggestions have not used.
         command = format_rebuild_command(

@@ -51,15 +51,15 @@ def describe_audio_issues(dataset: Path) -> Iterator[str]:
         yield f"note: {source} was read without its audio file: {row['audio_unused']}"
     if len(unused_audio_rows) > _MAX_NAMED_SOURCES:
         yield (
-            f"note: so were {pluralize(len(unused_audio_rows) - _MAX_NAMED_SOURCES, 'more video')}; "
-            "see the ledger's column audio_unused"
+            f"note: the same applies to {pluralize(len(unused_audio_rows) - _MAX_NAMED_SOURCES, 'more video')}; see "
+            "the column audio_unused in the ledger (the table of per-video results)"
         )
     if num_amplified:
         (source,) = ledger.name_sources(most_amplified_rows)
         yield (
-            f"note: speech was far too quiet in {pluralize(num_amplified, 'sample', grouped=True)}, "
-            f"and was turned up with its noise, most in {source} ({most_amplified_rows[0]['audio_gain_db']:.0f} dB); "
-            "see the ledger's column audio_gain_db"
+            f"note: speech was far too quiet in {pluralize(num_amplified, 'sample', grouped=True)}, and was amplified "
+            f"along with its noise, most of all in {source} ({most_amplified_rows[0]['audio_gain_db']:.0f} dB); see "
+            "the column audio_gain_db in the ledger (the table of per-video results)"
         )
 
 
@@ -89,5 +89,5 @@ def _iter_music_note(table: SampleTable) -> Iterator[str]:
     if num_with_music := sum(len(batch.filter(pc.field(MUSIC_COLUMN) > MIN_MUSIC_SCORE)) for batch in batches):
         yield (
             f"note: music plays in {num_with_music:,} of {pluralize(table.count('stored'), 'sample', grouped=True)}; "
-            f'to leave them out, use export-clips --where "{MUSIC_COLUMN} <= {MIN_MUSIC_SCORE}"'
+            f'to exclude them, use export-clips --where "{MUSIC_COLUMN} <= {MIN_MUSIC_SCORE}"'
         )

@@ -86,7 +86,7 @@ def describe_comparison(comparison: Mapping[str, Any], earlier: Path, overrides:
         overrides: The user's ``--set`` values. These settings are listed first.
     """
     if "error" in comparison:
-        yield f"note: not compared with {earlier}: {comparison['error']}"
+        yield f"note: this build could not be compared with {earlier}: {comparison['error']}"
         return
 
     overridden_keys = [override.partition("=")[0] for override in overrides]
@@ -99,9 +99,9 @@ def describe_comparison(comparison: Mapping[str, Any], earlier: Path, overrides:
     for change in settings[:_MAX_SETTINGS_SHOWN]:
         yield f"      {change['setting']}: {_format_value(change['before'])} before, {_format_value(change['now'])} after"
     if num_omitted := len(settings[_MAX_SETTINGS_SHOWN:]):
-        yield f"      and {pluralize(num_omitted, 'more setting')}; --json lists all"
+        yield f"      and {pluralize(num_omitted, 'more setting')}; --json lists all of them"
     if not settings:
-        yield "      no setting"
+        yield "      the settings are the same"
     exclusive_counts = {
         build_name: comparison[key]
         for key, build_name in (("only_before", earlier), ("only_now", "this build"))
@@ -113,7 +113,7 @@ def describe_comparison(comparison: Mapping[str, Any], earlier: Path, overrides:
             (comparison[f"{name}_before"], comparison[f"{name}_now"]) for name in ("samples", "seconds")
         )
         line = describe_sample_change(samples, seconds, max(seconds), (comparison["new"], comparison["gone"]))
-        yield f"      {line}" + f", in the {pluralize(comparison['videos'], 'video')} of both builds" * bool(
+        yield f"      {line}" + f", in the {pluralize(comparison['videos'], 'video')} that both builds have" * bool(
             exclusive_counts
         )
     for build_name, counts in exclusive_counts.items():

@@ -52,16 +52,16 @@ def describe_drawn_samples(dataset: Path, config: CurationConfig) -> Iterator[st
         )
         drawn_ids = [clip_id for clip_id, is_drawn in is_drawn_by_id.items() if is_drawn]
     except Exception as error:  # The build has finished, and a failure here must not keep it from saying so.
-        yield f"note: the samples were not searched for drawn faces: {message_of(error)}"
+        yield f"note: the samples could not be checked for drawn faces: {message_of(error)}"
         return
     if drawn_ids:
         subset_text = (
-            "" if len(is_drawn_by_id) == sum(shard.samples for shard in record.shards) else " that were looked at"
+            "" if len(is_drawn_by_id) == sum(shard.samples for shard in record.shards) else " that were checked"
         )
         yield (
-            f"note: in {len(drawn_ids)} of {pluralize(len(is_drawn_by_id), 'sample')}{subset_text}, "
-            f"such as {drawn_ids[0]}, the face looks drawn or rendered; "
-            f"to leave these out, build with --measure words --set measures.words.max_drawn={_DRAWN_THRESHOLD}"
+            f"note: in {len(drawn_ids)} of {pluralize(len(is_drawn_by_id), 'sample')}{subset_text}, such as "
+            f"{drawn_ids[0]}, the face looks drawn or rendered; to reject such footage, build into a new folder with "
+            f"--measure words --set measures.words.max_drawn={_DRAWN_THRESHOLD}"
         )
 
 
@@ -100,7 +100,7 @@ def _load_scorer(model: str, embeddings_path: Path) -> Callable[[Window], float]
 
     def score(window: Window) -> float:
         if encoder is None or (tokens := window.face_tokens(encoder.fingerprint)) is None:
-            raise ValueError(f"their tokens are not those of {model}")
+            raise ValueError(f"their face tokens were not computed by {model}")
         logits = caption_embeddings @ pooling_head(tokens)
         odds = np.exp(logits - logits.max())
         return float(odds[: len(_DRAWN_FACE_PHRASE.text)].sum() / odds.sum())

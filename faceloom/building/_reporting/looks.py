@@ -36,8 +36,9 @@ def describe_ungraded_samples(dataset: Path) -> Iterator[str]:
     num_ungraded, num_samples, example = _count_matching_samples(dataset, "ungraded", lambda flags: flags == 1)
     if num_ungraded:
         yield (
-            f"note: in {num_ungraded:,} of {pluralize(num_samples, 'sample', grouped=True)}, such as those of {example}, the "
-            "picture looks ungraded, and a model would learn its grey; apply the camera's LUT to such footage first"
+            f"note: in {num_ungraded:,} of {pluralize(num_samples, 'sample', grouped=True)}, such as those of "
+            f"{example}, the image looks ungraded (flat and grey), which a model would learn; apply the camera's LUT "
+            "to such footage first"
         )
 
 
@@ -75,10 +76,11 @@ def describe_generated_footage(dataset: Path) -> Iterator[str]:
             for count, name in ((num_samples, "sample"), (num_photos, "photo"))
             if count
         )
-        remedy = f'; export-clips --where "{GENERATED_STATISTIC} = 0" leaves out such samples' if num_samples else ""
+        remedy = f'; export-clips --where "{GENERATED_STATISTIC} = 0" excludes such samples' if num_samples else ""
         yield (
-            f"note: declared as wholly or partly generated: {' and '.join(counts)}, for example in {example}{remedy}. "
-            "Signatures are not verified, and a file that declares nothing may be generated too"
+            f"note: the files' metadata declares {' and '.join(counts)} as wholly or partly generated, for example in "
+            f"{example}{remedy}. Signatures are not verified, and files without such a declaration may be generated "
+            "too"
         )
 
 
@@ -102,9 +104,9 @@ def describe_uneven_motion(dataset: Path, export: ExportConfig) -> Iterator[str]
     num_uneven, num_samples, example = _count_matching_samples(dataset, "source_fps", is_uneven)
     if num_uneven:
         yield (
-            f"note: in {num_uneven:,} of {pluralize(num_samples, 'sample', grouped=True)}, such as those of {example}, "
-            f"motion at {export.fps} fps takes uneven steps of one or two source frames; a new build with "
-            "--set export.even_steps=true interpolates them"
+            f"note: in {num_uneven:,} of {pluralize(num_samples, 'sample', grouped=True)}, such as those of "
+            f"{example}, converting to {export.fps} fps makes the motion judder; a new build with --set "
+            "export.even_steps=true interpolates the frames instead"
         )
 
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from faceloom.building._contents import record_contents
 from faceloom.building._decisions.steps import describe_drops
-from faceloom.building._display import describe_yield, suggest_next_command, suggest_review_command
+from faceloom.building._display import describe_yield, format_summary_line, suggest_next_command, suggest_review_command
 from faceloom.building._exporting import ExportSummary
 from faceloom.building._finishing.update import FinishingResults
 from faceloom.building._remembering import memoise_in_catalogue
@@ -79,10 +79,12 @@ def count_yield(
     # ``describe_drops`` covers the dropped ones.
     replaced_rows = table.sources.barred.filter(table.sources.replaced.is_replaced(table.sources.barred))
     replaced_notes = (
-        [f"note: exports and training leave out {describe_barred(replaced_rows)}"] if len(replaced_rows) else []
+        [f"note: exports and training exclude {describe_barred(replaced_rows)}"] if len(replaced_rows) else []
     )
     result = replace(compute_build_result(request, exported.clips), stills=stills)
-    retry_notes = ["note: to try the failed clips again, add --retry-failed"] if may_retry(result) else []
+    retry_notes = (
+        ["note: to retry the failed videos, run the same command with --retry-failed"] if may_retry(result) else []
+    )
     count_mismatch = compare_counts(table.count(), exported.clips)
     export_notes = [f"note: {count_mismatch}"] if count_mismatch else []
     drops = [*retry_notes, *replaced_notes, *describe_drops(table), *tar_notes, *export_notes]
@@ -97,7 +99,7 @@ def _describe_lagging_layers(table: SampleTable) -> Iterator[str]:
         with suppress(UserError):  # Damage is left for `verify` to report.
             if LayerRecord.load(table.root, layer, table.record, may_lag=True).base != table.record.checksum:
                 yield (
-                    f"note: the layer {layer.removeprefix(OWN_PREFIX)} lags behind the dataset, and cannot be read until "
+                    f"note: the layer {layer.removeprefix(OWN_PREFIX)} is out of date, and cannot be read until "
                     f"you run the same `{layer_command(table.root, layer)}` command again"
                 )
 
@@ -132,7 +134,7 @@ def collect_sample_notes(setup: BuildSetup) -> SampleNotes:
         and (other_voices_text := _describe_other_voices_cached(dataset))
     ):
         voice_notes.append(
-            f"note: transcripts, and exports for models that train on audio, leave out {other_voices_text}"
+            f"note: transcripts, and exports for models that train on audio, exclude {other_voices_text}"
         )
 
     image_notes, audio_notes = memoise_in_catalogue(
@@ -190,10 +192,10 @@ def format_build_summary(
         result, setup.request.target, config, setup.request.config, setup.request.address
     )
     if beyond_limit:
-        next_command = f"the same command without --limit, which goes on with {pluralize(beyond_limit, 'more clip')}"
-    footage_lines = [*describe_yield(result, config), *suggest_review_command(result)]
+        next_command = (
+            f"run the same command without --limit to process the remaining {pluralize(beyond_limit, 'video')}"
+        )
     left_out_lines = [*updated.copies, *totals.drops, *notes.other_voices]
-    caption_lines = [*updated.file_notes, *notes.prompts]
     export_lines = [*updated.stills.lines, *updated.exported.report]
 
     # If the suggested command uses one of the two small model configurations, say that it is not meant for training on
@@ -211,11 +213,15 @@ def format_build_summary(
     ]
     action_lines = [*totals.variety, *advice, *small_model_notes, *comparison_lines, f"next: {next_command}"]
     return [
-        *footage_lines,
+        *describe_yield(result, config),
         *updated.people,
+        *notes.prompts,
+        format_summary_line("Report", str(result.audit)),
+        "",
         *left_out_lines,
         *notes.quality,
-        *caption_lines,
+        *updated.file_notes,
         *export_lines,
+        *suggest_review_command(result),
         *action_lines,
     ]

@@ -41,9 +41,9 @@ def describe_variety(table: SampleTable) -> Iterator[str]:
         nouns = " and ".join(["samples"] * bool(rows) + ["stills"] * bool(stills))
         person, count = counts_by_person.most_common(1)[0]
         yield (
-            f"note: the trigger word {trigger} goes to {len(counts_by_person):,} different people; "
-            f"choose one, as with --person {person} ({count:,} of {len(rows + stills):,} {nouns}), "
-            f"or merge them in: {review_command}"
+            f"note: the trigger word {trigger} is used for {len(counts_by_person):,} different people; select one, "
+            f"for example with --person {person} ({count:,} of {len(rows + stills):,} {nouns}), or merge them in: "
+            f"{review_command}"
         )
     if not rows:
         return
@@ -60,6 +60,6 @@ def describe_variety(table: SampleTable) -> Iterator[str]:
         if len(counts_by_source) == 1 or count < max(_MIN_DOMINANT_SAMPLES, _DOMINANT_SOURCE_FRACTION * len(rows)):
             return
     yield (
-        f"note: {count:,} of {len(rows):,} samples are from {origin}, so a model may learn its clothes and background; "
-        f"add other footage, or drop some in: {review_command}"
+        f"note: {count:,} of {len(rows):,} samples come from {origin}, so a model may overfit to its clothes and "
+        f"background; add other footage, or drop some samples in: {review_command}"
     )

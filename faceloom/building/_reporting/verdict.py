@@ -30,7 +30,7 @@ class BuildSuccessLimits:
     def __post_init__(self) -> None:
         for option, fraction in {"--min-yield": self.min_yield, "--max-failed": self.max_failed}.items():
             if fraction is not None and not 0 <= fraction <= 1:
-                raise UserError(f"{option} {fraction:g}: give a share from 0 to 1, such as 0.2 for 20 %")
+                raise UserError(f"{option} {fraction:g}: pass a fraction from 0 to 1, such as 0.2 for 20 %")
 
     def list_breaches(self, result: BuildResult, exported: ExportSummary) -> Iterator[str]:
         """Yield a message for each limit that the build violates. If no footage could be read, the yield counts as 0.
@@ -43,13 +43,13 @@ class BuildSuccessLimits:
                 f"{result.seconds_in:.1f} s), below --min-yield {self.min_yield:g}"
             )
         num_export_clips = (exported.clips or 0) + exported.failed
-        for num_failed, num_clips, scope_text in (
-            (result.failed, result.clips, ""),
-            (exported.failed, num_export_clips, " in the export"),
+        for num_failed, num_clips, noun in (
+            (result.failed, result.clips, "videos"),
+            (exported.failed, num_export_clips, "clips in the export"),
         ):
             if self.max_failed is not None and num_failed and num_failed / num_clips > self.max_failed:
                 yield (
-                    f"the share of failed clips{scope_text} is {_format_fraction(num_failed / num_clips, self.max_failed)} "
+                    f"the fraction of failed {noun} is {_format_fraction(num_failed / num_clips, self.max_failed)} "
                     f"({num_failed} of {num_clips}), above --max-failed {self.max_failed:g}"
                 )
 
@@ -68,7 +68,7 @@ def report_build_verdict(
     # ``failure`` says why the build as a whole has failed, and may name a source file. The logged line names none, so a
     # takedown (the removal of a source and its traces) need not erase it. ``_JSON_ONLY`` keeps the line out of the
     # human-readable log.
-    faults = ["there is no sample"] * bool(failure) + breaches
+    faults = ["no samples were made"] * bool(failure) + breaches
     message = f"build failed: {'; '.join(faults)}" if faults else "build complete"
     logger.log(logging.ERROR if faults else logging.INFO, "%s", message, extra=totals | _JSON_ONLY)
 

@@ -39,7 +39,10 @@ class SecondCut:
 
     def format_lines(self) -> list[str]:
         """Return the report as lines of text, followed by the command if there is one."""
-        return [*self.report.format_lines(), *([f"to build it: {self.command}"] if self.command else [])]
+        return [
+            *self.report.format_lines(),
+            *([f"to build with these settings, run: {self.command}"] if self.command else []),
+        ]
 
 
 def predict_rebuild(
@@ -67,8 +70,8 @@ def predict_rebuild(
     if not can_reselect(dataset, old_config):
         if changes_export or samples is not None:
             raise UserError(
-                f"{dataset} has no stored analysis, which --for, --frames, --size, --framing and --samples need; a new "
-                "`faceloom build` stores one"
+                f"{dataset} has no stored analysis, which --for, --frames, --size, --framing and --samples require; a "
+                "new `faceloom build` stores one"
             )
         return None
     if not (changes_export or asked.config or asked.overrides or samples):
@@ -98,7 +101,10 @@ def predict_rebuild(
     )
     if not (has_same_pieces and config._fills_shots):
         if changes_export or samples is not None:
-            raise UserError("the stored analysis says nothing about other pieces, or about a clip's best windows")
+            raise UserError(
+                "the stored analysis cannot predict the result if videos are split into other segments "
+                "(video.piece_s), or if only the best windows of each video are kept (window.tile=false)"
+            )
         return None
     report = report_selection(dataset, config, hours * 3600, limit, samples)
     return SecondCut(

@@ -25,7 +25,7 @@ from faceloom.host._commands import format_command
 from faceloom.host._plural import pluralize
 from faceloom.storage._whole_files import resolve
 
-_RENAME_ADVICE = "give it a name of its own with `faceloom ingest ... --dataset NAME`"
+_RENAME_ADVICE = "give it a different name with `faceloom ingest ... --dataset NAME`"
 
 
 class CorpusManifest(NamedTuple):
@@ -55,10 +55,12 @@ def combine_manifests(request: BuildRequest, out: Path, *, is_new: bool) -> list
             Also if ``--column`` or the build's own manifest is passed.
     """
     if request.columns:
-        raise UserError("--column is for one list of clips; give it to `faceloom ingest table`")
+        raise UserError("--column applies only to a single list of videos; pass it to `faceloom ingest table`")
     paths = {resolve(path): path for path in request.all_footage}
     if build_manifest := paths.get(resolve(request.manifest)):
-        raise UserError(f"{build_manifest} is written anew by this build; copy it to another folder, and give the copy")
+        raise UserError(
+            f"{build_manifest} would be overwritten by this build; copy it to another folder, and pass the copy"
+        )
 
     parts = [_open_corpus_manifest(path) for path in paths.values()]
     for first, second in combinations(parts, 2):
@@ -73,15 +75,18 @@ def combine_manifests(request: BuildRequest, out: Path, *, is_new: bool) -> list
 def describe_manifests(parts: Sequence[CorpusManifest]) -> Iterator[str]:
     """Yield a line for each manifest, and notes on unused columns and on corpus names that several manifests share."""
     for manifest, datasets, _ in parts:
-        yield f"{manifest.path}: {pluralize(manifest.clips, 'clip', grouped=True)} of {_join_names(datasets)}"
+        yield f"{manifest.path}: {pluralize(manifest.clips, 'video', grouped=True)} from {_join_names(datasets)}"
         if manifest.unused:
-            yield f"note: {manifest.path}: not used: {', '.join(manifest.unused)}; put anything worth keeping in labels"
+            yield (
+                f"note: {manifest.path}: these columns are ignored: {', '.join(manifest.unused)}; move any that you "
+                "need into the labels column"
+            )
     if shared_datasets := frozenset().union(
         *(first.datasets & second.datasets for first, second in combinations(parts, 2))
     ):
         yield (
-            f"note: several manifests have the dataset {_join_names(shared_datasets)}, so equal person ids in them are "
-            f"one person; if one is another corpus, {_RENAME_ADVICE}"
+            f"note: several manifests use the dataset name {_join_names(shared_datasets)}, so equal person ids in "
+            f"them count as one person; if one is a different dataset, {_RENAME_ADVICE}"
         )
 
 
@@ -94,13 +99,14 @@ def _open_corpus_manifest(path: Path) -> CorpusManifest:
 
     # The empty tuple says that no ``--column`` options were passed.
     if not is_given_manifest(path, ()):
-        remedy = "for several videos, give their folder"
+        remedy = "to build from several videos, pass their folder"
         if is_clip_list(path) or not path.is_file():
             kind = ("table", "--table") if path.is_file() else ("folder", "--root")
             remedy = (
-                f"make one with `faceloom ingest`, such as: {format_command('ingest', *kind, path)} --out NAME.parquet"
+                f"create one with `faceloom ingest`, for example: {format_command('ingest', *kind, path)} --out "
+                "NAME.parquet"
             )
-        raise UserError(f"only manifests can be built together, and {path} is not one; {remedy}")
+        raise UserError(f"several inputs can be combined only if all are manifests, and {path} is not one; {remedy}")
     manifest = open_manifest(path)
 
     # Read the column ``dataset`` of all rows. None means no limit.
@@ -121,8 +127,8 @@ def _refuse_shared_sources(first: CorpusManifest, second: CorpusManifest) -> Non
         clip = next(second.manifest._iter_chosen_clips(is_shared))
         raise UserError(
             f"{first.manifest.path} and {second.manifest.path} both list "
-            f"{_escape_unprintable(f'{clip.dataset}/{clip.source_key}')}; "
-            f"list each video in one manifest, or, if one is another corpus, {_RENAME_ADVICE}"
+            f"{_escape_unprintable(f'{clip.dataset}/{clip.source_key}')}; list each video in only one manifest, or, "
+            f"if one is a different dataset, {_RENAME_ADVICE}"
         )
 
 

@@ -132,7 +132,7 @@ class Relisting:
             clip: clip_labels for block_labels in self._labels.values() for clip, clip_labels in block_labels.items()
         }
         relabelled = self._clips.filter(pc.is_in(self._clips["clip_id"], pa.array(list(labels), pa.string())))
-        yield from format_source_note(relabelled, "the labels have changed, and the samples get the new ones")
+        yield from format_source_note(relabelled, "the labels have changed, and the samples will be updated")
 
         # Warn if a new label names a person or licence that was taken down. With the key ``path``, the check also
         # matches names that were taken down from another list.
@@ -143,19 +143,20 @@ class Relisting:
             ]
             command = format_command("takedown", self._request.out)
             advice = (
-                f"this person or licence was taken down; remove these clips too: {command} --person NAME, or "
+                f"this person or licence was taken down; to remove this footage too, run: {command} --person NAME, or "
                 "--licence NAME"
             )
             yield from format_source_note(relabelled.filter(is_taken_down), advice)
         for mask, message in (
             (
                 self._is_out & ~self._was_out,
-                "a row was removed or moved; its samples are left out until it is listed again",
+                "a row was removed or its times were changed; its samples are excluded until it is listed again",
             ),
-            (self._was_out & ~self._is_out, "a row is listed again, and its samples are back"),
+            (self._was_out & ~self._is_out, "a row is listed again, so its samples are included again"),
             (
                 self._stays,
-                "has clips that this list lacks; their samples stay, unless you drop them in `faceloom review`",
+                "the dataset has segments of this video that are not in this list; their samples remain, unless you "
+                "drop them in `faceloom review`",
             ),
         ):
             yield from format_source_note(self._clips.filter(mask), message)

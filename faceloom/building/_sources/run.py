@@ -192,10 +192,11 @@ def compare_sources(
     for origin, origin_sources in zip(reused, reused_sources, strict=True):
         is_omitted = _mask_omitted(origin_sources, reused_tables[0][0], listed, is_missing, curated)
         lines += format_source_note(
-            origin_sources.filter(is_omitted), f"not in this footage, so only {origin} has its clips; keep that build"
+            origin_sources.filter(is_omitted),
+            f"not part of this build's input, so its samples exist only in {origin}; keep that build",
         )
     if request.retry_failed or retried_clips:
-        lines.append(f"trying {pluralize(len(retried_clips), 'failed clip', grouped=True)} again")
+        lines.append(f"retrying {pluralize(len(retried_clips), 'failed video', grouped=True)}")
 
     # Planning refuses a manifest that has none of the dataset's clips, as that of another dataset, unless this is set.
     continues = not is_missing.all() and (
@@ -306,11 +307,11 @@ def _rename_sources(
     lines = [
         *format_source_note(
             original_sources.filter(is_taken_down),
-            "left out, because clips of this file were taken down under another name",
+            "skipped, because footage from this file was taken down under another name",
         )
     ]
     if is_taken_down.all():
-        raise UserError(f"{lines[0].removeprefix('note: ')}; give other footage")
+        raise UserError(f"{lines[0].removeprefix('note: ')}; pass other footage")
     if is_taken_down.any() or not listed["source"].equals(original_sources["source"]):
         write_renamed_manifest(
             manifest,
@@ -326,7 +327,7 @@ def _rename_sources(
         lines.append(f"recognised {pluralize(num_moved, 'moved or renamed video', grouped=True)}")
     is_namesake = to_bool_mask(listed["namesake"]) & to_bool_mask(last_seen["source"].is_null())
     lines += format_source_note(
-        listed.filter(is_namesake), "a new source, because its name stood for other footage before"
+        listed.filter(is_namesake), "treated as a new video, because different footage had this name before"
     )
     return manifest, listed, lines
 
@@ -347,8 +348,9 @@ def _refuse_namesakes(
     folders = (pc.replace_substring_regex(column, "[^/]+$", "") for column in (paths, old_paths))
     if to_bool_mask(pc.not_equal(*folders)).all() and (stamp_paths(old_paths)["size"] != MISSING_SIZE).all():
         raise UserError(
-            f"{request.dataset} has other videos under the same names, such as {old_paths[0]} for {paths[0]}; to add the new "
-            f"ones, give a folder that has both; to replace the old ones, move these away"
+            f"{request.dataset} already has different videos with the same names, such as {old_paths[0]} for "
+            f"{paths[0]}; to add the new ones, pass a folder that contains both; to replace the old ones, move them "
+            "away"
         )
 
 
@@ -468,13 +470,14 @@ def _describe_changes(listed: pa.Table, is_changed: Flags, is_barred: Flags, is_
     """
     yield from format_source_note(
         listed.filter(is_changed),
-        "the file has changed, and is decided again; its earlier samples are left out, until you add --restore KEY",
+        "the file has changed, and is processed again; its earlier samples are excluded, unless you pass --restore KEY",
     )
     yield from format_source_note(
-        listed.filter(is_barred), "the file has changed, but is not decided again after a takedown"
+        listed.filter(is_barred),
+        "the file has changed, but is not processed again, because footage from it was taken down",
     )
     yield from format_source_note(
-        listed.filter(is_unreadable), "the file cannot be read, so it may have changed unnoticed"
+        listed.filter(is_unreadable), "the file cannot be read, so it could not be checked for changes"
     )
 
 
@@ -504,7 +507,9 @@ def _describe_unsearched(receipts: list[Receipt], retried_sources: pa.Table) -> 
     """Return a note on the sources that are curated again, but could not be searched when a person was taken down."""
     unsearched = KeptOut(frozenset(key for receipt in receipts for key in receipt.unsearched))
     names = pc.binary_join_element_wise(*retried_sources.select(SOURCE_NAME_COLUMNS).columns, "/")
-    message = "could not be searched when a person was taken down; look for them with `faceloom people`"
+    message = (
+        "this video could not be searched when a person was taken down; check for that person with `faceloom people`"
+    )
     return format_source_note(retried_sources.filter(unsearched.among("source", names)), message)
 
 
@@ -543,7 +548,8 @@ def _describe_missing(request: BuildRequest, missing: pa.Table) -> Iterator[str]
         command = format_command("takedown", request.out, "--source", key)
         yield from format_source_note(
             gone_sources,
-            f"the file is missing, but its clips stay; drop them in `faceloom review`, or for good with: {command}",
+            "the file is missing, but its samples remain; drop them in `faceloom review`, or delete them permanently "
+            f"with: {command}",
         )
 
 

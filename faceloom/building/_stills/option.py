@@ -31,9 +31,7 @@ def validate_stills_option(request: BuildRequest, config: CurationConfig) -> Non
     """
     stills = request.stills
     if stills is not None and (type(stills) is not int or not 0 <= stills <= MAX_STILLS_PER_PERSON):
-        raise UserError(
-            f"--stills {stills!r}: give the number of pictures of each person, from 0 to {MAX_STILLS_PER_PERSON}"
-        )
+        raise UserError(f"--stills {stills!r}: pass the number of images per person, from 0 to {MAX_STILLS_PER_PERSON}")
     if not stills:
         return
     export_record = read_record(request.export) if (request.export / RECORD).is_file() else None
@@ -41,21 +39,24 @@ def validate_stills_option(request: BuildRequest, config: CurationConfig) -> Non
     if trainer is None or not target_of(trainer, None)._takes_stills:
         stills_trainers = ", ".join(name for name, target in TARGETS.items() if target._takes_stills)
         raise UserError(
-            f"--stills needs a trainer that takes pictures beside clips; give --for with one of {stills_trainers}"
+            "--stills requires a trainer that accepts images as well as clips; pass --for with one of "
+            f"{stills_trainers}"
         )
     if request.voice_references or (export_record and export_record.voice_references):
-        raise UserError("--stills and --voice-references cannot be combined, because a picture has no voice")
+        raise UserError("--stills and --voice-references cannot be combined, because an image has no audio")
 
     # Adding control videos can turn a target that takes stills into one that does not.
     control = parse_control(request.control) or (export_record.control if export_record else ())
     if not add_control_videos(trainer, target_of(trainer, None), control)._takes_stills:
-        raise UserError("--stills and --control cannot be combined, because a picture has no control video")
+        raise UserError("--stills and --control cannot be combined, because an image has no control video")
 
     # Stills are chosen per person and from the stored analysis of the faces. A dataset that has been begun already has
     # stored settings, so the remedy is then a new build.
     for name, is_on in {"people.find": config.people.find, "run.store_analysis": config.run.store_analysis}.items():
         if not is_on:
-            remedy = "leave that setting on" if request.read_stored_settings() is None else suggest_new_build(request)
+            remedy = (
+                "keep that setting enabled" if request.read_stored_settings() is None else suggest_new_build(request)
+            )
             raise UserError(f"--stills needs {name}=true; {remedy}")
 
 

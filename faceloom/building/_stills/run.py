@@ -287,8 +287,9 @@ class _StillsUpdate:
         # ``served`` people get stills. The ``unserved`` ones, who have the fewest lanes, get none because of the limit.
         if planner.unserved:
             lines.append(
-                f"note: a build has at most {MAX_STILLS:,} stills, so none were looked for of the "
-                f"{pluralize(planner.unserved, 'person', 'people', grouped=True)} in the fewest shots; choose with --person"
+                f"note: a build is limited to {MAX_STILLS:,} stills, so there are none of the "
+                f"{pluralize(planner.unserved, 'person', 'people', grouped=True)} with the fewest shots; select "
+                "people with --person"
             )
         return StillsSummary(len(chosen_rows), lines)
 

@@ -62,7 +62,7 @@ def test_a_described_machine_gets_the_plan_that_it_would_make_itself(plan, monke
     )
     monkeypatch.setattr(machine, "gpus", lambda: [machine.Gpu("NVIDIA A800-SXM4-80GB", 81920, 81000, "580.1")] * 8)
     assert plan("--hours", 1000) == from_afar
-    assert "computed, not measured" in from_afar
+    assert "from a cost model" in from_afar
     assert row(from_afar, "footage").startswith("1,000.0 h")
     assert row(from_afar, "storage").endswith(" TB")
     assert not row(from_afar, "bottleneck").startswith("GPUs")
@@ -120,10 +120,10 @@ def test_the_users_settings_count(plan):
 def test_an_export_counts_and_what_does_not_is_named(plan, monkeypatch):
     monkeypatch.setattr("cv2.__version__", "5.0.0")  # for text.look; a plan runs no network
     told = plan("--machine", NODE, "--for", "ltx2", "--set", "text.look=true", "--max-per-source", "1min")
-    assert re.search(r"workers: .* \d+ measure on GPUs", told)
-    assert "export" in row(told, "of that")
+    assert re.search(r"Workers: .* \d+ for measures on GPUs", told)
+    assert "export" in row(told, "breakdown")
     assert "export" in row(told, "storage")
-    assert row(told, "not counted").startswith("the search for text; what --max-per-source saves; model downloads")
+    assert row(told, "excludes").startswith("text detection; the savings from --max-per-source; model downloads")
 
 
 def test_clips_that_were_not_read_count_like_the_others(plan, monkeypatch):
@@ -133,7 +133,7 @@ def test_clips_that_were_not_read_count_like_the_others(plan, monkeypatch):
 
 def test_footage_that_cannot_be_read_has_no_forecast(plan, tmp_path):
     (broken := tmp_path / "broken.mp4").write_bytes(b"no video")
-    assert "no forecast: no clip that is left has a known length" in plan(of=broken)
+    assert "no forecast: the lengths of the remaining videos are unknown" in plan(of=broken)
     assert read_pixel_rate(str(broken)) is None
 
 
@@ -152,7 +152,7 @@ def test_remote_storage_counts_and_a_plan_stores_nothing(plan, footage, s3, monk
     monkeypatch.setattr("faceloom.curation._planning.lengths._STORED_EVERY_S", 0)
     location("s3://footage/in/a.mp4").write_bytes((footage / "a.mp4").read_bytes())
     told = plan("--out", "s3://footage/out", "--machine", f"{NODE},nodes=16", "--hours", 10_000, of="s3://footage/in")
-    assert all(part in row(told, "of that") for part in ("listing", "lengths", "closing steps"))
+    assert all(part in row(told, "breakdown") for part in ("listing", "lengths", "final steps"))
     assert "writers" in row(told, "busy")
     assert row(told, "assumed").endswith("of footage")
     assert not s3.objects("out")
@@ -166,15 +166,15 @@ def test_the_size_of_a_remote_video(footage, s3):
 @pytest.mark.parametrize(
     ("options", "cause"),
     [
-        ("--machine cores=8", "give it with --plan"),
-        ("--plan --sample 5 --hours 3", "without --sample"),
-        ("--plan --machine cores=8 --address local", "leave one out"),
-        ("--plan --hours nan", "give a number from"),
-        ("--plan --machine gpus=8", "how many cores"),
+        ("--machine cores=8", "requires --plan"),
+        ("--plan --sample 5 --hours 3", "cannot be combined with --sample"),
+        ("--plan --machine cores=8 --address local", "only one"),
+        ("--plan --hours nan", "a number from"),
+        ("--plan --machine gpus=8", "cores per node"),
         ("--plan --machine cores=0", "cores must be a whole number from 1"),
         ("--plan --machine cores=8,gib=1TB", "gib must be a whole number"),
-        ("--plan --machine cores=8,cores=9", "given twice"),
-        ("--plan --machine cpus=8", "'cpus' is none of cores"),
+        ("--plan --machine cores=8,cores=9", "appears twice"),
+        ("--plan --machine cpus=8", "unknown key 'cpus'; the keys are cores"),
         ("--plan --machine cores=8,gpu=8*A800", "gpu must be one of A800"),
     ],
 )

@@ -81,7 +81,7 @@ def test_pools_share_the_cores_and_the_phases_follow_each_other():
     pace = estimate_wall_time(work, FootageSize(600, 10, 60, None), *rest)
     assert (pace.bottleneck, pace.seconds) == ("cores", 100 + 10 + 10)
     pace = estimate_wall_time(work, FootageSize(600, 2, 400, None), *rest)
-    assert (pace.bottleneck, pace.seconds) == ("the longest piece", 400 + 10 + 10)
+    assert (pace.bottleneck, pace.seconds) == ("the longest segment", 400 + 10 + 10)
 
 
 def test_the_overhead_of_ten_thousand_hours(monkeypatch):
@@ -97,7 +97,7 @@ def test_the_overhead_of_ten_thousand_hours(monkeypatch):
     assert one.busy_s["the driver"] == 0 < many.busy_s["the driver"]
     assert many.added_s["lengths"] < 600 < 3600 < one.added_s["lengths"]
     local = overhead.estimate_overhead(replace(load, fetched_bytes=0, remote_out=False), 1, 128)
-    assert local.added_s["closing steps"] < one.added_s["closing steps"]
+    assert local.added_s["final steps"] < one.added_s["final steps"]
     assert local.added_s["transfers"] == local.busy_s["the network"] == 0
 
 

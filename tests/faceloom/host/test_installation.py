@@ -30,8 +30,8 @@ def test_a_package_that_is_missing_or_too_old_is_named_with_the_command_that_get
     assert list(installation.faults()) == []
     installed(av="16.0", numpy=None)
     assert list(installation.faults()) == [
-        "av is installed in version 16.0; get it with: pip install 'av>=17.1'",
-        "numpy is not installed; get it with: pip install 'numpy<3,>=2'",
+        "av has the unsupported version 16.0; fix this with: pip install 'av>=17.1'",
+        "numpy is not installed; fix this with: pip install 'numpy<3,>=2'",
     ]
 
 
@@ -67,7 +67,7 @@ def test_the_cuda_of_torch_is_the_one_it_was_built_with():
         ("12.8", "550.54", None),
         ("13.0", None, None),
         ("13.0", "570.124", "driver, 570.124, is too old for this torch, whose CUDA 13.0 needs 580"),
-        (None, "580.65.06", "this torch cannot use the GPU"),
+        (None, "580.65.06", "built without CUDA"),
     ],
 )
 def test_a_driver_that_is_too_old_and_a_torch_without_cuda_are_told(monkeypatch, cuda, driver, told):

@@ -22,7 +22,7 @@ def test_the_packages_are_those_that_make_installs_and_the_docs_name():
 @pytest.mark.parametrize("library", ["libGL.so.1", "libgthread-2.0.so.0"])
 def test_a_library_that_is_missing_is_named_with_the_packages(library):
     told = missing_library(NOT_FOUND.format(library))
-    assert told.startswith(f"the system has no {library},")
+    assert told.startswith(f"the system library {library},")
     assert told.endswith(f"apt-get install {DEBIAN_PACKAGES}")
 
 
@@ -46,7 +46,7 @@ main(["status", "dataset"])
 """
     ended = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=False)
     assert ended.returncode == 2
-    assert re.fullmatch(r"error: the system has no libGL\.so\.1, .*\n", ended.stderr)
+    assert re.fullmatch(r"error: the system library libGL\.so\.1, .*\n", ended.stderr)
 
 
 def test_of_a_ray_worker_that_could_not_start_it_is_all_that_is_told():
