@@ -1,5 +1,6 @@
-# A Ray cluster for `faceloom curate --config cluster`, started by Ray's cluster launcher. Its head does no work. CPU nodes
-# run the face pool and GPU nodes the flow pool. Ray starts and stops both as the run needs them. The example is for AWS.
+# A Ray cluster for `faceloom curate --config cluster`, started by Ray's cluster launcher. The head node runs no workers.
+# CPU nodes run the face workers, and GPU nodes run the optical flow workers. Ray starts and stops both kinds of node on
+# demand. This example is for AWS.
 #
 #   pip install --constraint constraints.txt 'ray[default]' boto3      on your own machine, with AWS credentials
 #   ray get-auth-token --generate               once; nobody can use the cluster without this secret
@@ -8,35 +9,35 @@
 #   ray dashboard ray_cluster.yaml              http://localhost:8265, also the address for `ray job submit`, through ssh
 #   ray down ray_cluster.yaml                   stops everything; nodes cost money until they are stopped
 #
-# docs/guides/cluster.md describes all steps: what the AWS account needs, where footage and output must lie, how to submit a run,
-# and how spot nodes affect it. The tests start its nodes in a simulated AWS. We have not used the real one.
+# docs/guides/cluster.md describes all steps: what the AWS account needs, where footage and output must be, how to submit a
+# run, and how spot nodes affect it. This file is tested against a simulated AWS, but has not been used on the real one.
 
 cluster_name: faceloom
 
-# Largest number of nodes besides the head, of all types together. It limits what this cluster can cost.
+# Maximum total number of nodes, not counting the head. This limits what this cluster can cost.
 max_workers: 40
 
-# How fast the cluster grows: the nodes started at once are at most this many times the existing ones.
+# How fast the cluster grows: the maximum number of nodes that start at once, as a multiple of the running nodes.
 upscaling_speed: 1.0
 
-# A node is stopped after this long without work. Starting one takes some minutes, mostly for installing.
+# A node is stopped after this long without work. Starting one takes several minutes, mostly for the installation.
 idle_timeout_minutes: 10
 
 provider:
   type: aws
   region: us-east-1
-  # Zones are tried in this order. Traffic between zones costs money, so name only one if you can.
+  # Zones are tried in this order. Traffic between zones costs money, so list only one if you can.
   availability_zone: us-east-1a
   # Terminate idle nodes. If they were only stopped, their disks would still cost money.
   cache_stopped_nodes: false
-  # The launcher makes a security group that is open within the cluster, and to the world only for ssh. Keep it that way:
+  # The launcher creates a security group that is open within the cluster, and to the world only for ssh. Keep it that way:
   # anyone who reaches Ray's ports (6379, 8265, 10001 and those of the workers) can run code on every node. See
   # docs/design/security.md.
   #
   # GCP:   set type: gcp, region, availability_zone and project_id. In node_config, use machineType and guestAccelerators
   #        instead of InstanceType, and scheduling: [{provisioningModel: SPOT}] instead of InstanceMarketOptions.
   #        a2-highgpu-1g (40 GB) and a2-ultragpu-1g (80 GB) have an A100. In head_setup_commands, install
-  #        google-api-python-client instead, and remove the command about the image.
+  #        google-api-python-client instead, and remove the command that sets the image.
   # Own machines: set type: local, head_ip and worker_ips. Remove available_node_types, head_node_type, max_workers and
   #        head_setup_commands. Pass each machine's GPUs and face_node to `ray start --resources` in
   #        worker_start_ray_commands.
@@ -46,7 +47,7 @@ auth:
 
 available_node_types:
   head:
-    # With no CPU, the head gets no workers. It runs Ray's control processes and the driver, which need its memory.
+    # With 0 CPUs, the head runs no workers. It runs Ray's control processes and the driver, which need its memory.
     resources: {"CPU": 0}
     node_config:
       InstanceType: m6i.2xlarge
@@ -71,16 +72,16 @@ available_node_types:
       BlockDeviceMappings:
         - DeviceName: /dev/sda1
           Ebs: {VolumeSize: 200, VolumeType: gp3}
-      # Spot nodes cost a third of the price. If a node is taken away, its open blocks are redone elsewhere.
+      # Spot nodes cost a third of the price. If a node is reclaimed, other nodes redo its unfinished work.
       InstanceMarketOptions: {MarketType: spot}
       # For footage and output on S3, first create this profile as docs/guides/cluster.md shows.
       # IamInstanceProfile: {Name: faceloom-worker}
 
   gpu:
-    # These nodes run the flow pool. Several workers share a GPU; configs/cluster.yaml says how many. SkyReels-A1 was made on
+    # These nodes run the flow pool. Several workers share a GPU; configs/cluster.yaml says how many. SkyReels-A1 was built on
     # A800 GPUs, which AWS, GCP and Azure do not rent out. The A800 is an A100 with a slower NVLink, which curation does not
     # use. So p4de.24xlarge (8 A100 with 80 GB) is equivalent here. To use your own A800 machines, see "Own machines" above.
-    # Optical flow and face tokens need neither GPU. A smaller choice is g6e.8xlarge (one L40S, 32 CPUs), with
+    # Optical flow and face tokens do not need such a large GPU. A smaller choice is g6e.8xlarge (one L40S, 32 CPUs), with
     # {"CPU": 32, "GPU": 1}.
     resources: {"CPU": 96, "GPU": 8}
     min_workers: 0
@@ -117,13 +118,13 @@ setup_commands:
   - ~/venv/bin/python -m pip install -q --constraint ~/faceloom/constraints.txt --editable "$HOME/faceloom[s3]"
   - grep -q 'venv/bin' ~/.bashrc || sed -i '1i export PATH=$HOME/venv/bin:$PATH RAY_AUTH_MODE=token' ~/.bashrc
   # If this fetch fails, the node still starts. Its first worker tries again, and reports what is missing if that fails, too.
-  # SigLIP has 3.5 GB, and is left to the nodes that run it.
+  # SigLIP (3.5 GB) is skipped here, and is downloaded only by the nodes that run it.
   - ~/venv/bin/faceloom models fetch --for cluster --set face.encoder=none || true
 
 head_setup_commands:
   # The autoscaler on the head talks to AWS.
   - ~/venv/bin/python -m pip install -q --constraint ~/faceloom/constraints.txt boto3
-  # It starts the other nodes from the head's own image, because its role may not look up Amazon's name for one.
+  # It starts the other nodes from the head's own image, because its role has no permission to resolve Amazon's image name.
   - >-
     image=$(cloud-init query -f '{{ds.meta_data.ami_id}}') &&
     sed -i -E 's|("ImageId": ")resolve:[^"]*|\1'$image'|g' ~/ray_bootstrap_config.yaml

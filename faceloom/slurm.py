@@ -65,12 +65,12 @@ class _SlurmTask:
         )
         missing = [name for name in required_variables if not os.environ.get(name)] + ([] if command else ["a command"])
         if missing:
-            raise UserError(f"faceloom.slurm lacks {', '.join(missing)}; start it with srun, as build.sbatch does")
+            raise UserError(f"faceloom.slurm needs {', '.join(missing)}; start it with srun, as build.sbatch does")
         self._command = command
         self._nodes = int(os.environ["SLURM_STEP_NUM_NODES"])
         if (num_tasks := int(os.environ["SLURM_STEP_NUM_TASKS"])) != self._nodes:
             raise UserError(
-                f"there are {num_tasks} tasks, but each node needs exactly one; ask for cores with --cpus-per-task"
+                f"there are {num_tasks} tasks, but each node needs exactly one; request cores with --cpus-per-task"
             )
         self._address = os.environ["RAY_ADDRESS"]
         host, _, port = self._address.rpartition(":")
@@ -118,7 +118,7 @@ class _SlurmTask:
             if self._stopped:  # Ignore the exit code, because the command may be any program.
                 return _STOPPED_EXIT_CODE
             if death := node.describe_death():
-                _print("error" if code else "warning", f"Ray's head has died on {describe_this_node()}: {death}")
+                _print("error" if code else "warning", f"the Ray head node has died on {describe_this_node()}: {death}")
                 node.keep_logs()
                 return _LOST_NODE_EXIT_CODE if code else 0
 
@@ -175,7 +175,7 @@ class _SlurmTask:
         live_names = {record.name for record in records if record.is_alive}
         lost_nodes = {record.name: record for record in records if record.name not in live_names}
         for record in lost_nodes.values():
-            _print("warning", f"the job ends without {record.label}; {record.describe_logs()}")
+            _print("warning", f"{record.label} was still missing when the job ended; {record.describe_logs()}")
         return bool(lost_nodes)
 
     def _run_worker_node(self) -> int:
@@ -186,8 +186,8 @@ class _SlurmTask:
         # host is unreachable. Only a refusal shows later that the head has shut down.
         if not self._wait_until(lambda: is_connection_refused(self._head) is False):
             raise UserError(
-                f"after {_STARTUP_TIMEOUT_S // 60} minutes, no Ray answers {describe_this_node()} at {self._address}; "
-                "see the first node's errors, and check for a firewall between the nodes"
+                f"after {_STARTUP_TIMEOUT_S // 60} minutes, {describe_this_node()} still cannot reach the Ray head "
+                f"node at {self._address}; see the first node's errors, and check for a firewall between the nodes"
             )
         num_restarts = 0
         while True:
@@ -199,7 +199,7 @@ class _SlurmTask:
                 break
             _print("warning", f"{failure}; starting it again (restart {num_restarts} of {_MAX_RESTARTS})")
 
-        _print("warning", f"{failure}; giving up on this node, which sbatch --exclude keeps out of later jobs")
+        _print("warning", f"{failure}; giving up on this node; use sbatch --exclude to avoid it in later jobs")
         abandon_node(self._address)
 
         # Do not exit yet, because an `srun` with the option `--wait` would then end the command, too.

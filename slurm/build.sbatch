@@ -11,12 +11,13 @@
 #SBATCH --time=12:00:00
 #SBATCH --requeue
 #SBATCH --open-mode=append
-# Two minutes before the time limit. Slurm may signal every process, and Ray's own ignore URG.
+# Stop the build two minutes before the time limit. The signal is URG because Slurm may send it to every process, and
+# Ray's processes ignore it.
 #SBATCH --signal=URG@120
 set -eu
 
-# The job's own Ray cluster: a free port on this node, which becomes the head, and a new token.
-# The port stays bound until this script ends, so that only a server that asks for its number can get it.
+# The job starts its own Ray cluster, with this node as the head. Choose a free port and a new authentication token for it.
+# The port stays bound until this script ends, so that the system does not assign it to another program.
 coproc python -P -c '
 import socket, sys
 held = socket.socket()
@@ -33,7 +34,7 @@ FACELOOM_EXIT_FILE=$(mktemp)
 export FACELOOM_EXIT_FILE
 trap 'rm -f "$FACELOOM_EXIT_FILE"' EXIT
 
-# The build goes on if another node's task ends. Once the first task has ended, the others get a minute.
+# The build continues if the task on another node ends. After the first task ends, the others have one minute to exit.
 srun --export=ALL --cpus-per-task="$SLURM_CPUS_PER_TASK" --kill-on-bad-exit=0 --wait=0 \
     python -P -m faceloom.slurm faceloom build "$@" &
 step=$! deadline=
@@ -46,13 +47,14 @@ while kill -0 "$step" 2>/dev/null; do
 done
 status=0
 wait "$step" || status=$?
-# srun's own code is 1 if any process was ever killed for memory, even a worker that the build has replaced.
+# Prefer the build's exit code. srun returns 1 if any process ran out of memory, even a worker that the build has replaced.
 if [[ -s $FACELOOM_EXIT_FILE ]]; then
     status=$(<"$FACELOOM_EXIT_FILE")
 fi
 
-# 143: stopped by a signal. 75: failed with a lost node. Slurm may choose that node again, so a file counts such failures,
-# and the third in a row is final. "Incomplete" leaves a cancelled job alone.
+# Requeue the job after exit code 143 (stopped by a signal) or 75 (failed after losing a node). Slurm may choose the same
+# faulty node again, so a file counts these failures, and the job is not requeued after the third in a row.
+# "Incomplete" keeps a cancelled job from being requeued.
 losses=slurm-$SLURM_JOB_ID.lost-nodes
 if ((status == 75)) && date >>"$losses" && (($(wc -l <"$losses") < 3)); then
     requeue=1

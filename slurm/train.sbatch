@@ -12,13 +12,13 @@
 #SBATCH --time=24:00:00
 #SBATCH --requeue
 #SBATCH --open-mode=append
-# Half an hour before the time limit: the ranks finish their step and save a checkpoint.
+# Signal the ranks half an hour before the time limit, so that they finish their step and save a checkpoint.
 #SBATCH --signal=TERM@1800
 set -eu -o pipefail
 shopt -s lastpipe
 
-# The ranks meet at a free port on this node, which has rank 0.
-# The port stays bound until this script ends, so that only a server that asks for its number can get it.
+# Choose a free port for the rendezvous on this node, which runs rank 0.
+# The port stays bound until this script ends, so that the system does not assign it to another program.
 coproc python -P -c '
 import socket, sys
 held = socket.socket()
@@ -29,7 +29,8 @@ sys.stdin.read()'
 read -r port <&"${COPROC[0]}"
 export MASTER_ADDR=$(hostname) MASTER_PORT=$port OMP_NUM_THREADS=$SLURM_CPUS_PER_TASK
 
-# Each task runs a rank, passes signals on to it, and prints its exit code. A signal ends `wait` early.
+# Each task runs one rank, forwards signals to it, and prints its exit code. The loop is needed because a signal
+# interrupts `wait`.
 task='
 export RANK=$SLURM_PROCID LOCAL_RANK=$SLURM_LOCALID WORLD_SIZE=$SLURM_NTASKS
 faceloom train --resume "$@" &
@@ -39,8 +40,8 @@ while ((waiting)); do waiting=0; wait $!; code=$?; done
 echo "task $RANK of $WORLD_SIZE ended with exit code $code"
 exit $code'
 
-# When one rank has ended, the others get two minutes.
-# What the tasks print counts for more than srun's own code, in which any killed process hides the codes of all others.
+# After one rank ends, the others have two minutes to exit.
+# Prefer the exit codes that the tasks print, because in srun's own code, one killed process hides the codes of all others.
 status=0 succeeded=0 told= refused=
 srun --export=ALL --cpus-per-task="$SLURM_CPUS_PER_TASK" --kill-on-bad-exit=0 --wait=120 bash -c "$task" task "$@" |
     while IFS= read -r line || [[ $line ]]; do
@@ -54,9 +55,10 @@ srun --export=ALL --cpus-per-task="$SLURM_CPUS_PER_TASK" --kill-on-bad-exit=0 --
     done || status=$?
 status=${refused:-${told:-$status}}
 
-# 143: stopped by a signal. 75: a rank hung, was lost or had an unexpected error, and the attempt before did not end in
-# the same way at the same step. 2 outranks both, because bad input or a lack of GPU memory would recur.
-# "Incomplete" leaves a cancelled job alone.
+# Requeue the job after exit code 143 (stopped by a signal) or 75. Code 75 means that a rank hung, was lost or had an
+# unexpected error, and that the previous attempt did not fail in the same way at the same step. Code 2 takes precedence
+# over both, because bad input or too little GPU memory would cause the same failure again.
+# "Incomplete" keeps a cancelled job from being requeued.
 if (((status == 143 || status == 75) && ${SLURM_RESTART_COUNT:-0} < 20)); then
     scontrol requeue Incomplete "$SLURM_JOB_ID"
 fi

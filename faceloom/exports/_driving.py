@@ -70,7 +70,7 @@ def retarget_for_export(
     record = _read_export_record(export)
     target = record.target
     if frames is not None and not target.takes(frames):
-        raise UserError(f"--frames {frames}: the model takes {target.lengths}, such as {record.frames}")
+        raise UserError(f"--frames {frames}: the model accepts {target.lengths}, such as {record.frames}")
     check_writable(out)
     portrait_out = out.with_name(f"{out.stem}_portrait.png")
     # Only the portrait next to it distinguishes an earlier output of this command from an exported clip.
@@ -79,7 +79,7 @@ def retarget_for_export(
 
     # The target's `parts` are the kinds of file that each exported clip has.
     if not target.parts & {"control", "landmarks"}:
-        report(f"note: {export} has no control videos; to train on some, export with --control landmarks")
+        report(f"note: {export} has no control videos; to train with them, export with --control landmarks")
 
     portrait_image = read_image(portrait)
     with FaceReader("mediapipe", "faceloom landmarks retarget") as reader:
@@ -94,7 +94,10 @@ def retarget_for_export(
     size = (portrait_landmarks.width, portrait_landmarks.height)
     has_face = np.asarray(np.isfinite(motion.points).all(axis=(1, 2)))
     if num_missing := int((~has_face).sum()):
-        report(f"note: {driving} shows no face in {pluralize(num_missing, 'frame')}, where the drawing holds still")
+        report(
+            f"note: {driving} shows no face in {pluralize(num_missing, 'frame')}, so the previous drawing is repeated "
+            "there"
+        )
     frame_indices = forward_fill_indices(has_face)
     points_px = reader.backend.onto(motion, portrait_landmarks)[frame_indices] * np.array(size, np.float32)
 
@@ -107,10 +110,8 @@ def retarget_for_export(
             write_atomic(portrait_out, _encode_portrait(portrait_image))
     except OSError as error:
         raise UserError(f"cannot write {out}: {error.strerror}; choose another --out") from None
-    report(
-        f"{out}: {pluralize(len(frame_indices), 'frame')} at {target.fps} per second, width {size[0]}, height {size[1]}"
-    )
-    report(f"{portrait_out}: the portrait in the same crop")
+    report(f"{out}: {pluralize(len(frame_indices), 'frame')} at {target.fps} fps, width {size[0]}, height {size[1]}")
+    report(f"{portrait_out}: the portrait, cropped to match")
 
 
 def _read_export_record(export_or_build: Path) -> ExportRecord:
@@ -120,9 +121,9 @@ def _read_export_record(export_or_build: Path) -> ExportRecord:
             if read_bytes_if_exists(folder / RECORD) is not None:
                 return read_record(folder)
     except OSError as error:
-        raise UserError(f"--like {export_or_build}: cannot read it: {error.strerror or error}") from None
+        raise UserError(f"--like {export_or_build}: cannot read this path: {error.strerror or error}") from None
     raise UserError(
-        f"--like {export_or_build}: there is no {RECORD}; name an export, or a build that was made with --for"
+        f"--like {export_or_build}: there is no {RECORD}; pass an export, or a build that was made with --for"
     )
 
 
@@ -142,7 +143,7 @@ def _crop_portrait(portrait: Picture, crops: ExportConfig, reader: FaceReader, r
     # `faces` includes the largest face itself. `continues` recognises it by the overlap or closeness of the boxes.
     other_boxes = [face.box for face in faces if not face.box.continues(box)]
     if other_boxes:
-        report(f"note: the portrait shows {len(other_boxes) + 1} faces; the largest is taken")
+        report(f"note: the portrait shows {len(other_boxes) + 1} faces; using the largest")
     other_heads = [Box(*head) for head in head_boxes(boxes_to_array(other_boxes)).tolist()]
 
     # The crop may use the whole image, and should avoid the other people's heads.
@@ -150,9 +151,9 @@ def _crop_portrait(portrait: Picture, crops: ExportConfig, reader: FaceReader, r
     max_upscale = CropConfig().max_upscale
     crop = choose_export_crop(subject, crops, max_upscale, CharacterConfig().min_face_window_share)
     if crop.upscale > max_upscale:
-        report(f"note: the portrait is enlarged {crop.upscale:.1f} times; a larger one would be sharper")
+        report(f"note: the portrait is enlarged {crop.upscale:.1f} times; a larger image would be sharper")
     if crop.part_inside(box) < 0.98:
-        report("note: the crop cuts the face; take a portrait with more room around the head")
+        report("note: the crop cuts off part of the face; use a portrait with more room around the head")
     return render_window(portrait, crop)
 
 
@@ -181,13 +182,12 @@ def _read_motion(
     # Find the longest length that the video provides and the model accepts (`takes`), such as 4n + 1 frames.
     max_frames = max(filter(target.takes, range(len(frame_indices) + 1)), default=0)
     if max_frames < (frames or 2):
-        requirement = f"--frames asks for {frames}" if frames else f"the model takes {target.lengths}"
-        raise UserError(
-            f"it has only {pluralize(len(frame_indices), 'frame')} at {target.fps} per second, and {requirement}"
-        )
+        requirement = f"--frames asks for {frames}" if frames else f"the model accepts {target.lengths}"
+        raise UserError(f"it has only {pluralize(len(frame_indices), 'frame')} at {target.fps} fps, and {requirement}")
     if frames is None and max_frames > record.frames:
         report(
-            f"note: taking the first {record.frames / target.fps:.1f} s of {driving}; for all, add --frames {max_frames}"
+            f"note: using only the first {record.frames / target.fps:.1f} s of {driving}; to use all of it, add "
+            f"--frames {max_frames}"
         )
 
     downscale_factor = max(1, min(probed.width, probed.height) // _MIN_SHORT_SIDE_PX)

@@ -143,7 +143,7 @@ def wants_decord(target: Target, note: Callable[[str], object]) -> bool:
         try:
             import_decord()
         except UserError as error:
-            note(f"note: this trainer reads with decord, but no video is tried with it: {error}")
+            note(f"note: this trainer reads videos with decord, but the check cannot test them with it: {error}")
             return False
     return target.loader.decord
 
@@ -237,7 +237,7 @@ def _check_cells(cells: Mapping[str, Any], listing: Listing, speech: bool) -> It
     required_columns = [column for column, part in target.columns.items() if part != "caption" or loader.lists]
     missing_columns = [column for column in required_columns if column not in cells]
     if missing_columns:
-        yield Fault(f"{', '.join(missing_columns)} missing", loader.broken, "add what is missing")
+        yield Fault(f"{', '.join(missing_columns)} missing", loader.broken, "add the missing columns")
 
     # Check the video first, because the other files are compared with it.
     video: _VideoInfo | None = None
@@ -246,13 +246,13 @@ def _check_cells(cells: Mapping[str, Any], listing: Listing, speech: bool) -> It
         if column not in cells or (value is None and column in target.nullable):
             continue
         if not isinstance(value, str):
-            description = "null (in CSV, so are NA and None)" if value is None else "not a text"
+            description = "null (in a CSV file, NA and None also count as null)" if value is None else "not a string"
             effect = loader.no_caption or ON_ROW if part in TEXTS else loader.broken
-            yield Fault(f"{column} is {description}", effect, "write a text")
+            yield Fault(f"{column} is {description}", effect, "use a string")
         elif not value.strip():
             yield Fault(f"{column} is empty", loader.empty_caption if part in TEXTS else loader.broken, "fill it in")
         elif part not in TEXTS and value.startswith(("http://", "https://")):
-            yield Fault(f"{column} is a web address", "fetches it each time, or fails", "download the file")
+            yield Fault(f"{column} is a URL", "downloads it every time, or fails", "download the file")
         elif part not in TEXTS and "\0" in value:
             yield Fault(f"{column}: the path has a null byte", loader.broken, "correct it or delete the row")
         elif part not in TEXTS:
@@ -295,9 +295,10 @@ def _check_reference_shape(row: Row, listing: Listing, row_by_shape: dict[tuple[
     first_shape, first_row = next(iter(row_by_shape.items()))
     if shape != first_shape:
         problem = (
-            f"{column} has the shape of {shape[0]}x{shape[1]}, that of {first_row} {first_shape[0]}x{first_shape[1]}"
+            f"{column} has the aspect ratio {shape[0]}x{shape[1]}, but that of {first_row} has "
+            f"{first_shape[0]}x{first_shape[1]}"
         )
-        yield Fault(problem, AT_START, "cut all to one shape")
+        yield Fault(problem, AT_START, "crop all reference images to the same aspect ratio")
 
 
 class _VideoInfo:
@@ -343,15 +344,15 @@ def _check_main_video(
     if video.frames < num_needed:
         detail = f", of which the middle {video.frames * 4 // 5} are used" if target.trains_middle else ""
         yield Fault(
-            f"{length_text}{detail}, not {num_needed}",
+            f"{length_text}{detail}, but needs {num_needed}",
             target.loader.short,
             "use a longer video, or train on fewer frames (--frames)",
         )
     elif target.loader.spreads and video.frames > num_needed:
         yield Fault(
-            f"{length_text}, not {num_needed}",
-            f"spreads {num_trained} over all of it, too fast",
-            f"cut it to {num_needed}",
+            f"{length_text} instead of {num_needed}",
+            f"samples {num_trained} frames from the whole video, which speeds it up",
+            f"trim it to {num_needed} frames",
         )
     yield from _check_geometry(video, listing)
 
@@ -367,22 +368,21 @@ def _check_main_video(
         try:
             stated_size = int(cells["width"]), int(cells["height"])
         except (TypeError, ValueError):
-            yield Fault("width and height are not whole numbers", "leaves it out", "write those of the video, in px")
+            yield Fault("width and height are not integers", "skips it", "set them to the video's size in pixels")
             return
         if not _have_same_aspect(stated_size, (video.width, video.height)):
             problem = (
-                f"width and height are {stated_size[0]}x{stated_size[1]}, "
-                f"those of the video {video.width}x{video.height}"
+                f"width and height are {stated_size[0]}x{stated_size[1]}, but the video is {video.width}x{video.height}"
             )
-            yield Fault(problem, "cuts it to the wrong shape", "write those of the video")
+            yield Fault(problem, "crops it to the wrong aspect ratio", "set them to the video's size")
 
 
 def _check_geometry(video: _VideoInfo, listing: Listing) -> Iterator[Fault]:
     """Yield the faults in how the trainer would rotate, crop and scale a video."""
     # `sideways` means that the trainer ignores a video's rotation tag.
     if listing.target.loader.sideways and (degrees := probe(str(video.path)).rotation_deg):
-        problem = f"{video.column} has a tag that turns it by {min(degrees, 360 - degrees)}°"
-        yield Fault(problem, "ignores it, and learns turned faces", "encode it again, upright")
+        problem = f"{video.column} has a rotation tag of {min(degrees, 360 - degrees)}°"
+        yield Fault(problem, "ignores the tag, and learns rotated faces", "re-encode it with the rotation applied")
 
     # The bucket is None if the trainer's configuration is unknown, or keeps each video's aspect ratio.
     if listing.bucket is None:
@@ -392,14 +392,14 @@ def _check_geometry(video: _VideoInfo, listing: Listing) -> Iterator[Fault]:
     num_resampled = round(video.frames * listing.fps / (video.fps or listing.fps))
     width, height = listing.bucket((video.width, video.height), num_resampled)
     min_scale, max_scale = sorted((width / video.width, height / video.height))
-    problem = f"{video.column} is {video.width}x{video.height}, its bucket {width}x{height}"
+    problem = f"{video.column} is {video.width}x{video.height}, but its bucket is {width}x{height}"
     if (cropped_fraction := 1 - min_scale / max_scale) > _MAX_CROPPED_FRACTION:
-        yield Fault(problem, f"cuts off {100 * cropped_fraction:.0f} % of it", "add a bucket of its shape")
+        yield Fault(problem, f"crops off {100 * cropped_fraction:.0f} % of it", "add a bucket with its aspect ratio")
     elif max_scale > _MAX_UPSCALE:
         yield Fault(
             problem,
-            f"enlarges it {max_scale:.1f} times, and learns the blur",
-            "take a smaller bucket, or a larger video",
+            f"upscales it {max_scale:.1f} times, and learns the blur",
+            "use a smaller bucket, or a larger video",
         )
 
 
@@ -408,33 +408,34 @@ def _check_format_and_rate(video: _VideoInfo, listing: Listing) -> Iterator[Faul
     fps = listing.fps
     loader = listing.target.loader
     if loader.videos and video.ending not in loader.videos:
-        yield Fault(f"{video.column} is a {video.ending or 'nameless'} file", loader.broken, "convert it to MP4")
+        problem = f"is a {video.ending} file" if video.ending else "has no file extension"
+        yield Fault(f"{video.column} {problem}", loader.broken, "convert it to MP4")
 
     # `loader.repeats` is set for trainers that resample videos, so for them a higher frame rate is fine. Those with
     # `counts_time` resample by the mean rate, which is wrong if the rate varies. Of the other trainers, those with
     # `any_rate` pass each video's rate to the model, and the rest need the model's rate after their stride.
     if loader.repeats:
         if video.fps < fps * (1 - _FPS_TOLERANCE):
-            problem = f"{video.column} has {video.fps:.4g} frames per second, not {fps:g}"
-            yield Fault(problem, loader.repeats, f"make a video of {fps:g} per second")
+            problem = f"{video.column} has {video.fps:.4g} fps instead of {fps:g}"
+            yield Fault(problem, loader.repeats, f"use a video with {fps:g} fps")
         elif loader.counts_time and not video.steady:
             yield Fault(
                 f"{video.column} has a variable frame rate",
                 _WRONG_SPEED_EFFECT,
-                f"convert it to {fps:g} per second, constant",
+                f"convert it to a constant {fps:g} fps",
             )
     elif (
         video.fps
         and not loader.any_rate
         and abs(video.fps / _get_frame_stride(video, listing) / fps - 1) > _FPS_TOLERANCE
     ):
-        problem = f"{video.column} has {video.fps:.4g} frames per second, not {fps:g}"
-        yield Fault(problem, _WRONG_SPEED_EFFECT, f"convert it to {fps:g} per second")
+        problem = f"{video.column} has {video.fps:.4g} fps instead of {fps:g}"
+        yield Fault(problem, _WRONG_SPEED_EFFECT, f"convert it to {fps:g} fps")
     elif not video.steady:
         yield Fault(
             f"{video.column} has a variable frame rate",
             _WRONG_SPEED_EFFECT,
-            f"convert it to {fps:g} per second, constant",
+            f"convert it to a constant {fps:g} fps",
         )
 
 
@@ -492,7 +493,7 @@ def _check_companion_file(
         audio_levels = measure_audio_levels(path)
         min_duration_s = (min_frames - 1) / listing.fps
         if audio_levels.seconds < min_duration_s - 0.001:
-            problem = f"{column} lasts {audio_levels.seconds:.2f} s, not {min_duration_s:.2f}"
+            problem = f"{column} lasts {audio_levels.seconds:.2f} s, but needs {min_duration_s:.2f} s"
             yield Fault(problem, loader.short_sound, "use the audio of the whole video")
         if fault := audio_levels.find_level_fault(column):
             yield fault
@@ -514,7 +515,7 @@ def _check_companion_file(
         if part == "driver" and video and _have_same_bytes(path, video.path):
             yield Fault(f"{column} is the video itself", "learns to copy it", "use another face with the same motion")
         if companion.frames < min_frames:
-            problem = f"{column} has {companion.frames} frames, not {min_frames}"
+            problem = f"{column} has {companion.frames} frames, but needs {min_frames}"
             yield Fault(problem, loader.short_control, "make it as long as the video")
         size = (companion.width, companion.height) if part in ("pose", "driver") else None
 
@@ -524,9 +525,9 @@ def _check_companion_file(
         and (loader.same_numbers or loader.one_shape)
         and not _have_same_aspect(size, (video.width, video.height))
     ):
-        problem = f"{column} is {size[0]}x{size[1]}, the video {video.width}x{video.height}"
+        problem = f"{column} is {size[0]}x{size[1]}, but the video is {video.width}x{video.height}"
         effect = "distorts it" if loader.same_numbers else "adds black bars to the video"
-        yield Fault(problem, effect, "cut it to the shape of the video")
+        yield Fault(problem, effect, "crop it to the video's aspect ratio")
 
 
 def _check_control_video(column: str, path: Path, video: _VideoInfo | None, listing: Listing) -> Iterator[Fault]:
@@ -544,15 +545,15 @@ def _check_control_video(column: str, path: Path, video: _VideoInfo | None, list
     if video is None:
         return
     if (control.width, control.height) != (video.width, video.height):
-        problem = f"{column} is {control.width}x{control.height}, the video {video.width}x{video.height}"
-        yield Fault(problem, "scales or crops it, or stops", "make it in the size of the video")
+        problem = f"{column} is {control.width}x{control.height}, but the video is {video.width}x{video.height}"
+        yield Fault(problem, "scales or crops it, or stops", "make it the same size as the video")
     if control.frames != video.frames:
         effect = loader.short_control if control.frames < video.frames else "may pair the wrong frames, or stop"
-        problem = f"{column} has {control.frames} frames, the video {video.frames}"
+        problem = f"{column} has {control.frames} frames, but the video has {video.frames}"
         yield Fault(problem, effect, "make it as long as the video")
     if control.fps and video.fps and abs(control.fps / video.fps - 1) > _FPS_TOLERANCE:
-        problem = f"{column} has {control.fps:.4g} frames per second, the video {video.fps:.4g}"
-        yield Fault(problem, "pairs frames of different times", "make it at the rate of the video")
+        problem = f"{column} has {control.fps:.4g} fps, but the video has {video.fps:.4g}"
+        yield Fault(problem, "pairs frames from different times", "use the same frame rate as the video")
 
 
 def _check_pose_points(column: str, path: Path, video: _VideoInfo | None) -> Iterator[Fault]:
@@ -563,10 +564,10 @@ def _check_pose_points(column: str, path: Path, video: _VideoInfo | None) -> Ite
     try:
         shape = np.lib.format.open_memmap(path, "r").shape
     except (ValueError, EOFError, IsADirectoryError):
-        raise UserError(f"{path} is not a whole NumPy file") from None
+        raise UserError(f"{path} is not a complete NumPy file") from None
     if video and shape[:1] != (video.frames,):
-        problem = f"{column} has the shape {shape}, the video {video.frames} frames"
-        yield Fault(problem, "may pair frames with the wrong points", "write the points of each frame")
+        problem = f"{column} has the shape {shape}, but the video has {video.frames} frames"
+        yield Fault(problem, "may pair frames with the wrong points", "store one set of points per frame")
 
 
 def _have_same_bytes(path: Path, other_path: Path) -> bool:

@@ -23,7 +23,7 @@ frames that it has decoded ahead.
 _NUM_THREADS = 2
 """The number of decoding threads, as in VideoX-Fun."""
 _WRONG_FRAMES_EFFECT = "learns from the wrong frames"
-_REMEDY = "encode it again as H.264 in MP4"
+_REMEDY = "re-encode it as H.264 in MP4"
 
 
 class DecordTrial:
@@ -105,8 +105,8 @@ def _describe_misreading(path: str, num_frames: int, report_frame: Callable[[int
         # Trainers begin at a random frame. Going backwards forces a seek each time.
         for index in (num_frames * 2 // 3, num_frames // 3):
             if zlib.crc32(reader.get_batch([index]).asnumpy()) != sequential_checksums[index]:
-                return f"decord gives another frame when it seeks to frame {index}"
+                return f"decord returns the wrong frame when it seeks to frame {index}"
             report_frame(index)
     except import_decord().DECORDLimitReachedError:
-        return "decord replaces frames by their neighbours"
+        return "decord replaces frames with their neighbours"
     return None

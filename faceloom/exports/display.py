@@ -22,6 +22,7 @@ from faceloom.curation._audio.roles import LISTENING_REASON, OVERLAP_REASON
 from faceloom.curation._blame import is_defect
 from faceloom.exports._choosing.audio_notes import describe_audio_problems
 from faceloom.exports._prompts.words import has_speech_sentence, quotes_chinese
+from faceloom.exports._reason_texts import describe_stored_reason
 from faceloom.exports._references.origins import (
     Kind,
     ReferenceProximity,
@@ -47,7 +48,7 @@ _MAX_REASON_LINES = 10
 """How many reasons for leaving clips out get a line of their own."""
 _MAX_DISTINCT_MESSAGES = 100_000
 """How many distinct messages may accumulate before those about near-duplicates are merged, to bound the memory."""
-_ALL_DROPPED_NOTE = "note: no clip is left to train on; restore some of those that were dropped, with faceloom review"
+_ALL_DROPPED_NOTE = "note: no clips are left to train on; use faceloom review to restore some of the dropped samples"
 
 
 def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[str]:
@@ -99,8 +100,8 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     fps = plan.target.fps
     clip_lengths = tuple(sorted(length_counts)) or plan.record.lengths
     summary = (
-        f"{pluralize(outcome_counts['exported'], 'clip')} of {describe_lengths(clip_lengths)} frames at {fps} per second, "
-        f"{outcome_counts['left out']} left out, {outcome_counts['failed']} failed"
+        f"{pluralize(outcome_counts['exported'], 'clip')} of {describe_lengths(clip_lengths)} frames at {fps} fps, "
+        f"{outcome_counts['left out']} excluded, {outcome_counts['failed']} failed"
     )
     if num_stills := len(plan.target._list_stills(plan.out)):
         summary = f"{pluralize(num_stills, 'still')} and {summary if outcome_counts else 'no clips'}"
@@ -108,8 +109,8 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     yield from (f"  {note}" for note in (plan._followed.format_summary(), *plan.notes) if note)
     if array_names := ", ".join(array.name for array in list_dataset_arrays(plan.dataset)):
         yield (
-            f"  note: the export lacks {array_names}, because its clips have other frames than the dataset's samples; "
-            "read these arrays from the dataset, with faceloom.open"
+            f"  note: the export does not include {array_names}, because its clips do not have the same frames as "
+            "the dataset's samples; read these arrays from the dataset with faceloom.open"
         )
     if length_counts:
         yield "  frames: " + ", ".join(
@@ -121,28 +122,34 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         )
     if (max_silent_fraction := plan.record.silent_share) is not None and outcome_counts["exported"]:
         yield (
-            f"  silence: {silence_counts['silent']} silent and {silence_counts['listening']} listening, a share of "
-            f"{silence_counts.total() / outcome_counts['exported']:.2f} (--silent-share {max_silent_fraction:g})"
+            f"  silence: {silence_counts['silent']} silent and {silence_counts['listening']} listening, a "
+            f"fraction of {silence_counts.total() / outcome_counts['exported']:.2f} (--silent-share "
+            f"{max_silent_fraction:g})"
         )
     yield from (f"  {line}" for line in describe_reference_origins(origin_counts, outcome_counts["exported"]))
 
     # Report the clips that were left out or have failed, with advice.
-    yield from (f"  left out: {line}" for line in _format_reason_lines(reason_counts))
+    yield from (f"  excluded: {line}" for line in _format_reason_lines(reason_counts))
     if "has black bars" in reason_counts:
-        yield "  with --size 480p, square and upright footage is exported in its own shape"
+        yield "  pass --size 480p to export square and portrait footage in its own aspect ratio"
     if reason_counts.keys() & {LISTENING_REASON, OVERLAP_REASON}:
-        yield "  with --other-voices, clips of listeners and of people who speak at once are exported too"
+        yield (
+            "  pass --other-voices to also export clips in which someone else is speaking, or several people speak "
+            "at once"
+        )
     yield from failure_lines(failed_rows, "source_key")
     if failed_rows and all(
         is_retryable_failure(row["stage"], row["error"], outcome_counts["exported"] > 0) for row in failed_rows
     ):
         retry_condition = (
-            "the cause is fixed" if any(is_defect(row["error"]) for row in failed_rows) else "the files are back"
+            "the cause is fixed"
+            if any(is_defect(row["error"]) for row in failed_rows)
+            else "the files are available again"
         )
         yield f"once {retry_condition}, run the same command again"
     elif failed_rows:
         folder = fragment_path(plan.out, 0).parent
-        yield f"to try these clips again, delete their fragments in {folder} and run the same command again"
+        yield f"to retry these clips, delete the tables that list them in {folder}, and run the same command again"
     yield from plan._followed.iter_notes(plan.target)
 
     # Say how to train on the export.
@@ -152,14 +159,17 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     if has_data:
         arguments = plan.target.printed(plan.out, clip_lengths, sorted(size_counts))
         if "pose" in plan.target.parts and not plan.target.skeleton:
-            yield "note: an earlier version began this export, so it has no skeletons; export to another folder to get them"
+            yield (
+                "note: this export was started by an earlier version, so it has no skeletons; export to another "
+                "folder to get them"
+            )
         if plan.target._packed:
             yield from _describe_shards(plan.out)
         elif is_remote(plan.out):
             yield _describe_download(plan.out)
         if arguments:
             yield f"for the trainer: {arguments}"
-            yield f"  its commands, also for another machine: {plan.out / README}"
+            yield f"  training commands, also for another machine: {plan.out / README}"
         yield from (f"note: {note}" for note in plan.target.notes(plan.out, size_counts))
     if outcome_counts["exported"]:
         yield from describe_audio_problems(plan, outcome_counts["exported"], num_with_speech, num_chinese)
@@ -172,7 +182,7 @@ def _describe_shards(out: Path) -> Iterator[str]:
         num_mixed = sum(len(shard.shapes) > 1 for shard in shard_list.shards)
         summary = (
             f"{pluralize(len(shard_list.shards), 'shard')}, {megabytes:,.0f} MB"
-            + f"; {num_mixed} with several shapes" * bool(num_mixed)
+            + f"; {num_mixed} with mixed sizes or lengths" * bool(num_mixed)
         )
         yield f"for the trainer: {out}/shards/*.tar ({summary})"
         yield f"  how to read them: {out / README}"
@@ -181,8 +191,11 @@ def _describe_shards(out: Path) -> Iterator[str]:
 def _describe_download(out: Path) -> str:
     """Return a line that says where a remote export must be mounted or downloaded for the trainer."""
     local_path = get_trainer_path(out)
-    example = f", such as with: aws s3 sync {quote_path(out)} {local_path}" * str(out).startswith("s3://")
-    return f"trainers read local files: mount or download it as ./{local_path} where you start the trainer{example}"
+    example = f"; for example: aws s3 sync {quote_path(out)} {local_path}" * str(out).startswith("s3://")
+    return (
+        f"trainers read only local files, so mount or download the export as ./{local_path} in the folder where you "
+        f"start the trainer{example}"
+    )
 
 
 def empty_note(outcomes: Iterable[pa.Table]) -> list[str]:
@@ -212,7 +225,10 @@ def _format_reason_lines(reasons: Counter[str]) -> Iterator[str]:
         ] = num_clips
     sorted_groups = sorted(groups.values(), key=lambda group: -group.total())
     for group in sorted_groups[:_MAX_REASON_LINES]:
-        yield f"{group.total()} × {group.most_common(1)[0][0]}{', or the like' if len(group) > 1 else ''}"
+        yield (
+            f"{group.total()} × "
+            f"{describe_stored_reason(group.most_common(1)[0][0])}{' (or similar)' if len(group) > 1 else ''}"
+        )
     if other_groups := sorted_groups[_MAX_REASON_LINES:]:
         yield f"{sum(group.total() for group in other_groups)} for {pluralize(len(other_groups), 'other reason')}"
 

@@ -69,7 +69,7 @@ class Drivers:
         ledger = location(ledger)
         kept_rows = [row for row in read_pairs(ledger) if row["outcome"] == "kept"]
         if not kept_rows:
-            raise UserError(f"{ledger} has no kept pair; compare other videos with `faceloom pairs`")
+            raise UserError(f"{ledger} has no pair that passed the filters; compare other videos with `faceloom pairs`")
 
         # A video's state in the ledger begins with its size. `_split_state` returns the size, modification time and
         # measured duration limit as one string, and then the checksum.

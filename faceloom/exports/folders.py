@@ -51,10 +51,10 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
     """
     given = location(given)
     if not given.exists():
-        raise UserError(f"{given} does not exist; give the folder or the list that the trainer is to read")
+        raise UserError(f"{given} does not exist; pass the folder or list that the trainer will read")
     lengths = (target.usual_frames,) if frames is None else resolve_lengths(target, frames)
     if invalid_lengths := [length for length in lengths if not target.takes(length)]:
-        raise UserError(f"--frames {invalid_lengths[0]}: the model takes {target.lengths}")
+        raise UserError(f"--frames {invalid_lengths[0]}: the model accepts {target.lengths}")
     requested_lengths = lengths if frames is not None and len(lengths) == 1 else None
 
     # If the folder is an export that was moved, `move` maps the old paths in its configurations to the present ones.
@@ -83,7 +83,7 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
             and not any(listing._stills for listing in configured_listings)
         ):
             yield make_fault_listing(
-                path, target, Fault("names no stills", "leaves them out", f"add {IMAGES}/ as a dataset")
+                path, target, Fault("does not list the stills", "ignores them", f"add {IMAGES}/ as a dataset")
             )
     elif given.is_dir() and target.together and target._list_stills(given):
         # This is a generic export with stills. Their captions are text files, whereas those of the clips are JSON.
@@ -92,7 +92,7 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
     elif given.is_dir():
         yield Listing._from_lengths(find_videos(given, target, named=False), target, lengths, target.fps, Path())
     else:
-        raise UserError(f"{given} is a file, but this trainer reads a folder; give the folder of the videos")
+        raise UserError(f"{given} is a file, but this trainer reads a folder; pass the folder that contains the videos")
 
 
 def _find_configuration_reader(target: Target) -> TrainerAdapter:
@@ -139,7 +139,7 @@ def _find_list_file(folder: Path, usual_stem: str) -> Path:
             if list_files
             else "has no list of videos"
         )
-        raise UserError(f"{folder} {problem}; give the file that the trainer is to read")
+        raise UserError(f"{folder} {problem}; pass the file that the trainer will read")
     return (usual_files or list_files)[0]
 
 
@@ -149,13 +149,13 @@ def _check_moved_paths(move: Move, target: Target) -> Iterator[Listing]:
     The caller checks the export's own files regardless.
     """
     script = move.folder / SCRIPT
-    remedy = "replace them; in a build, faceloom review DIR --update-export does that"
+    remedy = "update the paths; for a build, run faceloom review DIR --update-export"
     remedy = f"run: python {quote_path(script)}" if script.is_file() else remedy
     for file in (*find_configurations(move.folder), *sorted(move.folder.glob(LISTS))) if move.has_moved else ():
         with suppress(ValueError):  # An invalid path is reported as a separate fault.
             if move.changes(file):
                 yield make_fault_listing(
-                    file, target, Fault("has the paths of another folder", "does not read this one", remedy)
+                    file, target, Fault("contains the paths of another folder", "does not read this folder", remedy)
                 )
                 return
 

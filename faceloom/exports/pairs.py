@@ -73,8 +73,8 @@ def read_pairs(path: AnyPath) -> list[dict[str, Any]]:
         table = pq.read_table(path)
     except (pa.ArrowException, OSError) as error:
         reason = (str(error).splitlines() or [type(error).__name__])[0]
-        raise UserError(f"{path} cannot be read ({reason}); give the file that `faceloom pairs` wrote") from None
+        raise UserError(f"{path} cannot be read ({reason}); pass the file that `faceloom pairs` wrote") from None
     if not {*SCHEMA.names} <= {*table.column_names}:
-        raise UserError(f"{path} is not a ledger of pairs; give the file that `faceloom pairs` wrote")
+        raise UserError(f"{path} is not a table of pairs; pass the file that `faceloom pairs` wrote")
     rows: list[dict[str, Any]] = table.to_pylist()
     return rows

@@ -381,7 +381,7 @@ def prepare(
             target._trainer.validate_buckets(lengths, crops.sizes)
         if not caption.strip():
             raise UserError(
-                "--caption is empty, and some trainers stop at an empty caption; leave it out, or give a text"
+                "--caption is empty, and some trainers fail on an empty caption; remove the option, or pass some text"
             )
 
         record = ExportRecord(
@@ -588,7 +588,7 @@ def _find_matching_clips(dataset: Path, base: DatasetRecord, where: str, out: Pa
     table = SampleTable(dataset, base)
     previous_choice = read_previous_choice(out, committed_parts(out, base.manifest.blocks))
     if not (matching_ids := frozenset(select_ids(table, where, "not_dropped").to_pylist())) and not previous_choice:
-        raise UserError(f"no kept clip meets: {where}")
+        raise UserError(f"no sample matches the condition: {where}")
     dropped_ids = frozenset(table.read_left_out("not_dropped")["clip_id"].to_pylist())
     matching_ids = matching_ids.union(*(clip_ids & dropped_ids for clip_ids in previous_choice.values()))
     blocks = ClipTable(dataset, range(base.manifest.blocks)).iter_samples()
@@ -687,15 +687,19 @@ def frames_of(trainer: str, target: Target, frames: int | None, longer_s: float,
         target.refuse_length(frames)
     if not max_frames or (frames or max_frames) > max_frames:
         wanted_frames = frames or target.usual_frames
-        limit_text = f"take {max_frames} at most" if max_frames else "none fit"
+        limit_text = (
+            f"the maximum for this dataset is {max_frames}"
+            if max_frames
+            else "this dataset's samples are too short for any valid length"
+        )
         advice = (
             "face videos cannot be longer"
             if "face" in target.parts and seconds == SAMPLE_S
-            else f"for longer ones, run: faceloom build FOOTAGE --for {trainer} --frames {wanted_frames} --out NEW"
+            else f"for longer clips, run: faceloom build FOOTAGE --for {trainer} --frames {wanted_frames} --out NEW"
         )
         raise UserError(
-            f"--frames {wanted_frames}: {limit_text}: {trainer} trains on {target.fps} frames per second, and "
-            f"clips of {seconds:.3g} s were looked for; {advice}"
+            f"--frames {wanted_frames}: {limit_text}, because {trainer} trains at {target.fps} fps and the dataset "
+            f"was built for clips of {seconds:.3g} s; {advice}"
         )
     return frames or target._round_down(max_frames)
 
@@ -722,13 +726,13 @@ def _reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: Exp
     existing = read_record(out)
     if not existing._is_from_dataset(base) and (takedown_notes := told_of([dataset])):
         raise UserError(
-            f"{out} was exported from another state of the dataset, and {takedown_notes[0]}; delete {out}, "
-            "which may still hold them, and export again"
+            f"{out} was exported from a different version of the dataset, and {takedown_notes[0]}; delete {out}, "
+            "which may still contain the removed footage, and export again"
         )
     if existing.takedowns and existing._find_stale_parts(base) and existing.takedowns > len(read_receipts(dataset)):
         raise UserError(
-            f"{out} has followed a takedown that {dataset} does not know, as if that were an older backup; take the same "
-            "down from it again, or choose another --out"
+            f"{out} reflects a takedown that is not recorded in {dataset}, which may be an older backup; repeat that "
+            "takedown on the dataset, or choose another --out"
         )
 
     # These two options may change between runs, because the prompts and the clips are updated to match.
@@ -778,8 +782,9 @@ def _reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: Exp
                 f" with --control {','.join(existing.control)}" if existing.control else " without --control"
             )
         raise UserError(
-            f"{out} holds another export: {describe_lengths(existing.lengths)} frames for {existing.trainer}"
-            f"{shape_text}{options_text}, or of another state of the dataset; choose another --out"
+            f"{out} already contains a different export: {describe_lengths(existing.lengths)} frames for "
+            f"{existing.trainer}{shape_text}{options_text}, or from a different version of the dataset; choose "
+            "another --out"
         )
     return existing
 
@@ -877,7 +882,7 @@ class _ClipReader:
                 clips.append(replace(kept_clip, _cut=row.get(CUT_COLUMN)))
             return clips
         except (DamageError, KeyError) as error:
-            raise UserError(f"{error}; find all damage with: faceloom verify {quote_path(dataset)}") from None
+            raise UserError(f"{error}; to find all damaged files, run: faceloom verify {quote_path(dataset)}") from None
 
 
 def _assign_reference_samples(rows: list[dict[str, Any]]) -> dict[str, str]:

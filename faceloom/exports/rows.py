@@ -79,7 +79,7 @@ def listed(path: AnyPath, target: Target, form: str = "") -> Iterator[Row]:
     loader = target.loader
     suffix = form or path.suffix.lower()
     if suffix not in loader.lists:
-        yield _make_file_fault_row(path, f"is no {' or '.join(loader.lists)} file", f"save it as {loader.lists[0]}")
+        yield _make_file_fault_row(path, f"is not a {' or '.join(loader.lists)} file", f"save it as {loader.lists[0]}")
 
     with path.open("rb") as file:
         head = file.read(4)
@@ -148,11 +148,17 @@ def beside(folder: AnyPath, target: Target) -> Iterator[Row]:
                     else _make_row_from_caption_index(path, captions, target)
                 )
             elif suffix in _VIDEO_SUFFIXES and loader.skips is None:
-                yield Row(row_name, None, (Fault(f"is a {suffix} file", "leaves it out", "convert it to MP4"),))
+                yield Row(row_name, None, (Fault(f"is a {suffix} file", "skips it", "convert it to MP4"),))
             elif suffix in _IMAGE_SUFFIXES and loader.images:
-                yield Row(row_name, None, (Fault("is an image", loader.images, "move it away, unless you want that"),))
+                yield Row(
+                    row_name,
+                    None,
+                    (Fault("is an image", loader.images, "move it to another folder, unless this is intended"),),
+                )
             elif loader.skips is not None and path.suffix not in loader.skips:
-                fault = Fault("is no video", "opens it as an image, and leaves it out if it is none", "move it away")
+                fault = Fault(
+                    "is not a video", "opens it as an image, and skips it if that fails", "move it to another folder"
+                )
                 yield Row(row_name, None, (fault,))
 
 
@@ -168,7 +174,7 @@ def _iter_still_rows(folder: Path, target: Target) -> Iterator[Row]:
 
     Videos are skipped. Other files that the trainer would open get a row with a fault.
     """
-    no_caption = target.loader.no_caption or "leaves it out"
+    no_caption = target.loader.no_caption or "skips it"
     rows = beside(folder, replace(target, loader=replace(target.loader, videos=_IMAGE_SUFFIXES, no_caption=no_caption)))
     return (row for row in rows if Path(row.name).suffix.lower() not in _VIDEO_SUFFIXES)
 
@@ -178,7 +184,7 @@ def _make_row_from_caption_index(video: Path, captions: Mapping[str, Any], targe
     loader = target.loader
     video_captions = captions.get(video.name)
     if video_captions is None:
-        problem = f"is not in {loader.all_captions}, which displaces all {loader.beside} files"
+        problem = f"is not in {loader.all_captions}, which overrides all {loader.beside} files"
         fault = Fault(problem, loader.no_caption or loader.broken, "add it there, or delete that file")
     elif not isinstance(video_captions, list) or not video_captions:
         fault = Fault(f"has no list of captions in {loader.all_captions}", AT_START, 'write ["its caption"]')
@@ -239,7 +245,7 @@ def _iter_jsonl_rows(stream: TextIO) -> Iterator[Row]:
         try:
             yield _make_json_row(name, json.loads(line))
         except ValueError as error:
-            yield Row(name, None, (Fault(f"is not JSON ({error})", AT_START, "write one object on each line"),))
+            yield Row(name, None, (Fault(f"is not JSON ({error})", AT_START, "write one JSON object per line"),))
 
 
 def _iter_json_rows(path: Path, stream: TextIO) -> Iterator[Row]:
@@ -259,19 +265,19 @@ def _iter_json_items(stream: TextIO) -> Iterator[Any]:
     buffer = ""
     read_size = _CHUNK_CHARS
     expected = "["  # What must come next: "[", "item or ]", "item", or "," (for which "]" may stand).
-    problem = "it ends too early"
+    problem = "it ends unexpectedly"
     while True:
         buffer = buffer[_WHITESPACE_PATTERN.match(buffer).end() :]  # type: ignore[union-attr]
         if buffer and expected != "item":
             if buffer[0] == "]" and expected != "[":
                 if buffer[1:].strip() or stream.read(_CHUNK_CHARS).strip():
-                    raise ValueError("something follows it")
+                    raise ValueError("there is extra text after the list")
                 return
             if expected == "item or ]":
                 expected = "item"
                 continue
             if buffer[0] != expected:
-                raise ValueError(f"{buffer[0]!r} stands where {expected!r} should")
+                raise ValueError(f"expected {expected!r}, but found {buffer[0]!r}")
             buffer = buffer[1:]
             expected = "item or ]" if expected == "[" else "item"
             continue
@@ -302,7 +308,9 @@ def _iter_csv_rows(path: Path, stream: TextIO, target: Target) -> Iterator[Row]:
         missing_columns = [column for column in target.columns if column not in header]
         if missing_columns:
             yield _make_file_fault_row(
-                path, f"has no column {', '.join(missing_columns)} between commas", "add it to the first line"
+                path,
+                f"has no column {', '.join(missing_columns)} in its comma-separated header",
+                "add it to the first line",
             )
             return
         number = 0
@@ -314,7 +322,7 @@ def _iter_csv_rows(path: Path, stream: TextIO, target: Target) -> Iterator[Row]:
             if len(cells) > len(header):
                 problem = f"has {len(cells)} cells, but the first line has {len(header)}"
                 effect = AT_START if target.loader.absent else "reads the wrong cells"
-                yield Row(name, None, (Fault(problem, effect, 'put text with a comma between quotes: "…, …"'),))
+                yield Row(name, None, (Fault(problem, effect, 'put quotes around text that contains a comma: "…, …"'),))
                 continue
             values = [None if cell in target.loader.absent else cell for cell in cells]
             yield Row(name, dict(zip(header, values, strict=False)))

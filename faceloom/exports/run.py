@@ -68,7 +68,7 @@ _CLIPS_PER_WORKER = 100
 _MAX_PACKS_WITH_LOSSES = 2
 """How often packing may find lost clips. A run may find damage among the old shards, and again when it adds to them."""
 _REPORT_EVERY_S = 0.5
-_REMEDIES = {"": "fix the machine, delete the fragment of its part in outcomes/, and run the same command again"}
+_REMEDIES = {"": "fix the machine, delete the table in outcomes/ that lists this clip, and run the same command again"}
 """The advice for a clip that the engine has given up, by the name of the error. The key ``""`` covers all errors."""
 
 
@@ -206,7 +206,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
             plan, done=plan.done - changes.lacking, samples_done=samples_done, _left_out=changes.left_out
         )
         if samples_done != plan.samples_done:
-            self.progress = Progress(plan.samples, samples_done)
+            self.progress = Progress(plan.samples, samples_done, _noun=self._noun)
         if plan.target._packed and self._pack():
             return self._follow_dataset()
         return bool(self._plan._parts_left)
@@ -223,7 +223,10 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         num_lost = ClipShardPacker(plan.dataset, plan.out, plan.record, plan.parts, admit=not plan._parts_left).pack()
         self._num_packs_with_losses += bool(num_lost)
         if self._num_packs_with_losses > _MAX_PACKS_WITH_LOSSES:
-            raise UserError(f"clips keep vanishing from {plan.out}; all nodes must share it, and nothing may clear it")
+            raise UserError(
+                f"clips keep disappearing from {plan.out}; make sure that all nodes share this folder, and that "
+                "nothing else deletes its files"
+            )
         return bool(num_lost)
 
     def name(self, kept: KeptClip) -> str:

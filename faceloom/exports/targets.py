@@ -55,7 +55,9 @@ def target_of(trainer: str, fps: int | None) -> Target:
         if names := [
             name for name, target_entry in TARGETS.items() if models.is_target_model_name(trainer, target_entry)
         ]:
-            raise UserError(f"--for {trainer}: that is a model; choose one of its trainers: {', '.join(names)}")
+            raise UserError(
+                f"--for {trainer}: this is a model, not a trainer; choose one of its trainers: {', '.join(names)}"
+            )
         raise UserError(f"--for {trainer}: choose one of {', '.join(TARGETS)}")
     target = TARGETS[trainer]
     if fps is None:
@@ -65,8 +67,8 @@ def target_of(trainer: str, fps: int | None) -> Target:
     # rate will do.
     if not target.together:
         raise UserError(
-            f"--fps {fps}: {trainer} does not resample videos, and its model needs {target.fps} frames per second; leave out "
-            "--fps, or take --for folder or --for webdataset"
+            f"--fps {fps}: {trainer} does not resample videos, and its model needs {target.fps} frames per second; "
+            "remove --fps, or use --for folder or --for webdataset"
         )
     return replace(target, fps=fps)
 

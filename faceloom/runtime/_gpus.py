@@ -101,7 +101,7 @@ class GpuHealth:
         self._failure_counts[gpu] += 1
         if self._failure_counts[gpu] == _MAX_CONSECUTIVE_FAILURES:
             self.fault = f"{gpu} keeps failing ({message})"
-            logger.warning("%s; the %s pool does without it", self.fault, self._name, extra={"stage": self._name})
+            logger.warning("%s; the %s pool no longer uses it", self.fault, self._name, extra={"stage": self._name})
 
     def is_bad(self, gpu: GpuLocation | None) -> bool:
         """Return whether ``gpu`` has failed so often that a worker that starts on it should get no work."""

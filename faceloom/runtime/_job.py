@@ -101,7 +101,7 @@ class JobLease(Lease):
             if self._is_refused:
                 raise
             self._remove_folders()
-            logger.info("the state of %s is not recorded: %s", self._doing, error)
+            logger.info("cannot record the state of %s: %s", self._doing, error)
         return self
 
     def __exit__(
@@ -285,7 +285,7 @@ class JobStatus:
             return f"{title}: running{where}{since}" + (f"; {self.step}" if self.step else "")
         if self.state == "failed":
             return f"{title}: failed{since.replace('since', 'at')}{step}: {self.error}"
-        return f"{title}: stopped{since}{step}; the same command resumes it"
+        return f"{title}: stopped{since}{step}; run the same command to resume it"
 
     def _format_since(self, time_format: str) -> str | None:
         """Format the time ``since`` in UTC, or return None if it is unknown or out of range."""

@@ -66,6 +66,7 @@ class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
         self._watch = Watch(command, lease, output, report)
         self._output = output
         self.progress = progress
+        self.progress._noun = self._noun
 
     @abstractmethod
     def identity(self, item: ItemT, /) -> str:

@@ -72,7 +72,7 @@ def call_service(mailbox: Any, name: str, identity: str, request: object) -> Ser
     try:
         reply: ServiceReply = ray.get(mailbox.ask.remote(ServiceCall(name, identity, ray.put(request))))
     except RayError as error:  # The item is not to blame.
-        raise GpuError(f"the workers on GPUs cannot be reached: {reason(error)}") from None
+        raise GpuError(f"the GPU workers cannot be reached: {reason(error)}") from None
     return reply
 
 

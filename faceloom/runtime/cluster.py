@@ -85,8 +85,9 @@ def connect(address: str | None) -> dict[str, float]:
                     )
         except AuthenticationError:
             raise UserError(
-                f"the Ray cluster at {address} needs its token; copy ~/.ray/auth_token from its head to this machine, or set "
-                "RAY_AUTH_TOKEN, and set RAY_AUTH_MODE=token; for a cluster without a token, set RAY_AUTH_MODE=disabled"
+                f"the Ray cluster at {address} requires an authentication token; copy ~/.ray/auth_token from its head "
+                "node to this machine, or set RAY_AUTH_TOKEN, and set RAY_AUTH_MODE=token; for a cluster without a "
+                "token, set RAY_AUTH_MODE=disabled"
             ) from None
         except (ConnectionError, ValueError) as error:
             # Ray also raises these errors if the cluster exists but has no node on this machine.
@@ -201,8 +202,8 @@ def _folders() -> dict[str, str]:
             )
             return {"_temp_dir": str(ray_folder), **spill_arguments}
     raise UserError(
-        f"Ray cannot keep its files in {preferred_folder}; set RAY_TMPDIR to a folder that can be written and "
-        f"whose path has at most {MAX_SOCKET_PATH_BYTES - len(_SOCKET_PATH_SUFFIX) - len('/ray')} characters"
+        f"Ray cannot store its files in {preferred_folder}; set RAY_TMPDIR to a writable folder whose path has at "
+        f"most {MAX_SOCKET_PATH_BYTES - len(_SOCKET_PATH_SUFFIX) - len('/ray')} characters"
     )
 
 
@@ -222,9 +223,9 @@ def _refuse_dead_address(address: str) -> None:
         return
     if dialled_host != host and _probe_port(host, int(port)) is None:
         raise UserError(
-            f"Ray cannot use {address}: it dials this machine's address {dialled_host} instead, and port {port} is "
-            f"open only on {host}; a run cannot join through an ssh tunnel, so start it on a node of the cluster, or "
-            "with: ray job submit"
+            f"Ray cannot use {address}: it connects to this machine's address {dialled_host} instead, and port {port} "
+            f"is open only on {host}; a run cannot join through an ssh tunnel, so start it on a node of the cluster, "
+            "or with: ray job submit"
         )
     raise _make_no_cluster_error(address, error)
 

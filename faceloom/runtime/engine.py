@@ -101,7 +101,7 @@ _UNREACHABLE_TIMEOUT_S = 120.0
 """How long a worker may be unreachable before its node counts as lost."""
 _FINAL_WRITE_TIMEOUT_S = 30.0
 """How long an engine that is stopping waits for the blocks that are being written."""
-_LOADING_MESSAGE = "it is loading its models, or other jobs use the cluster"
+_LOADING_MESSAGE = "it is loading its models, or other jobs are using the cluster"
 
 ItemT_contra = TypeVar("ItemT_contra", contravariant=True)
 
@@ -541,7 +541,7 @@ class Engine(Generic[ItemT, ResultT]):
             patience_s = _STARVED_S if shortage else _LOADING_TIMEOUT_S
             if donor is not None and donor.living > 1 and now - starved_since >= patience_s:
                 logger.warning(
-                    "stopping a %s worker to make room for a %s worker: %s", donor.spec.name, name, wait_reason
+                    "stopping a %s worker to free resources for a %s worker: %s", donor.spec.name, name, wait_reason
                 )
                 donor.resize(donor.living - 1)
                 self._starved_since[name] = now
@@ -718,7 +718,7 @@ class Engine(Generic[ItemT, ResultT]):
         # An item's outcome is counted when its part 0 is decided, so take that count back.
         if 0 in job.case.results:
             self._progress.outcomes[self._label(job.case)] -= 1
-        self._record_retry(job, self._pools[0], "its payload was lost")
+        self._record_retry(job, self._pools[0], "its intermediate result was lost")
         self._pools[0].queue.appendleft(Job(job.block, job.block.restart(job.case)))
 
     def _handle_liveness_reply(self, pool: Pool[ItemT, ResultT], ref: ray.ObjectRef) -> None:
@@ -771,7 +771,7 @@ class Engine(Generic[ItemT, ResultT]):
         assert job is not None
         self._progress.losses[f"{pool_name}: {error}"] += 1
         logger.warning(
-            "the %s worker of %s was lost (%s): %s",
+            "the %s worker for %s was lost (%s): %s",
             pool_name,
             self._procedure.name(job.case.item),
             error,
@@ -790,8 +790,8 @@ class Engine(Generic[ItemT, ResultT]):
             if len(job.failed_on) >= _GPU_FAULTS:
                 ray.kill(worker.actor)
                 raise UserError(
-                    f"GPUs have failed {_GPU_FAULTS} times on {self._procedure.name(job.case.item)} ({message}); fix the "
-                    "cause or leave it out, then run the same command again"
+                    f"GPUs have failed {_GPU_FAULTS} times on {self._procedure.name(job.case.item)} ({message}); fix "
+                    "the cause or remove that input, then run the same command again"
                 )
         elif error == "NodeLost" and job.nodes < _MAX_EXCUSED_NODE_LOSSES:
             job.nodes += 1  # Beyond this limit, the item itself may be what brings nodes down.

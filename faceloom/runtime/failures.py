@@ -71,7 +71,7 @@ class Loss:
             remedies: Advice for the user, keyed by error. The key ``""`` is required, and covers all other errors.
         """
         cause = {
-            "DeadlineExceeded": "it missed its deadline",
+            "DeadlineExceeded": "it exceeded its time limit",
             "MemoryLimitError": "it exceeded its memory limit",
             "OutOfMemoryError": "it ran out of memory",
             "WorkerDied": "its process died",

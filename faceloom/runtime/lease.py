@@ -174,13 +174,13 @@ class Lease:
                 self._retry_during_outage(self._renew_if_needed)
             except Exception as error:  # every fsspec backend has exceptions of its own
                 raise UserError(
-                    f"cannot renew {self.path} ({error}), so another driver may take over; fix this, then run the same "
-                    "command again"
+                    f"cannot renew {self.path} ({error}), so another run may take over the output; fix this, then run "
+                    "the same command again"
                 ) from None
         if self._taken_over_by is not None:
             raise UserError(
                 f"this run did not renew {self.path} in time, and the output was taken over by {self._taken_over_by}; "
-                "see faceloom status for how far that run has got"
+                "run faceloom status to see the progress of that run"
             )
 
     def _is_in_doubt(self) -> bool:
@@ -283,9 +283,9 @@ class Lease:
                     watch_began_at = min(watch_began_at, last_renewal)
                     continue
                 logger.warning(
-                    "%s belongs to %s; waiting up to %.0f s to see whether that driver is still running",
+                    "%s is held by %s; waiting up to %.0f s to see whether that process is still running",
                     self.path,
-                    holder or "an unknown driver",
+                    holder or "an unknown process",
                     self._expiry_s,
                 )
             time.sleep(self._renew_s / 10)
@@ -300,11 +300,11 @@ class Lease:
 
     def _tell_of_takeover(self, holder: Holder | None) -> None:
         """Warn that the lease is being taken over from a dead driver."""
-        logger.warning("taking over %s from a dead driver: %s", self.path, holder or "unknown")
+        logger.warning("taking over %s from a process that is no longer running: %s", self.path, holder or "unknown")
 
     def _raise_in_use(self, holder: Holder | None) -> NoReturn:
         """Raise the :class:`UserError` that says who holds the lease."""
-        holder_text = str(holder) if holder is not None else "another driver"
+        holder_text = str(holder) if holder is not None else "another process"
         stop_advice = f"stop it there (kill {holder.pid})" if holder is not None else "stop it"
         raise UserError(
             f"{self.path.parent} is in use: {holder_text}; let it finish, or {stop_advice}, then run the same command again"
@@ -354,9 +354,9 @@ class Lease:
                     # After a long silence, a missing file may have been taken over and then released. Otherwise, it is
                     # simply written again.
                     if content is None and self._is_in_doubt():
-                        self._taken_over_by = "a driver that has ended since"
+                        self._taken_over_by = "a process that has since ended"
                     elif content is not None and token_of(content) != self._me.token:
-                        self._taken_over_by = parse(content) or "an unknown driver"
+                        self._taken_over_by = parse(content) or "an unknown process"
                     else:
                         renewed_holder = replace(self._me, renewed_at=time.time(), renewals=self._me.renewals + 1)
                         if self._write(

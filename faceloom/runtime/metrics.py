@@ -41,37 +41,42 @@ class Metric:
         return f"ray_{self.name}{'_total' if self.kind == 'counter' else ''}"
 
 
-CLIPS = Metric("faceloom_clips", "counter", "Clips decided, by outcome and by rule or error", ("outcome", "because"))
-DEATHS = Metric("faceloom_worker_deaths", "counter", "Workers lost while working on a clip", ("stage", "cause"))
+CLIPS = Metric(
+    "faceloom_clips", "counter", "Items processed, by outcome and by rule name or error", ("outcome", "because")
+)
+DEATHS = Metric("faceloom_worker_deaths", "counter", "Workers lost while processing an item", ("stage", "cause"))
 RETRIES = Metric(
-    "faceloom_retries", "counter", "Clips tried again on another worker, and sources fetched again", ("stage",)
+    "faceloom_retries",
+    "counter",
+    "Items retried on another worker, and repeated downloads of source videos",
+    ("stage",),
 )
 RECYCLED = Metric(
-    "faceloom_workers_recycled", "counter", "Workers replaced after many clips or for using too much memory", ("stage",)
+    "faceloom_workers_recycled", "counter", "Workers replaced after many items or for using too much memory", ("stage",)
 )
 BLOCKS = Metric("faceloom_blocks_committed", "counter", "Blocks committed")
 BYTES = Metric("faceloom_shard_bytes", "counter", "Bytes in the shards of committed blocks")
-SOURCE_S = Metric("faceloom_source_seconds", "counter", "Seconds of source footage in the decided clips")
+SOURCE_S = Metric("faceloom_source_seconds", "counter", "Seconds of source footage in the processed videos")
 # For a histogram, Ray's endpoint reports buckets, and a sum that it computes from their midpoints. This counter is exact.
 BUSY_S = Metric("faceloom_busy_seconds", "counter", "Seconds that workers spent in each step", ("step",))
 STEP_S = Metric(
     "faceloom_step_seconds",
     "histogram",
-    "Seconds that a clip spent in each step",
+    "Seconds that an item spent in each step",
     ("step",),
     (0.01, 0.03, 0.1, 0.3, 1, 3, 10, 30, 100, 300, 1000),
 )
-ALL = Metric("faceloom_clips_all", "gauge", "Clips to decide in total, including those that earlier runs decided")
-DECIDED = Metric("faceloom_clips_decided", "gauge", "Clips decided by this run and by earlier ones")
-IN_WORK = Metric("faceloom_in_work", "gauge", "Clips that workers are processing now", ("stage",))
+ALL = Metric("faceloom_clips_all", "gauge", "Total number of items to process, including those from earlier runs")
+DECIDED = Metric("faceloom_clips_decided", "gauge", "Items processed by this run and by earlier ones")
+IN_WORK = Metric("faceloom_in_work", "gauge", "Items that workers are processing now", ("stage",))
 WORKERS = Metric("faceloom_workers", "gauge", "Workers in each pool", ("stage",))
 WAITING = Metric(
     "faceloom_waiting",
     "gauge",
-    "1 if the pool has clips to process but no worker can start, or starting is slow",
+    "1 if the pool has items to process but no worker can start, or starting is slow",
     ("stage",),
 )
-OLDEST_S = Metric("faceloom_oldest_seconds", "gauge", "Seconds that the longest-running clip has been with its worker")
+OLDEST_S = Metric("faceloom_oldest_seconds", "gauge", "Seconds that the longest-running item has been with its worker")
 OPEN = Metric("faceloom_blocks_open", "gauge", "Blocks started but not yet committed")
 
 METRICS = (

@@ -400,7 +400,7 @@ class Pool(Generic[ItemT, ResultT]):
         if verdict.worn or worker.served >= (self.spec.recycle_after or math.inf):
             self._close([worker])
             self.recycled += 1
-            cause = "it uses too much memory" if verdict.worn else f"it has processed {worker.served} clips"
+            cause = "it uses too much memory" if verdict.worn else f"it has processed {worker.served} items"
             name = self.spec.name
             logger.info("replacing a %s worker: %s", name, cause, extra={"stage": name, "cause": cause})
             self.replace(worker, None)
@@ -428,9 +428,9 @@ class Pool(Generic[ItemT, ResultT]):
         self._num_consecutive_failures += 1
         if self._num_consecutive_failures >= _MAX_CONSECUTIVE_FAILURES:
             raise UserError(
-                f"the last {_MAX_CONSECUTIVE_FAILURES} items all failed in {suspicion}; "
-                "they are probably not the problem: fix the cause, "
-                "which `faceloom doctor` may name, and run the same command again; give `build` or `curate` --retry-failed"
+                f"the last {_MAX_CONSECUTIVE_FAILURES} items all failed in {suspicion}; the inputs are probably not "
+                "the cause: run `faceloom doctor`, fix the problem, and run the same command again; with `build` or "
+                "`curate`, add --retry-failed"
             )
 
     def suspect_gpu(self, worker: Worker[ItemT, ResultT], told: str, *, certain: bool) -> None:
@@ -615,8 +615,8 @@ class Pool(Generic[ItemT, ResultT]):
         }
         if not self.living and sum(len(gpu.ids) for gpu in bad_gpus if gpu) >= sum(num_gpus_by_node.values()):
             raise _CannotStaff(
-                f"the {self.spec.name} pool has no GPU left: {self.gpus.fault}; fix it, or if it is full, end other "
-                "programs or use fewer workers; then run the same command again"
+                f"the {self.spec.name} pool has no GPU left: {self.gpus.fault}; fix the GPU or, if it is out of "
+                "memory, stop other programs or use fewer workers; then run the same command again"
             )
 
     def _close(self, workers: list[Worker[ItemT, ResultT]]) -> None:

@@ -30,6 +30,10 @@ _RECENT_WINDOW_S = 300.0
 _MIN_SAMPLE_INTERVAL_S = 1.0
 _MAX_LISTED_REASONS = 3
 _LINE_WIDTH = 100
+_DEFAULT_NOUN = "video"
+"""The word for the items of curation, which are the rows of its manifest."""
+_OUTCOME_NAMES = {"left out": "excluded"}
+"""The display names of the outcomes that have another key in JSON and metrics."""
 _SLOW_CLIP_S = 300.0
 """A plain summary names the slowest clip once it has been running for this long."""
 
@@ -124,6 +128,8 @@ class Progress:
     _footage_pace: Pace = field(default_factory=Pace)
     _pool_names: dict[str, str] = field(default_factory=dict)
     """Display names for pools, which :func:`describe` uses. A pool's key in JSON and metrics stays the same."""
+    _noun: str = _DEFAULT_NOUN
+    """The word for one item in progress lines. The keys in JSON and metrics say "clips" for every kind of item."""
 
     def state(self) -> "State":
         """Return the progress as JSON values."""
@@ -156,6 +162,8 @@ class Progress:
         }
         if self._pool_names:
             state["pool_names"] = self._pool_names
+        if self._noun != _DEFAULT_NOUN:
+            state["noun"] = self._noun
         if self._footage_s:
             state["footage_s"] = self._footage_s
             state["decided_s"] = self._decided_s
@@ -195,6 +203,7 @@ class State(TypedDict):
     footage_s: NotRequired[float]
     decided_s: NotRequired[float]
     pool_names: NotRequired[dict[str, str]]
+    noun: NotRequired[str]
 
 
 def read_state(value: object) -> State | None:
@@ -255,7 +264,7 @@ def _summarise(doing: str, state: State) -> list[str]:
     """Return a one-line summary for a log, and further lines only for problems. ``faceloom status`` shows the rest."""
     left_s = state["left_s"]
     oldest = state["oldest"]
-    line = f"{doing}: {state['decided']} of {pluralize(state['clips'], 'clip')}"
+    line = f"{doing}: {state['decided']} of {pluralize(state['clips'], _get_noun(state))}"
 
     # Append the following parts in order, skipping any that would make the line too long. The list of reasons, which
     # follows the semicolon in the outcomes, is left out.
@@ -275,6 +284,11 @@ def _summarise(doing: str, state: State) -> list[str]:
     if oldest and oldest["seconds"] >= _SLOW_CLIP_S:
         troubles.append(_format_slowest(oldest))
     return [line, *(f"  {part}" for trouble in troubles for part in textwrap.wrap(trouble, _LINE_WIDTH - 2))]
+
+
+def _get_noun(state: State) -> str:
+    """Return the word for one of the items that the run processes."""
+    return state.get("noun", _DEFAULT_NOUN)
 
 
 def _list_waiting(state: State) -> list[str]:
@@ -316,18 +330,20 @@ def _format_pace(state: State) -> str:
     left_s = state["left_s"]
     if recent is None or overall is None:
         return ""
-    parts = [_format_rate(recent)]
-    if _format_rate(recent) != _format_rate(overall):
-        parts[0] += f" ({_format_rate(overall)} since the start)"
+    recent_text = _format_rate(recent, _get_noun(state))
+    overall_text = _format_rate(overall, _get_noun(state))
+    parts = [recent_text]
+    if recent_text != overall_text:
+        parts[0] += f" ({overall_text} since the start)"
     if left_s:
         parts.append(f"{duration(left_s)} left")
     return ", ".join(parts)
 
 
-def _format_rate(clips_per_s: float) -> str:
-    """Format a rate in clips per second, or per minute if it is between 0 and 1 per second."""
+def _format_rate(clips_per_s: float, noun: str) -> str:
+    """Format a rate in items per second, or per minute if it is between 0 and 1 per second."""
     rate, unit = (clips_per_s, "s") if clips_per_s >= 1 or not clips_per_s else (60 * clips_per_s, "min")
-    return f"{rate:.3g} clips/{unit}"
+    return f"{rate:.3g} {noun}s/{unit}"
 
 
 def _format_outcomes(outcomes: Mapping[str, int]) -> str:
@@ -336,7 +352,9 @@ def _format_outcomes(outcomes: Mapping[str, int]) -> str:
     for label, count in outcomes.items():
         kinds[label.partition(":")[0]] += count
     order = [kind for kind in ("kept", "encoded", "rejected", "failed") if kind in kinds]
-    text = ", ".join(f"{kinds[kind]} {kind}" for kind in [*order, *sorted(kinds.keys() - order)])
+    text = ", ".join(
+        f"{kinds[kind]} {_OUTCOME_NAMES.get(kind, kind)}" for kind in [*order, *sorted(kinds.keys() - order)]
+    )
     reasons = [f"{label.partition(': ')[2]} {count}" for label, count in outcomes.items() if ": " in label]
     if reasons:
         text += f"; main reasons: {', '.join(reasons[:_MAX_LISTED_REASONS])}"

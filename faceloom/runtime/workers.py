@@ -13,11 +13,13 @@ class PoolConfig(Section):
     """A pool of workers."""
 
     workers: int = Field(0, ge=0)
-    """0: as many as fit into the cluster, also when nodes join or leave. Any other number is requested and waited for."""
+    """Number of workers. 0 uses as many as fit into the cluster, and adapts when nodes join or leave. With any other
+    number, the run requests that many workers and waits for them.
+    """
     cpus: float = Field(1.0, gt=0)
     """CPUs that Ray reserves for each worker."""
     deadline_s: float = Field(3600.0, gt=0)
-    """Seconds that one item may take. If it takes longer, its worker is killed; the second time, the item has failed."""
+    """Time limit for one item, in seconds. A worker that exceeds it is killed, and the item is retried once."""
 
     @property
     def needs(self) -> dict[str, float]:
@@ -33,7 +35,7 @@ class WorkersConfig(PoolConfig):
     threads: int = Field(1, ge=1)
     """Torch threads in each worker. On a CPU, the last bits of the results depend on this number."""
     wait_s: float = Field(900.0, gt=0)
-    """Seconds without any worker after which the run ends."""
+    """The run stops with an error if it has had no worker for this many seconds."""
 
     @property
     def needs(self) -> dict[str, float]:

@@ -46,10 +46,10 @@ def test_a_plain_build_measures_and_only_an_export_with_audio_judges(tmp_path):
     assert reasons[0] is None
     assert all(word in reason for word, reason in zip(("little", "still", "match", "sync"), reasons[1:], strict=True))
     assert "not checked" not in told
-    assert "no words" not in told
+    assert "no transcript" not in told
     reasons, told = exported(dataset, "musubi")
     assert reasons == [None] * 5
-    assert "no words" not in told
+    assert "no transcript" not in told
 
 
 def test_audio_that_was_shifted_is_in_sync(tmp_path):
@@ -63,7 +63,7 @@ def test_audio_that_was_shifted_is_in_sync(tmp_path):
     [
         ("sound.measure=false", "sync;"),
         ("sound.min_speech_share=0.05 sound.fix_sync=false", "sync;"),
-        ("character.each=false", "sync or for people who speak at once;"),
+        ("character.each=false", "sync or for overlapping speech;"),
     ],
 )
 def test_other_datasets_keep_their_clips_and_are_told_what_they_lack(tmp_path, setting, unchecked):
@@ -71,7 +71,7 @@ def test_other_datasets_keep_their_clips_and_are_told_what_they_lack(tmp_path, s
     reasons, told = exported(dataset, "ltx2", ["a person. No one speaks."])
     assert reasons == [None] * 5
     assert f"not checked for {unchecked}" in told
-    assert f"no words in 4 of 5 prompts; run `faceloom measure {dataset} --measure transcript`" in told
+    assert f"no transcript in 4 of 5 prompts; run `faceloom measure {dataset} --measure transcript`" in told
 
 
 @pytest.mark.parametrize(
@@ -86,14 +86,14 @@ def test_prompts_without_words_are_counted_and_a_better_model_is_named(tmp_path,
     record = DatasetRecord.load(dataset)
     record.model_copy(update={"config": record.config | {"measures": {"transcript": settings}}}).save(dataset)
     _, told = exported(dataset, "ltx2", ['a person. The person says in Chinese: "你好"'])
-    assert "no words in 4 of 5 prompts; their speech was not understood" in told
+    assert "no transcript in 4 of 5 prompts; the speech was not recognised" in told
     assert advice in told
     assert ("traditional characters for 1 prompt;" in told) == (not settings)
 
 
 def test_the_reasons_add_up_and_numbers_do_not_split_them():
     lines = list(_format_reason_lines(Counter({"lasts 2.7 s": 2, "lasts 3 s": 1} | dict.fromkeys("abcdefghijk", 2))))
-    assert (lines[0], lines[-1]) == ("3 × lasts 2.7 s, or the like", "4 for 2 other reasons")
+    assert (lines[0], lines[-1]) == ("3 × lasts 2.7 s (or similar)", "4 for 2 other reasons")
 
 
 def test_a_later_transcript_skips_the_samples_with_another_voice(tmp_path, monkeypatch):

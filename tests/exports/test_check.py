@@ -90,22 +90,34 @@ def test_a_folder_in_order_passes_and_a_missing_video_is_named(tmp_path, mine, t
 @pytest.mark.parametrize(
     ("trainer", "change", "told"),
     [
-        ("diffsynth", {"video": "gone.mp4"}, "gone.mp4 does not exist: the trainer stops when this row comes up"),
+        ("diffsynth", {"video": "gone.mp4"}, "gone.mp4 does not exist: the trainer stops when it reaches this row"),
         ("diffsynth", {"video": "a\0.mp4"}, "null byte: the trainer stops"),
-        ("diffsynth", {"video": "https://example.org/a.mp4"}, "video is a web address"),
+        ("diffsynth", {"video": "https://example.org/a.mp4"}, "video is a URL"),
         ("diffsynth", {"prompt": None}, "prompt is null"),
-        ("diffsynth", {"prompt": " "}, "prompt is empty: the trainer uses it without a text"),
+        ("diffsynth", {"prompt": " "}, "prompt is empty: the trainer uses it without a caption"),
         (
             "diffsynth",
             {"video": "slow.mp4"},
-            "video has 12 frames per second, not 16: the trainer learns the wrong speed",
+            "video has 12 fps instead of 16: the trainer learns the wrong speed",
         ),
         ("diffsynth", {"video": "uneven.mp4"}, "video has a variable frame rate"),
-        ("diffsynth", {"video": "short.mp4"}, "video has 8 frames, not 9: the trainer uses fewer frames"),
-        ("diffsynth:s2v", {"s2v_pose_video": "short.mp4"}, "s2v_pose_video has 8 frames, not 9: the trainer pairs"),
-        ("diffsynth:s2v", {"input_audio": "short.wav"}, "input_audio lasts 0.25 s, not 0.50: the trainer adds silence"),
+        ("diffsynth", {"video": "short.mp4"}, "video has 8 frames, but needs 9: the trainer trains on fewer frames"),
+        (
+            "diffsynth:s2v",
+            {"s2v_pose_video": "short.mp4"},
+            "s2v_pose_video has 8 frames, but needs 9: the trainer pairs",
+        ),
+        (
+            "diffsynth:s2v",
+            {"input_audio": "short.wav"},
+            "input_audio lasts 0.25 s, but needs 0.50 s: the trainer pads it with silence",
+        ),
         ("diffsynth:s2v", {"input_audio": "a.mp4"}, "a.mp4 has no audio"),
-        ("diffsynth:animate2", {"animate2_reference_video": "short.mp4"}, "has 8 frames, not 9: the trainer pairs"),
+        (
+            "diffsynth:animate2",
+            {"animate2_reference_video": "short.mp4"},
+            "has 8 frames, but needs 9: the trainer pairs",
+        ),
         (
             "diffsynth:animate2",
             {"animate2_reference_video": "copy.mp4"},
@@ -113,28 +125,36 @@ def test_a_folder_in_order_passes_and_a_missing_video_is_named(tmp_path, mine, t
         ),
         ("diffsynth:animate2", {"animate2_prompt_ref": ...}, "animate2_prompt_ref missing"),
         ("nemo:wan-animate2", {"driving_video": "a.mp4"}, "driving_video is the video itself"),
-        ("nemo:wan-animate2", {"driving_video": "slow.mp4"}, "has 12 frames per second, not 24: the trainer shows"),
+        ("nemo:wan-animate2", {"driving_video": "slow.mp4"}, "has 12 fps instead of 24: the trainer repeats frames"),
         ("nemo:wan-animate2", {"driving_video": "quick.mp4"}, None),
-        ("nemo:wan-animate2", {"driving_video": "cut.mp4"}, "has 9 frames, not 17: the trainer repeats its last frame"),
+        (
+            "nemo:wan-animate2",
+            {"driving_video": "cut.mp4"},
+            "has 9 frames, but needs 17: the trainer repeats its last frame",
+        ),
         (
             "nemo:wan-animate2",
             {"driving_video": "square.mp4"},
-            "is 48x48, the video 48x32: the trainer adds black bars",
+            "is 48x48, but the video is 48x32: the trainer adds black bars",
         ),
         ("videox-fun", {"type": None}, 'type is not "video": the trainer treats it as an image, and hangs'),
-        ("videox-fun", {"width": 64, "height": 96}, "width and height are 64x96, those of the video 48x32"),
-        ("videox-fun", {"text": ...}, "text missing: the trainer puts another row in its place"),
+        ("videox-fun", {"width": 64, "height": 96}, "width and height are 64x96, but the video is 48x32"),
+        ("videox-fun", {"text": ...}, "text missing: the trainer substitutes another row"),
         ("videox-fun:animate", {"control_file_path": ...}, "control_file_path missing"),
         ("videox-fun:animate", {"control_file_path": None, "face_file_path": None}, None),
         (
             "videox-fun:animate",
             {"file_path": "nine.mp4"},
-            "file_path has 9 frames, of which the middle 7 are used, not 12",
+            "file_path has 9 frames, of which the middle 7 are used, but needs 12",
         ),
-        ("videox-fun:animate", {"face_file_path": "nine.mp4"}, "face_file_path has 9 frames, not 12"),
-        ("videox-fun:animate", {"ref_file_path": "tall.png"}, "ref_file_path is 32x48, the video 48x32"),
+        ("videox-fun:animate", {"face_file_path": "nine.mp4"}, "face_file_path has 9 frames, but needs 12"),
+        ("videox-fun:animate", {"ref_file_path": "tall.png"}, "ref_file_path is 32x48, but the video is 48x32"),
         ("videox-fun:s2v", {"control_file_path": None}, "control_file_path is null"),
-        ("videox-fun:s2v", {"audio_path": "short.wav"}, "audio_path lasts 0.25 s, not 0.44: the trainer puts another"),
+        (
+            "videox-fun:s2v",
+            {"audio_path": "short.wav"},
+            "audio_path lasts 0.25 s, but needs 0.44 s: the trainer substitutes",
+        ),
     ],
 )
 def test_one_mistake_in_a_list_is_named_with_what_the_trainer_does(tmp_path, mine, trainer, change, told):
@@ -169,15 +189,23 @@ def test_one_mistake_in_a_list_is_named_with_what_the_trainer_does(tmp_path, min
         (
             "metadata.jsonl",
             b'{"video": "a.mp4", "prompt": "x"}\n\n',
-            {"row 2": "an empty line: the trainer stops at its"},
+            {"row 2": "an empty line: the trainer stops at start-up"},
         ),
         ("metadata.jsonl", b'{"video": "a.mp4", "prompt": "x"}\n', {}),
         ("metadata.jsonl", b"[1]\n{\n", {"row 1": "not a JSON object", "row 2": "not JSON"}),
         ("metadata.csv", b"video,prompt\na.mp4,x\n\n", {}),
         ("metadata.csv", codecs.BOM_UTF8 + b"video,prompt\na.mp4,x\n", {}),
-        ("metadata.csv", b"video,prompt\na.mp4,NA\n", {"row 1, a.mp4": "prompt is null (in CSV, so are NA and None)"}),
+        (
+            "metadata.csv",
+            b"video,prompt\na.mp4,NA\n",
+            {"row 1, a.mp4": "prompt is null (in a CSV file, NA and None also count as null)"},
+        ),
         ("metadata.csv", b"video,prompt\na.mp4,a man, talking\n", {"row 1": "has 3 cells, but the first line has 2"}),
-        ("metadata.csv", b"video;prompt\na.mp4;x\n", {"metadata.csv": "has no column video, prompt between commas"}),
+        (
+            "metadata.csv",
+            b"video;prompt\na.mp4;x\n",
+            {"metadata.csv": "has no column video, prompt in its comma-separated header"},
+        ),
         ("metadata.csv", b"video,prompt\na.mp4,caf\xe9\n", {"row 1": "is not in UTF-8"}),
         (
             "metadata.json",
@@ -206,11 +234,11 @@ def test_a_list_that_the_trainer_cannot_read_is_named(tmp_path, mine):
     mine("videox-fun:s2v")
     (tmp_path / "metadata.json").rename(tmp_path / "rows.csv")
     assert (
-        "is no .json file: the trainer stops at its start"
+        "is not a .json file: the trainer stops at start-up"
         in faults(tmp_path / "rows.csv", "videox-fun:s2v")["rows.csv"]
     )
     (tmp_path / "other.jsonl").touch()
-    with pytest.raises(UserError, match=r"several lists \(other.jsonl, rows.csv\); give the file"):
+    with pytest.raises(UserError, match=r"several lists \(other.jsonl, rows.csv\); pass the file"):
         faults(tmp_path, "diffsynth")
 
 
@@ -224,11 +252,11 @@ def test_rows_of_a_long_list_in_one_line_are_those_of_json(tmp_path, mine):
 @pytest.mark.parametrize(
     ("trainer", "caption", "told"),
     [
-        ("nemo", None, "has no caption file b.json: the trainer uses it with the file's name as its text"),
+        ("nemo", None, "has no caption file b.json: the trainer uses the file name"),
         ("nemo", '{"text": "a man"}', 'b.json has no "caption"'),
-        ("nemo", '{"caption": ""}', "caption is empty: the trainer uses it with the file's name"),
+        ("nemo", '{"caption": ""}', "caption is empty: the trainer uses the file name"),
         ("musubi", None, "has no caption file b.txt: the trainer stops"),
-        ("musubi", " ", "caption is empty: the trainer uses it without a text"),
+        ("musubi", " ", "caption is empty: the trainer uses it without a caption"),
     ],
 )
 def test_a_video_without_a_caption_beside_it(tmp_path, mine, trainer, caption, told):
@@ -243,9 +271,12 @@ def test_a_video_without_a_caption_beside_it(tmp_path, mine, trainer, caption, t
 def test_a_trainer_that_spreads_frames_over_a_video_needs_their_very_number(tmp_path, mine):
     mine("nemo")
     video(tmp_path / "b.mp4", 13, 16)
-    assert "has 13 frames, not 9: the trainer spreads 9 over all of it" in faults(tmp_path, "nemo")["b.mp4"]
+    assert (
+        "has 13 frames instead of 9: the trainer samples 9 frames from the whole video"
+        in faults(tmp_path, "nemo")["b.mp4"]
+    )
     (tmp_path / "b.mp4").rename(tmp_path / "b.mpg")
-    assert faults(tmp_path, "nemo") == {"b.mpg": "is a .mpg file: the trainer leaves it out; convert it to MP4"}
+    assert faults(tmp_path, "nemo") == {"b.mpg": "is a .mpg file: the trainer skips it; convert it to MP4"}
 
 
 @pytest.mark.parametrize(
@@ -253,10 +284,10 @@ def test_a_trainer_that_spreads_frames_over_a_video_needs_their_very_number(tmp_
     [
         ("target_frames = [9]", 9, {}),
         ("target_frames = [9, 13]", 9, {}),
-        ("target_frames = [13]", 9, {"a.mp4": "has 9 frames, not 13", "b.mp4": "has 9 frames, not 13"}),
+        ("target_frames = [13]", 9, {"a.mp4": "has 9 frames, but needs 13", "b.mp4": "has 9 frames, but needs 13"}),
         ("target_frames = [9]\nsource_fps = 32.0", 17, {}),
-        ("target_frames = [9]\nsource_fps = 32.0", 16, {"b.mp4": "has 16 frames, not 17: the trainer leaves it out"}),
-        ("", 9, {"dataset.toml": "target_frames is missing: the trainer trains one frame of each video"}),
+        ("target_frames = [9]\nsource_fps = 32.0", 16, {"b.mp4": "has 16 frames, but needs 17: the trainer skips it"}),
+        ("", 9, {"dataset.toml": "target_frames is missing: the trainer trains on only one frame of each video"}),
         ("target_frames = [8]", 9, {"dataset.toml": "target_frames is [8]: the trainer rounds it down"}),
         ("target_frames = 9", 9, {"dataset.toml": "target_frames is 9: the trainer stops"}),
         ("target_frames = [9]\nsource_fps = 24", 9, {"dataset.toml": "source_fps is 24: the trainer stops"}),
@@ -313,7 +344,7 @@ def test_the_command_names_rows_and_exits_with_1(tmp_path, mine, run):
 
 def test_the_command_says_what_does_not_go_together(tmp_path, run):
     code, _, err = run("shards", "export", tmp_path, "--check", "--for", "nemo", "--out", tmp_path)
-    assert (code, "--check only reads a folder; leave out --out" in err) == (2, True)
+    assert (code, "--check only reads a folder and exports nothing; remove --out" in err) == (2, True)
     code, _, err = run("shards", "export", tmp_path, "--for", "nemo")
     assert (code, "--out is missing" in err) == (2, True)
 
@@ -324,7 +355,10 @@ def test_all_reference_pictures_must_have_one_shape(tmp_path, mine):
     rows[1]["reference_image"] = "tall.png"
     save(tmp_path, rows, "triplets.jsonl")
     (told,) = faults(tmp_path, "nemo:wan-animate2").values()
-    assert "reference_image has the shape of 416x624, that of row 1 624x416: the trainer stops at its start" in told
+    assert (
+        "reference_image has the aspect ratio 416x624, but that of row 1 has 624x416: the trainer stops at start-up"
+        in told
+    )
 
 
 @pytest.mark.parametrize(

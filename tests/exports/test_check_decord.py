@@ -49,7 +49,7 @@ def test_decord_finds_what_headers_do_not_show(folder, capfd):
     assert set(told) == BAD
     assert told["trimmed.mp4"].startswith("file_path: decord counts 40 frames, but players show 35")
     # On a busy machine, decord crashes on this file about once in 300 times.
-    verdicts = "cannot decode it: the trainer puts another row in its place", "decord crashes: the trainer may crash"
+    verdicts = "cannot decode it: the trainer substitutes another row", "decord crashes: the trainer may crash"
     assert any(each in told["damaged.mp4"] for each in verdicts)
     assert all("learns from the wrong frames" in told[name] for name in ("a.avi", "a.ts"))
     assert set(multiprocessing.active_children()) <= before

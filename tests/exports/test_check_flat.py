@@ -53,25 +53,25 @@ def test_an_export_passes_and_a_damaged_video_is_named(tmp_path, trainer):
 @pytest.mark.parametrize(
     ("trainer", "made", "words"),
     [
-        ("ltx2", {"heard": 0}, "video has no audio: the trainer leaves it out"),
-        ("ltx2", {"heard": 0.5}, "s, not 0.38: the trainer adds silence"),
-        ("ltx2", {"sound_start": 12000}, "s after its frames: the trainer begins both together"),
-        ("ltx2", {"frames": 8}, "has 8 frames, not 9"),
+        ("ltx2", {"heard": 0}, "video has no audio: the trainer skips it"),
+        ("ltx2", {"heard": 0.5}, "s, but needs 0.38 s: the trainer pads it with silence"),
+        ("ltx2", {"sound_start": 12000}, "s after its first frame: the trainer ignores the offset"),
+        ("ltx2", {"frames": 8}, "has 8 frames, but needs 9"),
         ("ltx2", {"fps": 30}, None),
         ("ltx2", {"heard": 2}, None),
-        ("musubi:h3", {"heard": 0}, "no audio: the trainer trains on its frames alone"),
-        ("musubi:h3", {"heard": 0.9}, "not 5.17: the trainer stops"),
-        ("musubi:h3", {"fps": 30}, "has 124 frames, not 155: the trainer leaves it out"),
+        ("musubi:h3", {"heard": 0}, "no audio: the trainer trains on it without audio"),
+        ("musubi:h3", {"heard": 0.9}, "needs 5.17 s: the trainer stops"),
+        ("musubi:h3", {"fps": 30}, "has 124 frames, but needs 155: the trainer skips it"),
         ("musubi:h3", {"fps": 30, "frames": 155}, None),
-        ("ai-toolkit", {"frames": 18}, "spreads 9 over all of it, too fast"),
-        ("ai-toolkit", {"frames": 5}, "stretches it, too slow"),
+        ("ai-toolkit", {"frames": 18}, "samples 9 frames from the whole video"),
+        ("ai-toolkit", {"frames": 5}, "slow motion"),
         ("ai-toolkit", {"frames": 17, "fps": 32}, None),
-        ("ai-toolkit:ltx2", {"heard": 0.5}, "stretches it, out of sync"),
-        ("diffusion-pipe", {"fps": 32, "frames": 17}, "has 17 frames, not 18: the trainer leaves it out"),
+        ("ai-toolkit:ltx2", {"heard": 0.5}, "stretches the audio"),
+        ("diffusion-pipe", {"fps": 32, "frames": 17}, "has 17 frames, but needs 18: the trainer skips it"),
         ("diffusion-pipe", {"fps": 32, "frames": 18}, None),
-        ("diffusion-pipe", {"fps": 8}, "shows frames twice"),
-        ("diffusion-pipe", {"size": (128, 64)}, "is 128x64, its bucket 96x64: the trainer cuts off 25 %"),
-        ("diffusion-pipe", {"size": (48, 32)}, "enlarges it 2.0 times"),
+        ("diffusion-pipe", {"fps": 8}, "repeats frames"),
+        ("diffusion-pipe", {"size": (128, 64)}, "is 128x64, but its bucket is 96x64: the trainer crops off 25 %"),
+        ("diffusion-pipe", {"size": (48, 32)}, "upscales it 2.0 times"),
         ("diffusion-pipe", {"size": (192, 128)}, None),
     ],
 )
@@ -87,18 +87,18 @@ def test_an_audio_file_wins_over_the_track(tmp_path):
     first = folder(tmp_path, "musubi:h3")
     sound(first.with_suffix(".wav"), 124 / 24)
     (fault,) = told(tmp_path, "musubi:h3")
-    assert "a.wav lies beside it: the trainer takes that file instead" in fault
+    assert "a.wav is next to it: the trainer uses that file instead" in fault
     video(first, 124, 24, heard=0)
     assert not told(tmp_path, "musubi:h3")
     shutil.copy(first.with_suffix(".wav"), first.with_suffix(".FLAC"))
-    assert "a.FLAC and a.wav lie beside it: the trainer stops" in told(tmp_path, "musubi:h3")[0]
+    assert "a.FLAC and a.wav are both next to it: the trainer stops" in told(tmp_path, "musubi:h3")[0]
 
 
 def test_ltx2_ignores_rotation_and_takes_other_columns(tmp_path):
     first = folder(tmp_path, "ltx2")
     videos.rotate(first, 90)
     (fault,) = told(tmp_path, "ltx2")
-    assert "turns it by 90°" in fault
+    assert "rotation tag of 90°" in fault
     video(first, 9, 24, heard=0)
     sound(tmp_path / "long.wav", 1)
     sound(tmp_path / "short.wav", 0.2)
@@ -135,11 +135,11 @@ def test_one_file_of_captions_displaces_the_others(tmp_path):
 @pytest.mark.parametrize(
     ("change", "frames", "words"),
     [
-        ({"num_frames": 1}, 9, "reads no videos there"),
+        ({"num_frames": 1}, 9, "ignores the videos"),
         ({"do_audio": False}, 9, "do_audio is off"),
-        ({"fps": 16}, 9, "write fps: 24"),
+        ({"fps": 16}, 9, "set fps: 24"),
         ({"folder_path": "gone"}, 9, "gone does not exist"),
-        ({"num_frames": "many"}, 9, "is not a configuration of ai-toolkit"),
+        ({"num_frames": "many"}, 9, "is not a valid ai-toolkit configuration"),
         ({"auto_frame_count": True}, 20, None),
         ({"shrink_video_to_frames": False}, 20, None),
     ],
@@ -158,15 +158,18 @@ def test_the_configuration_of_ai_toolkit(tmp_path, change, frames, words):
     ("settings", "words"),
     [
         ("resolutions = [64]", ["has no bucket of more than one frame"]),
-        ("resolutions = [64]\nframe_buckets = [1, 9]", ["its bucket 64x64: the trainer cuts off 33 %"] * 2),
+        ("resolutions = [64]\nframe_buckets = [1, 9]", ["its bucket is 64x64: the trainer crops off 33 %"] * 2),
         ("resolutions = [[96, 64]]\nframe_buckets = [9]\nenable_ar_bucket = true\nar_buckets = [1.5, [2, 3]]", []),
         ("size_buckets = [[96, 64, 5], [64, 96, 8]]", ["has buckets of 8 frames"]),
-        ("size_buckets = [[96, 64, 9], [64, 96, 9]]", ["size_buckets are not in the order of their shapes"]),
-        ("size_buckets = [[96, 64, 9], [64, 96, 13]]", ["b.mp4: video is 64x96, its bucket 96x64"]),
-        ("size_buckets = [[64, 96, 9], [96, 64, 9], [96, 64, 5]]", ["size_buckets have a shape more than once"]),
+        ("size_buckets = [[96, 64, 9], [64, 96, 9]]", ["size_buckets are not sorted by aspect ratio"]),
+        ("size_buckets = [[96, 64, 9], [64, 96, 13]]", ["b.mp4: video is 64x96, but its bucket is 96x64"]),
+        (
+            "size_buckets = [[64, 96, 9], [96, 64, 9], [96, 64, 5]]",
+            ["size_buckets list an aspect ratio more than once"],
+        ),
         ("frame_buckets = [9]", ["has no resolutions"]),
         ("size_buckets = [[0, 64, 9]]", ["a bucket is empty"]),
-        ("size_buckets = [", ["is not a configuration of diffusion-pipe"]),
+        ("size_buckets = [", ["is not a valid diffusion-pipe configuration"]),
     ],
 )
 def test_the_configuration_of_diffusion_pipe(tmp_path, settings, words):
@@ -195,6 +198,6 @@ def test_points_are_optional_but_must_fit(tmp_path):
     np.save(tmp_path / "a.npy", np.zeros((9, 62, 3), np.float32))
     assert not told(tmp_path, "folder", 9)
     np.save(tmp_path / "a.npy", np.zeros((8, 62, 3), np.float32))
-    assert "points has the shape (8, 62, 3), the video 9 frames" in told(tmp_path, "folder", 9)[0]
+    assert "points has the shape (8, 62, 3), but the video has 9 frames" in told(tmp_path, "folder", 9)[0]
     (tmp_path / "a.npy").write_bytes(b"")
-    assert "is not a whole NumPy file" in told(tmp_path, "folder", 9)[0]
+    assert "is not a complete NumPy file" in told(tmp_path, "folder", 9)[0]

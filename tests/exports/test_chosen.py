@@ -57,7 +57,7 @@ def test_time_is_that_of_the_exported_clips_and_a_resume_takes_the_same(dataset)
     (plan.out / "chosen.parquet").unlink()
     assert planned(dataset, take="3s").chosen == plan.chosen
     for other in ({}, {"take": "3s", "seed": 1}):
-        with pytest.raises(UserError, match=r"holds another export: .* with --take 3s --seed 0"):
+        with pytest.raises(UserError, match=r"contains a different export: .* with --take 3s --seed 0"):
             planned(dataset, **other)
 
 

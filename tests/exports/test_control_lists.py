@@ -89,7 +89,7 @@ def test_check_finds_control_videos_that_do_not_fit_without_being_told_of_them(t
         "is 48x32": (9, fps, (48, 32)),
         "has 5 frames": (5, fps),
         "has 13 frames": (13, fps),
-        "12 frames per": (9, 12),
+        "12 fps": (9, 12),
     }
     for words, how in wrong.items():
         video(path, *how, heard=0)
@@ -121,7 +121,7 @@ def test_check_accepts_the_other_forms_that_trainers_read(tmp_path):
     assert told(out, "videox-fun") == []
     made(out := tmp_path / "ltx2", "ltx2")
     (out / "old.csv").write_text(f"media_path,ref_media_path,caption\nvideos/{A}.mp4,control/{B}.mp4,a man\n")
-    assert told(out / "old.csv", "ltx2") == ["ref_media_path is 64x96, the video 96x64"]
+    assert told(out / "old.csv", "ltx2") == ["ref_media_path is 64x96, but the video is 96x64"]
 
 
 def test_a_takedown_clears_every_cache_that_ltx2_trains_on(tmp_path):

@@ -52,7 +52,7 @@ def test_both_videos_of_a_pair_show_the_same_moments(tmp_path, trainer, rate):
     # Either video of a pair can be that of the dataset.
     pairs = ledger(tmp_path / "pairs.parquet", (other, tmp_path / "source.mp4"))
     (row,), told = export(dataset, tmp_path / "out", trainer, pairs=pairs)
-    assert "1 clip of 81 frames at 24 per second" in told
+    assert "1 clip of 81 frames at 24 fps" in told
     target = TARGETS[trainer]
     (fps, shown), (others_fps, driver) = (
         decoded(tmp_path / "out" / target.file(part, row["clip_id"])) for part in ("video", "driver")
@@ -103,7 +103,7 @@ def test_clips_of_one_video_take_its_pairs_in_turn_and_another_ledger_is_another
     ((_, kept),) = plan.blocks_left()
     assert [clip.driver.path[-5:] for clip in kept] == ["b.mp4", "c.mp4", "b.mp4"]
     fewer = ledger(tmp_path / "fewer.parquet", (source, tmp_path / "b.mp4"))
-    with pytest.raises(UserError, match="holds another export"):
+    with pytest.raises(UserError, match="contains a different export"):
         prepare(dataset, tmp_path / "out", "diffsynth:animate2", None, CAPTION, pairs=fewer)
 
 
@@ -112,8 +112,8 @@ def test_without_pairs_the_command_says_where_they_come_from(tmp_path, run):
         code, _, error = run("shards", "export", tmp_path, "--for", trainer, "--out", tmp_path / "out")
         assert (code, "find some with `faceloom pairs`" in error) == (2, True)
     rejected = ledger(tmp_path / "none.parquet", ("a", "b"), outcome="rejected")
-    with pytest.raises(UserError, match="has no kept pair"):
+    with pytest.raises(UserError, match="has no pair that passed"):
         prepare(dataset_of(tmp_path), tmp_path / "out", "nemo:wan-animate2", None, CAPTION, pairs=rejected)
     pq.write_table(pa.table({"a": [1]}), tmp_path / "a.parquet")
-    with pytest.raises(UserError, match="is not a ledger of pairs"):
+    with pytest.raises(UserError, match="is not a table of pairs"):
         read_pairs(tmp_path / "a.parquet")

@@ -109,7 +109,7 @@ def test_the_portrait_has_the_exports_framing(retarget, man, reader, framing, sh
 
 def test_rate_and_length_are_the_models(retarget, tmp_path):
     describe(url := f"memory://{tmp_path.name}/export", "ltx2")
-    assert "for all, add --frames 17" in retarget(*PAIR, like=url)[1]
+    assert "all of it, add --frames 17" in retarget(*PAIR, like=url)[1]
     assert len(decoded("me_talk.mp4")[1]) == 9
     retarget(*PAIR, "--frames", 17, like=url)
     rate, frames = decoded("me_talk.mp4")

@@ -201,7 +201,7 @@ def test_each_trainer_finds_videos_and_captions_where_it_looks(tmp_path):
     for trainer in ("diffsynth", "videox-fun", "nemo", "musubi"):
         out, target = tmp_path / trainer, TARGETS[trainer]
         _, told = export(dataset, out, trainer, frames=5)
-        assert "2 clips of 5 frames at 16 per second, 0 left out, 0 failed" in told
+        assert "2 clips of 5 frames at 16 fps, 0 excluded, 0 failed" in told
         assert {path.stem for path in (out / target.folder).glob("*.mp4")} == captions.keys()
     rows = json.loads((tmp_path / "diffsynth/metadata.json").read_text("utf-8"))
     assert {row["video"]: row["prompt"] for row in rows} == {f"video/{k}.mp4": v for k, v in captions.items()}
@@ -227,7 +227,7 @@ def test_for_any_other_trainer_all_files_of_a_clip_lie_side_by_side(tmp_path, au
     clip = row["clip_id"]
     names = {f"{clip}.{ending}" for ending in ("mp4", "json", "png", "npy", *(["wav"] if audio == "kept" else []))}
     assert {path.name for path in (tmp_path / "out/clips").iterdir()} == names
-    assert "1 clip of 50 frames at 25 per second" in told
+    assert "1 clip of 50 frames at 25 fps" in told
     rate, frames = decoded(tmp_path / f"out/clips/{clip}.mp4")
     assert (rate, [number_of(frame) for frame in frames]) == (25, list(range(10, 60)))
     assert json.loads((tmp_path / f"out/clips/{clip}.json").read_text("utf-8")) == {
@@ -252,7 +252,7 @@ def test_only_a_folder_takes_another_rate(tmp_path):
     with pytest.raises(UserError, match="its model needs 16 frames per second"):
         prepare(dataset, tmp_path / "out", "musubi", None, CAPTION, fps=24)
     assert prepare(dataset, tmp_path / "out", "folder", None, CAPTION, fps=30).record.frames == 121
-    with pytest.raises(UserError, match="holds another export"):
+    with pytest.raises(UserError, match="contains a different export"):
         prepare(dataset, tmp_path / "out", "folder", 121, CAPTION, fps=31)
 
 
@@ -261,8 +261,8 @@ def test_only_a_folder_takes_another_rate(tmp_path):
     [
         ({"n_valid": 36}, "left out", "lasts 2.9 s; 65 frames take 4.0 s"),
         ({"valid_x0x1": [90, 630]}, "left out", "has black bars"),
-        ({"source_wh": [1920, 1080]}, "failed", "is not the file that was curated"),
-        ({"pts_s": [7 + k / 12 for k in range(FRAMES)]}, "failed", "is not the file that was curated"),
+        ({"source_wh": [1920, 1080]}, "failed", "is not the file that"),
+        ({"pts_s": [7 + k / 12 for k in range(FRAMES)]}, "failed", "is not the file that"),
     ],
 )
 def test_a_clip_that_cannot_be_exported_says_why(tmp_path, more, outcome, message):
@@ -277,7 +277,7 @@ def test_a_model_that_needs_more_than_a_sample_gets_the_longer_part_of_the_shot(
     times = np.arange(0, 7000, 40)
     longer = {"pts_s": [0.2, 5.24], "crop_xywh": list(CROP), "valid_x0x1": [0, 720]}
     short = dataset_of(tmp_path, times)
-    with pytest.raises(UserError, match=r"65 at most.*build FOOTAGE --for diffsynth --frames 81"):
+    with pytest.raises(UserError, match=r"maximum for this dataset is 65.*build FOOTAGE --for diffsynth --frames 81"):
         prepare(short, tmp_path / "out", "diffsynth", 81, CAPTION)
     dataset = dataset_of(tmp_path, times, more={"longer": longer})
     DatasetRecord.load(dataset).model_copy(update={"config": {"window": {"longer_s": 5.0}}}).save(dataset)
@@ -302,7 +302,7 @@ def test_a_folder_that_holds_something_else_is_left_alone(tmp_path):
         prepare(dataset, out, "diffsynth", None, CAPTION)
     (out / "notes.txt").unlink()
     export(dataset, out, frames=5)
-    with pytest.raises(UserError, match="holds another export: 5 frames for diffsynth"):
+    with pytest.raises(UserError, match="contains a different export: 5 frames for diffsynth"):
         prepare(dataset, out, "musubi", 5, CAPTION)
 
 
@@ -310,7 +310,7 @@ def test_a_folder_that_holds_something_else_is_left_alone(tmp_path):
     ("frames", "caption", "message"),
     [
         (6, "a", "4n \\+ 1 frames"),
-        (69, "a", "65 at most"),
+        (69, "a", "maximum for this dataset is 65"),
         (65, " ", "--caption is empty"),
     ],
 )
@@ -339,5 +339,5 @@ def test_what_was_taken_down_is_not_exported(tmp_path):
     assert [row["source_key"] for row in export(dataset, out, frames=5)[0]] == ["there"]
 
     DatasetRecord.load(dataset).model_copy(update={"config_fingerprint": "other"}).save(dataset)
-    with pytest.raises(UserError, match=r"taken down from .* on 2026-01-02; delete .*/out, which may still hold them"):
+    with pytest.raises(UserError, match=r"taken down from .* on 2026-01-02; delete .*/out, which may still contain"):
         prepare(dataset, out, "diffsynth", 5, CAPTION)

@@ -150,7 +150,7 @@ def test_every_target_follows_without_cutting(tmp_path, footage, cut, trainer):
 
     made = decide(dataset, "drop", other.id) + decide(dataset, "caption", one.id, text=AWKWARD)
     with lease_for_decisions(dataset, "review"):
-        assert update_export(dataset, out)[0] == "1 clip set aside, 1 prompt changed"
+        assert update_export(dataset, out)[0] == "1 clip moved to dropped/, 1 prompt changed"
     assert other.id not in for_trainer(out)
     assert find_exported_video(out, other.id).read_bytes() == picture
     assert (find_exported_file(out, "sound", other.id) is not None) == ("sound" in target.parts)
@@ -164,7 +164,7 @@ def test_every_target_follows_without_cutting(tmp_path, footage, cut, trainer):
     assert update_export(dataset, out) == ["the export was up to date"]
 
     undo(dataset, made)
-    assert update_export(dataset, out)[0] == "1 clip brought back, 1 prompt changed"
+    assert update_export(dataset, out)[0] == "1 clip restored, 1 prompt changed"
     assert (tree(out), cut, (out / "dropped").exists()) == (before, [], False)
 
 
@@ -174,7 +174,7 @@ def test_pairs_follow_and_name_the_command_if_one_must_be_cut(tmp_path, trainer)
     decide(dataset, "drop", bob.clip_id)
     test_exports.export(dataset, out, trainer, 5, pairs=pairs)
     decide(dataset, "drop", anna.clip_id)
-    assert update_export(dataset, out)[-1].startswith("note: no clip is left to train on")
+    assert update_export(dataset, out)[-1].startswith("note: no clips are left to train on")
     assert (anna.clip_id in for_trainer(out), len(list(out.glob("dropped/*/*"))), prompts(out)) == (False, 3, {})
     decide(dataset, "keep", anna.clip_id, bob.clip_id)
     decide(dataset, "caption", anna.clip_id, text=AWKWARD)
@@ -236,7 +236,7 @@ def test_only_a_clip_that_has_no_files_is_cut(tmp_path, footage, cut):
     decide(dataset, "keep", never.id, lost.id)
     assert (update_export(dataset, out)[0], cut) == ("2 clips cut", ["Ray", never.id, lost.id])
     write_decisions(dataset, [])
-    assert (update_export(dataset, out)[0], len(cut)) == ("1 clip brought back", 3)
+    assert (update_export(dataset, out)[0], len(cut)) == ("1 clip restored", 3)
     assert prompts(out) == dict.fromkeys([never.id, lost.id, aside.id], CAPTION) | {edited.id: "mine"}
 
 
@@ -305,7 +305,7 @@ def test_latents_go_with_their_clip_and_a_stale_cache_is_told(tmp_path, footage,
 def test_no_note_tells_of_a_cache_that_was_never_made(tmp_path, footage):
     dataset, out, (a, _, _) = three(tmp_path, footage, "musubi")
     decide(dataset, "drop", a)
-    assert update_export(dataset, out) == ["1 clip set aside"]
+    assert update_export(dataset, out) == ["1 clip moved to dropped/"]
 
 
 def test_an_edited_text_stays_until_it_is_deleted(tmp_path, footage):
@@ -382,7 +382,7 @@ def test_a_clip_that_needs_another_reference_is_cut_alone_and_its_edits_are_kept
     (out / f"clips/{own.id}.json").write_text('{"caption": "mine"}')
     lender.chosen = False
     test_references.write_people(dataset, [own, lender, other])
-    assert update_export(dataset, out)[0] == "1 clip set aside, 1 cut"
+    assert update_export(dataset, out)[0] == "1 clip moved to dropped/, 1 cut"
     assert (cut, (out / f"{own.id}.json.edited-1").read_text()) == (["Ray", own.id], '{"caption": "mine"}')
 
 
@@ -395,15 +395,15 @@ def test_a_dropped_sample_lends_no_image_where_the_export_does_not_say_whose_it_
     made = decide(dataset, "drop", own.id, near.id, other.id)
     update_export(dataset, out)
     undo(dataset, made)
-    assert (update_export(dataset, out), tree(out), cut) == (["3 clips brought back"], before, [])
+    assert (update_export(dataset, out), tree(out), cut) == (["3 clips restored"], before, [])
     decide(dataset, "drop", own.id, near.id)
     update_export(dataset, out)
     decide(dataset, "keep", own.id)
     assert (update_export(dataset, out), test_references.shown(image)[1]) == (["1 clip cut"], 0)
     decide(dataset, "keep", near.id)
-    assert update_export(dataset, out) == ["1 clip brought back"]
+    assert update_export(dataset, out) == ["1 clip restored"]
     decide(dataset, "drop", own.id)
-    assert update_export(dataset, out) == ["1 clip set aside, 1 cut"]
+    assert update_export(dataset, out) == ["1 clip moved to dropped/, 1 cut"]
     assert test_references.shown(out / f"clips/{near.id}.png")[1] == 6
 
 
@@ -417,7 +417,7 @@ def test_check_counts_no_dropped_clip(tmp_path, footage, trainer):
         (out / "train.yaml").write_text((out / "train.yaml").read_text().replace("/videos", ""))
         assert DROPPED_REASON in [fault.what for row in check(out, TARGETS[trainer], 9) for fault in row.faults]
     decide(dataset, "drop", *clips)
-    assert "no clip is left to train on" in export(dataset, trainer)[1]
+    assert "no clips are left to train on" in export(dataset, trainer)[1]
     assert not any(clip in for_trainer(out) for clip in clips)
 
 
@@ -429,7 +429,7 @@ def test_a_later_build_copies_what_is_set_aside_and_what_was_cut_late(tmp_path, 
     InProcess(prepare(dataset, out, "musubi", 9, CAPTION), lambda _: None, ExportChecksums.load(dataset)).run({})
     undo(dataset, late)
     decide(dataset, "drop", samples[1].id)
-    assert sync_existing_export(dataset, None)[0] == f"{out}: 1 clip set aside, 1 cut"
+    assert sync_existing_export(dataset, None)[0] == f"{out}: 1 clip moved to dropped/, 1 cut"
     write_decisions(dataset, [])
     plan = prepare(dataset, tmp_path / "new", "musubi", 9, CAPTION)
     (runner := InProcess(plan, lambda _: None, ExportChecksums.load(dataset, {dataset: out}))).run({})
@@ -441,10 +441,10 @@ def test_a_drop_changes_nothing_else_of_a_selection(tmp_path):
     dataset, out, selection = built(tmp_path / "set", *videos), tmp_path / "export", parse_sample_quota(take="2samples")
     one, other = test_copies.export(dataset, selection=selection)[0]
     made = decide(dataset, "drop", one)
-    assert update_export(dataset, out) == ["1 clip set aside"]
+    assert update_export(dataset, out) == ["1 clip moved to dropped/"]
     assert list(prompts(out)) == [other]
     undo(dataset, made)
-    assert update_export(dataset, out) == ["1 clip brought back"]
+    assert update_export(dataset, out) == ["1 clip restored"]
 
     shutil.rmtree(out)
     made, selection = decide(dataset, "drop", one), parse_sample_quota(take="4samples")

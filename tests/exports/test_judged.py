@@ -30,7 +30,7 @@ from tests.exports.test_drivers import ledger
 from tests.exports.test_exports import CROP, dataset_of, decoded, export, number_of, numbered, sampled
 
 FRAMES = [numbered(number) for number in range(125)]
-OTHER = "is not the file that was curated"
+OTHER = "is not the file that"
 
 
 def as_file(folder, frames):

@@ -84,7 +84,7 @@ def test_each_clip_has_the_longest_length_that_fits_and_the_export_remembers_the
     assert "--frames 45,53,81" in format_rebuild_command(
         "footage", tmp_path, recover_recipe(dataset, recipe.make_config())
     )
-    with pytest.raises(UserError, match="holds another export: 45, 53 or 81 frames"):
+    with pytest.raises(UserError, match="contains a different export: 45, 53 or 81 frames"):
         prepare(dataset, out, "musubi", 81, CAPTION)
     # Together they last 6.125 s. As clips of 81 frames, only one would fit.
     assert (

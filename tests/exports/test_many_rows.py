@@ -28,4 +28,4 @@ def test_braces_in_the_folder_stay_text(tmp_path):
 
 def test_the_summary_needs_two_of_the_copies_messages():
     _merge_copies(reasons := Counter({f"is a copy of {'x' * at}": at for at in range(1, 5)}))
-    assert (len(reasons), [*_format_reason_lines(reasons)]) == (2, ["10 × is a copy of xxxx, or the like"])
+    assert (len(reasons), [*_format_reason_lines(reasons)]) == (2, ["10 × is a duplicate of xxxx (or similar)"])

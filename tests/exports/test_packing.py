@@ -224,7 +224,7 @@ def test_a_dropped_clip_leaves_its_tar_even_if_no_worker_can_start(made):
 def test_clips_that_never_arrive_end_the_run(made):
     with (
         patch("faceloom.exports._packing.tars.read_loose_files", return_value=None),
-        pytest.raises(UserError, match="all nodes must share"),
+        pytest.raises(UserError, match="all nodes share this folder"),
     ):
         export(*made[:2])
 

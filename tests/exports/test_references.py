@@ -447,10 +447,10 @@ def test_without_people_a_voice_is_from_the_same_track(tmp_path, footage):
 
 def test_voices_are_refused_where_they_cannot_be_had(tmp_path, footage):
     dataset = dataset_of(tmp_path, footage, [Sample("a")])
-    with pytest.raises(UserError, match="only --for musubi:h3 and ltx2 get voices, not ai-toolkit:ltx2"):
+    with pytest.raises(UserError, match="only with --for musubi:h3 and ltx2, not with ai-toolkit:ltx2"):
         prepare(dataset, tmp_path / "export", "ai-toolkit:ltx2", 9, CAPTION, voice_references=True)
     prepare(dataset, tmp_path / "export", "ltx2", 9, CAPTION)
-    with pytest.raises(UserError, match=r"holds another export: .* without --voice-references"):
+    with pytest.raises(UserError, match=r"contains a different export: .* without --voice-references"):
         prepare(dataset, tmp_path / "export", "ltx2", 9, CAPTION, voice_references=True)
     DatasetRecord.load(dataset).model_copy(update={"config": {}}).save(dataset)
     with pytest.raises(UserError, match="--measure speaker"):
@@ -473,7 +473,7 @@ def test_check_finds_the_faults_of_references(tmp_path):
     cases = {
         "has only audio": [voice],
         "has no references, unlike row 1": [],
-        "names <Audio 1>, which references lacks": [image],
+        "mentions <Audio 1>, which is not in references": [image],
         "too many references": [image, *[voice] * 4],
         "is not a list of types and paths": [image, {"type": ["sound"]}],
         "none.wav does not exist": [image, voice | {"path": "none.wav"}],

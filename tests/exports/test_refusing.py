@@ -20,7 +20,7 @@ def refuse(made, run, monkeypatch):
     """Run ``export-clips`` up to where the nodes are checked."""
 
     def check_nodes(*_):
-        raise UserError("no node is left")
+        raise UserError("no usable node is left")
 
     def export(out, *more, engine=check_nodes):
         monkeypatch.setattr("faceloom.runtime.cluster.connect", lambda _: {})
@@ -36,12 +36,12 @@ def refuse(made, run, monkeypatch):
 def test_a_refused_export_leaves_no_file_and_no_folder(refuse, tmp_path, name):
     (tmp_path / "empty").mkdir()
     before = set(tmp_path.rglob("*"))
-    assert "no node is left" in refuse(tmp_path / name, "--take", "2samples")
+    assert "no usable node is left" in refuse(tmp_path / name, "--take", "2samples")
     assert set(tmp_path.rglob("*")) == before
 
 
 def test_a_refused_export_leaves_nothing_in_a_bucket(refuse, s3):
-    assert "no node is left" in refuse(test_remote.OUT)
+    assert "no usable node is left" in refuse(test_remote.OUT)
     assert s3.objects("build/") == {}
 
 
@@ -51,7 +51,7 @@ def test_stored_clips_and_an_earlier_export_stay(refuse, made):
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr(type(runner._plan), "blocks_left", lambda _: blocks)
             InProcess._cut_all(runner)
-        raise UserError("no node is left")
+        raise UserError("no usable node is left")
 
     def read():
         of_the_command = "telemetry/", "export.unfinished"
@@ -59,8 +59,8 @@ def test_stored_clips_and_an_earlier_export_stay(refuse, made):
 
     refuse(made[1], engine=cut_one_part)
     assert {"export.json", "outcomes/part-00000.parquet"} < (before := read()).keys()
-    assert "no node is left" in refuse(made[1])
-    assert "holds another export" in refuse(made[1], "--frames", 5)
+    assert "no usable node is left" in refuse(made[1])
+    assert "contains a different export" in refuse(made[1], "--frames", 5)
     assert read() == before
 
 

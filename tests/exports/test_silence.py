@@ -38,7 +38,7 @@ def test_the_share_can_be_changed_and_is_marked_in_prompt_and_table(tmp_path, ta
         rows, told = export(dataset, trainer, silent_share=share)
         given = prompts(tmp_path / "out")
         assert (len(given), sum(roles[clip] in SENTENCES for clip in given)) == (4 + silent, silent)
-        assert f"a share of {silent / (4 + silent):.2f}" in told
+        assert f"a fraction of {silent / (4 + silent):.2f}" in told
         for clip, text in given.items():
             marks = [role for role, sentence in SENTENCES.items() if text.endswith(sentence)]
             assert (marks or ["speaking"]) == [rows[clip]["silence"] or "speaking"] == [roles[clip]]
@@ -60,7 +60,7 @@ def test_a_new_caption_keeps_the_mark_and_a_drop_changes_no_other_clip(tmp_path,
 
 @pytest.mark.parametrize(
     ("trainer", "share", "begun_with", "told"),
-    [("musubi", 0.2, 0.2, "gets no audio"), ("ltx2", 15, 15, "from 0 to 1"), ("ltx2", 0.2, None, "without speech")],
+    [("musubi", 0.2, 0.2, "has no audio"), ("ltx2", 15, 15, "from 0 to 1"), ("ltx2", 0.2, None, "without speech")],
 )
 def test_a_build_refuses_before_it_begins(tmp_path, trainer, share, begun_with, told):
     config = BuildRequest(tmp_path, tmp_path, trainer, silent_share=begun_with).recipe.make_config()

@@ -31,14 +31,14 @@ def test_each_target_is_in_the_help_and_takes_its_own_defaults(trainer):
 @pytest.mark.parametrize(
     ("trainer", "frames", "words"),
     [
-        ("ltx2", 100, "8n + 1 frames from 9; the nearest are 97 and 105"),
-        ("ltx2", 1, "the nearest is 9"),
-        ("ltx2", 241, "at most 9.9 s; the nearest is 233"),
-        ("musubi:h3", 107, "17n + 5 frames from 124 to 345; the nearest is 124"),
-        ("diffusion-pipe:h3", 124, "the nearest are 119 and 136"),
-        ("musubi", 121, "at most 81 frames; the nearest is 81"),
-        ("videox-fun:s2v", 0, "the nearest is 4"),
-        ("folder", 239, "the nearest is 238"),
+        ("ltx2", 100, "8n + 1 frames (at least 9); the nearest valid lengths are 97 and 105"),
+        ("ltx2", 1, "the nearest valid length is 9"),
+        ("ltx2", 241, "at most 9.9 s; the nearest valid length is 233"),
+        ("musubi:h3", 107, "17n + 5 frames (from 124 to 345); the nearest valid length is 124"),
+        ("diffusion-pipe:h3", 124, "the nearest valid lengths are 119 and 136"),
+        ("musubi", 121, "at most 81 frames; the nearest valid length is 81"),
+        ("videox-fun:s2v", 0, "the nearest valid length is 4"),
+        ("folder", 239, "the nearest valid length is 238"),
     ],
 )
 def test_a_length_is_refused_with_the_nearest(trainer, frames, words):
@@ -62,15 +62,15 @@ def test_sizes_as_people_write_them():
 @pytest.mark.parametrize(
     ("trainer", "given", "words"),
     [
-        ("ltx2", "1280x720", "the nearest to 1280x720 is 1280x704"),
+        ("ltx2", "1280x720", "the nearest valid size to 1280x720 is 1280x704"),
         ("musubi", "854x480", "is 848x480"),
-        ("folder", "3840x2160", "from 64 to 1920; the nearest to 3840x2160 is 1920x1080"),
+        ("folder", "3840x2160", "from 64 to 1920; the nearest valid size to 3840x2160 is 1920x1080"),
         ("folder", "0x101", "is 64x100"),
-        ("musubi", "1080p", "choose 480p or 720p, or give WIDTHxHEIGHT"),
+        ("musubi", "1080p", "choose 480p or 720p, or pass WIDTHxHEIGHT"),
         ("musubi", "480p,big", "choose 480p"),
         ("musubi", "", "choose 480p"),
-        ("musubi", "480p,720p", "624x624 and 960x960 have the same shape"),
-        ("nemo:wan-animate2", "832x480,480x832", "one size for all clips, such as 832x480"),
+        ("musubi", "480p,720p", "624x624 and 960x960 have the same aspect ratio"),
+        ("nemo:wan-animate2", "832x480,480x832", "the same size for all clips, such as 832x480"),
         ("videox-fun", "832x480,624x624", "some of 832x480,480x832,640x640"),
     ],
 )

@@ -71,7 +71,7 @@ def test_a_recipe_states_its_memory_follows_the_export_and_saves_on_the_way(trai
         ) <= (steps / 10 if trainer == "videox-fun" else 200)
         assert re.search(r"## GPU memory\n\n.*(computed|claims|recommends|unknown)", readme)
         assert "resume" in readme
-        assert re.search(r"## Disk space\n\n.*(\d GB in all|unknown)", readme)
+        assert re.search(r"## Disk space\n\n.*(\d GB in total|unknown)", readme)
         assert re.search(r"commit (\w+)", readme)[1] in (ROOT / "docs/design/status.md").read_text("utf-8")
 
 
@@ -136,7 +136,7 @@ def test_musubis_inference_rounds_to_the_size_of_the_clips(size, tmp_path):
     ("model", "count", "one"), [("wan", 12, "musubi"), ("Wan2.2", 12, "nemo"), ("h3", 3, "musubi:h3")]
 )
 def test_the_name_of_a_model_is_answered_with_its_trainers(model, count, one):
-    with pytest.raises(UserError, match="that is a model") as raised:
+    with pytest.raises(UserError, match="is a model, not a trainer") as raised:
         target_of(model, None)
     names = str(raised.value).split("trainers: ")[1].split(", ")
     assert (len(names), one in names) == (count, True)

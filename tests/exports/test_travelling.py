@@ -179,8 +179,8 @@ def test_stills_that_an_edited_configuration_lacks_are_named(tmp_path):
     list_clips(tmp_path, "ai-toolkit")
     (tmp_path / "train.yaml").write_text((tmp_path / "train.yaml").read_text() + "# mine\n")
     made(tmp_path, "ai-toolkit")
-    assert "lacks the stills" in TARGETS["ai-toolkit"].notes(tmp_path, [])[0]
-    assert "names no stills" in told(tmp_path, "ai-toolkit")[0]
+    assert "stills were not added" in TARGETS["ai-toolkit"].notes(tmp_path, [])[0]
+    assert "does not list the stills" in told(tmp_path, "ai-toolkit")[0]
 
 
 def test_the_summary_counts_the_stills(tmp_path):

@@ -35,8 +35,8 @@ def test_a_local_ray_and_its_plan_keep_to_the_job():
 @pytest.mark.parametrize(
     ("changes", "told"),
     [
-        ({"RAY_AUTH_TOKEN": ""}, "lacks RAY_AUTH_TOKEN; start it with srun"),
-        ({"SLURM_STEP_NUM_TASKS": ""}, "lacks SLURM_STEP_NUM_TASKS; start it with srun"),
+        ({"RAY_AUTH_TOKEN": ""}, "needs RAY_AUTH_TOKEN; start it with srun"),
+        ({"SLURM_STEP_NUM_TASKS": ""}, "needs SLURM_STEP_NUM_TASKS; start it with srun"),
         ({"SLURM_STEP_NUM_TASKS": "16"}, "there are 16 tasks, but each node needs exactly one"),
         ({"RAY_ADDRESS": "auto"}, "RAY_ADDRESS is auto; set it to HOST:PORT"),
     ],

@@ -99,9 +99,9 @@ def list_folders(
 def _collect_entries(entries: Iterator[TrainerVideoFolder | Fault], target: Target) -> list[TrainerVideoFolder | Fault]:
     """Return all folders and faults of a configuration, or a single fault if it is malformed or names nothing."""
     try:
-        return list(entries) or [Fault("names no folder", AT_START, "add one")]
+        return list(entries) or [Fault("lists no folder", AT_START, "add one")]
     except KeyError as error:
         return [Fault(f"has no {error.args[0]}", AT_START, "add it")]
     except (ValueError, TypeError, AttributeError, ArithmeticError, yaml.YAMLError) as error:
         reason = " ".join(str(error).split())
-        return [Fault(f"is not a configuration of {target.loader.settings} ({reason})", AT_START, "correct it")]
+        return [Fault(f"is not a valid {target.loader.settings} configuration ({reason})", AT_START, "correct it")]

@@ -25,7 +25,7 @@ only touches full scale.
 """
 _MIN_MIXED_ENERGY_FRACTION = 0.01
 """The channels count as cancelling each other if their mean has less than this fraction of their energy."""
-_NO_VOICE_EFFECT = "learns lips that move without a voice"
+_NO_VOICE_EFFECT = "learns lip movements without a voice"
 
 
 @dataclass
@@ -68,10 +68,12 @@ class AudioLevelStats:
         if self.peak <= SILENCE_AMPLITUDE:
             return Fault(f"{column} is silent", _NO_VOICE_EFFECT, "use the track with the voice, or delete the row")
         if self.mixed_energy < _MIN_MIXED_ENERGY_FRACTION * self.energy:
-            return Fault(f"{column} has channels that cancel each other", _NO_VOICE_EFFECT, "keep one of them")
+            return Fault(f"{column} has channels that cancel each other", _NO_VOICE_EFFECT, "keep only one channel")
         if self.flat >= _MIN_CLIPPED_SAMPLES:
-            problem = f"{column} is clipped, with {self.full} values at full scale"
-            return Fault(problem, "hears a distorted voice", "take it from the source again, at a lower level")
+            problem = f"{column} is clipped, with {self.full} audio samples at full scale"
+            return Fault(
+                problem, "learns a distorted voice", "extract it from the source video again, at a lower volume"
+            )
         return None
 
 

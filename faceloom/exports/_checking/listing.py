@@ -95,9 +95,11 @@ def find_videos(folder: Path, target: Target, *, named: bool = True) -> Iterator
             is_empty = False
             yield row
         elif named:
-            yield Row(row.name, None, (Fault(DROPPED_REASON, "trains on it", "name only the folder of the videos"),))
+            yield Row(
+                row.name, None, (Fault(DROPPED_REASON, "trains on it", "point the trainer at the video folder only"),)
+            )
     if is_empty:
-        yield Row(str(folder), None, (Fault("has no videos", "has nothing to read", "give another folder"),))
+        yield Row(str(folder), None, (Fault("has no videos", "has nothing to read", "pass another folder"),))
 
 
 def make_fault_listing(path: Path, target: Target, fault: Fault) -> Listing:
@@ -107,8 +109,8 @@ def make_fault_listing(path: Path, target: Target, fault: Fault) -> Listing:
 
 def make_missing_folder_fault(folder: Path) -> Fault:
     """Return the fault of a configuration that names a folder that does not exist."""
-    remedy = "correct the path" if folder.is_absolute() else "write the absolute path"
-    return Fault(f"{folder} does not exist, seen from {Path.cwd()}", "finds nothing there", remedy)
+    remedy = "correct the path" if folder.is_absolute() else "use an absolute path"
+    return Fault(f"{folder} does not exist (the current folder is {Path.cwd()})", "finds nothing there", remedy)
 
 
 def list_images(folder: Path, target: Target) -> Listing:

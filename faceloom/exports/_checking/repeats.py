@@ -105,8 +105,8 @@ def find_repeat_fault(path: Path, num_frames: int, fps: float) -> Fault | None:
         return None
     if fraction <= _MAX_REPEAT_FRACTION:
         return None
-    problem = f"at {fps:.4g} per second, {100 * fraction:.0f} % of the frames repeat the one before"
-    return Fault(problem, "learns motion that stutters", "use footage with more pictures per second")
+    problem = f"at {fps:.4g} fps, {100 * fraction:.0f} % of the frames repeat the previous one"
+    return Fault(problem, "learns stuttering motion", "use footage with a higher frame rate")
 
 
 def describe_too_few_frames(fraction: float, max_fraction: float, fps: int) -> str:

@@ -53,11 +53,15 @@ def find_audio_track_faults(
             has_track = bool(list_audio_tracks(container))
         sidecars = _find_sidecar_audio(video, loader)
         if sidecars[1:]:
-            yield Fault(f"{' and '.join(path.name for path in sidecars)} lie beside it", AT_START, "keep one at most")
+            yield Fault(
+                f"{' and '.join(path.name for path in sidecars)} are both next to it",
+                AT_START,
+                "keep at most one of them",
+            )
             return
         if sidecars and has_track:
-            problem = f"{sidecars[0].name} lies beside it"
-            yield Fault(problem, "takes that file instead of the video's own audio", "move it to another folder")
+            problem = f"{sidecars[0].name} is next to it"
+            yield Fault(problem, "uses that file instead of the video's own audio", "move it to another folder")
             return
         if not sidecars and not has_track:
             yield Fault("video has no audio", loader.mute, "add its audio, or remove the video")
@@ -67,11 +71,15 @@ def find_audio_track_faults(
     levels = measure_audio_levels(source)
     name = "its audio" if source == video else source.name
     if source == video and loader.ignores_start and abs(offset_s := levels.start_s - start_s) > _MAX_START_OFFSET_S:
-        problem = f"{name} begins {abs(offset_s):.2f} s {'after' if offset_s > 0 else 'before'} its frames"
-        yield Fault(problem, "begins both together, out of sync", "encode the video again, so that they begin together")
+        problem = f"{name} starts {abs(offset_s):.2f} s {'after' if offset_s > 0 else 'before'} its first frame"
+        yield Fault(
+            problem,
+            "ignores the offset, so the audio is out of sync",
+            "re-encode the video so that audio and frames start together",
+        )
     elif levels.seconds < seconds - _MAX_MISSING_AUDIO_S:
-        problem = f"{name} lasts {levels.seconds:.2f} s, not {seconds:.2f}"
-        yield Fault(problem, loader.short_sound, "make it as long as the frames")
+        problem = f"{name} lasts {levels.seconds:.2f} s, but needs {seconds:.2f} s"
+        yield Fault(problem, loader.short_sound, "make the audio as long as the video")
     if fault := levels.find_level_fault(name):
         yield fault
     else:

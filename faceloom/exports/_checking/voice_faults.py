@@ -35,7 +35,7 @@ def prepare_speech_check(target: Target, note: Callable[[str], object]) -> bool:
         try:
             bring_to_node({SPEECH_FILE: _OPTION})
         except UserError as error:
-            note(f"note: no clip is searched for speech: {error}")
+            note(f"note: the clips are not checked for speech: {error}")
             return False
     return target.hears
 
@@ -67,7 +67,7 @@ def find_voice_faults(path: Path, name: str, seconds: float, caption: object, *,
             yield Fault(f"{name} has no speech", "learns a face without its voice", remedy)
         if stereo and activity.channel in ("left", "right"):
             problem = f"{name} has the voice only on the {activity.channel} channel"
-            yield Fault(problem, "learns a voice in one ear", "copy that channel to both")
+            yield Fault(problem, "learns a voice on one side only", "copy that channel to both")
         if activity.speech_s and activity.level_db < QUIET_DB:
-            problem = f"{name} has speech at {activity.level_db:.0f} dB"
-            yield Fault(problem, "learns a voice that is hard to hear", f"turn it up to {TARGET_SPEECH_DB:.0f} dB")
+            problem = f"{name} has speech at only {activity.level_db:.0f} dB"
+            yield Fault(problem, "learns a voice that is hard to hear", f"raise the level to {TARGET_SPEECH_DB:.0f} dB")

@@ -47,20 +47,23 @@ def describe_audio_problems(
     # ``other_voices``, the export also has clips of listeners and of people who speak at once.
     if plan.target.speech is not None and num_with_words < num_clips:
         if whisper_settings is not None:
-            explanation = "their speech was not understood well enough, or was not transcribed when they were cut"
-            explanation = f"they have another voice, {explanation}" if plan.record.other_voices else explanation
+            explanation = "the speech was not recognised reliably, or had not been transcribed when the clips were cut"
+            explanation = (
+                f"either someone else is speaking, or {explanation}" if plan.record.other_voices else explanation
+            )
         else:
             command = f"faceloom measure {quote_path(plan.dataset)} --measure {TRANSCRIPT_MEASURE}"
             explanation = f"run `{command}`, then export to a new folder"
-        yield f"note: no words in {num_clips - num_with_words} of {pluralize(num_clips, 'prompt')}; {explanation}"
+        yield f"note: no transcript in {num_clips - num_with_words} of {pluralize(num_clips, 'prompt')}; {explanation}"
         if whisper_settings and (advice := _suggest_better_whisper(whisper_settings)):
             yield f"note: {advice}"
 
     # The keys of ``CHINESE_SCRIPT_PROMPTS`` are the two language codes that fix the script.
     if num_in_chinese and whisper_settings and whisper_settings.get("language") not in CHINESE_SCRIPT_PROMPTS:
         yield (
-            f"note: Whisper chose between simplified and traditional characters for {pluralize(num_in_chinese, 'prompt')}; "
-            "to choose yourself, transcribe with --set measures.transcript.language=zh-Hans or zh-Hant"
+            "note: Whisper chose between simplified and traditional characters for "
+            f"{pluralize(num_in_chinese, 'prompt')}; to set the script yourself, transcribe with --set "
+            "measures.transcript.language=zh-Hans or zh-Hant"
         )
 
     # The sync counts as checked if the export applies the audio limits, or if curation corrected or limited the offset.
@@ -70,10 +73,10 @@ def describe_audio_problems(
     if not (is_judged_later(sound) or sound.fix_sync or sound.max_offset_ms is not None):
         missing_checks.append("sync")
     if not (plan.record.other_voices or _roles.SPEAKER_MEASURE in config.measures):
-        missing_checks.append("people who speak at once")
+        missing_checks.append("overlapping speech")
     if missing_checks:
         yield (
-            f"note: the audio was not checked for {' or for '.join(missing_checks)}; for clips that are, run: "
+            f"note: the audio was not checked for {' or for '.join(missing_checks)}; to get checked clips, run: "
             f"faceloom build FOOTAGE --for {plan.record.trainer} --out NEW"
         )
 
@@ -98,9 +101,10 @@ def _suggest_better_whisper(whisper_settings: Mapping[str, Any]) -> str | None:
 
     # "ID" is a placeholder, which the user replaces with a model of their choice.
     model = GPU_MODEL if _SMALL_WHISPER.search(str(whisper_settings["model"])) else "ID"
-    model_description = "a larger Whisper" if model == GPU_MODEL else "a Whisper that is fine-tuned for the language"
-    return (
-        f"{model_description} understands more than {whisper_settings['model']}; build into a new folder with --reuse and "
-        f"--set measures.transcript.model={model}"
-        + ("" if whisper_settings.get("language") else ", and set measures.transcript.language if you know it")
+    model_description = (
+        "a larger Whisper model" if model == GPU_MODEL else "a Whisper model that is fine-tuned for the language"
     )
+    return (
+        f"{model_description} recognises more speech than {whisper_settings['model']}; build into a new "
+        f"folder with --reuse and --set measures.transcript.model={model}"
+    ) + ("" if whisper_settings.get("language") else ", and set measures.transcript.language if you know it")

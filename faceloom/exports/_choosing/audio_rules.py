@@ -100,6 +100,6 @@ def require_speakers(option: str, dataset: Path, config: CurationConfig) -> None
     """
     if SPEAKER_MEASURE not in config.measures and find_measure(dataset, SPEAKER_MEASURE) is None:
         raise UserError(
-            f"{option}: {dataset} does not say who speaks; first run: "
-            f"faceloom measure {quote_path(dataset)} --measure {SPEAKER_MEASURE}"
+            f"{option}: {dataset} has no information about who is speaking; first run: faceloom measure "
+            f"{quote_path(dataset)} --measure {SPEAKER_MEASURE}"
         )

@@ -172,14 +172,22 @@ def select_export_clips(
     if not earlier.num_parts and any(
         previous_ids != parts[part] for part, previous_ids in read_previous_choice(out, committed_parts).items()
     ):
-        raise UserError(f"{selection} selects other clips now than those that {out} holds; choose another --out")
+        raise UserError(
+            f"{selection} now selects different samples from those already exported to {out}; choose another --out"
+        )
 
     notes = describe_selection(traits, selection, is_available, is_taken & ~is_dropped)
 
     # Keep only the first line, which says how much is selected.
     if not starts_afresh:
         # The caps need not be the reason for a shortfall, because clips that were taken down are not replaced.
-        notes = (notes[0], "note: the clips of earlier runs stay chosen; to choose afresh, export to another folder")
+        notes = (
+            notes[0],
+            (
+                "note: the samples selected in earlier runs stay selected; to select from scratch, export to another "
+                "folder"
+            ),
+        )
 
     # Remember the unselected samples that are dropped or fail ``--where``, so that a later run may add them.
     is_waiting = (is_dropped | ~is_allowed) & ~is_unwanted & ~is_taken

@@ -37,13 +37,14 @@ def validate_silent_share(
         has_voices: Whether ``--voice-references`` was passed, which cannot be combined with this option.
     """
     if not (isinstance(share, int | float) and 0 <= share <= 1):
-        raise UserError(f"{OPTION} {share}: give a share from 0 to 1, such as 0.15")
+        raise UserError(f"{OPTION} {share}: pass a fraction from 0 to 1, such as 0.15")
 
     # A trainer gets audio if its model is trained on it (``hears``), or if its videos have an audio ``track``.
     capable_trainers = [name for name, target in TARGETS.items() if target.hears or target.track]
     if trainer not in capable_trainers:
         raise UserError(
-            f"{OPTION}: {trainer} gets no audio; leave it out, or take one of {', '.join(capable_trainers)}"
+            f"{OPTION}: an export for {trainer} has no audio; remove the option, or pass --for with one of "
+            f"{', '.join(capable_trainers)}"
         )
     if has_voices:
         raise UserError(f"{OPTION} and --voice-references cannot be combined, because a silent clip has no voice")
@@ -52,12 +53,15 @@ def validate_silent_share(
     # With this setting, exported clips extend beyond their samples, but roles are known only for the samples.
     if config.window.longer_s:
         raise UserError(
-            f"{OPTION}: the clips of {dataset} outlast its samples, so it cannot tell who is silent; {rebuild_advice}"
+            f"{OPTION}: clips exported from {dataset} are longer than its samples, so it is unknown whether the "
+            f"person stays silent; {rebuild_advice}"
         )
 
     # These settings make curation reject clips without speech, which matters only if some are wanted.
     if share and config.sound.min_speech_share and not config.sound.allow_silent:
-        raise UserError(f"{OPTION}: {dataset} rejects clips without speech; {rebuild_advice}")
+        raise UserError(
+            f"{OPTION}: {dataset} was built with a filter that rejects footage without speech; {rebuild_advice}"
+        )
     require_speakers(OPTION, dataset, config)
 
 

@@ -52,7 +52,7 @@ def attach_curated_audio(sources: _LastSourceCache, clip: Clip, probed: Probe, s
     """
     probed = sources.with_audio(clip, probed, clock)
     if probed._audio_file is None or Path(probed._audio_file.path).stat().st_size != size:
-        raise SourceChangedError(f"{clip.audio_path} is not the audio that was curated; {RESTORE}")
+        raise SourceChangedError(f"{clip.audio_path} is not the audio file that the dataset was built from; {RESTORE}")
     return probed
 
 
@@ -124,7 +124,9 @@ def shown_frames(probed: Probe, meta: dict[str, Any], fps: int, frames: int) -> 
     first_and_last = [int(np.abs(probed.pts_s - time).argmin()) for time in (times[0], times[-1])]
     has_same_size = tuple(meta["source_wh"]) in _list_frame_sizes(probed)
     if not has_same_size or np.abs(probed.pts_s[first_and_last] - times[[0, -1]]).max() > _TIME_TOLERANCE_S:
-        raise SourceChangedError(f"{probed.path} is not the file that was curated: it has other frames; {RESTORE}")
+        raise SourceChangedError(
+            f"{probed.path} is not the file that the dataset was built from: its frames differ; {RESTORE}"
+        )
 
     # A sample that is a whole clip may have source frames after its last analysed one. `last_pts_s` says how far these
     # go.

@@ -37,11 +37,13 @@ from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 _README = """\
 # Training data
 
-Made by Faceloom. This folder needs neither Faceloom nor the build that it came from.
-The tars in `shards/` hold exactly the clips to train on, at {fps} frames per second.
-A tar is named after the width, height and frames of its clips, or `mixed` if they may differ.
-A sample has {fields}.
-The arrays have a row for each frame. Landmarks are in the clip's pixels, and `valid` is false where no face was measured.
+This training set was exported by Faceloom. You can use it without Faceloom, and without the build \
+that it came from.
+The tar files in `shards/` contain exactly the clips to train on, at {fps} frames per second.
+Each tar file is named after the width, height and frame count of its clips, or `mixed` if these may differ.
+Each sample has the fields {fields}.
+Arrays have one row per frame. Landmarks are in the clip's pixel coordinates, and `valid` is false for frames \
+in which no face was detected.
 
 ```python
 from glob import glob
@@ -52,18 +54,20 @@ nodesplitter=webdataset.split_by_node).decode()
 clips = datasets.load_dataset("/path/to/this/folder", split="train", streaming=True)
 ```
 
-That gives each rank whole tars, so **ranks get unequal shares, or none**, and Accelerate would split them again.
-To train on several ranks, in any framework, draw tars at random, and give each worker a fixed number of clips per epoch:
+This assigns whole tar files to each rank, so **ranks get unequal amounts of data, or none**, and Accelerate \
+would split the data a second time.
+For distributed training in any framework, sample the tar files at random, and let each worker read a fixed \
+number of clips per epoch:
 
 ```python
 tars = sorted(glob("/path/to/this/folder/shards/*.tar"))
 clips = webdataset.WebDataset(tars, resampled=True, shardshuffle=False, nodesplitter=None).decode().with_epoch(1000)
 ```
 
-For exact epochs, a resume, and batches of one shape, read this folder with `faceloom.open`.
+For exact epochs, resumable iteration, and batches of clips with the same shape, read this folder with `faceloom.open`.
 
 """
-_EDITED_CARD_REMEDY = "delete it to get a new one when the export next changes"
+_EDITED_CARD_REMEDY = "delete it to have it regenerated the next time the export changes"
 
 
 def write_cards(dataset: Path, out: Path, shard_list: ClipShardList) -> None:
@@ -130,7 +134,10 @@ def _iter_summary_lines(dataset: Path, shard_list: ClipShardList) -> Iterator[st
         counts_by_source[escape_cell(source), escape_cell(licence)]["samples"] += count
     if counts_by_source:
         yield from describe_sources(counts_by_source, ["samples"])
-        yield f"Each `meta.json` has its `licence`, and the address of a download as `{ADDRESS_LABEL}`.\n"
+        yield (
+            "Each `meta.json` records the sample's `licence` and, if its source video was downloaded, the URL as "
+            f"`{ADDRESS_LABEL}`.\n"
+        )
     yield UNCHECKED_SECTION
 
 

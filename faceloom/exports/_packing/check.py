@@ -27,12 +27,12 @@ def check_shards(out: Path) -> Iterator[Row]:
     """
     shards = read_clip_shards(out).shards
     if read_bytes_if_exists(out / RECORD) and not read_record(out).complete:
-        raise UserError(f"{out} is unfinished; run the command that made it again")
+        raise UserError(f"{out} is unfinished; rerun the command that created it")
     for shard in shards:
         faulty_files = find_faulty_files(out, shard)
-        remedy = "copy it again, or delete it and run the export's command again"
+        remedy = "copy it again, or delete it and rerun the command that created the export"
         for name in faulty_files:
-            yield Row(name, faults=(Fault("is missing or damaged", "may stop or lose clips", remedy),))
+            yield Row(name, faults=(Fault("is missing or damaged", "may stop or skip clips", remedy),))
         yield from [Row(shard.file)] * (0 if faulty_files else shard.samples)
     listed_files = {shard.file for shard in shards}
     for tar in find_files(out / SHARD_FOLDER, "*.tar"):

@@ -61,5 +61,5 @@ def read_clip_speech(
                 start_s = get_sound_start_s(meta)
                 speech_by_id[clip_id] = transcript.between(start_s, start_s + frames_by_id[clip_id] / target.fps)
     except (DamageError, KeyError) as error:
-        raise UserError(f"{error}; find all damage with: faceloom verify {quote_path(dataset)}") from None
+        raise UserError(f"{error}; to find all damaged files, run: faceloom verify {quote_path(dataset)}") from None
     return speech_by_id

@@ -121,7 +121,8 @@ def read_transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dic
                 transcripts[row["clip_id"]] = Transcript.from_json(language, row[WORDS_COLUMN], confidence)
             except (ValueError, TypeError) as error:
                 raise UserError(
-                    f"{dataset}: {WORDS_COLUMN} of clip {row['clip_id']} is not as the measure writes it ({error})"
+                    f"{dataset}: {WORDS_COLUMN} of sample {row['clip_id']} is not in the format that the transcript "
+                    f"measure writes ({error})"
                 ) from None
     return transcripts
 
@@ -145,7 +146,7 @@ def build_prompt(
     if convention is None:
         return caption
     if convention not in ("ltx2", "h3"):
-        raise ValueError(f"there is no convention {convention!r} for speech")
+        raise ValueError(f"unknown convention {convention!r} for quoting speech")
     if (
         loosely
         and transcript

@@ -48,9 +48,11 @@ def find_voice_reference_faults(
     """
     levels = measure_audio_levels(path)
     if video is not None and video.exists() and path.samefile(video):
-        yield Fault(f"{name} is the video itself", "learns to copy it", "take the voice from another clip")
+        yield Fault(f"{name} is the video itself", "learns to copy it", "use a voice from another clip")
     elif levels.seconds < _MIN_VOICE_S:
-        yield Fault(f"{name} lasts {levels.seconds:.2f} s", _IGNORES_REFERENCE_EFFECT, "take a few seconds of speech")
+        yield Fault(
+            f"{name} lasts only {levels.seconds:.2f} s", _IGNORES_REFERENCE_EFFECT, "use a few seconds of speech"
+        )
     else:
         level_fault = levels.find_level_fault(name)
         yield from (
@@ -75,7 +77,7 @@ def find_mixed_reference_fault(
         problem = (
             f"has {'references' if has_references else 'no references'}, unlike {first_row_names[not has_references]}"
         )
-        yield Fault(problem, f"{AT_START} with any --task", "give references to all rows, or to none")
+        yield Fault(problem, f"{AT_START} with any --task", "add references to all rows, or remove them from all")
 
 
 def find_reference_list_faults(
@@ -99,7 +101,7 @@ def find_reference_list_faults(
         counts[kind] > limit for kind, limit in _MAX_REFERENCES_BY_TYPE.items()
     ):
         limits = ", ".join(f"{limit} of type {kind}" for kind, limit in _MAX_REFERENCES_BY_TYPE.items())
-        yield Fault("has too many references", AT_START, f"keep at most {limits}, and {_MAX_REFERENCES} in all")
+        yield Fault("has too many references", AT_START, f"keep at most {limits}, and {_MAX_REFERENCES} in total")
     if counts.keys() == {"audio"}:
         yield Fault("references has only audio", AT_START, "add an image of the person")
 
@@ -107,9 +109,9 @@ def find_reference_list_faults(
     for label, number in dict.fromkeys(re.findall(r"<(Picture|Video|Audio) (\d{1,3})>", str(cells.get("caption")))):
         if int(number) > counts[_TYPE_BY_LABEL[label]]:
             yield Fault(
-                f"caption names <{label} {number}>, which references lacks",
+                f"caption mentions <{label} {number}>, which is not in references",
                 _IGNORES_REFERENCE_EFFECT,
-                "add it, or do not name it",
+                "add that reference, or remove the mention",
             )
 
     # An error's message may end with its own remedy after a semicolon, which the fault replaces.
@@ -145,5 +147,5 @@ def _find_file_faults(
         seconds = round(float(times_s[-1] - times_s[0]) * len(times_s) / max(len(times_s) - 1, 1), 2)
         if not _VIDEO_RANGE_S[0] <= seconds <= _VIDEO_RANGE_S[1]:
             yield Fault(
-                f"{name} lasts {seconds:g} s", AT_START, "take a video of {:g} to {:g} s".format(*_VIDEO_RANGE_S)
+                f"{name} lasts {seconds:g} s", AT_START, "use a video of {:g} to {:g} s".format(*_VIDEO_RANGE_S)
             )

@@ -26,6 +26,7 @@ def validate_voice_references(trainer: str, dataset: Path, config: CurationConfi
     capable_trainers = [name for name, target in TARGETS.items() if target._trainer.add_voices(target)]
     if trainer not in capable_trainers:
         raise UserError(
-            f"{VOICE_REFERENCES_OPTION}: only --for {' and '.join(capable_trainers)} get voices, not {trainer}; leave it out"
+            f"{VOICE_REFERENCES_OPTION} works only with --for {' and '.join(capable_trainers)}, not with {trainer}; "
+            "remove the option"
         )
     require_speakers(VOICE_REFERENCES_OPTION, dataset, config)

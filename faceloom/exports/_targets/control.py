@@ -31,7 +31,7 @@ def parse_control(option: str | Sequence[str] | None) -> tuple[str, ...]:
     raw_names = option.split(",") if isinstance(option, str) else option or ()
     requested_names = {name.strip().lower().replace("_", "-") for name in raw_names}
     if not requested_names <= CONTROLS.keys():
-        raise UserError(f"--control {','.join(raw_names)}: choose from {', '.join(CONTROLS)}, with commas between them")
+        raise UserError(f"--control {','.join(raw_names)}: choose from {', '.join(CONTROLS)}, separated by commas")
     return tuple(name for name in CONTROLS if name in requested_names)
 
 
@@ -68,8 +68,8 @@ def add_control_columns(trainer: str, target: Target, control: Sequence[str]) ->
                 name for name, other_target in TARGETS.items() if _find_part(other_target, control_name)
             )
             raise UserError(
-                f"--control {control_name}: {trainer} cannot train with it; "
-                f"leave it out, or give --for with one of {capable_trainers}"
+                f"--control {control_name}: {trainer} cannot train with this kind of video; remove the option, or "
+                f"pass --for with one of {capable_trainers}"
             )
         columns[target._controls[part]] = part
     return replace(target, columns=columns)

@@ -32,7 +32,7 @@ def parse_frames(frames: Frames) -> Lengths:
     except (TypeError, ValueError):
         frame_counts = set()
     if min(frame_counts, default=0) < 1:
-        raise UserError(f"--frames {frames}: give a number of frames such as 81, several such as 49,81, or {AUTO}")
+        raise UserError(f"--frames {frames}: pass a number of frames such as 81, several such as 49,81, or {AUTO}")
     return tuple(sorted(frame_counts))
 
 

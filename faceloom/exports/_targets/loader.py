@@ -10,14 +10,14 @@ from typing import Any
 
 from faceloom.exports._targets.trainer import TrainerAdapter
 
-AT_START = "stops at its start"
+AT_START = "stops at start-up"
 """The effect of a fault that stops the trainer before it trains."""
-ON_ROW = "stops when this row comes up"
+ON_ROW = "stops when it reaches this row"
 """The effect of a fault that stops the trainer when it reaches the faulty row."""
-NO_TEXT_EFFECT = "uses it without a text"
-REPEATED_FRAMES_EFFECT = "shows frames twice"
-NO_AUDIO_EFFECT = "trains on its frames alone"
-AS_STILL_EFFECT = "trains on it as a sample of one frame"
+NO_TEXT_EFFECT = "uses it without a caption"
+REPEATED_FRAMES_EFFECT = "repeats frames"
+NO_AUDIO_EFFECT = "trains on it without audio"
+AS_STILL_EFFECT = "trains on it as a single-frame sample"
 PANDAS_NA_VALUES = frozenset(
     ("", "#N/A", "#N/A N/A", "#NA", "-1.#IND", "-1.#QNAN", "-NaN", "-nan", "1.#IND", "1.#QNAN", "<NA>", "N/A", "NA")
 ) | {"NULL", "NaN", "None", "n/a", "nan", "null"}
@@ -120,10 +120,10 @@ class Loader:
 
 
 ANY = Loader(
-    broken="may stop or leave it out",
-    short="may leave it out or use fewer frames",
+    broken="may stop or skip it",
+    short="may skip it or use fewer frames",
     short_control="may stop",
-    short_sound="may lack audio at its end",
+    short_sound="may have no audio for its last frames",
     beside=".json",
     subfolders=True,
     several_lengths=True,

@@ -26,10 +26,17 @@ def compose_readme(guide: ReadmeGuide, export: ExportContents, arguments: str, *
         relocates: Whether the export's configuration contains absolute paths, and comes with the script that corrects
             them after a move.
     """
-    text = "# Training data\n\nMade by Faceloom. This folder needs neither Faceloom nor the build that it came from.\n"
+    text = (
+        "# Training data\n\n"
+        "This training set was exported by Faceloom. You can use it without Faceloom, and without the build that it "
+        "came from.\n"
+    )
     if arguments:
-        text += "\nName its place (in PowerShell: `$EXPORT = 'C:/path/to/this/folder'`)"
-        text += ", and correct its paths after every copy or move" * relocates
+        text += "\nFirst, set `EXPORT` to the path of this folder (in PowerShell: `$EXPORT = 'C:/path/to/this/folder'`)"
+        text += (
+            ", and run the script that updates the paths in the configuration files. Repeat this whenever you "
+            "copy or move the folder"
+        ) * relocates
         text += ":" + format_code_block("EXPORT='/path/to/this/folder'", *[f"python $EXPORT/{SCRIPT}"] * relocates)[:-1]
     text += "\n" + (guide if isinstance(guide, str) else guide(export)).replace("PRINTED", arguments)
 
@@ -53,12 +60,16 @@ def describe_run(export: ExportContents, memory: str, options: Mapping[int, str]
         length: Completes "a training takes ...". The default gives the export's suggested steps and checkpoint interval.
     """
     rows = "".join(f"| {gb} GB | {option} |\n" for gb, option in options.items())
-    length = length or f"{export.steps} steps on one GPU, and saves every {export.save_steps}"
+    length = length or f"{export.steps} steps on one GPU, and saves a checkpoint every {export.save_steps} steps"
     return (
         f"## GPU memory\n\n{memory}\n\n"
         + f"| GPU | what to change |\n|---|---|\n{rows}\n" * bool(rows)
-        + f"## Length and resuming\n\nFor {pluralize(export.samples, 'sample')}, a training takes {length}.\n"
-        f"That is a start, not a tuned length: compare the checkpoints.\n{resume}\n\n"
+        + (
+            "## Length and resuming\n\n"
+            f"For {pluralize(export.samples, 'sample')}, a training run takes {length}.\n"
+            "This length is a starting point and has not been tuned, so compare the checkpoints.\n"
+            f"{resume}\n\n"
+        )
     )
 
 
@@ -73,16 +84,16 @@ def describe_disk(export: ExportContents, checkpoint_gb: float | None, extra_not
         saves: The number of checkpoints. 0 stands for ``export.num_checkpoints``.
     """
     saves = saves or export.num_checkpoints
-    size_text = ". Their size is unknown; multiply that of the first."
+    size_text = ". Their size is unknown, so check the size of the first one to estimate the total."
     if checkpoint_gb is not None:
         size_text = (
-            f" of about {checkpoint_gb:g} GB, or {math.ceil(saves * checkpoint_gb)} GB in all. "
-            "That is computed, not measured."
+            f" of about {checkpoint_gb:g} GB each, or {math.ceil(saves * checkpoint_gb)} GB in total. This is an "
+            "estimate, not a measurement."
         )
     lines = (
-        f"Each training saves {pluralize(saves, 'checkpoint')}{size_text}",
+        f"Each training run saves {pluralize(saves, 'checkpoint')}{size_text}",
         extra_note,
-        "The weights and any cache come on top.",
+        "The base model's weights and any cache need additional space.",
     )
     # The settings of revision 1 let trainers delete most checkpoints, so these figures would be wrong for them.
     return "## Disk space\n\n" + "\n".join(filter(None, lines)) + "\n\n" if export.revision > 1 else ""
@@ -96,6 +107,6 @@ def introduce_inference(export: ExportContents) -> str:
     return (
         "## Animating\n\n"
         "To animate a portrait, run `faceloom landmarks retarget me.jpg talk.mp4 --like $EXPORT --out control.mp4`.\n"
-        "It also writes `control_portrait.png`, and prints the size and the number of frames to use.\n"
+        "This command also writes `control_portrait.png`, and prints the size and the number of frames to use.\n"
         f"For {export.frames} frames of {format_sizes(export.sizes[:1])}"
     )

@@ -79,8 +79,8 @@ def resolve_lengths(target: Target, frames: Frames) -> Lengths:
             name.partition(":")[0] for name, other_target in TARGETS.items() if other_target.loader.several_lengths
         )
         raise UserError(
-            f"--frames {format_frames_option(frames)}: this trainer has no buckets of frames, "
-            "and needs one length for all clips; "
-            f"give one, such as {target.usual_frames}, or take another trainer: {', '.join(capable_trainers)}"
+            f"--frames {format_frames_option(frames)}: this trainer does not group clips by length, so all clips must "
+            f"have the same length; pass a single number, such as {target.usual_frames}, or use another trainer: "
+            f"{', '.join(capable_trainers)}"
         )
     return lengths

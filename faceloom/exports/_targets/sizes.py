@@ -50,8 +50,8 @@ def parse_sizes(option: str, presets: SizePresets, multiple: int) -> tuple[Size,
             size = int(match[1]), int(match[2])
             if size != (nearest_size := _round_to_valid_size(size, multiple)):
                 raise UserError(
-                    f"--size {option}: width and height must be multiples of {multiple}, from {SHORTEST} to {LONGEST}; "
-                    f"the nearest to {format_sizes([size])} is {format_sizes([nearest_size])}"
+                    f"--size {option}: width and height must be multiples of {multiple}, from {SHORTEST} to "
+                    f"{LONGEST}; the nearest valid size to {format_sizes([size])} is {format_sizes([nearest_size])}"
                 )
             sizes.append(size)
         else:
@@ -60,7 +60,8 @@ def parse_sizes(option: str, presets: SizePresets, multiple: int) -> tuple[Size,
     if not sizes:
         example_size = next(iter(presets.values()))[0]
         raise UserError(
-            f"--size {option}: choose {' or '.join(presets)}, or give WIDTHxHEIGHT, such as {format_sizes([example_size])}"
+            f"--size {option}: choose {' or '.join(presets)}, or pass WIDTHxHEIGHT, such as "
+            f"{format_sizes([example_size])}"
         )
 
     sizes = list(dict.fromkeys(sizes))
@@ -68,7 +69,7 @@ def parse_sizes(option: str, presets: SizePresets, multiple: int) -> tuple[Size,
         # Trainers choose a size bucket by aspect ratio alone, so they would rescale one of the two sizes.
         if same_ratio_sizes := [other for other in sizes[:index] if other[0] * height == other[1] * width]:
             raise UserError(
-                f"--size {option}: {format_sizes(same_ratio_sizes)} and {width}x{height} have the same shape; "
+                f"--size {option}: {format_sizes(same_ratio_sizes)} and {width}x{height} have the same aspect ratio; "
                 "keep one, and make a second export for the other"
             )
     return tuple(sizes)

@@ -278,15 +278,15 @@ class Target:
         sizes = parse_sizes(given, self.sizes, self.multiple)
         if len(sizes) > 1 and self.loader.one_shape:
             raise UserError(
-                f"--size {given}: this trainer takes one size for all clips, such as {format_sizes(sizes[:1])}"
+                f"--size {given}: this trainer needs the same size for all clips, such as {format_sizes(sizes[:1])}"
             )
         if len(sizes) > 1 and self.loader.own_buckets and find_size_family(sizes, self.sizes) is None:
             nearest_preset = min(
                 self.sizes.values(), key=lambda preset_sizes: abs(area(preset_sizes[0]) - area(sizes[0]))
             )
             raise UserError(
-                f"--size {given}: this trainer would crop these to buckets of its own; give one size, or some of "
-                f"{format_sizes(nearest_preset)}"
+                f"--size {given}: this trainer would crop these sizes to fit its own buckets; pass a single size, or "
+                f"some of {format_sizes(nearest_preset)}"
             )
         return sizes
 
@@ -327,16 +327,18 @@ class Target:
         nearest_counts = [count for count in frame_counts if count < frames][-1:] + [
             count for count in frame_counts if count > frames
         ][:1]
-        reason = f"the model takes {self.lengths}"
+        reason = f"the model accepts {self.lengths}"
 
         # If the model itself accepts this length, one of the export's limits is the reason. A target without `usual`
         # but with a `remainder` is a Wan model.
         if self.takes(frames):
-            reason = f"a clip lasts at most {_MAX_CLIP_S:g} s"
+            reason = f"a clip can last at most {_MAX_CLIP_S:g} s"
             if self.usual is None and self.remainder is not None:
                 reason = f"the model is trained on at most {frame_counts[-1]} frames"
-        verb = "are" if nearest_counts[1:] else "is"
-        raise UserError(f"--frames {frames}: {reason}; the nearest {verb} {' and '.join(map(str, nearest_counts))}")
+        subject = "lengths are" if nearest_counts[1:] else "length is"
+        raise UserError(
+            f"--frames {frames}: {reason}; the nearest valid {subject} {' and '.join(map(str, nearest_counts))}"
+        )
 
     def printed(self, out: AnyPath, frames: int | Lengths, sizes: Collection[Size]) -> str:
         """Return the trainer's command-line arguments for an export, as they are shown to the user.
@@ -456,7 +458,9 @@ class Target:
         """The frame counts that the model accepts, as a phrase for messages such as "4n + 1 frames from 5"."""
         if self.remainder is None:
             return "any number of frames"
-        limits = f" from {self.fewest} to {self.most}" if self.most else f" from {self.fewest}" * (self.fewest > 1)
+        limits = (
+            f" (from {self.fewest} to {self.most})" if self.most else f" (at least {self.fewest})" * (self.fewest > 1)
+        )
         return f"{self.step}n{f' + {self.remainder}' * bool(self.remainder)} frames{limits}"
 
     @property

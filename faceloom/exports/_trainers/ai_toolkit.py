@@ -45,7 +45,9 @@ class _AiToolkitAdapter(TrainerAdapter):
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
         """Yield a note if the export has stills, but its edited ``train.yaml`` does not mention their folder."""
         if target._list_stills(out) and f"/{IMAGES}".encode() not in (read_bytes_if_exists(out / TRAIN_YAML) or b""):
-            yield f"you have edited {out / TRAIN_YAML}, so it lacks the stills; add {IMAGES}/ to its datasets"
+            yield (
+                f"you have edited {out / TRAIN_YAML}, so the stills were not added to it; add {IMAGES}/ to its datasets"
+            )
 
     def read_configuration(self, path: Path, target: Target, asked: Lengths | None, move: Move) -> Iterator[Listing]:
         """Return the rows that ai-toolkit would read with a ``train.yaml``, and the faults of that file."""
@@ -53,14 +55,14 @@ class _AiToolkitAdapter(TrainerAdapter):
 
 
 AI_TOOLKIT = Loader(
-    broken="stops, or leaves it out",
-    short="stretches it, too slow",
+    broken="stops, or skips it",
+    short="stretches it into slow motion",
     no_caption=NO_TEXT_EFFECT,
     videos=frozenset({".mp4", ".avi", ".mov", ".webm", ".mkv", ".wmv", ".m4v", ".flv"}),
     beside=".txt",
     subfolders=True,
     spreads=True,
-    repeats="plays it too fast, or shows frames twice",
+    repeats="plays it too fast, or repeats frames",
     images=AS_STILL_EFFECT,
     hides=True,
     settings="ai-toolkit",
@@ -69,7 +71,10 @@ AI_TOOLKIT = Loader(
 )
 """How ai-toolkit reads data for a model without audio."""
 AI_TOOLKIT_AUDIO = replace(
-    AI_TOOLKIT, mute=NO_AUDIO_EFFECT, short_sound="stretches it, out of sync and at a lower pitch", ignores_start=True
+    AI_TOOLKIT,
+    mute=NO_AUDIO_EFFECT,
+    short_sound="stretches the audio, which puts it out of sync and lowers its pitch",
+    ignores_start=True,
 )
 """How ai-toolkit reads data for a model that is trained on audio."""
 
@@ -207,13 +212,15 @@ def _read_dataset(dataset: Mapping[str, Any], target: Target) -> Iterator[Traine
     # one frame is read as images only.
     if dataset.get("auto_frame_count"):
         lengths = list_valid_lengths(target)
-        loader = replace(loader, spreads=False, repeats="shows frames twice")
+        loader = replace(loader, spreads=False, repeats="repeats frames")
     elif frames <= 1:
-        fault = Fault("num_frames is missing or 1", "reads no videos there", f"add num_frames: {target.usual_frames}")
+        fault = Fault(
+            "num_frames is missing or 1", "ignores the videos in this folder", f"add num_frames: {target.usual_frames}"
+        )
         yield TrainerVideoFolder(folder, loader, (1,), no_videos=fault)
         return
     elif not target.takes(frames):
-        yield Fault(f"num_frames is {frames}", "trains on fewer, or stops", f"take {target.lengths}")
+        yield Fault(f"num_frames is {frames}", "trains on fewer frames, or stops", f"use {target.lengths}")
 
     if loader.spreads and not dataset.get("shrink_video_to_frames", True):
         loader = replace(loader, spreads=False, repeats="", strides=True)
@@ -221,12 +228,12 @@ def _read_dataset(dataset: Mapping[str, Any], target: Target) -> Iterator[Traine
     # The dataset's `fps` is checked only if the model is trained on audio, or if the frames are not spread over the
     # whole video.
     if fps != target.fps and (loader.mute or not loader.spreads):
-        yield Fault(f"fps is {fps}", "learns the wrong speed", f"write fps: {target.fps}")
+        yield Fault(f"fps is {fps}", "learns the wrong speed", f"set fps: {target.fps}")
     if loader.mute and not dataset.get("do_audio"):
-        yield Fault("do_audio is off", "trains on the frames alone", "add do_audio: true")
+        yield Fault("do_audio is off", "trains without audio", "add do_audio: true")
         loader = replace(loader, mute="")
     if not dataset.get("buckets", True):
-        yield Fault("buckets is off", "stops at the first video", "delete that line")
+        yield Fault("buckets is off", "stops at the first video", "delete that setting")
     yield TrainerVideoFolder(folder, loader, lengths)
 
 
@@ -237,8 +244,9 @@ def _compose_guide(lora_gb: float | None, export: ExportContents) -> str:
         lora_gb: The size of one checkpoint in GB, or None if it is unknown.
     """
     memory_note = (
-        f"It is unknown: the trainer gives no figure for video. `{TRAIN_YAML}` already quantises the weights.\n"
-        "If they do not fit, these settings under `model` keep a share of them in main memory."
+        "The memory requirement is unknown, because the trainer's documentation has no figure for video. "
+        f"`{TRAIN_YAML}` already quantises the weights.\n"
+        "If they still do not fit, add the following settings under `model` to offload some of them to main memory."
     )
     changes_by_gpu_gb = {
         80: "nothing",
@@ -246,7 +254,7 @@ def _compose_guide(lora_gb: float | None, export: ExportContents) -> str:
         24: "`layer_offloading: true`; long clips may still not fit",
     }
     return (
-        "In a checkout of https://github.com/ostris/ai-toolkit (tried at commit 27a03a9):"
+        "Run this command in a checkout of https://github.com/ostris/ai-toolkit (tried at commit 27a03a9):"
         + format_code_block("python run.py PRINTED")
         + describe_run(export, memory_note, changes_by_gpu_gb, "To resume, run the same command again.")
         + describe_disk(export, lora_gb, "If you raise `steps`, raise `max_step_saves_to_keep` too.")

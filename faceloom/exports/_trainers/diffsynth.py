@@ -52,15 +52,15 @@ class _DiffSynthAdapter(TrainerAdapter):
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
         """Yield the notes for an export with several sizes or with control videos."""
         if len(set(sizes)) > 1:
-            yield "delete --height and --width from the trainer's script, or it crops all clips to that size"
+            yield "delete --height and --width from the trainer's script, or it will crop all clips to that size"
         yield from models.advise_on_fun_control(target, out)
 
 
 DIFFSYNTH = Loader(
     broken=ON_ROW,
-    short="uses fewer frames of it",
-    short_control="pairs the video with fewer frames of it",
-    short_sound="adds silence",
+    short="trains on fewer frames",
+    short_control="pairs the video with too few frames of it",
+    short_sound="pads it with silence",
     lists=(".json", ".jsonl", ".csv"),
     absent=PANDAS_NA_VALUES,
     several_lengths=True,  # Each step trains on one video, at its own length.
@@ -92,28 +92,38 @@ def _compose_guide(
     run_arguments = f"--dataset_repeat 1 --num_epochs {export.epochs} --save_steps {export.save_steps}"
     if cached:
         edit_instructions = (
-            f"Append this to its first `accelerate launch`:{format_code_block('PRINTED')}Append this to the second"
+            f"Append these arguments to its first `accelerate launch`:{format_code_block('PRINTED')}Append these to "
+            "the second"
         )
     else:
-        edit_instructions = "Append this to each `accelerate launch`"
+        edit_instructions = "Append these arguments to each `accelerate launch`"
         run_arguments = f"PRINTED {run_arguments}"
 
     # These apply only to the scripts with experts. The others use DeepSpeed, which rules out offloading the weights.
     changes_by_gpu_gb = {
-        80: "nothing, or else the next row",
+        80: "nothing; if memory runs out, use the options for 48 GB",
         48: "append `--use_gradient_checkpointing_offload --enable_model_cpu_offload`, on one GPU only",
-        24: "the same; long clips may still not fit",
+        24: "the same as for 48 GB; long clips may still not fit",
     }
-    memory_note = claim or "It is unknown: the trainer gives no figure." + " The script is for 8 GPUs." * (not experts)
-    resume_note = (
-        "To resume, append `--lora_checkpoint` with the last `step-N.safetensors`, the remaining `--num_epochs`, and a new "
-        "`--output_path`.\nThe optimizer, the epoch and the count of steps start anew."
+    memory_note = (
+        claim
+        or "The memory requirement is unknown, because the trainer's documentation has no figure."
+        + " The script is written for 8 GPUs." * (not experts)
     )
-    length_text = f"{pluralize(export.epochs, 'epoch')}, and saves every {export.save_steps} steps"
+    resume_note = (
+        "To resume, append `--lora_checkpoint` with the last `step-N.safetensors`, the remaining `--num_epochs`, and "
+        "a new `--output_path`.\n"
+        "The optimizer state, the epoch and the step counter are reset."
+    )
+    length_text = f"{pluralize(export.epochs, 'epoch')}, and saves a checkpoint every {export.save_steps} steps"
     return (
-        "In a checkout of https://github.com/modelscope/DiffSynth-Studio (tried at commit fed7b18f), edit "
-        f"`examples/wanvideo/model_training/lora/{model}.sh`.\nSet `EXPORT` there, and delete its `modelscope download`, "
-        f"`--height` and `--width`.\n{edit_instructions}, and run the script:{format_code_block(run_arguments)}"
+        (
+            "In a checkout of https://github.com/modelscope/DiffSynth-Studio (tried at commit fed7b18f), edit "
+            f"`examples/wanvideo/model_training/lora/{model}.sh`.\n"
+            "Set `EXPORT` in that script, and delete its `modelscope download` command and its `--height` and "
+            "`--width` options.\n"
+            f"{edit_instructions}, and run the script:{format_code_block(run_arguments)}"
+        )
         + f"{models.BOTH_EXPERTS_NOTE}\n\n" * experts
         + describe_run(export, memory_note, changes_by_gpu_gb if experts else {}, resume_note, length_text)
         + describe_disk(export, models.WAN_LORA_GB, saves=math.ceil(export.epochs * export.samples / export.save_steps))
@@ -130,8 +140,11 @@ def _compose_control_guide(export: ExportContents) -> str:
     script = f"examples/wanvideo/model_training/validate_lora/{model}.py"
     size_keywords = f"height={height}, width={width}"
     return _compose_guide(model, export, experts=True) + (
-        f"{introduce_inference(export)}, edit the following script.\nName the last `step-N.safetensors` in each `load_lora`, "
-        "end it with these lines after them, and run it:"
+        (
+            f"{introduce_inference(export)}, edit the following script.\n"
+            "Pass the last `step-N.safetensors` to each `load_lora` call, replace everything after those calls "
+            "with these lines, and run the script:"
+        )
         + format_code_block(
             f'control = VideoData("control.mp4", {size_keywords})',
             'video = pipe(prompt="A person talks to the camera.",',
@@ -176,7 +189,9 @@ TARGETS = {
         ),
         **_SHARED_TARGET_FIELDS,
         _guide=partial(
-            _compose_guide, "Wan2.2-Animate-14B", claim="The trainer claims 8 GPUs of 80 GB; one is not enough."
+            _compose_guide,
+            "Wan2.2-Animate-14B",
+            claim="According to the trainer's authors, this model needs 8 GPUs with 80 GB each; one is not enough.",
         ),
     ),
     "diffsynth:s2v": Target(

@@ -59,13 +59,13 @@ class _DiffusionPipeAdapter(TrainerAdapter):
         """
         if len(lengths) > 1 and not _find_resolution(sizes):
             raise UserError(
-                f"--size {format_sizes(sizes)}: with several lengths, diffusion-pipe gives all sizes one area, and would "
-                "scale these; give one size, 480p or 720p, or one length"
+                f"--size {format_sizes(sizes)}: with several lengths, diffusion-pipe scales all sizes to the same "
+                "area, which would change these; pass a single size, 480p or 720p, or use a single length"
             )
 
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
         """Yield a reminder to set the paths of the weights in ``train.toml``."""
-        yield f"set the paths of the weights in {(get_trainer_path(out) if is_remote(out) else out) / TRAIN_TOML}"
+        yield f"set the paths of the model weights in {(get_trainer_path(out) if is_remote(out) else out) / TRAIN_TOML}"
 
     def read_configuration(self, path: Path, target: Target, asked: Lengths | None, move: Move) -> Iterator[Listing]:
         """Return the rows that diffusion-pipe would read with a dataset or training configuration, and the faults of
@@ -75,8 +75,8 @@ class _DiffusionPipeAdapter(TrainerAdapter):
 
 
 DIFFUSION_PIPE = Loader(
-    broken="leaves it out",
-    short="leaves it out, or puts it in a shorter bucket",
+    broken="skips it",
+    short="skips it, or puts it in a shorter bucket",
     videos=ANY.videos | {".m4v", ".mpg", ".mpeg", ".ts", ".mts", ".3gp"},
     beside=".txt",
     repeats=REPEATED_FRAMES_EFFECT,
@@ -89,7 +89,7 @@ DIFFUSION_PIPE = Loader(
     _trainer=_DiffusionPipeAdapter(),
 )
 """How diffusion-pipe reads data for a model without audio."""
-DIFFUSION_PIPE_AUDIO = replace(DIFFUSION_PIPE, mute=NO_AUDIO_EFFECT, short_sound="adds silence")
+DIFFUSION_PIPE_AUDIO = replace(DIFFUSION_PIPE, mute=NO_AUDIO_EFFECT, short_sound="pads it with silence")
 """How diffusion-pipe reads data for a model that is trained on audio."""
 
 
@@ -123,6 +123,8 @@ def _format_bucket_settings(export: ExportContents) -> str:
     # The trainer sorts the aspect ratios of size_buckets, but not the buckets, and then picks a bucket by the index of
     # its ratio. So the buckets must already be in that order.
     sizes = sorted(export.sizes, key=lambda size: size[0] / size[1])
+
+    # The comments below must not be reworded: an export's file counts as edited if it differs from this text.
     if len(export.lengths) == 1:
         return (
             "# Keep these in order from upright to landscape, or the trainer crops clips to the wrong ones.\n"
@@ -165,24 +167,30 @@ class _TrainingRecipe:
 
     def guide(self, export: ExportContents) -> str:
         """Return the README's instructions, with one command for each training configuration."""
-        memory_note = f"For these clips it is unknown. With the last row, the trainer claims 24 GB for {self.claim}."
+        memory_note = (
+            "The memory requirement for these clips is unknown. According to the trainer's authors, the settings in "
+            f"the last row need 24 GB for {self.claim}."
+        )
         changes_by_gpu_gb = {
             80: "nothing",
             48: 'set `activation_checkpointing = "unsloth"`',
-            24: f"the same, with `blocks_to_swap = {self.swapped}` beside it",
+            24: f"the same as for 48 GB, and also set `blocks_to_swap = {self.swapped}`",
         }
         resume_note = (
-            "Its state is saved every 30 minutes. To resume, append `--resume_from_checkpoint` to the command."
+            "The trainer saves its state every 30 minutes. To resume, append `--resume_from_checkpoint` to the command."
         )
         # A state is saved 48 times a day. It holds the LoRA and three optimiser buffers of the same size.
-        daily_growth_text = f", which add {48 * 4 * self.lora_gb:.0f} GB a day" if self.lora_gb else ""
+        daily_growth_text = f", which add {48 * 4 * self.lora_gb:.0f} GB per day" if self.lora_gb else ""
         states_warning = (
-            f"**The trainer never deletes its states{daily_growth_text}.** "
-            "Delete all folders `global_step*` but the last two."
+            f"**The trainer never deletes its saved states{daily_growth_text}.** Delete all `global_step*` folders "
+            "except the last two."
         )
         return (
-            f"Set the paths of the weights in `{'` and `'.join(self.trainings)}`. "
-            "Then, in a checkout of https://github.com/tdrussell/diffusion-pipe (tried at commit 8f83dbf):"
+            (
+                f"Set the paths of the model weights in `{'` and `'.join(self.trainings)}`. Then run the "
+                "following in a checkout of https://github.com/tdrussell/diffusion-pipe (tried at commit "
+                "8f83dbf):"
+            )
             + format_code_block(
                 *(f"deepspeed --num_gpus=1 train.py --deepspeed --config $EXPORT/{name}" for name in self.trainings)
             )
@@ -201,18 +209,19 @@ class _TrainingRecipe:
         return f"""\
 dataset = {quote(export.out / DATASET_TOML)}
 output_dir = "{Path(name).stem.replace("train", "output")}"
-epochs = 1000  # max_steps ends it sooner
+epochs = 1000  # max_steps ends the run earlier
 max_steps = {export.steps}
 save_every_n_steps = {export.save_steps}
 checkpoint_every_n_minutes = 30
-# Each bucket is cut to whole batches: GPUs × these two. Larger ones drop clips.
+# The batch size is the number of GPUs times these two values.
+# The trainer skips the clips of a bucket that do not fill a whole batch.
 micro_batch_size_per_gpu = 1
 gradient_accumulation_steps = 1
 pipeline_stages = 1
 gradient_clipping = 1.0
 activation_checkpointing = true
 
-# Set the paths to your weights.
+# Set the paths to your model weights.
 [model]
 dtype = "bfloat16"
 {self.trainings[name]}{shift_line}
@@ -257,7 +266,7 @@ _WAN = _TrainingRecipe(
     "512×512×81, with the optimizer `AdamW8bitKahan`",
     models.WAN_LORA_GB,
 )
-_H3 = _TrainingRecipe({TRAIN_TOML: _H3_MODEL}, 48, "its own example")
+_H3 = _TrainingRecipe({TRAIN_TOML: _H3_MODEL}, 48, "their own example")
 
 
 def _read_folders(path: Path, target: Target, move: Move) -> Iterator[TrainerVideoFolder | Fault]:
@@ -268,7 +277,9 @@ def _read_folders(path: Path, target: Target, move: Move) -> Iterator[TrainerVid
     if "dataset" in settings:  # This is a training configuration.
         dataset_path = Path(move.follow(settings["dataset"]))
         if not dataset_path.is_file():
-            yield Fault(f"{dataset_path} does not exist, seen from {Path.cwd()}", AT_START, "write the absolute path")
+            yield Fault(
+                f"{dataset_path} does not exist (the current folder is {Path.cwd()})", AT_START, "use an absolute path"
+            )
             return
         settings = tomllib.loads(dataset_path.read_text("utf-8"))
 
@@ -277,18 +288,21 @@ def _read_folders(path: Path, target: Target, move: Move) -> Iterator[TrainerVid
         buckets = _read_buckets(directory, target.multiple)
         if "size_buckets" in directory and _picks_wrong_buckets(buckets):
             remedy = (
-                "list each shape once, from upright to landscape, all with one length; for several, use frame_buckets"
+                "list each aspect ratio once, from portrait to landscape, all with the same length; for several "
+                "lengths, use frame_buckets"
             )
-            yield Fault("size_buckets are not in the order of their shapes", "crops videos to the wrong ones", remedy)
+            yield Fault("size_buckets are not sorted by aspect ratio", "crops videos to the wrong buckets", remedy)
         elif "size_buckets" in directory and _ignores_some_buckets(buckets):
-            remedy = "for several lengths, write resolutions, ar_buckets and frame_buckets instead"
-            yield Fault("size_buckets have a shape more than once", "never uses the last, or the shorter", remedy)
+            remedy = "for several lengths, set resolutions, ar_buckets and frame_buckets instead"
+            yield Fault(
+                "size_buckets list an aspect ratio more than once", "never uses the last or the shorter buckets", remedy
+            )
 
         # Buckets of one frame are for images. If there are no others, the fault is reported only if the folder turns
         # out to hold videos.
         if all(frames == 1 for *_, frames in buckets):
             remedy = f"add a bucket of {target.usual_frames} frames"
-            fault = Fault("has no bucket of more than one frame", "leaves out every video", remedy)
+            fault = Fault("has no bucket of more than one frame", "skips every video", remedy)
             yield TrainerVideoFolder(Path(directory["path"]), target.loader, (1,), no_videos=fault)
             continue
 
@@ -297,7 +311,7 @@ def _read_folders(path: Path, target: Target, move: Move) -> Iterator[TrainerVid
             yield Fault(
                 f"has buckets of {', '.join(map(str, invalid_lengths))} frames",
                 "rounds them down",
-                f"take {target.lengths}",
+                f"use {target.lengths}",
             )
         loader = target.loader
 

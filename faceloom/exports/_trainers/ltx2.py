@@ -50,45 +50,50 @@ _CACHE_FOLDER = ".precomputed"
 _VOICE_CACHE = "reference_audio_latents"
 _CONTROL_CACHE = "reference_latents"
 _MASK_CACHE = "video_masks"
-_VOICE_COMMENT = "# Only these samples place a voice as the training does. Add your trigger word, and any voice.\n"
+_VOICE_COMMENT = (
+    "# Only validation samples position the reference voice as in training. Add your trigger word, and use any voice.\n"
+)
 _VOICES_NOTE = (
-    "LTX-2's pipelines and ComfyUI place a reference voice before the clip, but its trainer places it on the clip; to run "
-    "this LoRA with a voice, use the validation samples in the training configuration"
+    "LTX-2's pipelines and ComfyUI position a reference voice before the clip, but its trainer positions it at the "
+    "same time as the clip; to run this LoRA with a voice, use the validation samples in the training configuration"
 )
 _STILLS_NOTE = (
-    f"LTX-2 leaves stills out of a training with audio; {_STILLS_YAML_1_6}, or {_STILLS_YAML} before version 1.6, trains "
-    "on stills and clips, without audio"
+    f"LTX-2 skips stills when it trains with audio; use {_STILLS_YAML_1_6} ({_STILLS_YAML} before version 1.6) to "
+    "train on stills and clips without audio"
 )
 _MASKS_NOTE = (
-    "In half of the steps, the model is given all but the face, and learns to fill that in.\n"
-    "The face is black in `keep_mask/`, because LTX-2 keeps what is white.\n\n"
+    "In half of the steps, the model sees everything except the face, and learns to inpaint it.\n"
+    "The face is black in `keep_mask/`, because LTX-2 preserves the white area of a mask.\n\n"
 )
 _CACHE_NOTE_1_6 = (
     "Add `--overwrite` to the first command if its first run was interrupted, or if the cache was made by an earlier "
     "version, or with other buckets, weights or inputs.\n"
-    "Once you have edited the file, its `resolution_buckets` no longer follow the export. "
-    "Keep them equal to `--resolution-buckets` below, which does.\n\n"
+    "After you edit the configuration, Faceloom no longer updates its `resolution_buckets`. Keep them equal to the "
+    "value of `--resolution-buckets` below, which is always up to date.\n\n"
 )
 _VAE_ARGUMENTS = (
     "--video-vae-path models/ltx-2.5-video-vae.safetensors --audio-vae-path models/ltx-2.5-audio-vae.safetensors"
 )
 _SPLIT_WEIGHTS_NOTE = (
-    "LTX-2.5 has a file for each part. With these, give the transformer as the model, and the text encoder's file for "
-    "`models/gemma`.\nSet `video_vae_path` and `audio_vae_path` under `model`. "
-    f"Before version 1.6, also append `{_VAE_ARGUMENTS}` to `process_dataset.py`.\n\n"
+    "LTX-2.5 has a separate weights file for each component. With these weights, use the transformer's file as the "
+    "model, and the text encoder's file instead of `models/gemma`.\n"
+    f"Set `video_vae_path` and `audio_vae_path` under `model`. Before version 1.6, also append `{_VAE_ARGUMENTS}` to "
+    "`process_dataset.py`.\n\n"
 )
 _SPLIT_WEIGHTS_INFERENCE_NOTE = (
-    "With LTX-2.5, write `--transformer-path` for `--distilled-checkpoint-path` and `--text-encoder-path` for "
-    "`--gemma-root`, and append the two VAEs as above."
+    "With LTX-2.5, replace `--distilled-checkpoint-path` with `--transformer-path` and `--gemma-root` with "
+    "`--text-encoder-path`, and append the two VAE options shown above."
 )
-_MEMORY_NOTE = "The trainer claims 80 GB for these settings, and 32 GB for the leaner ones below."
+_MEMORY_NOTE = (
+    "According to the trainer's authors, these settings need 80 GB, and the low-memory settings below need 32 GB."
+)
 _CHANGES_BY_GPU_GB = {
     80: "nothing",
     48: "under `training_strategy`, set `quantization: int8-quanto`, `model.load_text_encoder_in_8bit: true`, "
     "`optimizer.optimizer_type: adamw8bit`, `lora.rank: 16` and `lora.alpha: 16`; before version 1.6, "
     "set `acceleration.quantization: int8-quanto`, `acceleration.load_text_encoder_in_8bit: true`, "
     "`optimization.optimizer_type: adamw8bit`, `lora.rank: 16` and `lora.alpha: 16`",
-    24: "the trainer has no settings for it",
+    24: "the trainer has no settings for this size",
 }
 
 
@@ -115,12 +120,13 @@ class _Ltx2Adapter(TrainerAdapter):
         folder = get_trainer_path(out) if is_remote(out) else out
         stills = target._list_stills(out)
         yield (
-            f"with LTX-2 1.6, set the weights in {folder / _TRAIN_YAML_1_6}, and pass only that file to preprocess.py and "
-            "train.py; these commands follow its source, and have not been run"
+            f"with LTX-2 1.6, set the paths of the model weights in {folder / _TRAIN_YAML_1_6}, and pass only "
+            "that file to preprocess.py and train.py; these commands are based on its source code, but have not "
+            "been run"
         )
         yield (
-            "with earlier versions, the arguments are for process_dataset.py; "
-            f"then set the weights in {folder / TRAIN_YAML}, and train"
+            "with earlier versions, pass the arguments above to process_dataset.py; then set the paths of the "
+            f"model weights in {folder / TRAIN_YAML}, and train"
         )
 
         # Users must edit a configuration to name their weights, after which it no longer follows the export's sizes.
@@ -146,10 +152,10 @@ class _Ltx2Adapter(TrainerAdapter):
 
 
 LTX2 = Loader(
-    broken="stops, or leaves it out",
-    short="leaves it out, or crops it to a shorter bucket of any shape",
-    short_control="leaves the row out, or pairs the video with fewer frames of it",
-    short_sound="adds silence",
+    broken="stops, or skips it",
+    short="skips it, or crops it to a shorter bucket of any aspect ratio",
+    short_control="skips the row, or pairs the video with too few frames of it",
+    short_sound="pads it with silence",
     videos=frozenset(),
     lists=(".json", ".jsonl", ".csv"),
     beside=".txt",  # This trainer ignores these files, but they let trainers without a list use videos/ too.
@@ -158,7 +164,7 @@ LTX2 = Loader(
     sideways=True,
     audio_column="audio",
     former_columns={"video": "media_path", "reference_video": "ref_media_path"},
-    mute="leaves it out of a training with audio",
+    mute="skips it when training with audio",
     ignores_start=True,
     several_lengths=True,
     _trainer=_Ltx2Adapter(),
@@ -250,7 +256,10 @@ samples:
       - type: reference
         audio: {quote(export.out / export.voice)}
 """
-    samples += "      # - {type: reference, video: control.mp4}  # add yours, in video_dims\n" * export.control
+    samples += (
+        "      # - {type: reference, video: control.mp4}  # add your own, with the size in video_dims\n"
+        * export.control
+    )
     return "interval: 250", samples + dimensions
 
 
@@ -272,11 +281,11 @@ def _render_config_1_6(export: ExportContents, strategy: str, output_name: str) 
     """
     schedule, samples = _render_validation(export)
     return f"""\
-# For LTX-2 1.6. This file follows the source of commit c1b4675, and has not been run.
+# For LTX-2 1.6. This file is based on the source code at commit c1b4675, but has not been run.
 training_strategy:
   name: flexible
   model:
-    # Set these two to your weights.
+    # Set these two paths to your model weights.
     model_path: models/ltx-2.safetensors
     text_encoder_path: models/gemma
   training_mode: lora
@@ -318,7 +327,7 @@ def _render_earlier_config(export: ExportContents, strategy: str, output_name: s
     validation = f"{_VOICE_COMMENT * bool(export.voice)}{schedule}\n{samples}"
     return f"""\
 model:
-  # Set these two to your weights.
+  # Set these two paths to your model weights.
   model_path: models/ltx-2.safetensors
   text_encoder_path: models/gemma
   training_mode: lora
@@ -354,19 +363,25 @@ def _compose_guide(export: ExportContents) -> str:
     output_folder = f"outputs/{'stills' if export.stills else 'faces'}"
     resume_note = (
         f"To resume, set `checkpoints.load_checkpoint: {output_folder}_1.6/checkpoints`, and run `train.py` again. "
-        "Only the optimizer starts anew.\n"
-        f"Before version 1.6, set `model.load_checkpoint: {output_folder}/checkpoints`. Version 1.6 cannot resume such a run."
+        "Only the optimizer state is reset.\n"
+        f"Before version 1.6, set `model.load_checkpoint: {output_folder}/checkpoints`. Version 1.6 cannot resume a "
+        "run of an earlier version."
     )
     return (
-        "Run the commands for your version in `packages/ltx-trainer` of https://github.com/Lightricks/LTX-2.\n\n"
-        "**Version 1.6** (read at commit c1b4675, but not run). "
-        f"Set the paths of the weights in `{config_name}`, and then run:"
+        (
+            "Run the commands for your version in `packages/ltx-trainer` of "
+            "https://github.com/Lightricks/LTX-2.\n\n"
+            "**Version 1.6** (read at commit c1b4675, but not run). Set the paths of the model weights in "
+            f"`{config_name}`, and then run:"
+        )
         + format_code_block(
             f"python scripts/preprocess.py $EXPORT/{config_name}", f"python scripts/train.py $EXPORT/{config_name}"
         )
         + _CACHE_NOTE_1_6
-        + "**Earlier versions** (tried at commit 400fd31). "
-        f"Set the paths of the weights in `{earlier_config_name}`, and then run:"
+        + (
+            "**Earlier versions** (tried at commit 400fd31). Set the paths of the model weights in "
+            f"`{earlier_config_name}`, and then run:"
+        )
         + format_code_block(
             "python scripts/process_dataset.py PRINTED --model-path models/ltx-2.safetensors "
             "--text-encoder-path models/gemma",
@@ -394,8 +409,9 @@ def _compose_inference_guide(export: ExportContents) -> str:
         f"--frame-rate {export.fps} {PROMPT} --output-path result.mp4"
     )
     return (
-        f"{introduce_inference(export)}, which the pipeline's second stage doubles in size:{command}"
-        f"Before version 1.6, the LoRA is `outputs/faces/checkpoints/lora_weights_step_{export.steps:05}.safetensors`.\n"
+        f"{introduce_inference(export)}, run this command. The pipeline's second stage doubles the width and "
+        f"height:{command}Before version 1.6, the LoRA is saved as "
+        f"`outputs/faces/checkpoints/lora_weights_step_{export.steps:05}.safetensors`.\n"
     )
 
 

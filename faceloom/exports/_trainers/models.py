@@ -41,7 +41,10 @@ LTX2_LORA_GB = 0.43
 It covers the six attention modules in each of 48 blocks, which are 4096 wide for video and 2048 for audio.
 """
 
-BOTH_EXPERTS_NOTE = "Wan 2.2 has two experts, for high and for low noise. Every video needs both, so each gets a LoRA."
+BOTH_EXPERTS_NOTE = (
+    "Wan 2.2 has two expert models, one for high noise and one for low noise. Generating a video needs both, so you "
+    "train a LoRA for each."
+)
 
 
 def is_target_model_name(name: str, target: Target) -> bool:
@@ -55,4 +58,4 @@ def advise_on_fun_control(target: Target, out: Path) -> Iterator[str]:
     them.
     """
     if "control" in target.parts:
-        yield f"control videos need Wan's Fun-Control; {out / README} has its commands"
+        yield f"control videos need Wan's Fun-Control model; see {out / README} for the commands"

@@ -108,14 +108,17 @@ class _MusubiAdapter(TrainerAdapter):
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
         """Yield the notes for an export with references, with square brackets in its path, or with control videos."""
         if target.names_references:
-            yield "pass the arguments to both caching scripts and to the training, with the Ref2VA weights as --dit"
+            yield (
+                "pass the arguments to both caching scripts and to the training script, with the Ref2VA weights as "
+                "--dit"
+            )
         if re.search(r"\[[^/]+\]", str(get_trainer_path(out))):
             yield BRACKETS
         yield from models.advise_on_fun_control(target, out)
 
     def advise_on_cache(self, new_prompts: bool) -> str:
         """Return how to refresh the cache. Changed prompts must be cached without ``--skip_existing``."""
-        return "run both caching scripts again" + ", the one for prompts without --skip_existing" * new_prompts
+        return "run both caching scripts again" + ", and run the one for prompts without --skip_existing" * new_prompts
 
     def read_configuration(self, path: Path, target: Target, asked: Lengths | None, move: Move) -> Iterator[Listing]:
         """Return the rows that musubi-tuner would read with a ``dataset.toml``, and the faults of that file."""
@@ -142,7 +145,7 @@ class _MusubiH3Adapter(_MusubiAdapter):
 
 MUSUBI = Loader(
     broken="stops",
-    short="leaves it out",
+    short="skips it",
     short_control="repeats its last frame",
     videos=frozenset({".mp4", ".webm", ".avi", ".mkv", ".mov", ".flv", ".wmv", ".m4v", ".mpg", ".mpeg"}),
     beside=".txt",
@@ -238,13 +241,13 @@ def _read_datasets(path: Path, target: Target, requested_lengths: Lengths | None
         general = dict(settings.get("general", {}))
         datasets = [dict(dataset) for dataset in settings["datasets"]]
     except (ValueError, KeyError, TypeError) as error:
-        yield report_fault(f"is not a settings file with [[datasets]] ({error})", AT_START, "correct it")
+        yield report_fault(f"is not a valid configuration file with [[datasets]] ({error})", AT_START, "correct it")
         return
 
     # An export that has only stills is meant to have no videos.
     has_videos = any("video_directory" in dataset or "video_jsonl_file" in dataset for dataset in datasets)
     if not has_videos and not target._list_stills(path.parent):
-        yield report_fault("names no videos", "trains on images only", "add video_directory to a dataset")
+        yield report_fault("lists no videos", "trains on images only", "add video_directory to a dataset")
 
     seen_caches = set()
     for dataset_settings in datasets:
@@ -259,7 +262,9 @@ def _read_datasets(path: Path, target: Target, requested_lengths: Lengths | None
         if cache is None:
             yield report_fault("cache_directory is missing", AT_START, "add it")
         elif cache in seen_caches:
-            yield report_fault(f"cache_directory is {cache} twice", AT_START, "give each dataset its own")
+            yield report_fault(
+                f"two datasets have the cache_directory {cache}", AT_START, "use a separate one for each dataset"
+            )
         seen_caches.add(cache)
 
         yield from _read_video_dataset(path, dataset, target, requested_lengths, move)
@@ -296,8 +301,8 @@ def _read_video_dataset(
         yield make_fault_listing(path, target, length_fault)
     if source_fps < target.fps:
         problem = f"source_fps is {source_fps:g}, less than the model's {target.fps}"
-        remedy = f"convert the videos to {target.fps} and delete source_fps"
-        yield make_fault_listing(path, target, Fault(problem, "leaves out every video", remedy))
+        remedy = f"convert the videos to {target.fps} fps and delete source_fps"
+        yield make_fault_listing(path, target, Fault(problem, "skips every video", remedy))
         source_fps = float(target.fps)
 
     # Find the videos and their control videos.
@@ -316,7 +321,7 @@ def _read_video_dataset(
     # missing.
     if "control" in target.parts - reading_target.parts:
         remedy = "add control_directory" if folder else "add control_path to its rows"
-        yield make_fault_listing(path, target, Fault(f"names no control videos for {source.name}", "stops", remedy))
+        yield make_fault_listing(path, target, Fault(f"lists no control videos for {source.name}", "stops", remedy))
 
     # The trainer drops frames from a video with a higher frame rate, so such a video needs more of them.
     source_lengths = tuple(
@@ -335,7 +340,7 @@ def _read_video_dataset(
 def _find_type_fault(target_frames: object, source_fps: object, target: Target) -> Fault | None:
     """Return a fault if ``target_frames`` is not a non-empty list of integers, or ``source_fps`` is not a float."""
     if not (isinstance(target_frames, list) and target_frames and all(type(length) is int for length in target_frames)):
-        return Fault(f"target_frames is {target_frames}", AT_START, f"write {_format_usual_frames(target)}")
+        return Fault(f"target_frames is {target_frames}", AT_START, f"set {_format_usual_frames(target)}")
     if not isinstance(source_fps, float):
         return Fault(f"source_fps is {source_fps}", AT_START, "write it with a decimal point, such as 24.0")
     return None
@@ -353,10 +358,10 @@ def _resolve_lengths(
         return list(list_valid_lengths(target, max_frames if type(max_frames) is int else _DEFAULT_MAX_FRAMES)), None
     if max(target_frames) == 1:
         remedy = f"add {_format_usual_frames(target)}"
-        return target_frames, Fault("target_frames is missing", "trains one frame of each video", remedy)
+        return target_frames, Fault("target_frames is missing", "trains on only one frame of each video", remedy)
     if not all(target.takes(length) for length in target_frames):
         effect = "rounds it down" if target.most is None else "rounds it down, or stops"
-        return target_frames, Fault(f"target_frames is {target_frames}", effect, f"take {target.lengths}")
+        return target_frames, Fault(f"target_frames is {target_frames}", effect, f"use {target.lengths}")
     # A single frame of a video is of no use.
     return [length for length in target_frames if length > 1], None
 
@@ -478,19 +483,21 @@ class _WanMemoryModel:
                     (options for options, gib in gib_by_options.items() if gib <= _USABLE_GIB_PER_GB * gb), None
                 )
             ) is None:
-                changes_by_gpu_gb[gb] = "it does not fit; export with fewer `--frames` or a smaller `--size`"
+                changes_by_gpu_gb[gb] = "training does not fit; export with fewer `--frames` or a smaller `--size`"
             else:
                 changes_by_gpu_gb[gb] = (
-                    f"append `{fitting_options}` to the training ({gib_by_options[fitting_options]:.0f} GiB)"
+                    (f"append `{fitting_options}` to the training command ({gib_by_options[fitting_options]:.0f} GiB)")
                     if fitting_options
                     else "nothing"
                 )
         memory_note = (
-            f"As written, a training needs {gib_by_options['']:.0f} GiB for the largest sample. "
-            "That is computed, not measured.\n"
-            "The trainer recommends 64 GB of main memory."
+            f"With the commands above, training needs {gib_by_options['']:.0f} GiB for the largest sample. This is an "
+            "estimate, not a measurement.\n"
+            "The trainer's authors recommend 64 GB of main memory."
         )
-        disk_section = describe_disk(export, 2 * models.WAN_LORA_GB, f"That is for 32 bits. {_STATES_NOTE}")
+        disk_section = describe_disk(
+            export, 2 * models.WAN_LORA_GB, f"These sizes assume 32-bit weights. {_STATES_NOTE}"
+        )
         return (
             describe_run(export, memory_note, changes_by_gpu_gb, _explain_resuming(export, output_name)) + disk_section
         )
@@ -504,10 +511,11 @@ _USABLE_GIB_PER_GB = 0.87
 _T2V_MEMORY = _WanMemoryModel(0.655, 2.72, 11.0)
 _CONTROL_MEMORY = _WanMemoryModel(0.752, 3.13, 11.7)
 _INTRO_TEMPLATE = (
-    "In a checkout of https://github.com/kohya-ss/musubi-tuner ({}), with the weights that its `docs/{}.md` names:"
+    "Run these commands in a checkout of https://github.com/kohya-ss/musubi-tuner ({}), with the model weights "
+    "listed in its `docs/{}.md`:"
 )
 _WAN_INTRO = _INTRO_TEMPLATE.format("tried at commit 30c658c", "wan")
-_STATES_NOTE = "The last states stay too, each as large as up to three checkpoints."
+_STATES_NOTE = "The most recent training states are kept too, and each is up to three times as large as a checkpoint."
 _VAE_ARGUMENT = "--vae Wan2.1_VAE.pth"
 _T5_ARGUMENT = "--t5 models_t5_umt5-xxl-enc-bf16.pth"
 _CACHE_PROMPTS_COMMAND = f"python src/musubi_tuner/wan_cache_text_encoder_outputs.py PRINTED {_T5_ARGUMENT}"
@@ -538,9 +546,9 @@ def _explain_resuming(export: ExportContents, output_name: str) -> str:
     """Return the README's paragraph on resuming, with the first checkpoint as an example."""
     steps_done = export.save_steps
     return (
-        "To resume, name the last saved state. The trainer counts from 0 again, so give it the remaining steps and a new "
-        f"folder, where the LoRA will then be.\nAfter {steps_done} steps, append "
-        f"`--resume lora/{output_name}-step{steps_done:08}-state "
+        "To resume, pass the last saved state. The trainer restarts its step counter at 0, so also pass the number "
+        "of remaining steps, and a new output folder for the LoRA.\n"
+        f"For example, after {steps_done} steps, append `--resume lora/{output_name}-step{steps_done:08}-state "
         f"--max_train_steps {export.steps - steps_done} --output_dir lora2`."
     )
 
@@ -568,10 +576,13 @@ def _compose_guide(export: ExportContents) -> str:
             _CACHE_PROMPTS_COMMAND,
             *training_commands,
         )
-        + f"This trains text to video. {models.BOTH_EXPERTS_NOTE}\n"
-        "For image to video, add `--i2v` to the first command, and train its weights with "
-        "`--task i2v-A14B --discrete_flow_shift 5.0`, and with 900 in place of 875.\n"
-        "Stills do not suit image to video, because the model is given the only frame.\n\n"
+        + (
+            f"This trains a text-to-video LoRA. {models.BOTH_EXPERTS_NOTE}\n"
+            "For image-to-video training, add `--i2v` to the first command. Then train the image-to-video "
+            "weights with `--task i2v-A14B --discrete_flow_shift 5.0`, and replace 875 with 900.\n"
+            "Stills are not suitable for image-to-video training, because their only frame is the model's "
+            "input.\n\n"
+        )
         + _T2V_MEMORY.describe(export, "faces_low")
         + "## Generating\n\nOn a small GPU, append `--fp8 --fp8_scaled --blocks_to_swap 20`."
         + format_code_block(
@@ -604,7 +615,10 @@ def _compose_control_guide(export: ExportContents) -> str:
         )
         + "This trains Wan 2.1 Fun-Control. A task without `-FC` ignores the control videos.\n\n"
         + _CONTROL_MEMORY.describe(export, "faces")
-        + f"{introduce_inference(export)}, with 8 added to the longer side, because the script rounds down:"
+        + (
+            f"{introduce_inference(export)}, run this command. It adds 8 px to the longer side, because the "
+            "script rounds the size down:"
+        )
         + format_code_block(
             f"python src/musubi_tuner/wan_generate_video.py {model_arguments} {encoder_arguments} {_T5_ARGUMENT} "
             "--lora_weight lora/faces.safetensors --image_path control_portrait.png --control_path control.mp4 "
@@ -623,16 +637,21 @@ def _compose_h3_guide(export: ExportContents) -> str:
     """
     data_arguments, weights_name = ("PRINTED", "ref2va") if export.voices else ("--task t2va PRINTED", "fl2va")
     memory_note = (
-        "The peak is unknown. The trainer's docs give 48 GB for the text encoder, and 66 GB for the transformer.\n"
-        "As in their example, 48 of its 50 blocks wait in main memory."
+        "The peak memory use is unknown. According to the trainer's documentation, the text encoder takes 48 GB and "
+        "the transformer 66 GB.\n"
+        "As in the trainer's own example, these commands offload 48 of the transformer's 50 blocks to main memory."
     )
     changes_by_gpu_gb = {
-        80: "nothing; fewer `--blocks_to_swap` are faster",
+        80: "nothing; a lower `--blocks_to_swap` is faster",
         48: "append `--text_encoder_blocks_to_swap 50` to the second command",
-        24: f"the same, and train with `--dit minimax_h3_{weights_name}_pruned_int8_convrot.safetensors`",
+        24: (
+            f"the same as for 48 GB, and train with `--dit minimax_h3_{weights_name}_pruned_int8_convrot.safetensors`"
+        ),
     }
     return (
-        _INTRO_TEMPLATE.format("later than commit 4d3ddce, at which the loader was tried", "minimax_h3")
+        _INTRO_TEMPLATE.format(
+            "use a version later than commit 4d3ddce, at which only the data loader was tried", "minimax_h3"
+        )
         + format_code_block(
             f"python minimax_h3_cache_latents.py {data_arguments} --video_vae minimax_h3_video_vae_fp16.safetensors "
             "--audio_vae minimax_h3_audio_vae_fp32.safetensors",

@@ -29,17 +29,17 @@ class _NeMoAdapter(TrainerAdapter):
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
         """Yield a note that ``--resolution_preset`` must be left out, if a text-to-video export has several sizes."""
         if not target.paired and len(set(sizes)) > 1:
-            yield "leave out --resolution_preset, which the trainer refuses together with --max_pixels"
+            yield "do not pass --resolution_preset, because the trainer rejects it together with --max_pixels"
 
     def advise_on_cache(self, new_prompts: bool) -> str:
         """Return how to refresh the cache, which has to be rebuilt after any change."""
         return "delete it and run the preprocessing again"
 
 
-_FILE_NAME_CAPTION_EFFECT = "uses it with the file's name as its text"
+_FILE_NAME_CAPTION_EFFECT = "uses the file name as its caption"
 NEMO = Loader(
-    broken="leaves it out",
-    short="uses fewer frames of it",
+    broken="skips it",
+    short="trains on fewer frames",
     no_caption=_FILE_NAME_CAPTION_EFFECT,
     empty_caption=_FILE_NAME_CAPTION_EFFECT,
     videos=frozenset({".mp4", ".avi", ".mov", ".mkv", ".webm"}),
@@ -55,7 +55,7 @@ NEMO_TRIPLETS = Loader(
     short="repeats its last frame",
     short_control="repeats its last frame",
     lists=(".jsonl",),
-    repeats="shows frames twice",
+    repeats="repeats frames",
     one_shape=True,
     _trainer=_NeMoAdapter(),
 )
@@ -88,24 +88,33 @@ def _format_commands(export: ExportContents, version: str, preprocessing_argumen
         version: The text that follows the repository's URL, and says which version was tried.
         recipe_file: The name of the trainer's example configuration.
     """
-    return f"In a checkout of https://github.com/NVIDIA-NeMo/Automodel{version}:" + format_code_block(
-        f"python -m tools.diffusion.preprocessing_multiprocess {preprocessing_arguments} --output_dir cache PRINTED",
-        f"torchrun --nproc-per-node 8 examples/diffusion/finetune/finetune.py -c examples/diffusion/finetune/{recipe_file} "
-        "--data.dataloader.cache_dir cache --checkpoint.checkpoint_dir checkpoints "
-        f"--step_scheduler.num_epochs {export.epochs} --step_scheduler.ckpt_every_steps {export.save_steps // 2}",
+    return (
+        f"Run these commands in a checkout of https://github.com/NVIDIA-NeMo/Automodel{version}:"
+        + format_code_block(
+            f"python -m tools.diffusion.preprocessing_multiprocess {preprocessing_arguments} --output_dir cache PRINTED",
+            "torchrun --nproc-per-node 8 examples/diffusion/finetune/finetune.py "
+            f"-c examples/diffusion/finetune/{recipe_file} "
+            "--data.dataloader.cache_dir cache --checkpoint.checkpoint_dir checkpoints "
+            f"--step_scheduler.num_epochs {export.epochs} --step_scheduler.ckpt_every_steps {export.save_steps // 2}",
+        )
     )
 
 
 def _describe_run(export: ExportContents, memory_note: str) -> str:
     """Return the README's sections on GPU memory, length, resuming and disk space, for full fine-tuning on 8 GPUs."""
-    length_text = f"{pluralize(export.epochs, 'epoch')}, and saves every {export.save_steps // 2} steps of 8 samples"
+    length_text = (
+        f"{pluralize(export.epochs, 'epoch')}, and saves a checkpoint every {export.save_steps // 2} steps of 8 samples"
+    )
     memory_note = f"This recipe trains the whole model, on 8 GPUs. {memory_note}"
 
     # A step takes 8 samples, one on each GPU. A checkpoint has 14 billion weights of 4 bytes, and two optimiser buffers
     # of the same size.
     num_checkpoints = math.ceil(export.epochs * export.samples / 8 / (export.save_steps // 2))
     disk_section = describe_disk(
-        export, 14 * 4 * 3, "Each has 14 billion weights and AdamW's state, in 32 bits.", num_checkpoints
+        export,
+        14 * 4 * 3,
+        "Each checkpoint holds 14 billion weights and the AdamW state, in 32-bit precision.",
+        num_checkpoints,
     )
     return describe_run(export, memory_note, {}, "To resume, run the second command again.", length_text) + disk_section
 
@@ -115,7 +124,9 @@ def _compose_guide(export: ExportContents) -> str:
     return (
         _format_commands(export, " (tried at commit 36044ad3)", "video --processor wan", "wan2_1_t2v_flow.yaml")
         + "For clips of 720×480, append `--width 720 --height 480` to the first command.\n\n"
-        + _describe_run(export, "The trainer recommends 80 GB for each; its minimum of 40 GB is for Wan 1.3B.")
+        + _describe_run(
+            export, "The trainer's authors recommend 80 GB per GPU; their minimum of 40 GB applies to Wan 1.3B."
+        )
     )
 
 
@@ -125,7 +136,7 @@ def _compose_triplet_guide(export: ExportContents) -> str:
     commands = _format_commands(
         export, "/pull/3496 (tried at commit dcc956a0)", preprocessing, "wan_animate2_flow.yaml"
     )
-    return commands + _describe_run(export, "Its memory is unknown.")
+    return commands + _describe_run(export, "Its memory requirement is unknown.")
 
 
 TARGETS = {

@@ -52,7 +52,7 @@ class _VideoXFunAdapter(TrainerAdapter):
         """
         # Only the Animate and speech-to-video targets have this function for their sizes.
         if target.size_arguments is _format_size_arguments and len(set(sizes)) > 1:
-            yield "delete --random_hw_adapt from the trainer's script, or it scales the clips down at random"
+            yield "delete --random_hw_adapt from the trainer's script, or it will scale the clips down at random"
         yield from models.advise_on_fun_control(target, out)
 
 
@@ -70,17 +70,17 @@ class _OptionalControlAdapter(_VideoXFunAdapter):
         return path.suffix.lower() == ".txt"
 
 
-_REPLACES_ROW_EFFECT = "puts another row in its place, and hangs if no row is valid"
-_REPLACES_ROW_LATER_EFFECT = "puts another row in its place when it draws later frames"
+_REPLACES_ROW_EFFECT = "substitutes another row, and hangs if no row is valid"
+_REPLACES_ROW_LATER_EFFECT = "substitutes another row whenever it samples frames beyond the end"
 VIDEOX = Loader(
     broken=_REPLACES_ROW_EFFECT,
-    short="uses fewer frames of it, and of those in the same batch",
+    short="trains on fewer frames of it, and of the other videos in its batch",
     short_control=_REPLACES_ROW_LATER_EFFECT,
     short_sound=_REPLACES_ROW_LATER_EFFECT,
     videos=frozenset(),
     lists=(".json", ".csv"),
     constants={"type": "video", "width": WIDTH, "height": HEIGHT},
-    untyped="treats it as an image, and hangs when this row comes up",
+    untyped="treats it as an image, and hangs when it reaches this row",
     same_numbers=True,
     decord=True,
     own_buckets=True,
@@ -88,7 +88,7 @@ VIDEOX = Loader(
 )
 """How VideoX-Fun reads data for its default model."""
 VIDEOX_CONTROLLED = replace(
-    VIDEOX, untyped="treats it as an image, and drops it if width or height is missing", _trainer=_VideoXFunAdapter()
+    VIDEOX, untyped="treats it as an image, and skips it if width or height is missing", _trainer=_VideoXFunAdapter()
 )
 """How VideoX-Fun reads data for Wan-Animate."""
 VIDEOX_SPEECH = replace(VIDEOX_CONTROLLED, lists=(".json",))
@@ -138,14 +138,15 @@ def _compose_guide(script: str, export: ExportContents, *, experts: bool = False
         export, 2 * models.WAN_LORA_GB * (3 if experts else 2), saves=math.ceil(export.steps / save_steps)
     )
 
-    length_text = f"{export.steps} steps on one GPU, and saves every {save_steps}"
+    length_text = f"{export.steps} steps on one GPU, and saves a checkpoint every {save_steps} steps"
     run_arguments = f"PRINTED --max_train_steps={export.steps} --checkpointing_steps={save_steps}"
     if experts:
         run_arguments += (
             f" --save_state{' --checkpoints_total_limit=5' * (export.revision == 1)} --resume_from_checkpoint=latest"
         )
         edit_instructions = (
-            f" and `--use_peft_lora`. With the latter, it cannot resume.\n{models.BOTH_EXPERTS_NOTE}\n"
+            " and `--use_peft_lora` options. With the latter, training cannot be resumed.\n"
+            f"{models.BOTH_EXPERTS_NOTE}\n"
             "Run the script twice, each time with one of these lines appended to its `accelerate launch`:"
         ) + format_code_block(
             *(f"{run_arguments} --boundary_type={expert} --output_dir=lora_{expert}" for expert in ("low", "high"))
@@ -153,21 +154,27 @@ def _compose_guide(script: str, export: ExportContents, *, experts: bool = False
         resume_note = "To resume, run the script again."
     else:
         edit_instructions = (
-            f".{repair}\nAppend this to its `accelerate launch`, and run the script:" + format_code_block(run_arguments)
+            f" option.{repair}\nAppend these arguments to its `accelerate launch`, and run the script:"
+            + format_code_block(run_arguments)
         )
         resume_note = (
-            "As written, the script saves only the LoRA, and cannot resume.\nTo be able to, launch it with FSDP from the "
-            "start, as the README beside it shows, and append `--resume_from_checkpoint=latest`."
+            "As written, the script saves only the LoRA, and cannot resume.\n"
+            "To make a run resumable, launch it with FSDP from the start, as shown in the README next to the script, "
+            "and append `--resume_from_checkpoint=latest`."
         )
 
     memory_note = (
-        "It is unknown: the trainer gives no figure. The script has `--low_vram` already, and keeps the whole transformer "
-        "on the GPU, so 24 GB are not enough.\nThe README beside it shows how FSDP shares it among several GPUs."
+        "The memory requirement is unknown, because the trainer's documentation has no figure. The script already "
+        "uses `--low_vram`, but it keeps the whole transformer on the GPU, so 24 GB are not enough.\n"
+        "The README next to the script shows how to shard the transformer over several GPUs with FSDP."
     )
     return (
-        f"In a checkout of https://github.com/aigc-apps/VideoX-Fun (tried at commit 804a425), edit `scripts/{script}`.\n"
-        f"Set `EXPORT` there, and delete its `--random_hw_adapt`{edit_instructions}"
-        "For clips of 720×480, also append `--fix_sample_size 480 720`.\n\n"
+        (
+            "In a checkout of https://github.com/aigc-apps/VideoX-Fun (tried at commit 804a425), edit "
+            f"`scripts/{script}`.\n"
+            f"Set `EXPORT` in that script, and delete its `--random_hw_adapt`{edit_instructions}For clips of "
+            "720×480, also append `--fix_sample_size 480 720`.\n\n"
+        )
         + describe_run(export, memory_note, {}, resume_note, length_text)
         + disk_section
     )
@@ -181,7 +188,7 @@ def _compose_control_guide(export: ExportContents) -> str:
     width, height = export.sizes[0]
     lora_path = f"checkpoint-{export.steps}/lora_diffusion_pytorch_model.safetensors"
     return _compose_guide("wan2.2_fun/train_control_lora.sh", export, experts=True) + (
-        f"{introduce_inference(export)}, set `prompt` and these in the following script, and run it:"
+        f"{introduce_inference(export)}, set `prompt` and these variables in the script below, and run it:"
         + format_code_block(
             f'lora_path = "lora_low/{lora_path}"\nlora_high_path = "lora_high/{lora_path}"',
             "lora_weight = 1.0\nlora_high_weight = 1.0",
@@ -194,8 +201,9 @@ def _compose_control_guide(export: ExportContents) -> str:
 
 
 _S2V_REPAIR = (
-    "\nIn `train_s2v_lora.py`, add `args.save_state = False` after `args = parse_args()`, "
-    "or it stops when it first saves."
+    "\n"
+    "In `train_s2v_lora.py`, add `args.save_state = False` after `args = parse_args()`, or training will crash at "
+    "the first checkpoint."
 )
 _SHARED_TARGET_FIELDS: Mapping[str, Any] = {
     "sizes": _SIZES,

@@ -8,6 +8,7 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from faceloom.errors import UserError
+from faceloom.exports._reason_texts import describe_stored_reason
 from faceloom.exports._record import read_record
 from faceloom.exports._updating.recut import find_exported_twins
 from faceloom.exports.outcomes import _find_fragment, fragment_path
@@ -19,9 +20,9 @@ from faceloom.storage.location import is_remote
 
 NOT_EXPORTED = "not in the export"
 ONLY_EXPORTED = "only in the export"
-NOT_CHOSEN = "was not chosen for the export"
-AWAITS_UPDATE_MESSAGE = "waits for the export to be updated"
-STANDS_IN_MESSAGE = "stands in for a better copy that the export lacks"
+NOT_CHOSEN = "was not selected for the export"
+AWAITS_UPDATE_MESSAGE = "the export has not been updated yet"
+STANDS_IN_MESSAGE = "is exported in place of a better duplicate that is not in the export"
 
 
 def compare_counts(num_training: int, num_exported: int | None) -> str | None:
@@ -33,7 +34,10 @@ def compare_counts(num_training: int, num_exported: int | None) -> str | None:
     if num_exported in (None, num_training):
         return None
     samples_text = pluralize(num_training, "sample", grouped=True)
-    return f"faceloom train and faceloom.open get {samples_text}, but the export has {num_exported:,}; review shows why"
+    return (
+        f"faceloom train and faceloom.open get {samples_text}, but the export has {num_exported:,}; faceloom review "
+        "shows why"
+    )
 
 
 def describe_differences(
@@ -78,7 +82,7 @@ def describe_differences(
             # If the row gives one of the dataset's own reasons (`LEFT_OUT_REASONS`), it is outdated, because training
             # now gets the sample.
             message = rows[clip_id]["message"] if clip_id in rows else no_row_reason
-            differences[clip_id] = (
-                f"{NOT_EXPORTED}: {AWAITS_UPDATE_MESSAGE if not message or message.startswith(LEFT_OUT_REASONS) else message}"
-            )
+            is_outdated = not message or message.startswith(LEFT_OUT_REASONS)
+            reason = AWAITS_UPDATE_MESSAGE if is_outdated else describe_stored_reason(message)
+            differences[clip_id] = f"{NOT_EXPORTED}: {reason}"
     return differences

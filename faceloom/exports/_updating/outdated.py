@@ -43,7 +43,9 @@ def describe_old_choices(dataset: Path, columns: Sequence[str]) -> Iterator[str]
     return _describe_outdated_exports(
         dataset,
         lambda _, record, __: (
-            "was chosen by the former values" if mentions_columns(record.where or "", columns) else None
+            "was selected with the previous values of these columns"
+            if mentions_columns(record.where or "", columns)
+            else None
         ),
     )
 

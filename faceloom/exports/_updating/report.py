@@ -48,13 +48,13 @@ class ExportChanges:
     """The ids in the names of files that :func:`remove_strays` has left alone, because the dataset does not know them."""
 
     def format_summary(self, num_cut: int = 0, num_removed: int = 0) -> str:
-        """Return a summary such as "3 clips set aside, 1 brought back, 2 prompts changed", or "" if nothing has changed.
+        """Return a summary such as "3 clips moved to dropped/, 1 restored", or "" if nothing has changed.
 
         Args:
             num_cut: The number of newly cut clips to include.
             num_removed: A number of removed clips to add to :attr:`removed`.
         """
-        clip_counts = {"set aside": self.set_aside, "brought back": self.brought_back, "cut": num_cut}
+        clip_counts = {"moved to dropped/": self.set_aside, "restored": self.brought_back, "cut": num_cut}
         clip_counts["removed"] = self.removed + num_removed
         phrases: list[str] = []
         for label, count in clip_counts.items():
@@ -68,28 +68,30 @@ class ExportChanges:
         """Yield a note for each thing that is left for the user to do."""
         if self.unknown:
             yield (
-                f"note: the dataset no longer has {pluralize(self.unknown, 'clip')}; the files are in the export's "
-                f"{UNKNOWN}/ until you or the next takedown delete them"
+                f"note: the dataset no longer has the samples of {pluralize(self.unknown, 'clip')}; the files "
+                f"stay in the export's {UNKNOWN}/ folder until you delete them, or until the next takedown"
             )
         if self.edited:
             # With a generic target (`together`), the caption file also records where the clip comes from, so it should
             # not be deleted.
-            advice = "copy it there" if target.together else "delete the file to get it"
+            advice = (
+                "copy the new caption into the file" if target.together else "delete the file to have it regenerated"
+            )
             yield (
                 f"note: {pluralize(len(self.edited), 'prompt')} that you have edited in the export, such as "
                 f"{self.edited[0]}, did not get the new caption; {advice}"
             )
         if backups := [path for path in self.copies if path.exists()]:  # A renamed clip may have taken one back.
-            advice = "to make changes that last, use faceloom review"
+            advice = "to make permanent changes, use faceloom review"
             if backups[0].name.startswith(DATASET_TOML):
                 advice = "copy your settings into the new file"
             yield (
-                f"note: {pluralize(len(backups), 'file')} that you had edited had to be written again; your version is "
-                f"kept, such as {backups[0]}; {advice}"
+                f"note: {pluralize(len(backups), 'file')} that you had edited had to be regenerated; your version "
+                f"was backed up, for example as {backups[0]}; {advice}"
             )
         if (
             self.format_summary()
             and self.may_have_cache
             and (remedy := target._trainer.advise_on_cache(bool(self.prompts)))
         ):
-            yield f"note: the trainer does not notice this; if you have made its cache, {remedy}"
+            yield f"note: the trainer does not detect these changes; if you have already built its cache, {remedy}"

@@ -289,7 +289,7 @@ class BlockScheduler(Engine[ItemT, ResultT]):
         summary = " and ".join(
             f"{count} of {pluralize(spec.workers, f'{spec.name} worker')}" for spec, count in short_pools
         )
-        shortage = f"asking for nodes: the cluster has no room for {summary}" if short_pools else None
+        shortage = f"requesting more nodes: the cluster has no capacity for {summary}" if short_pools else None
         if shortage and shortage != self._shortage:
             logger.info(shortage)
         set_wait_reason(self, shortage)
@@ -400,7 +400,7 @@ class BlockScheduler(Engine[ItemT, ResultT]):
         if broken_node:
             self._bar(broken_node, message)
         elif self._consecutive_losses[engine.home] >= _MAX_CONSECUTIVE_LOSSES and engine.home in list_nodes():
-            self._bar(engine.home, f"has lost its work {_MAX_CONSECUTIVE_LOSSES} times in a row: {message}")
+            self._bar(engine.home, f"has failed {_MAX_CONSECUTIVE_LOSSES} times in a row: {message}")
         elif engine.blocks:
             logger.warning(
                 "the work of a node was lost: %s; redoing %s", message, blocks_text, extra={"node": engine.home}
@@ -480,7 +480,9 @@ class BlockScheduler(Engine[ItemT, ResultT]):
             min_workers = min((report.progress.workers[spec.name] for report in reports), default=0)
             if not seats or (unstaffed_s >= _SLOW_START_S and not min_workers):
                 self._report_waiting(
-                    spec.name, _LOADING_MESSAGE if seats else "no node has room for it", previous_reasons
+                    spec.name,
+                    _LOADING_MESSAGE if seats else "no node has enough free resources for it",
+                    previous_reasons,
                 )
         set_wait_reason(self._deck, next((line for report in reports for line in report.waiting), None))
         self._report(progress)

@@ -83,7 +83,7 @@ class BarredNodes(dict[str, Bar]):
         """Let ``node`` work again."""
         self._lifted[node] = self.pop(node)
         self._post(node)
-        logger.info("%s has passed its check, and gets work again", self._lifted[node].host, extra={"node": node})
+        logger.info("%s has passed its check, and is being used again", self._lifted[node].host, extra={"node": node})
 
     def is_due(self, node: str, is_missed: bool) -> bool:
         """Return whether a barred node should be checked again now.
@@ -115,7 +115,7 @@ class BarredNodes(dict[str, Bar]):
         for node, bar in self.items():
             if not bar.is_told:
                 bar.is_told = True
-                logger.warning("a node gets no work: %s", self.describe([node]), extra={"node": node})
+                logger.warning("a node is excluded from the run: %s", self.describe([node]), extra={"node": node})
 
     def _post(self, node: str) -> None:
         """Publish the list of barred nodes, and whether ``node`` may work."""

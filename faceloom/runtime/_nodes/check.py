@@ -47,9 +47,10 @@ _HEAD_BYTES = 1 << 16
 MIN_SCRATCH_BYTES = 1 << 20
 """The space that a scratch folder must have to count as usable."""
 _SHARING_ADVICE = "use a shared folder or a bucket"
-_ENDPOINT_PHRASE = "the storage's address (for S3, AWS_ENDPOINT_URL)"
+_ENDPOINT_PHRASE = "the storage endpoint (for S3, AWS_ENDPOINT_URL)"
 _CREDENTIALS_ADVICE = (
-    "the driver's variables do not reach it; set the credentials there before it starts, or in the job's env_vars"
+    "the driver's environment variables are not passed to other nodes; set the credentials on that node before Ray "
+    "starts, or in the job's env_vars"
 )
 
 
@@ -182,7 +183,7 @@ def find_node_fault(
     for name, value in code.items():
         if node_versions.get(name) != value:
             return NodeFault(
-                f"has {name} {node_versions.get(name)}, the driver {value}; install the driver's version there"
+                f"has {name} {node_versions.get(name)}, but the driver has {value}; install the driver's version there"
             )
     for snapshot in sights:
         if message := compare_path_snapshot(snapshot, deadline):
@@ -201,7 +202,8 @@ def find_fault_with_timeout(
         return executor.submit(find_node_fault, driver_versions, snapshots, scratch).result(_HANGS_S)
     except TimeoutError:
         return NodeFault(
-            f"gets no answer from {' or '.join(snapshot.need.path for snapshot in snapshots)}; check its mounts and network"
+            f"gets no response from {' or '.join(snapshot.need.path for snapshot in snapshots)}; check its mounts "
+            "and network"
         )
     finally:
         executor.shutdown(wait=False)
@@ -249,7 +251,7 @@ def _compare_local(snapshot: PathSnapshot) -> str | None:
             if not snapshot.is_marked and disk and snapshot.disk and disk != snapshot.disk:
                 raise FileNotFoundError
         if snapshot.file and snapshot.digest and _add_file(snapshot, Path(snapshot.file)) != snapshot:
-            return f"has another {path} than the driver; {advice}"
+            return f"sees a different {path} from the driver; {advice}"
     except (FileNotFoundError, NotADirectoryError):
         namesake_note = ", only another folder of that name" * os.path.isdir(path)  # noqa: PTH112 - never raises
         return f"does not see {path}{namesake_note}; {advice}"
@@ -274,7 +276,7 @@ def _compare_remote(snapshot: PathSnapshot, file: Path) -> str | None:
             with suppress(FileNotFoundError):
                 head = filesystem.cat_file(key, start=0, end=_HEAD_BYTES, **plain(filesystem))[:_HEAD_BYTES]
             if snapshot.digest and _hash_bytes(head) != snapshot.digest:
-                return f"has another {path} than the driver; check {_ENDPOINT_PHRASE} there"
+                return f"sees a different {path} from the driver; check {_ENDPOINT_PHRASE} there"
             if snapshot.is_marked:
                 verb = "write to"
                 filesystem.pipe_file(key, head)
@@ -315,8 +317,8 @@ def _explain_error(verb: str, snapshot: PathSnapshot, error: OSError) -> str:
     """Return a message with advice for an error that occurred while trying to ``verb`` the snapshot's path."""
     if error.errno in (errno.EACCES, errno.EPERM):
         return (
-            f"may not {verb} {snapshot.need.path} with uid {os.getuid()}; run it as the driver's user, or fix the "
-            "permissions"
+            f"has no permission to {verb} {snapshot.need.path} with uid {os.getuid()}; run it as the driver's user, "
+            "or fix the permissions"
         )
     return f"cannot {verb} {snapshot.need.path}: {error.strerror}; check its mount"
 

@@ -40,8 +40,8 @@ def find_own_address() -> str:
         node_list = os.environ.get("SLURM_STEP_NODELIST", "")
         raise UserError(
             f"{host} finds no route to the job's other nodes ({node_list}), and they cannot reach it at "
-            f"{ray_address}; make sure that scontrol works there and that their names resolve, or give {host} its real "
-            "address in /etc/hosts"
+            f"{ray_address}; make sure that scontrol works there and that their names resolve, or list the real "
+            f"address of {host} in /etc/hosts"
         )
     return ray_address
 

@@ -111,7 +111,7 @@ class JobNode:
         try:
             yield self._node.get_gcs_client()
         except RpcError as error:
-            raise UserError(f"Ray's head at {self.address} does not answer: {error}") from None
+            raise UserError(f"the Ray head node at {self.address} does not respond: {error}") from None
 
     def _start_node(self, spill_folder: str) -> Node:
         """Start the node's processes, with ``spill_folder`` for objects that do not fit into memory."""

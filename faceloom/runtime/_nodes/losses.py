@@ -114,7 +114,7 @@ def wait_for_lost_gpu_nodes() -> None:
     if wait_s <= 0:
         return
     hosts = ", ".join(sorted({record.label for record in lost_nodes}))
-    message = f"waiting for {hosts} to come back, because no other node has a GPU"
+    message = f"waiting for {hosts} to rejoin the cluster, because no other node has a GPU"
     logger.log(NOTE, message)
     deadline = time.monotonic() + wait_s
     set_wait_reason(__name__, message)
@@ -150,7 +150,7 @@ def report_lost_nodes() -> Iterator[None]:
                     "the node %s %s: %s; %s",
                     record.label,
                     "has died" if record.has_crashed else "was stopped",
-                    record.cause or "Ray gives no reason",
+                    record.cause or "Ray reports no reason",
                     record.describe_logs(),
                     extra={"node": record.id},
                 )

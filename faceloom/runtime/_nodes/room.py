@@ -110,7 +110,7 @@ class FullDiskJudge:
         }
         spaces = self._measure(other_nodes & checked_nodes.keys())
         if any(other_space.most >= needed_bytes + MIN_SCRATCH_BYTES for other_space in spaces):
-            return self._bar(event.node, space.describe(f", too little for {files_text}"))
+            return self._bar(event.node, space.describe(f", which is not enough for {files_text}"))
 
         # Wait a little if some disk is large enough in principle, or if a node could not be measured.
         largest_disk_bytes = (
@@ -118,7 +118,9 @@ class FullDiskJudge:
         )
         if largest_disk_bytes > needed_bytes and event.waited_s < _FULL_DISK_GRACE_S:
             return FullDiskRuling("wait")
-        return FullDiskRuling("fail", f"no node has room for {files_text} in its scratch folder (storage.scratch)")
+        return FullDiskRuling(
+            "fail", f"no node has enough space for {files_text} in its scratch folder (storage.scratch)"
+        )
 
     def _bar(self, node: str, reason: str) -> FullDiskRuling:
         """Bar ``node`` until it has scratch space again, and return the ruling to retry the item."""

@@ -267,7 +267,7 @@ class _NodeRoster:
         self._run_checks(pools, wait)
         try:
             while barred_nodes := self.list_missed({}):  # All nodes are barred, so not even a task could be placed.
-                message = f"no node is left for the work: {self.bars.describe(barred_nodes)}"
+                message = f"no usable node is left: {self.bars.describe(barred_nodes)}"
                 if time.monotonic() >= deadline:
                     raise UserError(message)
                 set_wait_reason(self, message)
@@ -399,7 +399,7 @@ class _NodeRoster:
                     del self._asked[node]
                     self._handle_check_result(node, call, checked_needs)
                 else:
-                    self._handle_unanswered_check(node, "no process starts there")
+                    self._handle_unanswered_check(node, "no process can be started there")
             if not (awaited_calls and wait):
                 break
         if not self._asked:
@@ -500,11 +500,13 @@ class _NodeRoster:
         """Warn once if a check is slow, and bar the node if it has not answered for too long."""
         silent_s = time.monotonic() - self._silent_since.setdefault(node, time.monotonic())
         if silent_s >= _SLOW_CHECK_S and node not in self.bars and not self._record_problem((node, "slow")):
-            logger.warning("waiting for the check of %s", self._nodes.get(node, {}).get("NodeManagerHostname", node))
+            logger.warning(
+                "waiting for %s to complete its node check", self._nodes.get(node, {}).get("NodeManagerHostname", node)
+            )
         if silent_s >= _CHECK_TIMEOUT_S:
             self._asked.pop(node, None)
             del self._silent_since[node]
-            self.bar(node, f"does not answer its check: {cause}; restart it")
+            self.bar(node, f"does not respond to the node check: {cause}; restart it")
 
     def _report(self, pools: Sequence[Resources]) -> None:
         """Update which barred nodes are indispensable, and log new bars.
@@ -518,7 +520,7 @@ class _NodeRoster:
         # Consider work that needs a CPU, each pool's workers, and tasks that reserve nothing.
         for needs in (_ANY_CPU, *pools, {}):
             if (barred_nodes := self.list_missed(needs)) and not self._has_worked(needs):
-                raise UserError(f"no node is left for the work: {self.bars.describe(barred_nodes)}")
+                raise UserError(f"no usable node is left: {self.bars.describe(barred_nodes)}")
             self._indispensable_nodes.update(barred_nodes)
         self.bars.log_new_bars()
 
@@ -579,7 +581,7 @@ def _define_check() -> Callable[[str, list[ray.ObjectRef]], Any]:
         from faceloom import __version__
 
         if __version__ != version:
-            return (f"has Faceloom {__version__}, the driver {version}; install the driver's version there",)
+            return (f"has Faceloom {__version__}, but the driver has {version}; install the driver's version there",)
         return ray.get(question[0])()
 
     return check_node

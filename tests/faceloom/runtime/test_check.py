@@ -35,7 +35,7 @@ def test_an_unfinished_copy_of_a_source_is_noticed(tmp_path):
     (clip := tmp_path / "clip.mp4").write_bytes(bytes(200_000))
     assert tell(sight := check.take_path_snapshot(NodeRequirement.from_path("source", clip))) is None
     clip.write_bytes(bytes(100_000))
-    assert tell(sight).startswith(f"has another {clip} than the driver")
+    assert tell(sight).startswith(f"sees a different {clip} from the driver")
 
 
 @pytest.mark.parametrize("path", ["/absent/clip.mp4", "unknown://clip.mp4", "a\0b"])
@@ -46,7 +46,7 @@ def test_what_the_driver_lacks_is_asked_of_no_node(path):
 def test_another_user_is_named(tmp_path, monkeypatch):
     sight = check.take_path_snapshot(NodeRequirement.from_path("output", tmp_path))
     monkeypatch.setattr("tempfile.NamedTemporaryFile", Mock(side_effect=OSError(errno.EACCES, "denied")))
-    assert tell(sight).startswith(f"may not write to {tmp_path} with uid {os.getuid()}")
+    assert tell(sight).startswith(f"has no permission to write to {tmp_path} with uid {os.getuid()}")
 
 
 def test_only_footage_that_is_copied_needs_room(tmp_path, monkeypatch):
@@ -77,7 +77,7 @@ def test_a_mount_that_hangs_is_named(monkeypatch):
     monkeypatch.setattr(check, "compare_path_snapshot", lambda *_: answers.wait())
     fault = check.find_fault_with_timeout({}, [check.PathSnapshot(NodeRequirement("folder", "/mnt/nfs"))], None)
     answers.set()
-    assert fault.told.startswith("gets no answer from /mnt/nfs")
+    assert fault.told.startswith("gets no response from /mnt/nfs")
 
 
 def test_workers_that_come_and_go_are_no_fault_of_the_scratch_folder(tmp_path):

@@ -86,7 +86,9 @@ def test_a_port_that_is_open_only_on_loopback_is_refused_because_ray_dials_anoth
     with socket.create_server(("127.0.0.1", 0)) as tunnel:
         port = tunnel.getsockname()[1]
         assert services.canonicalize_bootstrap_address(f"{host}:{port}") == f"{outward}:{port}"
-        with pytest.raises(UserError, match=rf"dials this machine's address {outward} .* ssh tunnel.*ray job submit"):
+        with pytest.raises(
+            UserError, match=rf"connects to this machine's address {outward} .* ssh tunnel.*ray job submit"
+        ):
             cluster.connect(f"{host}:{port}")
         assert not joined
 
@@ -113,7 +115,7 @@ def test_a_missing_token_is_told_without_a_traceback(joined, monkeypatch):
         raise AuthenticationError("no token")
 
     monkeypatch.setattr(ray, "init", refuse)
-    with pytest.raises(UserError, match=r"needs its token; copy ~/\.ray/auth_token"):
+    with pytest.raises(UserError, match=r"requires an authentication token; copy ~/\.ray/auth_token"):
         cluster.connect("auto")
 
 
@@ -134,7 +136,7 @@ def test_sockets_find_room_whatever_the_folder_for_temporary_files(joined, monke
 
     monkeypatch.setattr(os, "access", lambda *_: False)
     with pytest.raises(
-        UserError, match=r"Ray cannot keep its files in /absent; set RAY_TMPDIR .* at most 39 characters$"
+        UserError, match=r"Ray cannot store its files in /absent; set RAY_TMPDIR .* at most 39 characters$"
     ):
         cluster.connect(None)
 

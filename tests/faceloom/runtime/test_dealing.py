@@ -58,7 +58,7 @@ def test_lacking_nodes_are_asked_for_and_named(caplog):
     run.ray.later(100, lambda: run.lose(run.nodes[:2], 100))
     for moment in (90, 190, 230):
         run.ray.later(moment, lambda: asked.append(+run.ray.demand))
-    line = "asking for nodes: the cluster has no room for 8 of 20 face workers and 4 of 10 flow workers"
+    line = "requesting more nodes: the cluster has no capacity for 8 of 20 face workers and 4 of 10 flow workers"
     assert line in run.go().told.intersection(caplog.messages)
     assert asked == [{}, {"CPU": 12, "GPU": 4}, {}]
     assert run.reopened >= run.redone != set()
@@ -146,8 +146,8 @@ def test_a_node_whose_workers_cannot_start_is_named_once_and_works_again_after_h
         run.ray.later(moment, lambda: workers.append(run.progress.workers.get("face", 0)))
     run.go()
     assert max(workers[:36]) == 8 < max(workers[36:])
-    assert [line for line in caplog.messages if "node" in line and "asking" not in line] == [
-        f"a node gets no work: {run.nodes[0][:8]} cannot work: face workers cannot start: no models"
+    assert [line for line in caplog.messages if "node" in line and "requesting" not in line] == [
+        f"a node is excluded from the run: {run.nodes[0][:8]} cannot work: face workers cannot start: no models"
     ]
 
 

@@ -146,7 +146,7 @@ def test_an_item_whose_worker_dies_is_tried_again_on_a_fresh_one(
         ("id of a", "a", "work", "WorkerDied")
     ] * 2
     assert [line.getMessage().partition(" (")[0] for line in told] == [
-        "the work worker of a was lost",
+        "the work worker for a was lost",
         "retrying a in the work pool: WorkerDied",
     ]
 
@@ -269,7 +269,7 @@ def test_a_worker_is_replaced_after_so_many_items_or_when_it_has_grown(
     assert a == b != c != d
     assert (progress.recycled, progress.losses) == ({"work": 2}, {})
     assert [record.getMessage() for record in caplog.records] == [
-        "replacing a work worker: it has processed 2 clips",
+        "replacing a work worker: it has processed 2 items",
         "replacing a work worker: it uses too much memory",
     ]
 

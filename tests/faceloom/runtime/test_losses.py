@@ -55,7 +55,7 @@ def test_a_dead_gpu_node_is_named_and_waited_for_and_no_dataset_begins_without_i
         surveys = []
         command = threading.Thread(target=lambda: surveys.append(ClusterHardware.from_cluster(None)))
         command.start()
-        wait_for(lambda: f"waiting for {HOST} (gpu-1) to come back" in caplog.text)
+        wait_for(lambda: f"waiting for {HOST} (gpu-1) to rejoin" in caplog.text)
         add_node(cluster, 1, num_gpus=1, node_name="gpu-1")
         command.join()
     assert BuildRecipe().make_config(surveys[0]).flow.dtype == GPU_FLOW_SETTINGS["dtype"]
@@ -118,4 +118,7 @@ def test_each_node_whose_check_is_slow_is_named_once(monkeypatch, caplog):
     nodes = roster._NodeRoster(RequirementScope(), "job")
     for node in ("first", "second", "first"):
         nodes._handle_unanswered_check(node, "no process starts there")
-    assert caplog.messages == ["waiting for the check of first", "waiting for the check of second"]
+    assert caplog.messages == [
+        "waiting for first to complete its node check",
+        "waiting for second to complete its node check",
+    ]

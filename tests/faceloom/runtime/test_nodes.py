@@ -172,7 +172,7 @@ def test_crews_do_the_blocks_and_those_of_a_lost_node_are_dealt_again(cluster, t
     assert (progress.decided, progress.outcomes, progress.blocks_committed) == (4, {"made": 4}, 4)
     assert chain.told == [], "the driver has seen no item"
     assert (tmp_path / "reopened 0").exists()
-    assert [line.clip_id for line in caplog.records if "flow worker of c was lost" in line.message] == ["id of c"]
+    assert [line.clip_id for line in caplog.records if "flow worker for c was lost" in line.message] == ["id of c"]
 
 
 def test_a_task_that_is_too_large_for_the_head_waits_for_a_node(cluster, monkeypatch):

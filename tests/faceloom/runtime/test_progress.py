@@ -12,7 +12,7 @@ from faceloom.runtime.progress import Oldest, Pace, Progress, describe, duration
 
 
 def under_way(**changes: Any) -> Progress:
-    """400 of 1000 clips, 100 of them decided by earlier runs; 1 clip/s at first, 2 clips/s in the last five minutes."""
+    """400 of 1000 clips, 100 of them decided by earlier runs; 1 clip/s at first, 2 videos/s in the last five minutes."""
     progress = Progress(clips=1000, decided=400)
     for now in range(401):
         progress.pace.note(100 + min(now, 100) + 2 * max(0, now - 100), float(now))
@@ -34,7 +34,7 @@ def test_a_run_that_stands_still_has_no_time_left_to_tell() -> None:
     assert (pace.recent, pace.overall) == (0.0, 0.0)
     progress = Progress(clips=10, decided=7, pace=pace)
     assert progress.state()["left_s"] is None
-    assert describe(progress.state())[0] == "0 clips/s"
+    assert describe(progress.state())[0] == "0 videos/s"
 
 
 def test_a_block_that_is_done_anew_does_not_make_the_pace_negative() -> None:
@@ -79,7 +79,7 @@ def test_all_that_matters_is_told_in_a_few_lines() -> None:
         waiting={"flow": "it needs 1 GPU, but the cluster has 0"},
     )
     assert describe(progress.state()) == [
-        "2 clips/s (1.75 clips/s since the start), 5 min left",
+        "2 videos/s (1.75 videos/s since the start), 5 min left",
         "90 kept, 191 rejected, 20 failed; main reasons: motion 150, yaw 40, EmptyFileError 20",
         "8 in the face pool, slowest: hdtf:a.mp4, 1 min 15 s so far",
         "3 workers lost (face: WorkerDied 2, flow: DeadlineExceeded 1), 2 retries, 4 workers recycled",
@@ -109,7 +109,7 @@ def test_without_a_terminal_there_is_a_line_now_and_then(monkeypatch: pytest.Mon
             show(under_way(outcomes=Counter({"kept": 2, "failed: [odd]": 1})))
     lines = written.getvalue().splitlines()
     assert len(lines) == 2
-    assert lines[0] == "curating: 400 of 1000 clips; 5 min left; 2 kept, 1 failed"
+    assert lines[0] == "curating: 400 of 1000 videos; 5 min left; 2 kept, 1 failed"
 
 
 def test_the_lines_of_a_huge_run_in_trouble_fit_a_hundred_columns(monkeypatch) -> None:

@@ -73,7 +73,7 @@ def test_only_the_node_that_shares_the_output_works_and_each_is_asked_once(hosts
     assert (progress.outcomes, asked.call_count) == ({"made": 6}, 3)
     assert len([*tmp_path.glob("block *")]) == 6
     assert not [*twin.iterdir()]
-    (line,) = (each for each in caplog.messages if "gets no work" in each)
+    (line,) = (each for each in caplog.messages if "is excluded from the run" in each)
     assert f"{socket.gethostname()} does not see {out}, only another folder of that name; use a shared" in line
     assert list_working() == {"w1", "w2"}  # the next command may have another output
 
@@ -144,7 +144,7 @@ def test_a_node_whose_mount_comes_late_works_then(hosts, tmp_path, monkeypatch, 
         (hosts.root / "w2" / tmp_path.name).symlink_to(tmp_path)
         wait_for(lambda: not roster.check_nodes())
         assert list_working() == {"w1", "w2"}
-    assert caplog.text.count("gets no work") == 1
+    assert caplog.text.count("is excluded from the run") == 1
     assert not [*tmp_path.iterdir()]
 
 
@@ -176,7 +176,7 @@ def test_a_file_that_fits_nowhere_fails_alone_with_its_size(disks, tmp_path, dea
     with requirement_scope():
         outcomes = read_items(Chain(tmp_path), files, "copy {}", deals=deals)
         assert not roster.list_barred_nodes()
-    told = f"no node has room for {files[1]} (30.0 MiB) in its scratch folder (storage.scratch); free it"
+    told = f"no node has enough space for {files[1]} (30.0 MiB) in its scratch folder (storage.scratch); free it"
     assert outcomes == {"made": 4, f"failed: {told}": 1}
 
 
@@ -192,7 +192,7 @@ def test_a_node_that_is_too_small_fails_no_item_and_is_named_once(disks, tmp_pat
         )
     assert +progress.outcomes == {"made": 12}
     (line,) = (record.getMessage() for record in caplog.records if record.levelname == "WARNING")
-    assert f"has only 3.0 MiB free in its scratch folder /scratch, too little for {files[0]} (5.0 MiB)" in line
+    assert f"has only 3.0 MiB free in its scratch folder /scratch, which is not enough for {files[0]} (5.0 MiB)" in line
 
 
 @pytest.mark.parametrize("free", [0, 3])
@@ -225,7 +225,7 @@ def test_disks_that_stay_too_small_for_all_items_end_the_run(disks, tmp_path, mo
 def test_with_footage_only_on_the_head_nothing_begins(hosts, tmp_path):
     (tmp_path / "clip").write_text("footage")
     clip = str(hosts.mount(tmp_path) / "clip")
-    with requirement_scope(), pytest.raises(UserError, match=f"no node is left.* does not see {clip}; mount it"):
+    with requirement_scope(), pytest.raises(UserError, match=f"no usable node is left.* does not see {clip}; mount it"):
         run(Chain(tmp_path), [Item("a")], _files=lambda _: [clip])
     assert not (tmp_path / "hosts").exists()
 
@@ -235,7 +235,7 @@ def test_with_footage_only_on_the_head_nothing_begins(hosts, tmp_path):
 )
 def test_other_code_is_refused(hosts, monkeypatch, name, told):
     monkeypatch.setattr(name, "99")
-    with requirement_scope(), pytest.raises(UserError, match=rf"has {told} [\d.]+, the driver 99; install"):
+    with requirement_scope(), pytest.raises(UserError, match=rf"has {told} [\d.]+, but the driver has 99; install"):
         list_working()
 
 
@@ -250,7 +250,7 @@ def test_commands_refuse_a_folder_that_is_not_shared(hosts, tmp_path, request):
         ("shards", "repack", dataset, "--out", HERE / "new", "--samples-per-shard", 1),
     ):
         code, _, told = command(*words, *address)
-        assert (code, "no node is left" in told) == (2, True), told
+        assert (code, "no usable node is left" in told) == (2, True), told
 
 
 def test_a_late_node_works_only_after_its_check(hosts, tmp_path):
