@@ -224,7 +224,7 @@ def test_a_pair_over_which_workers_are_lost_is_one_failed_row(checkpoint, tmp_pa
     given_up = runner.given_up(row, None, Loss("animation", 2, "DeadlineExceeded"))
     assert not runner.verdict(given_up).passed
     assert given_up.cells()["error"] == "DeadlineExceeded"
-    assert "the last time because it missed its deadline" in given_up.cells()["message"]
+    assert "the last time because it exceeded its time limit" in given_up.cells()["message"]
 
 
 def test_a_pair_over_which_memory_runs_out_is_one_failed_row_with_the_remedy(checkpoint, files, tmp_path, monkeypatch):

@@ -59,7 +59,7 @@ def test_a_window_that_is_a_clip_of_the_manifest_gives_way_to_it() -> None:
         ),
         (
             "DeadlineExceeded",
-            "was lost twice on this clip, the last time because it missed its deadline; raise run.flow.deadline_s",
+            "was lost twice on this clip, the last time because it exceeded its time limit; raise run.flow.deadline_s",
         ),
         (
             "MemoryLimitError",

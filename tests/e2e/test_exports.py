@@ -12,7 +12,7 @@ def test_an_interrupted_export_ends_with_the_same_bytes(undisturbed: Path, tmp_p
     dataset = shutil.copytree(undisturbed, tmp_path / "dataset")
     command = ("shards", "export", dataset, "--for", "diffsynth", "--frames", "33", "--out", out)
     told = faceloom(*command).stdout
-    assert "2 clips of 33 frames at 16 per second, 0 left out, 0 failed" in told
+    assert "2 clips of 33 frames at 16 fps, 0 excluded, 0 failed" in told
     assert f"--dataset_metadata_path {out}/metadata.json" in told
     rows = json.loads((out / "metadata.json").read_bytes())
     assert len({row["video"] for row in rows}) == 2

@@ -107,25 +107,25 @@ def test_a_build_survives_a_huge_video_a_late_mount_a_full_disk_and_the_loss_of_
     reach(lambda: find_clips(hosts, "w1"))
     hosts.switch_off("w1")
     hosts.add_worker("w2", f"{small_disk}; fallocate -l 18500K /mnt/scratch/other; mount -t tmpfs empty {SHARED}")
-    reach(lambda: "a node gets no work: w2 does not see" in hosts.read_output("head"))
+    reach(lambda: "a node is excluded from the run: w2 does not see" in hosts.read_output("head"))
     hosts.run("w2", "umount", SHARED)
 
     # Another program has left too little room for a clip. It then takes the rest, and at last gives all back.
     reach(lambda: any("a disk is full" in log.read_text() for log in hosts.shared.glob("talks/**/*.jsonl")))
     hosts.run("w2", "sh", "-c", "for _ in 1 2 3; do cat /dev/zero >> /mnt/scratch/other; sleep 1; done")
-    reach(lambda: "a node gets no work: w2 has only" in hosts.read_output("head"))
+    reach(lambda: "a node is excluded from the run: w2 has only" in hosts.read_output("head"))
     hosts.run("w2", "rm", "/mnt/scratch/other")
     (hosts.shared / "open").touch()
 
     output = build.result()
-    assert output.count("a node gets no work") == 2, output
+    assert output.count("a node is excluded from the run") == 2, output
     assert output.count("the work of a node was lost") <= 1, output
     assert "Unhandled error" not in output
     rows = [
         row for file in hosts.shared.glob("talks/dataset/ledger/*.parquet") for row in pq.read_table(file).to_pylist()
     ]
     (failed,) = (row["message"] for row in rows if row["error"])
-    assert re.search(r"no node has room for \S+/9\.mp4 \(3\d\.\d MiB\)", failed), failed
+    assert re.search(r"no node has enough space for \S+/9\.mp4 \(3\d\.\d MiB\)", failed), failed
 
     hosts.faceloom(*command, "--out", SHARED / "alone", "--set", "run.face.workers=1")
     # Only the failed row's message differs, and with it the dataset's id in the hub's file.

@@ -127,7 +127,7 @@ def test_from_footage_to_a_checkpoint(tmp_path, man, run):
     # This Whisper hears the speech, but knows no words.
     heard = ask(dataset, "SELECT clip_id FROM ledger WHERE transcript_words LIKE '%missed%'").rows
     assert {clip for (clip,) in heard} == {right, alone, late}
-    assert "no words in 3 of 3 prompts" in told
+    assert "no transcript in 3 of 3 prompts" in told
     assert "not checked" not in told
     assert run("export-clips", export, "--for", "ltx2", "--check")[0] == 0
 

@@ -296,7 +296,7 @@ def test_a_build_waits_for_the_restart_of_its_only_gpu_node_before_it_chooses_se
     second.suspend()
     kill_raylet(second)
     (folder / "go").touch()
-    job.wait_until(lambda: re.search(r"waiting for \S+ \(second\) to come back", job.output()))
+    job.wait_until(lambda: re.search(r"waiting for \S+ \(second\) to rejoin", job.output()))
     second.resume()
 
     assert job.end() == ("COMPLETED", 0, 0), job.output()
@@ -317,7 +317,7 @@ def test_a_build_goes_on_without_a_node_whose_task_is_killed(slurm, folder, temp
     (folder / "gate of hit/open").touch()
     assert job.end() == ("COMPLETED", 0, 0), job.output()
     assert len(list(folder.glob("out of hit/dataset/shards/*.base.tar"))) == 3
-    assert re.search(r"the job ends without \S+ \(second\)", job.output())
+    assert re.search(r"\S+ \(second\) was still missing when the job ended", job.output())
     assert len(list(temporary.glob("ray-*/session_latest/logs/raylet.out"))) == 2
 
 
@@ -340,7 +340,7 @@ def test_a_build_whose_head_dies_is_requeued(slurm, folder, temporary):
     job.wait_for_requeue(1)
     (folder / "go").touch()
     assert job.end() == ("COMPLETED", 0, 1), job.output()
-    assert re.search(r"error: Ray's head has died on \S+ \(first\)", job.output())
+    assert re.search(r"error: the Ray head node has died on \S+ \(first\)", job.output())
     assert len(list(folder.glob(f"slurm-{job.id}-first-logs-*/raylet.out"))) == 1
 
 

@@ -22,7 +22,7 @@ from tests.managing.copies.test_best_copies import CAMERA, OTHER, PROXY, built, 
 from tests.review.serving import opened, served
 from tests.shards.decided import decide
 
-UNCHOSEN = "not in the export: was not chosen for the export"
+UNCHOSEN = "not in the export: was not selected for the export"
 VIDEOS = {"camera.mp4": CAMERA, "a_proxy.mp4": PROXY, "other.mp4": OTHER, "bad.mp4": video("bad.mp4", (33, 39), (33,))}
 
 
@@ -45,7 +45,9 @@ def list_cards(state, **asked):
         (
             {"where": "source_key = 'a_proxy.mp4'"},
             dict.fromkeys(ids(CAMERA, OTHER), UNCHOSEN)
-            | dict.fromkeys(ids(PROXY), "only in the export: stands in for a better copy that the export lacks"),
+            | dict.fromkeys(
+                ids(PROXY), "only in the export: is exported in place of a better duplicate that is not in the export"
+            ),
         ),
     ],
     ids=["unfit", "stand_in"],

@@ -204,7 +204,7 @@ def test_only_a_target_that_trains_on_audio_leaves_other_voices_out(tmp_path):
     assert cutter.cut(kept[1])[0].unfit == LISTENING_REASON
     for _, kept in (clips("musubi", "pictures"), clips("ltx2", "all", other_voices=True)):
         assert [clip.unfit for clip in kept] == [None] * 4
-    with pytest.raises(UserError, match=r"holds another export: .* without --other-voices"):
+    with pytest.raises(UserError, match=r"contains a different export: .* without --other-voices"):
         clips("ltx2", "own", other_voices=True)
 
 

@@ -72,5 +72,5 @@ def test_check_names_a_video_whose_frames_repeat_unless_it_reads_only_headers(ma
     command = ("export-clips", "--check", tmp_path, "--for", "folder", "--frames", "49")
     code, told, _ = run(*command)
     assert (code, "slow.mp4" in told, "fine.mp4" in told) == (1, True, False)
-    assert int(re.search(r"at 24 per second, (\d+) % of the frames repeat", told)[1]) == pytest.approx(58, abs=12)
+    assert int(re.search(r"at 24 fps, (\d+) % of the frames repeat", told)[1]) == pytest.approx(58, abs=12)
     assert run(*command, "--headers-only")[0] == 0
