@@ -143,8 +143,8 @@ def additions(
         has_all_earlier_blocks = resumed.blocks_before == before.earlier
         if has_all_earlier_blocks and num_listed < before.clips and not taken_down:
             raise UserError(
-                f"{out} has or will have {before.clips} clips, but --limit leaves {num_listed}; use the same limit as "
-                "before, or none"
+                f"{out} has or will have {before.clips} videos, but --limit selects only {num_listed}; use the same "
+                "limit as before, or none"
             )
         # Released versions wrote a lost block as an empty one, and counted its clips towards later blocks that do not
         # contain them.
@@ -208,9 +208,9 @@ def _find_additions(
 
     if len(known_ids) and not is_known.any() and not num_refused and not continues:
         raise UserError(
-            f"{out} has {len(known_ids)} clips, and {manifest.path} lists none of them: it is the manifest of another "
-            "dataset; choose another --out, or list the old footage and the new in one manifest to add to the dataset "
-            "(`faceloom build` also takes several manifests)"
+            f"{out} has {len(known_ids)} videos, and {manifest.path} lists none of them, so it seems to be the "
+            "manifest of another dataset; choose another --out, or, to add to the dataset, list the old and the new "
+            "footage in one manifest (`faceloom build` also accepts several manifests)"
         )
 
     # Find the originals of the known duplicates that the manifest still lists, see `Additions._originals`.

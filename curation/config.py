@@ -304,13 +304,15 @@ def added_measures(
     for measure_spec in given:
         measure = configure_measure(measure_spec, settings)
         if measures.setdefault(get_measure_name(measure), measure) is not measure:
-            raise UserError(f'two measures are called {get_measure_name(measure)}; give each class its own: name = "…"')
+            raise UserError(
+                f'two measures are named {get_measure_name(measure)}; set a different name in each class: name = "…"'
+            )
 
-    hint = f" (given: {', '.join(measures)})" if measures else ""
+    hint = f" (loaded: {', '.join(measures)})" if measures else ""
     for name in sorted(settings.keys() - measures.keys()):
         if name not in BUILTIN_MEASURES:
             raise UserError(
-                f"the settings or the dataset name the measure {name}, which is not given{hint}; add --measure "
+                f"the settings or the dataset refer to the measure {name}, which is not loaded{hint}; add --measure "
                 "FILE.py:CLASS, or in Python measures=[…]"
             )
         measures[name] = configure_measure(name, settings)
@@ -373,14 +375,17 @@ def reconfigured(was: CurationConfig, source: str | None, overrides: Sequence[st
         hint = (
             f"the nearest is {nearest_keys[0]}"
             if nearest_keys
-            else "to measure a dataset afterwards, see: faceloom measure"
+            else "to run a measure on a finished dataset, see: faceloom measure"
         )
-        raise UserError(f"{key}: the dataset was curated with no such setting; {hint}")
+        raise UserError(f"{key}: this is not a setting that the dataset was curated with; {hint}")
 
     # Without a measure's code, its settings have not been validated. The declaration has the bounds of each threshold.
     for declaration in declarations(was):
         if declaration.name not in config.measures:
-            raise UserError(f"measures.{declaration.name}: only a new run can leave it out; here, loosen its limits")
+            raise UserError(
+                f"measures.{declaration.name}: only a new run can turn this measure off; for an existing dataset, "
+                "loosen its thresholds"
+            )
         for setting, kind in declaration.thresholds.items():
             _check_threshold(
                 declaration.setting_key(setting), new_settings.get(declaration.setting_key(setting), "nothing"), kind

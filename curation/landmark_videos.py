@@ -88,7 +88,7 @@ def render_clip(
     if mode == "self":
         if reference is not None:
             raise UserError(
-                f"--reference {reference} cannot be used with --mode self; leave it out, or choose another mode"
+                f"--reference {reference} cannot be used with --mode self; remove it, or choose another mode"
             )
         points_px = to_crop(backend.own(record), meta["source_wh"], meta["crop_xywh"], (WIDTH, HEIGHT))
         reference_panels: list[Picture] = []
@@ -150,7 +150,7 @@ def retarget(
         with naming(driving, "driving"):
             probed = probe(str(driving))
             frame_indices = sample_indices(probed.pts_s, FPS)
-            report(f"finding the face in {len(frame_indices)} frames of {driving}, {FPS} per second")
+            report(f"tracking the face in {len(frame_indices)} frames of {driving}, {FPS} per second")
             face_selector = DrivingFaceSelector(lambda: FrameReader(probed).frames(frame_indices), FPS, reader)
             driving_record = face_selector.read()
         for note in face_selector.describe(driving, driving_record, reference):
@@ -180,7 +180,7 @@ def _choose_reference(
     """
     if mode == "cross":
         if reference is None:
-            raise UserError("--mode cross needs --reference with the id or source key of another kept clip")
+            raise UserError("--mode cross needs --reference with the id or source key of another sample")
         reference_sample = kept_sample(dataset, reference)
         return reference_sample, reference_sample["meta.json"]["reference_frame"]
     num_frames = sample["meta.json"]["n_valid"]
@@ -188,8 +188,8 @@ def _choose_reference(
         return sample, sample["meta.json"]["reference_frame"]
     if not reference.isdecimal() or int(reference) >= num_frames:
         raise UserError(
-            f"--reference {reference} is not a frame of the clip; with --mode relative, "
-            f"give a number from 0 to {num_frames - 1}"
+            f"--reference {reference} is not a frame of the sample; with --mode relative, pass a number from 0 to "
+            f"{num_frames - 1}"
         )
     return sample, int(reference)
 

@@ -276,7 +276,7 @@ def read_fragments(paths: Sequence[AnyPath], columns: list[str] | None) -> Itera
         UserError: If a fragment cannot be read. The message names it.
     """
     files = [*map(location, paths)]
-    remedy = "delete it and run the same `build` or `curate` command again, which decides its clips again"
+    remedy = "delete it and run the same `build` or `curate` command again, which processes its videos again"
 
     # Fragments of a single dataset are read by block number, so that they can come from its catalogue, a cache that
     # holds many fragments per file. Any other files are read by path.

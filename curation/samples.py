@@ -50,7 +50,7 @@ def kept_samples(dataset: AnyPath, clip: str | None) -> Iterator[dict[str, Any]]
             sample = _read_layer_fields(dataset, part, BASE_LAYER, clip_id)
             # Files are named after the id, so it must be a valid id, and the sample must have the same one.
             if not CLIP_ID.fullmatch(clip_id) or sample.get("meta.json", {}).get("clip_id") != clip_id:
-                raise DamageError(f"{tar}: the sample that the ledger lists as clip {clip_id!a} does not have that id")
+                raise DamageError(f"{tar}: the sample that the ledger lists as {clip_id!a} has a different id")
             added_fields: dict[str, Any] = {}
             for layer in added_layers:
                 if layer_ledger_path(dataset, layer, part).is_file():
@@ -75,7 +75,7 @@ def kept_sample(dataset: AnyPath, clip: str) -> dict[str, Any]:
     sample, *other_samples = kept_samples(dataset, clip)
     if other_samples:
         ids = ", ".join(match["meta.json"]["clip_id"] for match in [sample, *other_samples])
-        raise UserError(f"{dataset} has several kept clips of {clip}; give the id of one of them: {ids}")
+        raise UserError(f"{dataset} has several samples of {clip}; pass the id of one of them: {ids}")
     return sample
 
 
@@ -107,12 +107,12 @@ def kept_clips(dataset: AnyPath, clip: str | None) -> Iterator[tuple[int, str]]:
             reasons.append(_explain_missing_sample(row))
     if reasons and not num_kept:
         raise UserError(
-            f"{clip} has no sample in {dataset}: {reasons[0]}; list all clips with: "
-            f"faceloom status {quote_path(dataset)} --clips"
+            f"{clip} has no sample in {dataset}: {reasons[0]}; list all videos with: faceloom status "
+            f"{quote_path(dataset)} --clips"
         )
     if not num_kept:
         raise UserError(
-            f"{dataset} has no {'kept clip yet' if clip is None else f'clip with the id or source key {clip}'}"
+            f"{dataset} has no {'samples yet' if clip is None else f'video or sample with the id or source key {clip}'}"
         )
 
 
@@ -139,7 +139,7 @@ def _read_layer_fields(dataset: Path, part: int, layer: str, clip_id: str) -> di
 def _explain_missing_sample(row: Mapping[str, Any]) -> str:
     """Return a sentence on why the clip of a ledger row has no sample."""
     if row["outcome"] == "rejected":
-        return f"it was rejected by rule {row['rule']} ({row['value']:.4g}, threshold {row['threshold']:.4g})"
+        return f"it was rejected by the filter {row['rule']} ({row['value']:.4g}, threshold {row['threshold']:.4g})"
     if row["outcome"] == "unknown":
-        return "no rule rejects it under the settings applied later, but it never became a sample: curate it again"
+        return "it passes the thresholds that were applied later, but no sample was ever made from it: curate it again"
     return f"it failed in {row['stage']} ({row['error']}: {row['message']})"

@@ -244,7 +244,7 @@ def by_part(overrides: Sequence[str]) -> dict[str, list[str]]:
     for override in overrides:
         part, dot, rest = override.partition(".")
         if not dot or part not in overrides_by_part:
-            raise UserError(f"--set {override}: here, a key begins with one of {', '.join(PARTS)}")
+            raise UserError(f"--set {override}: for this command, a key must begin with one of {', '.join(PARTS)}")
         overrides_by_part[part].append(rest)
     return overrides_by_part
 
@@ -258,7 +258,7 @@ def resolve(source: str) -> Path:
     if source in packaged:
         return packaged[source]
     names = ", ".join(sorted(packaged)) or "none"
-    raise UserError(f"no configuration file {source!r}; give a YAML file or one of the packaged configs: {names}")
+    raise UserError(f"no configuration file {source!r}; pass a YAML file or one of the packaged configs: {names}")
 
 
 def leaves(tree: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:
@@ -400,8 +400,8 @@ def _get_part(tree: dict[str, Any], part: str, path: Path) -> dict[str, Any]:
     unknown_keys = [key for key in tree if key not in (*PARTS, _LAYERS_PART)]
     if unknown_keys:
         raise UserError(
-            f"bad configuration ({path}):\n  {unknown_keys[0]}: not a part of the file; the parts are {', '.join(PARTS)}. "
-            f"Put the settings of `faceloom {part}` below `{part}:`"
+            f"bad configuration ({path}):\n  {unknown_keys[0]}: not a valid top-level key; the valid ones are "
+            f"{', '.join(PARTS)}. Put the settings of `faceloom {part}` below `{part}:`"
         )
     settings = tree.get(part)
     if not isinstance(settings, dict | None):
@@ -420,7 +420,7 @@ def _apply_override(tree: dict[str, Any], override: str) -> None:
         node = _get_child(node, parent, override)
     if not isinstance(node, dict):
         raise UserError(
-            f"--set {override}: {parents[-1]!r} is a list; after it, give the name of an entry and then a key"
+            f"--set {override}: {parents[-1]!r} is a list; follow it with the name of an entry and then a key"
         )
     try:
         node[leaf] = load_yaml(value, f"--set {override}", _spelled=True)
@@ -457,7 +457,7 @@ def _describe_error(model: type[BaseModel], error: Any) -> str:
         input_note = "" if isinstance(error["input"], dict) else f" (got {error['input']!r})"
         return f"{key}: {message}{input_note}" if key else f"{message}{input_note}"
     if key in PARTS:
-        return f"{key}: no such key; keys do not begin with {key} here"
+        return f"{key}: no such key; remove the prefix {key} for this command"
     nearest = difflib.get_close_matches(key, _list_keys(model), n=1, cutoff=0.0)
     return f"{key}: no such key; the nearest is {nearest[0]}" if nearest else f"{key}: no such key"
 

@@ -193,7 +193,8 @@ class DrivingFaceSelector:
         times = ", ".join(f"{frame_index / self._fps:.1f} s" for frame_index in cuts[:_MAX_LISTED_CUTS])
         more = f" and {len(cuts) - _MAX_LISTED_CUTS} more" if len(cuts) > _MAX_LISTED_CUTS else ""
         return [
-            f"{path} has a cut or jump at {times}{more}; the portrait may jump or change shape there, so use one shot"
+            f"{path} has a cut or jump at {times}{more}; the portrait may jump or change shape there, so use a single "
+            "continuous shot"
         ]
 
     def _watch(self) -> Iterator[np.ndarray]:
@@ -256,8 +257,8 @@ def describe_start_pose(
     # Suggest the earliest frame that is nearly as close as the best one.
     better_start = face_frames[np.argmax(gaps_deg < gaps_deg.min() + _MIN_POSE_GAIN_DEG / 4)]
     return [
-        f"{path} begins with the head turned {gaps_deg[0]:.0f}° from the portrait's pose, so all turns are off by that much; "
-        f"start it at {better_start / fps:.1f} s"
+        f"{path} begins with the head turned {gaps_deg[0]:.0f}° from the portrait's pose, so every head pose will be "
+        f"off by that much; start it at {better_start / fps:.1f} s"
     ]
 
 

@@ -157,7 +157,7 @@ def find_portrait(image: np.ndarray, reader: FaceReader) -> tuple[LandmarkRecord
     except UserError:
         if not faces:
             raise UserError(
-                "no face found; the person must look towards the camera; if the face is far away, crop the picture"
+                "no face found; the person must face the camera; if the face is small, crop the image"
             ) from None
     return reader._record_face(image, faces[0]), faces
 

@@ -63,7 +63,7 @@ def sample(probed: Probe, clip: Clip, config: VideoConfig) -> Sampling:
     span_indices = in_span(probed.pts_s, clip.t0_s, clip.t1_s)
     if not len(span_indices):
         raise SpanError(
-            f"the span [{clip.t0_s}, {clip.t1_s}) s lies outside {clip.path}, which lasts {probed.duration_s:.2f} s; "
+            f"the segment [{clip.t0_s}, {clip.t1_s}) s is outside {clip.path}, which lasts {probed.duration_s:.2f} s; "
             "correct the manifest"
         )
     times_s = probed.pts_s[span_indices]
@@ -74,7 +74,8 @@ def sample(probed: Probe, clip: Clip, config: VideoConfig) -> Sampling:
     fps = analysis_fps(duration_s, FRAMES, config, half_frame_s)
     if duration_s * fps > MAX_FRAMES:
         raise OversizedVideoError(
-            f"the frame times of {clip.path} span {duration_s / 3600:.0f} hours; re-encode it or correct the manifest's span"
+            f"the timestamps of {clip.path} span {duration_s / 3600:.0f} hours; re-encode it, or correct the time "
+            "range in the manifest"
         )
     sampled_indices = span_indices[sample_indices(times_s, fps)]
     return Sampling(sampled_indices, probed.pts_s[sampled_indices], fps, duration_s)

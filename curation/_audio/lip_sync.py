@@ -103,7 +103,7 @@ class LipSync:
         ):
             raise _make_invalid_fit_error(path, f"its tables have the shapes {lips.shape} and {sound.shape}")
         if not (np.isfinite(lips).all() and np.isfinite(sound).all() and (np.abs(correlations) < 1).all()):
-            raise _make_invalid_fit_error(path, "it has impossible numbers")
+            raise _make_invalid_fit_error(path, "it contains invalid values")
         return cls(lips, sound, correlations)
 
     def to_json(self, made_from: Any) -> str:
@@ -248,4 +248,6 @@ def _interpolate_peak(scores: np.ndarray, best_index: int) -> float:
 
 def _make_invalid_fit_error(path: object, reason: str) -> UserError:
     """Create the error for a file that does not hold a valid :class:`LipSync` model."""
-    return UserError(f"sound.sync_fit: {path} is not a fit from `faceloom calibrate --sync` ({reason}); make it again")
+    return UserError(
+        f"sound.sync_fit: {path} is not a model from `faceloom calibrate --sync` ({reason}); run that command again"
+    )

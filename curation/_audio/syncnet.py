@@ -64,7 +64,8 @@ class SyncNet:
             # torch.load passes on the errors of its readers: RuntimeError, EOFError, UnpicklingError and others.
             reason = str(error).split("\n")[0] or type(error).__name__
             raise UserError(
-                f"sound.syncnet: {file} does not hold SyncNet's weights ({reason}); supply syncnet_v2.model as published"
+                f"sound.syncnet: {file} does not contain SyncNet's weights ({reason}); supply the published "
+                "syncnet_v2.model"
             ) from None
 
     @torch.inference_mode()
@@ -150,7 +151,7 @@ def _fold_batch_norms(state_dict: dict[str, Tensor]) -> Iterator[tuple[str, tupl
     def get_tensor(name: str, *shape: int) -> Tensor:
         value = state_dict.get(name) if isinstance(state_dict, dict) else None
         if not isinstance(value, Tensor) or value.shape != shape or not value.isfinite().all():
-            raise ValueError(f"it has no {name} with {list(shape)} finite numbers")
+            raise ValueError(f"it has no finite tensor {name} of shape {list(shape)}")
         return value.float()
 
     for branch, layers in _LAYERS.items():

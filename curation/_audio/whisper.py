@@ -94,7 +94,7 @@ class Whisper:
             output_loading_info=True,
         )
         if missing_keys := sorted(loading_info["missing_keys"]):
-            raise UserError(f"{MODEL_KEY}: {folder} lacks {missing_keys[0]}; give a whole Whisper model")
+            raise UserError(f"{MODEL_KEY}: {folder} is missing {missing_keys[0]}; use a complete Whisper model")
         self._model: Any = torch.nn.Module.to(model, self._device)
         self._feature_extractor = WhisperFeatureExtractor.from_pretrained(folder, local_files_only=True)
         self._tokenizer = whisper_folder.load_tokenizer(folder)
@@ -163,7 +163,7 @@ class Whisper:
     def _get_special_token(self, name: str) -> int:
         """Return the id of the special token ``<|name|>``. Raises :class:`UserError` if the tokenizer lacks it."""
         if (token := self._tokenizer.token_to_id(f"<|{name}|>")) is None:
-            raise UserError(f"{MODEL_KEY}: its tokenizer lacks <|{name}|>; give a whole Whisper model")
+            raise UserError(f"{MODEL_KEY}: its tokenizer is missing <|{name}|>; use a complete Whisper model")
         return int(token)
 
     def _search(

@@ -150,7 +150,7 @@ def _has_section(card: bytes, heading: str, lines: Iterable[str]) -> bool:
 
 
 def _write_unless_edited(
-    path: Path, text: str, comment: str, remedy: str = "move it away, then run: faceloom card"
+    path: Path, text: str, comment: str, remedy: str = "to regenerate it, move it elsewhere and run: faceloom card"
 ) -> bool:
     """Write ``text`` followed by its hash, unless the existing file was written or edited by somebody else.
 
@@ -175,7 +175,7 @@ def _write_unless_edited(
         # The hash line has a fixed length. The file is unedited if cutting that line off and computing it again gives
         # the same bytes.
         if old_content and old_content != append_hash(old_content[: -len(append_hash(b""))]):
-            logger.warning("%s has your own text and was not updated; %s", path, remedy)
+            logger.warning("%s contains your own text, so it was not updated; %s", path, remedy)
             return False
         if old_content != new_content:
             write_atomic(path, new_content)
@@ -273,7 +273,7 @@ def _iter_description_lines(root: Path, record: DatasetRecord, people: pa.Table)
     source_counts, rule_counts = _count_outcomes(read_ledger(), record)
     totals = sum(source_counts.values(), Counter[str]())
 
-    yield "# Portrait video clips\n"
+    yield "# Portrait video dataset\n"
     yield f"Curated with Faceloom. Each sample shows one person in {FRAMES} frames of {HEIGHT}×{WIDTH} px.\n"
     model_cells = [
         escape_cell(record.config.get(section, {}).get(key))
@@ -284,7 +284,10 @@ def _iter_description_lines(root: Path, record: DatasetRecord, people: pa.Table)
         ("samples", "GB", "landmarks", "optical flow", "face tokens"), [(totals["samples"], size_gb, *model_cells)]
     )
     yield '```python\nfrom datasets import load_dataset\n\nload_dataset("./FOLDER", split="train", streaming=True)\n```\n'
-    yield "That reads the base layer. Flow, face tokens and latents that were added later need Faceloom's own reader.\n"
+    yield (
+        "This reads the base layer only. To read flow, face tokens and latents that were added later, use "
+        "`faceloom.open`.\n"
+    )
     yield from _describe_arrays(root)
 
     # ``read_barred`` returns the replaced and the dropped samples, to which ``read_left_out`` adds the others that
@@ -293,12 +296,17 @@ def _iter_description_lines(root: Path, record: DatasetRecord, people: pa.Table)
     yield from _describe_training_data(root, record, left_out)
     yield from describe_spot_checks(summarise_spot_checks(root, record, lambda: left_out))
 
-    yield from describe_sources(source_counts, ("clips", "kept", "rejected", "failed", "samples"))
+    yield from describe_sources(source_counts, ("videos", "kept", "rejected", "failed", "samples"))
     if downloads:
         truncation_note = (
-            "" if len(downloads) <= MAX_LISTED_SOURCES else f" These are {MAX_LISTED_SOURCES} of {len(downloads):,}."
+            ""
+            if len(downloads) <= MAX_LISTED_SOURCES
+            else f" The table shows {MAX_LISTED_SOURCES} of {len(downloads):,}."
         )
-        yield f"The ledger has the address of each download in the label `{ADDRESS_LABEL}`.{truncation_note}\n"
+        yield (
+            f"The label `{ADDRESS_LABEL}` in the ledger records where each video was downloaded "
+            f"from.{truncation_note}\n"
+        )
         top_downloads = nsmallest(
             MAX_LISTED_SOURCES, downloads.items(), key=lambda download: (-download[1], download[0])
         )
@@ -308,8 +316,11 @@ def _iter_description_lines(root: Path, record: DatasetRecord, people: pa.Table)
     yield from _describe_people(track_ids, people)
     yield UNCHECKED_SECTION
 
-    yield "## Rules\n"
-    yield "Clips were filtered for a single, visible, moving face. A rejected clip counts for the first rule that it broke.\n"
+    yield "## Filters\n"
+    yield (
+        "The videos were filtered for a single, visible, moving face. A rejected video is counted under the first "
+        "filter that it failed.\n"
+    )
     if rule_counts or rejected_s:
         get_rule_label = load_rule_names(record)
         rule_keys = sorted({*rule_counts, *rejected_s}, key=lambda key: (-rule_counts[key], -rejected_s[key], key))
@@ -323,8 +334,13 @@ def _iter_description_lines(root: Path, record: DatasetRecord, people: pa.Table)
             )
             for key in rule_keys
         ]
-        yield from format_table(("rule", "threshold", "clips rejected", "seconds, of each person", "meaning"), rows)
-    yield "`dataset.json` has the thresholds of all rules, and `ledger/` the outcome and statistics of each clip."
+        yield from format_table(
+            ("filter", "threshold", "videos rejected", "seconds, summed over people", "meaning"), rows
+        )
+    yield (
+        "`dataset.json` contains the thresholds of all filters, and `ledger/` contains the outcome and statistics of "
+        "each video."
+    )
 
 
 def _read_volumes(root: Path, record: DatasetRecord) -> Iterator[pa.Table]:
@@ -351,7 +367,7 @@ def _count_outcomes(
     A clip with tracks counts as kept if any of its windows is kept.
 
     Returns:
-        The numbers of ``clips``, of clips with each outcome and of ``samples``, by source and licence, both escaped for
+        The numbers of ``videos``, of clips with each outcome and of ``samples``, by source and licence, both escaped for
         Markdown; and the number of rejected clips, by rule and formatted threshold.
     """
     source_counts: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
@@ -377,9 +393,9 @@ def _count_outcomes(
             num_rows = row["count_all"]
             counts["samples"] += num_rows * (row["outcome"] == "kept")
             if row["saved"]:
-                counts.update({"clips": num_rows, "kept": num_rows})
+                counts.update({"videos": num_rows, "kept": num_rows})
             elif not row.get("further"):
-                counts.update({"clips": num_rows, row["outcome"]: num_rows})
+                counts.update({"videos": num_rows, row["outcome"]: num_rows})
                 if row.get("rule"):
                     threshold = row.get("threshold")
                     rule_counts[row["rule"], "" if threshold is None else f"{threshold:.4g}"] += num_rows
@@ -439,8 +455,8 @@ def _describe_arrays(root: Path) -> Iterator[str]:
         ]
         yield from format_table(("field", "type", "shape", "meaning"), rows)
         yield (
-            "These were computed from the samples with the author's own code, and may identify people just as the videos "
-            "do. They are in `shards/*.own-*.tar`, and `faceloom.open` reads them.\n"
+            "These arrays were computed from the samples with the author's own code. Like the videos, they may "
+            "identify people. They are stored in `shards/*.own-*.tar`, and you can read them with `faceloom.open`.\n"
         )
 
 
@@ -459,8 +475,8 @@ def _describe_people(track_ids: Sequence[pa.Array], people: pa.Table) -> Iterato
     if samples_per_person := pc.value_counts(sample_people.drop_null()).field("counts").to_pylist():
         yield "## People\n"
         yield (
-            f"A face recognition network tells {in_words(len(samples_per_person), 'person', 'people', grouped=True)} "
-            "apart in the samples, and may count one twice. The most frequent one is in "
+            f"Face recognition found {in_words(len(samples_per_person), 'person', 'people', grouped=True)} in the "
+            "samples; the same person may be counted twice. The most frequent person appears in "
             f"{max(samples_per_person) / len(sample_people):.0%} of the samples.\n"
         )
 
@@ -474,11 +490,11 @@ def _describe_training_data(root: Path, record: DatasetRecord, left_out: pa.Tabl
     if len(left_out):
         num_stored = sum(shard.samples for shard in record.shards)
         lines.append(
-            f"Training gets {num_stored - len(left_out):,} of {in_words(num_stored, 'sample', grouped=True)} "
-            f"({summarise_reasons(left_out)}). `load_dataset` and `webdataset` read them all."
+            f"Training uses {num_stored - len(left_out):,} of {in_words(num_stored, 'sample', grouped=True)} "
+            f"({summarise_reasons(left_out)}). `load_dataset` and `webdataset` read all of them."
         )
     if not record.repacked and has_file(root, PROMPTS_NAME):
-        lines.append("Captions and people are stored beside the tars.")
+        lines.append("Captions and people are stored outside the tars.")
     if record.repacked and any(
         decision.action in ("caption", "name", "merge", "split") for decision in read_decisions(root)
     ):

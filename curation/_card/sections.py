@@ -22,8 +22,8 @@ UNCHECKED_SECTION = """\
 ## What nobody checked
 
 Faceloom does not check anybody's age, nudity, consent, or whether a face is real.
-At most, it notes which files declare that they are generated.
-It verifies no signature, and a generated file may declare nothing.
+At most, it records which files declare in their metadata that they are generated.
+It does not verify the signatures of such declarations, and a generated file may have no declaration at all.
 """
 """The section on what Faceloom does not check."""
 MAX_LISTED_SOURCES = 100
@@ -54,8 +54,8 @@ def describe_sources(sources: Mapping[tuple[str, str], Counter[str]], counted: S
     """
     yield "## Sources and licences\n"
     yield (
-        "The licences are as they were given with the footage."
-        + " A kept clip may have several samples." * ("kept" in counted)
+        "The licences are listed as they were declared for the footage."
+        + " A kept video may have several samples." * ("kept" in counted)
         + "\n"
     )
     sorted_sources = sorted(sources.items(), key=lambda source: (-source[1]["samples"], source[0]))
@@ -96,7 +96,7 @@ def describe_spot_checks(summaries: Sequence[Sequence[str]]) -> Iterator[str]:
     if summaries:
         yield "## Spot check\n"
         yield from ("\n".join(sentences) + "\n" for sentences in summaries)
-        yield "Ranges are 95 % confidence intervals. Whoever made the check decided what is fit.\n"
+        yield "Ranges are 95 % confidence intervals. The person who made the check decided what counts as usable.\n"
 
 
 def load_rule_names(record: DatasetRecord) -> Callable[[str], str]:

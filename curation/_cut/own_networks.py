@@ -66,7 +66,9 @@ def _run_network(
     # Copy both input and output, because the function may modify its input or reuse its output's memory.
     result: np.ndarray = np.asarray(network(*(image.copy() for image in images))).astype(dtype, order="C")
     if result.shape != shape:
-        raise ValueError(f"{_name_network(network)} returned the shape {list(result.shape)}, not {list(shape)}")
+        raise ValueError(
+            f"{_name_network(network)} returned an array of shape {list(result.shape)}, but {list(shape)} is expected"
+        )
     if not np.isfinite(result).all():
         raise ValueError(f"{_name_network(network)} returned values that are not finite in {result.dtype}")
     return result

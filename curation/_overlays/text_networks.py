@@ -157,8 +157,8 @@ def refuse_old_opencv(wanted_by: str) -> None:
     """
     if int(cv2.__version__.partition(".")[0]) < 5:
         raise UserError(
-            f"{wanted_by} needs OpenCV 5, and this is {cv2.__version__}; "
-            "run `pip install --upgrade opencv-python`, or curate without it"
+            f"{wanted_by} needs OpenCV 5, but {cv2.__version__} is installed; run `pip install --upgrade "
+            "opencv-python`, or turn that setting off"
         )
 
 

@@ -39,7 +39,8 @@ def check_clip_duration(clip: Clip, probed: Probe) -> None:
     """Raise :class:`OversizedVideoError` if ``clip`` lasts longer than is supported."""
     if (hours := _compute_clip_duration_s(clip, probed) / 3600) > _MAX_CLIP_HOURS:
         raise OversizedVideoError(
-            f"{clip.path} lasts {hours:.1f} hours, but at most {_MAX_CLIP_HOURS} are supported; split it, or list spans of it"
+            f"{clip.path} lasts {hours:.1f} hours, but at most {_MAX_CLIP_HOURS} are supported; split it, or list "
+            "shorter segments of it"
         )
 
 

@@ -156,7 +156,7 @@ class LocalSource:
             ):
                 return
         raise SourceChangedError(
-            f"{self.clip.path} has changed while it was read; run the build again once the file is complete"
+            f"{self.clip.path} changed while it was being read; run the build again once the file is complete"
         )
 
     def told(self, text: str) -> str:
@@ -184,7 +184,8 @@ class LocalSource:
             raise NotAFileError(f"{origin} does not exist; restore the file or remove it from the manifest") from None
         except TooLarge:
             raise TooLargeError(
-                f"{origin} is larger than storage.source_mib, {limit_mib}; raise that or remove the file from the manifest"
+                f"{origin} is larger than storage.source_mib ({limit_mib} MiB); raise that setting, or remove the "
+                "file from the manifest"
             ) from None
         except ArchiveError as error:
             raise UnreadableVideoError(str(error)) from None
@@ -402,7 +403,7 @@ def _read_version_and_checksum(path: str) -> tuple[_FileVersion, str]:
         if version := _stat_version(path):
             return version, _compute_checksum(version)
     probe(path)  # This raises an error that names the cause.
-    raise NotAFileError(f"{path} was missing for a moment; try it again")
+    raise NotAFileError(f"{path} was temporarily missing; try again")
 
 
 @lru_cache(maxsize=1024)

@@ -115,10 +115,10 @@ class CuratedSource:
             if curated_checksum:
                 video_checksum, _, sources.judged_audio = curated_checksum.partition("+")
                 if current_checksum != video_checksum:
-                    raise SourceChangedError(f"{refusal}: it has other bytes; {RESTORE}")
+                    raise SourceChangedError(f"{refusal}: its checksum differs; {RESTORE}")
             probed = sources.probe(path, self.salvage)
             if not curated_checksum and self.traces and not self.traces.match(probed):
-                raise SourceChangedError(f"{refusal}: it has other pictures; {RESTORE}")
+                raise SourceChangedError(f"{refusal}: its frames differ; {RESTORE}")
             return probed
 
     @contextmanager

@@ -70,7 +70,9 @@ def repair_blocks(
     # fingerprints identify the weights, settings and code that made the samples.
     fetch_large_models(config := with_measures(as_begun(config, record.config)))
     if _compute_fingerprints(config) != record.fingerprints:
-        raise UserError(f"{root} is damaged, and was made with other settings; run the command that made it")
+        raise UserError(
+            f"{root} is damaged, but was built with different settings; to repair it, run the command that built it"
+        )
 
     blocks = load_damaged_blocks(root, parts, config, manifests)
     _raise_if_sources_lacking(root, {name for block in blocks.values() for name in block.find_missing_sources()})
@@ -95,7 +97,9 @@ def repair_blocks(
     # The record (``dataset.json``) lists the hashes of the blocks. A layer that has no fragment for a rebuilt block
     # must be completed by the command that made it.
     if DatasetRecord.load(root) != record:
-        lines.append("note: the result has other bytes than before, so the dataset has a new checksum")
+        lines.append(
+            "note: the repaired files are not byte-identical to the originals, so the dataset has a new checksum"
+        )
         lines += [
             f"note: run the same `{layer_command(root, name)}` command again"
             for name in layer_names(root)
@@ -202,10 +206,10 @@ def _raise_if_sources_lacking(root: Path, sources: set[str]) -> None:
     """Raise a :class:`UserError` that names the lacking sources and says what to do, if there are any."""
     if sources:
         raise UserError(
-            f"{root} is damaged, and its repair lacks {_join_abridged(sorted(map(_escape_unprintable, sources)))} "
-            "(missing, changed, unreadable or partly taken down); put the footage back or restore a backup, and run this "
-            "again; to go on without these samples, first run: "
-            f"faceloom verify {quote_path(root)} --forget {SHARD_FOLDER}"
+            f"{root} is damaged, and cannot be repaired without "
+            f"{_join_abridged(sorted(map(_escape_unprintable, sources)))} (missing, changed, unreadable or partly "
+            "taken down); put the footage back or restore a backup, and run this command again; to continue without "
+            f"these samples, first run: faceloom verify {quote_path(root)} --forget {SHARD_FOLDER}"
         )
 
 

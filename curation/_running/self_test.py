@@ -78,19 +78,19 @@ def check_video() -> None:
 def check_face_model(task_file: Path) -> None:
     """Check that the landmark model in ``task_file`` finds the eyes of a drawn face, or raise :class:`UserError`."""
     image = _draw_face()
-    with _blame_package("ai-edge-litert", "run the face network"):
+    with _blame_package("ai-edge-litert", "run the face landmark model"):
         with closing(Landmarker(task_file)) as landmarker:
             faces = landmarker.faces(image, (0, 0, _SIDE_PX, _SIDE_PX))
         if not faces or not np.allclose(
             faces[0].points[[RIGHT_PUPIL, LEFT_PUPIL], :2] * _SIDE_PX, _EYES_PX, atol=_MAX_IRIS_ERROR_PX
         ):
-            raise ValueError("it misses the face in a test picture")
+            raise ValueError("it does not detect the face in a test image")
 
 
 def _draw_face() -> np.ndarray:
     """Draw the test face as a uint8 RGB image, ``[H, W, 3]``."""
     image = np.full((_SIDE_PX, _SIDE_PX, 3), (70, 90, 120), np.uint8)
-    with _blame_package("opencv-python", "draw a picture"):
+    with _blame_package("opencv-python", "draw an image"):
         for centre, axes, colour in _ELLIPSES:
             cv2.ellipse(image, centre, axes, 0, 0, 360, colour, cv2.FILLED)
         return np.asarray(cv2.GaussianBlur(image, (0, 0), 1.5))

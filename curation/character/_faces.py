@@ -110,7 +110,7 @@ class CensusConfig(Section):
     def _overlap_has_tiles(self) -> Self:
         """Refuse a non-default ``overlap`` together with ``tiles: 0``, where it would have no effect."""
         if self.tiles == 0 and self.overlap != TILE_OVERLAP:
-            raise ValueError("overlap has no effect with tiles: 0; set tiles to 2 or more, or leave overlap out")
+            raise ValueError("overlap has no effect with tiles: 0; set tiles to 2 or more, or remove overlap")
         return self
 
     @property

@@ -144,8 +144,8 @@ def face_encoder(config: FaceConfig, planned: str | None = None) -> FaceEncoder 
         planned = _siglip_fingerprint(_PAPER_IMAGE_SIZE, _PAPER_WEIGHTS_DIGEST)
     if planned is not None and encoder.fingerprint != planned:
         raise UserError(
-            f"{_MODEL_KEY}: {_find_model_folder(model)} on {socket.gethostname()} holds other weights than the run "
-            "was planned with; delete that copy of the model and get it again"
+            f"{_MODEL_KEY}: the weights in {_find_model_folder(model)} on {socket.gethostname()} differ from those "
+            "that the run was planned with; delete that copy of the model and download it again"
         )
     return encoder
 
@@ -203,7 +203,7 @@ def choose_frame(clip_id: str, purpose: str, found: np.ndarray, yaw_deg: np.ndar
         ValueError: If no frame has a face.
     """
     if not found.any():
-        raise ValueError(f"clip {clip_id}: no frame with a face to choose from")
+        raise ValueError(f"sample {clip_id}: no frame with a face to choose from")
     abs_yaw_deg = np.where(found, np.abs(yaw_deg), np.inf)
     candidates = np.flatnonzero(abs_yaw_deg <= MAX_YAW_DEG)
     if len(candidates) == 0:
@@ -263,7 +263,8 @@ def align_face(frame: np.ndarray, points_px: np.ndarray) -> np.ndarray:
     matrix, _ = cv2.estimateAffinePartial2D(five_points(points_px), TEMPLATE, method=cv2.LMEDS)
     if matrix is None:
         raise ValueError(
-            "the five points of the face coincide or are not finite; no similarity maps them to the template"
+            "the five points of the face coincide or are not finite, so no similarity transform maps them to the "
+            "template"
         )
     face: np.ndarray = cv2.warpAffine(
         frame, matrix, (FACE_SIZE, FACE_SIZE), borderMode=cv2.BORDER_CONSTANT, borderValue=BORDER_RGB
@@ -380,8 +381,8 @@ def load_siglip(model: str) -> Any:
     if loading_info["missing_keys"]:
         missing = sorted(loading_info["missing_keys"])
         raise UserError(
-            f"{_MODEL_KEY}: {model!r} is not a SigLIP checkpoint: it lacks {missing[0]} (and {len(missing) - 1} more)\n"
-            + _format_advice(model)
+            f"{_MODEL_KEY}: {model!r} is not a SigLIP checkpoint: it is missing {missing[0]} (and {len(missing) - 1} "
+            "more)\n" + _format_advice(model)
         )
     return tower.eval()
 
@@ -464,7 +465,7 @@ def _find_model_folder(model: str) -> Path:
     path = Path(local_model(model))
     folder = path if path.is_dir() else hub.cached(model)
     if folder is None or not (folder / "config.json").is_file():
-        reason = "neither a folder that holds a model nor the id of one in the local Hugging Face cache"
+        reason = "neither a folder that contains a model nor the id of a model in the local Hugging Face cache"
         raise UserError(f"{_MODEL_KEY}: {model!r} is {reason}\n{_format_advice(model)}")
     return folder
 
@@ -496,6 +497,6 @@ def _format_advice(model: str) -> str:
     """Return the lines of an error message that say how to get the model, or how to continue without it."""
     source = model if hub.is_id(model) else _PAPER_MODEL
     return (
-        f"to use a copy in a folder: hf download {source} --local-dir DIR, then --set {_MODEL_KEY}=DIR\n"
-        "to go on without tokens, which can be added later: --set face.encoder=none"
+        f"to use a local copy: hf download {source} --local-dir DIR, then --set {_MODEL_KEY}=DIR\n"
+        "to continue without face tokens, which can be added later: --set face.encoder=none"
     )

@@ -100,10 +100,10 @@ def _locate_tensors(folder: Path) -> dict[str, tuple[Path, str]]:
                 name = key.removeprefix(PREFIX)
                 shape = checkpoint.get_slice(key).get_shape()
                 if expected_shapes.get(name, shape) != shape:
-                    raise ValueError(f"{name} has the shape {shape}, but config.json asks for {expected_shapes[name]}")
+                    raise ValueError(f"{name} has the shape {shape}, but config.json specifies {expected_shapes[name]}")
                 locations[name] = folder / file, key
     if missing_names := [name for name in expected_shapes if name not in locations]:
-        raise ValueError(f"it lacks {missing_names[0]} (and {len(missing_names) - 1} more)")
+        raise ValueError(f"it is missing {missing_names[0]} (and {len(missing_names) - 1} more)")
     return {name: locations[name] for name in expected_shapes}
 
 

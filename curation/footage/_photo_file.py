@@ -115,7 +115,7 @@ def check_jpeg_damage(path: str) -> None:
     try:
         decoder.decode(av.Packet(data))
     except av.InvalidDataError:
-        raise UnreadablePhotoError(f"{path} is damaged or cut short; copy it again") from None
+        raise UnreadablePhotoError(f"{path} is damaged or truncated; copy it again") from None
     except av.FFmpegError:  # a JPEG variant that Pillow supports, but FFmpeg does not
         pass
 
@@ -137,11 +137,15 @@ def open_image(data: bytes, name: str, max_pixels: int = MAX_PHOTO_PIXELS) -> It
             image = Image.open(BytesIO(data), formats=_FORMATS)
             width, height = image.size
             if width * height > max_pixels:
-                raise OversizedPhotoError(f"{name} has {width}x{height} px, but {limit_text} are read; shrink it first")
+                raise OversizedPhotoError(
+                    f"{name} is {width}x{height} px, but {limit_text} pixels are supported; downscale it first"
+                )
             _record_colour_codes(image, data)
             yield image
     except Image.DecompressionBombError:
-        raise OversizedPhotoError(f"{name} is too large: {limit_text} pixels are read; shrink it first") from None
+        raise OversizedPhotoError(
+            f"{name} is too large: {limit_text} pixels are supported; downscale it first"
+        ) from None
     except _DAMAGED_FILE_ERRORS:
         raise UnreadablePhotoError(
             f"{name} cannot be read as an image; convert it to PNG or JPEG, or copy it again if it is damaged"
@@ -157,7 +161,7 @@ def decode_image(image: Image.Image) -> np.ndarray:
         ValueError: If the image has floating-point pixels.
     """
     if image.mode == "F":
-        raise ValueError("floating-point values have no agreed range")
+        raise ValueError("floating-point images have no standard value range")
     image.load()
     pixels = np.empty((*_get_upright_size(image)[::-1], 3), np.uint8)
     is_flipped, num_turns = _read_orientation(image)
@@ -175,7 +179,7 @@ def decode_image(image: Image.Image) -> np.ndarray:
 def _read_file(path: str) -> bytes:
     """Return the bytes of a local file, or raise :class:`OversizedPhotoError` if it exceeds :data:`_MAX_FILE_MIB`."""
     if (file := Path(path)).stat().st_size > _MAX_FILE_MIB << 20:
-        raise OversizedPhotoError(f"{path} is too large: at most {_MAX_FILE_MIB} MiB are read; shrink it first")
+        raise OversizedPhotoError(f"{path} is too large: at most {_MAX_FILE_MIB} MiB are supported; downscale it first")
     return file.read_bytes()
 
 

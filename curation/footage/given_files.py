@@ -63,10 +63,10 @@ def naming(path: AnyPath, option: str) -> Iterator[None]:
     try:
         yield
     except UserError as error:
-        raise UserError(f"{path}: {error}; give another file with --{option}") from None
+        raise UserError(f"{path}: {error}; pass another file with --{option}") from None
     except VideoError as error:
         # The text before the last semicolon says what is wrong. The remedy after it refers to manifests, so replace it.
-        raise UserError(f"{str(error).rpartition(';')[0]}; give another file with --{option}") from None
+        raise UserError(f"{str(error).rpartition(';')[0]}; pass another file with --{option}") from None
 
 
 def check_writable(out: AnyPath, option: str = "out") -> None:
@@ -76,10 +76,10 @@ def check_writable(out: AnyPath, option: str = "out") -> None:
     """
     out = location(out)
     if out.is_dir():
-        raise UserError(f"cannot write {out}: it is a folder; name a file in it with --{option}")
+        raise UserError(f"cannot write {out}: it is a folder; pass a file name with --{option}")
     if not out.absolute().parent.is_dir():
         raise UserError(
-            f"cannot write {out}: there is no such folder; name a file in an existing folder with --{option}"
+            f"cannot write {out}: there is no such folder; pass a file in an existing folder with --{option}"
         )
 
 
@@ -92,7 +92,7 @@ def _open_user_image(path: Path, option: str = "portrait") -> Iterator[Image.Ima
     try:
         data = path.read_bytes()
     except OSError as error:
-        raise UserError(f"cannot read {path}: {error.strerror}; give another image with --{option}") from None
+        raise UserError(f"cannot read {path}: {error.strerror}; pass another image with --{option}") from None
     try:
         with open_image(data, str(path), MAX_IMAGE_PIXELS) as image:
             yield image

@@ -116,7 +116,7 @@ def sound_blocks(
         tracks = list_audio_tracks(container)
         if not tracks:
             if container.streams.audio:
-                raise av.DecoderNotFoundError(0, "no decoder for its sound", path)
+                raise av.DecoderNotFoundError(0, "no decoder for its audio", path)
             return
         track = tracks[
             _choose_audible_track(path, len(tracks), start_s, duration_s, joined, salvage) if len(tracks) > 1 else 0

@@ -286,7 +286,7 @@ def _open_checked(path: str, *, decode: bool = True, salvage: bool = False) -> I
             f"{path} cannot be read ({error.strerror}); restore it or remove it from the manifest"
         ) from None
     if status.st_size == 0:
-        raise EmptyFileError(f"{path} has zero bytes; download it again or remove it from the manifest")
+        raise EmptyFileError(f"{path} is empty (zero bytes); download it again or remove it from the manifest")
 
     # Recognise files that are no footage by their first bytes: an animated WebP or PNG, or a placeholder such as a Git
     # LFS pointer or an error page.
@@ -300,13 +300,13 @@ def _open_checked(path: str, *, decode: bool = True, salvage: bool = False) -> I
         container = open_footage(path, decode=decode, salvage=salvage)
     except av.ArgumentError:
         raise UnreadableVideoError(
-            f"{path} is not a video file but a playlist, a picture or raw data; re-encode or remove it"
+            f"{path} is not a video file but a playlist, an image or raw data; re-encode or remove it"
         ) from None
     except av.FFmpegError as error:
         reason = error.strerror or type(error).__name__
         if file.suffix.lower() in {".mp4", ".mov", ".m4v"} and isinstance(error, av.InvalidDataError | av.EOFError):
             raise TruncatedVideoError(
-                f"{path} has no readable movie table ({reason}): it is cut short or not a video; download it again"
+                f"{path} is truncated or is not a video: it has no readable MP4 index ({reason}); download it again"
             ) from None
         raise UnreadableVideoError(f"{path} cannot be opened: {reason}; re-encode or remove it") from None
     with container:
@@ -434,8 +434,8 @@ def _check_no_clock_restart(path: str, previous: _PacketTimes, key_frame: "av.Pa
         return
     if (previous.pts - key_frame.pts) * key_frame.time_base > 0.5:
         raise UnreadableVideoError(
-            f"{path}: its clock starts again after {float(previous.pts * key_frame.time_base):.1f} s, as in files that were "
-            "joined byte by byte; use the pieces, or join them with mkvmerge"
+            f"{path}: its timestamps restart after {float(previous.pts * key_frame.time_base):.1f} s, as in files "
+            "that were concatenated byte by byte; use the original files, or join them with mkvmerge"
         )
 
 
@@ -498,7 +498,7 @@ def _check_complete(
     """Raise :class:`TruncatedVideoError` if the file holds fewer frames than it declares."""
     if (num_stored := _count_stored_frames(container, packets)) < num_declared:
         raise TruncatedVideoError(
-            f"{path} is cut short: it has {num_stored} of the {num_declared} frames in its table; download it again"
+            f"{path} is truncated: it has {num_stored} of the {num_declared} frames in its index; download it again"
         )
 
 
@@ -537,15 +537,15 @@ def _check_frame_size(path: str, width: int, height: int) -> None:
     """Raise :class:`OversizedVideoError` if a frame has no pixels, or more than :data:`MAX_PIXELS`."""
     if not 0 < width * height <= MAX_PIXELS:
         raise OversizedVideoError(
-            f"{path} has pictures of {width}x{height} px, but at most {MAX_PIXELS / 1e6:.0f} million are read; "
-            "re-encode or remove it"
+            f"{path} has frames of {width}x{height} px, but at most {MAX_PIXELS / 1e6:.0f} million pixels are "
+            "supported; re-encode or remove it"
         )
 
 
 def _check_frame_count(path: str, num_frames: int) -> None:
     """Raise :class:`OversizedVideoError` if the number of frames exceeds :data:`MAX_FRAMES`."""
     if num_frames > MAX_FRAMES:
-        raise OversizedVideoError(f"{path} claims more than {MAX_FRAMES} frames; split, re-encode or remove it")
+        raise OversizedVideoError(f"{path} declares more than {MAX_FRAMES} frames; split, re-encode or remove it")
 
 
 def _compute_frame_times(

@@ -134,8 +134,8 @@ class AudioFilePairs:
             examples_text = ", ".join(f"{video!r} ({' or '.join(map(repr, files))})" for video, files in examples)
             total_text = f", … {len(self.several)} in all" if len(self.several) > _MAX_NAMED_VIDEOS else ""
             yield Notice(
-                f"several audio files could belong to {examples_text}{total_text}, so none is used; keep one "
-                "beside each video, or name it in the column audio of a list"
+                f"several audio files could belong to {examples_text}{total_text}, so none is used; keep only one "
+                "next to each video, or specify it in the column audio of a video list"
             )
 
 

@@ -56,7 +56,7 @@ def validate_box(corners: Sequence[float]) -> Box:
     if corners[0] >= corners[2] or corners[1] >= corners[3]:
         raise ValueError("is not a box: right must be more than left, and bottom more than top")
     if left >= right or top >= bottom:
-        raise ValueError("lies outside the frame")
+        raise ValueError("is outside the frame")
     if not is_fractional and min(right - left, bottom - top) < _MIN_SIDE_PX:
-        raise ValueError("is too small for a face; give all four numbers in pixels, or all as shares of the frame")
+        raise ValueError("is too small for a face; write all four numbers in pixels, or all as fractions of the frame")
     return left, top, right, bottom

@@ -24,9 +24,10 @@ PLAIN_LISTING = ListingConfig()
 """The default settings, under which videos are recognised only by their suffix."""
 ALL_SHAPES_ADVICE = "add --set listing.all_shapes=true (for `faceloom ingest`: --all-shapes)"
 FRAMES_FPS_ADVICE = (
-    "if they are frames, add their rate: --set listing.frames_fps=25 (for `faceloom ingest`: --frames-fps 25)"
+    "if they are video frames, specify their frame rate: --set listing.frames_fps=25 (for `faceloom ingest`: "
+    "--frames-fps 25)"
 )
 PHOTOS_ADVICE = "photos are read only by `faceloom build` with --stills N"
 RAW_SUFFIXES = (".dng", ".cr2", ".cr3", ".nef", ".nrw", ".arw", ".raf", ".orf", ".rw2", ".pef", ".srw")
 """The suffixes of cameras' RAW photos, which cannot be read."""
-RAW_ADVICE = "RAW photos are not read; export them as JPEG, for --stills"
+RAW_ADVICE = "RAW photos are not read; to use them with --stills, export them as JPEG"

@@ -198,7 +198,7 @@ def write_batches(batches: Iterable[pa.RecordBatch], path: AnyPath) -> int:
                 writer.write_batch(batch)
                 identities.append(batch.select(["clip_id", "source_key"]))
         if not identities:
-            raise UserError(f"nothing to write to {path}: no clips were found")
+            raise UserError(f"nothing to write to {path}: no videos were found")
         _refuse_repeats(pa.Table.from_batches(identities), str(path))
 
     write_atomic(path, write)
@@ -293,7 +293,7 @@ def open_manifest(path: AnyPath) -> Manifest:
         return replace(_open_local(local_copy), path=path)
     except FileNotFoundError:
         raise UserError(
-            f"no manifest at {path}; make one with: faceloom ingest folder --root DIR --out {quote_path(path)}"
+            f"no manifest at {path}; create one with: faceloom ingest folder --root DIR --out {quote_path(path)}"
         ) from None
     except OSError as error:
         raise UserError(f"cannot read the manifest {path}: {error.strerror}") from None
@@ -305,24 +305,26 @@ def _open_local(path: Path) -> Manifest:
     """Open and check a local manifest, making a normalised copy if necessary. Raise :class:`UserError` if it is unusable."""
     if not path.is_file():
         raise UserError(
-            f"no manifest at {path}; make one with: faceloom ingest folder --root DIR --out {quote_path(path)}"
+            f"no manifest at {path}; create one with: faceloom ingest folder --root DIR --out {quote_path(path)}"
         )
     try:
         with pq.ParquetFile(path) as file:
             column_names = file.schema_arrow.names
             num_rows = file.metadata.num_rows
     except (pa.ArrowInvalid, OSError) as error:
-        remedy = "make it again with: faceloom ingest"
+        remedy = "create it again with: faceloom ingest"
         if path.suffix.lower() in (".csv", ".tsv", ".txt", ".jsonl"):
             remedy = (
-                f"make a manifest of it with: faceloom ingest table --table {quote_path(path)} "
-                f"--out {quote_path(path.with_suffix('.parquet'))}"
+                f"convert it to a manifest with: faceloom ingest table --table {quote_path(path)} --out "
+                f"{quote_path(path.with_suffix('.parquet'))}"
             )
         raise UserError(f"{path} is not a readable Parquet file ({error}); {remedy}") from None
     if missing_columns := [name for name in _REQUIRED_COLUMNS if name not in column_names]:
-        raise UserError(f"{path} lacks the columns {', '.join(missing_columns)}; make it again with: faceloom ingest")
+        raise UserError(
+            f"{path} is missing the columns {', '.join(missing_columns)}; create it again with: faceloom ingest"
+        )
     if num_rows == 0:
-        raise UserError(f"{path} holds no clips; make it again with: faceloom ingest")
+        raise UserError(f"{path} lists no videos; create it again with: faceloom ingest")
 
     with path.open("rb") as stream:
         digest = hashlib.file_digest(stream, "sha256").hexdigest()
@@ -355,8 +357,8 @@ def _check_rows(path: Path, num_rows: int) -> bool:
         for source, audio, key in zip(*(column.to_pylist() for column in suspect_rows.columns), strict=True):
             if holds_secret(source) or (audio and holds_secret(audio)):
                 raise UserError(
-                    f"{path}: the path of {key} holds a password or a signature, which would end up in the ledger; "
-                    "remove it, and give credentials in the environment"
+                    f"{path}: the path of {key} contains a password or a signature, which would end up in the ledger; "
+                    "remove it, and set the credentials in the environment"
                 )
         ids[start : start + len(normalised_rows)] = _parse_ids(normalised_rows["clip_id"])
         start += len(normalised_rows)
@@ -423,6 +425,6 @@ def _refuse_repeats(table: pa.Table, manifest_name: str) -> None:
     if repeated_rows.num_rows:
         example_keys = ", ".join(repeated_rows["source_key_min"].to_pylist()[:3])
         raise UserError(
-            f"{manifest_name}: {pluralize(repeated_rows.num_rows, 'clip is', 'clips are')} listed more than once "
-            f"({example_keys}); list each source once"
+            f"{manifest_name}: {pluralize(repeated_rows.num_rows, 'video is', 'videos are')} listed more than once "
+            f"({example_keys}); list each video once"
         )

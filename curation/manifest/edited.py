@@ -60,7 +60,7 @@ def as_meant(rows: pa.RecordBatch, field: pa.Field, place: Callable[[int], str])
         except ValueError as error:
             raise UserError(f"{place(index)}, column {field.name}: {value!r} {error}") from None
         if parsed_value is None and default is None and not field.nullable:
-            raise UserError(f"{place(index)}, column {field.name} is empty; every clip needs it")
+            raise UserError(f"{place(index)}, column {field.name} is empty; it is required in every row")
         values.append(default if parsed_value is None else parsed_value)
     return pa.array(values, field.type)
 
@@ -88,7 +88,7 @@ def _parse_text(value: object) -> str:
         return str(value)
     if isinstance(value, float | Decimal):
         return str(int(value)) if value == int(value) else str(value)
-    raise ValueError("is not a text")
+    raise ValueError("is not text")
 
 
 def _parse_seconds(value: object) -> float:

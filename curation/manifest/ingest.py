@@ -89,14 +89,14 @@ class Report:
     def ignored_lines(self) -> Iterator[str]:
         """Yield one line that counts the files that are not videos, or nothing if there are none."""
         if self.ignored:
-            counts = ", ".join(f"{count} {suffix or 'without suffix'}" for suffix, count in self.ignored.items())
-            yield f"ignored, because their names are not those of videos: {counts}"
+            counts = ", ".join(f"{count} {suffix or 'without extension'}" for suffix, count in self.ignored.items())
+            yield f"ignored, because they do not have a video file extension: {counts}"
 
     def warning_lines(self) -> Iterator[str]:
         """Yield a line for each reason why items were left out, and then one for each notice."""
         for left_out in self.left_out:
             total_text = f", … {left_out.count} in all" if left_out.count > len(left_out.first) else ""
-            yield f"left out: {', '.join(left_out.first)}{total_text}: {left_out.reason}"
+            yield f"skipped: {', '.join(left_out.first)}{total_text}: {left_out.reason}"
         for notice in self.notices:
             yield f"note: {notice}"
 
@@ -186,7 +186,7 @@ def _ingest(
             continue
         if not is_remote(path) and not path.absolute().parent.is_dir():
             raise UserError(
-                f"cannot write {path}: its folder does not exist; name a file in an existing folder with --{option}"
+                f"cannot write {path}: its folder does not exist; pass a file in an existing folder with --{option}"
             )
         refuse_foreign(path, is_own_file, option)
 
@@ -203,7 +203,7 @@ def _ingest(
         # Nothing was listed, so gather advice: from the notices that recommend an option, or else the expected layout.
         # The keys of ``tally.ignored`` are suffixes, which show whether the folder holds photos.
         if not spool.rows:
-            problem = f"no clip in {root}" if root.is_file() else f"no video below {root}"
+            problem = f"no video in {root}" if root.is_file() else f"no video below {root}"
             remedies = [text for text in tally.notices if text.endswith((ALL_SHAPES_ADVICE, FRAMES_FPS_ADVICE))]
             remedies = remedies or [f"expected: {dataset.layout}"]
             if dataset.name == FOLDER.name and any(map(is_photo, tally.ignored)) and not get_listing_cache().photos:
@@ -239,9 +239,9 @@ class _Tally:
 
     def describe_found_files(self) -> str:
         """Describe what was found instead of clips, for an error message."""
-        files = ", ".join(f"{count} {suffix or 'without suffix'}" for suffix, count in sorted(self.ignored.items()))
+        files = ", ".join(f"{count} {suffix or 'without extension'}" for suffix, count in sorted(self.ignored.items()))
         reasons = "".join(
-            f"; {reason.count} left out, such as {reason.first[0]}: {reason.reason}" for reason in self.reasons.values()
+            f"; {reason.count} skipped, such as {reason.first[0]}: {reason.reason}" for reason in self.reasons.values()
         )
         return f"found: {files or 'no other files'}{reasons}"
 
@@ -287,7 +287,7 @@ def _run_write(path: Path, option: str, write: Callable[[], object]) -> None:
     try:
         write()
     except OSError as error:
-        raise UserError(f"cannot write {path}: {error.strerror}; name another file with {option}") from None
+        raise UserError(f"cannot write {path}: {error.strerror}; pass another file with {option}") from None
 
 
 def _copy_to_file(text_stream: IO[str], path: Path) -> None:
@@ -336,7 +336,8 @@ class _Spool:
                     writer.write_batch(batch)
                 except OSError as error:
                     raise UserError(
-                        f"cannot write to {self._path.parent.parent}: {error}; set TMPDIR to a folder with more room"
+                        f"cannot write to {self._path.parent.parent}: {error}; set TMPDIR to a folder with more free "
+                        "space"
                     ) from None
 
     def candidates(self) -> Iterator[Candidate]:

@@ -24,7 +24,7 @@ def fetch_model(model: str, key: str) -> Path:
     # ``hub.fetch`` returns None if ``model`` is not a hub id.
     folder = hub.fetch(model, wanted_by=key) or Path(model)
     if not (folder / "config.json").is_file() or not (folder / "tokenizer.json").is_file():
-        raise UserError(f"{key}: {model!r} has no config.json or no tokenizer.json; give a whole SigLIP model")
+        raise UserError(f"{key}: {model!r} has no config.json or no tokenizer.json; use a complete SigLIP model")
     return folder
 
 
@@ -57,7 +57,9 @@ def load_model(folder: Path, key: str) -> Any:
         if had_progress_bar:
             logging.enable_progress_bar()
     if missing_keys := sorted(loading_info["missing_keys"]):
-        raise UserError(f"{key}: {folder} lacks {missing_keys[0]}; give a SigLIP model with its text tower")
+        raise UserError(
+            f"{key}: {folder} is missing {missing_keys[0]}; use a SigLIP model that includes its text tower"
+        )
     return model
 
 
@@ -90,7 +92,9 @@ class TextTower:
         import torch
 
         if len(ids := self._tokenizer.encode(text).ids) > self._length:
-            raise UserError(f"the phrase {text!r} has {len(ids)} tokens, but SigLIP reads {self._length}; shorten it")
+            raise UserError(
+                f"the phrase {text!r} has {len(ids)} tokens, but SigLIP accepts at most {self._length}; shorten it"
+            )
         with repeatable_inference():
             return _normalise_vector(self._network(torch.tensor([ids])).pooler_output[0].numpy())
 

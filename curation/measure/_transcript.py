@@ -206,7 +206,7 @@ class Transcription(Measure):
         """
         # ``hub.fetch`` returns None if the setting is not a hub id.
         folder = hub.fetch(self.model, wanted_by=MODEL_KEY) or Path(self.model)
-        remedy = f"give a folder with Whisper in the format of transformers, or an id such as {CPU_MODEL}"
+        remedy = f"use a folder with a Whisper model in the transformers format, or an id such as {CPU_MODEL}"
         missing_files = [file.name for file in whisper_folder.list_model_files(folder) if not file.is_file()]
         if missing_files or not any(folder.glob("*.safetensors")):
             raise UserError(f"{MODEL_KEY}: {self.model!r} has no {[*missing_files, '*.safetensors'][0]}; {remedy}")
@@ -215,13 +215,15 @@ class Transcription(Measure):
             languages = [*whisper_folder.read_language_tokens(folder)]
             hub.weights_in(folder)  # This raises ValueError if the index of the weight files is damaged.
         except (ValueError, AttributeError, KeyError, TypeError) as error:
-            raise UserError(f"{MODEL_KEY}: the settings of {self.model!r} are damaged ({error}); {remedy}") from None
+            raise UserError(
+                f"{MODEL_KEY}: the configuration of {self.model!r} is damaged ({error}); {remedy}"
+            ) from None
         if model_type != "whisper":
             raise UserError(f"{MODEL_KEY}: {self.model!r} is a model of the type {model_type}; {remedy}")
         languages = sorted([*languages, *(CHINESE_SCRIPT_PROMPTS if "zh" in languages else ())]) or ["en"]
         if self.language is not None and self.language not in languages:
             raise UserError(
-                f"measures.transcript.language: {self.model} does not know {self.language!r}; choose one of: "
+                f"measures.transcript.language: {self.model} does not support {self.language!r}; choose one of: "
                 f"{', '.join(languages)}"
             )
         return folder

@@ -72,8 +72,8 @@ class Hands(Measure):
     )
     models = HAND_FILES
     _effects = {
-        "hands": ("decides whether hands in front of the face are searched for", ("hand_share",)),
-        "skim": ("decides in which frames hands are searched for", ("hand_share",)),
+        "hands": ("determines whether hands in front of the face are searched for", ("hand_share",)),
+        "skim": ("determines in which frames hands are searched for", ("hand_share",)),
     }
 
     @property

@@ -144,14 +144,14 @@ class SoundConfig(Measure):
     )
     models = (SPEECH_FILE,)
     _effects = {
-        "measure": ("decides whether the audio is measured", tuple(statistics)),
-        "required": ("decides whether clips without audio are judged", ("speech_share", "no_audio")),
-        "sync_fit": ("decides how the lips are compared with the audio", ("sync_offset_ms", "sync_gain")),
-        "syncnet": ("decides how the lips are compared with the audio", ("sync_offset_ms", "sync_gain")),
-        "own_turns": ("decides which part of the shot is measured", tuple(statistics)),
-        "allow_silent": ("decides whether silent people are judged", tuple(statistics)),
-        "fix_sync": ("shifts the audio of samples, and decides no clip", ()),
-        "max_unfixed_ms": ("decides which offsets are fixed", ()),
+        "measure": ("determines whether the audio is measured", tuple(statistics)),
+        "required": ("determines whether videos without audio are filtered", ("speech_share", "no_audio")),
+        "sync_fit": ("determines how the lips are compared with the audio", ("sync_offset_ms", "sync_gain")),
+        "syncnet": ("determines how the lips are compared with the audio", ("sync_offset_ms", "sync_gain")),
+        "own_turns": ("determines which part of the shot is measured", tuple(statistics)),
+        "allow_silent": ("determines whether silent people are filtered", tuple(statistics)),
+        "fix_sync": ("shifts the audio of samples, and rejects nothing", ()),
+        "max_unfixed_ms": ("determines which offsets are corrected", ()),
     }
 
     @property
@@ -225,7 +225,7 @@ class SoundConfig(Measure):
         if dependent_settings and not self.measure:
             raise ValueError(f"sound.{dependent_settings[0]} needs sound.measure=true")
         if self.syncnet and self.sync_fit is not None:
-            raise ValueError("sound.sync_fit has no effect with sound.syncnet=true; leave one of them out")
+            raise ValueError("sound.sync_fit has no effect with sound.syncnet=true; remove one of them")
         return self
 
 

@@ -61,7 +61,7 @@ class TextConfig(Measure):
         ),
     )
     models = TEXT_FILES
-    _effects = {"look": ("decides whether text is searched for", tuple(statistics))}
+    _effects = {"look": ("determines whether text is searched for", tuple(statistics))}
 
     @property
     def wanted_by(self) -> str | None:

@@ -82,7 +82,7 @@ class Words(Measure):
         if not isinstance(given, Mapping):
             return given
         if "drawn" in given:
-            raise ValueError("the name drawn is taken; set max_drawn, or choose another name")
+            raise ValueError("the name drawn is reserved; set max_drawn, or choose another name")
         # A dataset records the phrases sorted by name. The same order is needed here so that its run can be resumed.
         sorted_phrases = sorted(given.items(), key=lambda item: str(item[0]))
         return {name: {"text": phrase} if isinstance(phrase, str | list) else phrase for name, phrase in sorted_phrases}

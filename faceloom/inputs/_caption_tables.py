@@ -87,7 +87,7 @@ class CaptionTable:
         if duplicate_headings := [
             heading for heading in (*self.files, *self.captions) if self.headings.count(heading) > 1
         ]:
-            raise UserError(f"{path} has several columns {duplicate_headings[0]!r}; give each its own heading")
+            raise UserError(f"{path} has several columns {duplicate_headings[0]!r}; make the headings unique")
 
         # If a column holds lists of videos, split each row into one row per video.
         for heading in (heading for heading in self.files if plain(heading).startswith("video")):

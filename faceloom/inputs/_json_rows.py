@@ -53,8 +53,9 @@ def open_json_rows(path: Path, score_headings: Callable[[Sequence[str]], int]) -
     with suppress(MemoryError):  # Build the message outside this block, after the half-loaded document has been freed.
         return _find_rows(path, score_headings)
     raise OutOfMemory(
-        f"{path} has {path.stat().st_size >> 20:,} MiB, and memory ran out: a JSON document is loaded whole, and takes "
-        f"several times its size; free some memory, or {_JSON_LINES_ADVICE}, which is read line by line"
+        f"ran out of memory while loading {path} ({path.stat().st_size >> 20:,} MiB): a JSON document is loaded "
+        f"whole, and takes several times its size; free some memory, or {_JSON_LINES_ADVICE}, which is read line by "
+        "line"
     )
 
 
@@ -66,7 +67,7 @@ def _find_rows(path: Path, score_headings: Callable[[Sequence[str]], int]) -> Ca
     if further_lines and _parse_object(first_line.removesuffix(",")) is not None:
         return partial(_iter_json_lines, path)
     if path.stat().st_size >> 20 > MAX_DOCUMENT_MIB:
-        raise UserError(f"{path} has more than {MAX_DOCUMENT_MIB} MiB; {_JSON_LINES_ADVICE}")
+        raise UserError(f"{path} is larger than {MAX_DOCUMENT_MIB} MiB; {_JSON_LINES_ADVICE}")
     try:
         document = json.loads(path.read_bytes())
     except json.JSONDecodeError as error:
@@ -120,7 +121,7 @@ def _find_rows_in_object(
         return [{"video": name, "caption": cell} for name, cell in document.items()]
     if len(tables) > 1:
         key_list = " and ".join(map(repr, islice(tables, 3)))
-        raise UserError(f"{path} has tables under {key_list}; join them, or save each in a file of its own")
+        raise UserError(f"{path} has tables under {key_list}; merge them, or save each in a separate file")
 
     # Take the only table, or else the document's values if they are objects, or else the document as one row.
     return next(iter(tables.values()), None) or _list_member_objects(document) or [document]

@@ -46,7 +46,7 @@ def pair_lines(path: Path, partner: Path) -> list[tuple[int, dict[str, str]]]:
     if len(texts) != len(entries):
         error = UnequalLines(
             f"{files[0]} and {files[1].name} have {len(entries):,} and {len(texts):,} lines, so it is not clear which "
-            "caption belongs to which video; give each video one line in both"
+            "caption belongs to which video; both files need one line per video"
         )
         error.videos = tuple(videos)
         raise error

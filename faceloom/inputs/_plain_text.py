@@ -80,7 +80,7 @@ def decode_text(data: bytes) -> str:
     # many.
     is_byte_order_unclear = text is not None and encoding.startswith("utf-16-") and 2 * data.count(0) < len(text)
     if text is None or is_byte_order_unclear or _BINARY.search(text):
-        raise ValueError("its encoding cannot be told, or it is damaged; save it as UTF-8")
+        raise ValueError("its encoding cannot be detected, or it is damaged; save it as UTF-8")
     return text
 
 

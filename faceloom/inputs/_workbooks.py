@@ -13,7 +13,7 @@ from zipfile import BadZipFile, ZipFile
 from faceloom.errors import UserError
 
 ARCHIVE_HINT = (
-    "If it is an archive of videos, give it in place of a folder, with a name that ends in .zip, .tar or .tgz"
+    "If it is an archive of videos, pass it in place of a folder, with a name that ends in .zip, .tar or .tgz"
 )
 """Advice for error messages about a file that was read as a table, but may be an archive."""
 MAX_UNPACKED_MIB = 256
@@ -43,8 +43,8 @@ def iter_workbook_rows(path: Path, score_headings: Callable[[Sequence[str]], int
             unpacked_mib = sum(member.file_size for member in ZipFile(file).infolist()) >> 20
             if unpacked_mib > MAX_UNPACKED_MIB:
                 raise UserError(
-                    f"{path} unpacks to {unpacked_mib} MiB, and a workbook may have {MAX_UNPACKED_MIB}; save the sheet as "
-                    "'CSV UTF-8'"
+                    f"{path} unpacks to {unpacked_mib} MiB, but the limit for a workbook is {MAX_UNPACKED_MIB} MiB; "
+                    "save the sheet as 'CSV UTF-8'"
                 )
             with warnings.catch_warnings(action="ignore"):  # openpyxl warns about styles and extensions
                 value_book, formula_book = (
@@ -66,7 +66,7 @@ def iter_workbook_rows(path: Path, score_headings: Callable[[Sequence[str]], int
             ]
             if len(titles) > 1:
                 title_list = " and ".join(map(repr, titles))
-                raise UserError(f"{path} has tables in the sheets {title_list}; join them, or hide all but one")
+                raise UserError(f"{path} has tables in the sheets {title_list}; merge them, or hide all but one")
             for title in titles or list(headers)[:1]:
                 yield from (
                     row

@@ -63,7 +63,10 @@ def number(text: str, *, comma_is_decimal: bool) -> float:
         and not comma_is_decimal
         and not normalised_text.lstrip("+-").startswith("0")
     ):
-        raise ValueError("can mean a fraction or thousands; write it with a decimal point and without commas")
+        raise ValueError(
+            "is ambiguous, because the comma could be a decimal comma or a thousands separator; write it with a "
+            "decimal point and without commas"
+        )
     elif normalised_text.count(",") == 1:
         normalised_text = normalised_text.replace(",", ".")
     if not _NUMBER.fullmatch(normalised_text) or abs(float(normalised_text)) == float("inf"):
@@ -126,7 +129,7 @@ def file_path(text: str, folder: Path) -> Path:
     """
     if _WINDOWS_PATH.match(text):
         raise ValueError(
-            "is a Windows path; write where the file is on this machine, for example relative to the table's folder"
+            "is a Windows path; write the file's path on this machine, for example relative to the table's folder"
         )
 
     # `ARCHIVE!/name` is a file inside an archive. Only the archive's path has to be resolved.
@@ -158,5 +161,5 @@ def local_file(text: str, folder: Path) -> Path:
     """Return the file that a cell names, resolved by :func:`file_path`. Raise ``ValueError`` if it is on remote storage."""
     path = file_path(text, folder)
     if is_remote(path):
-        raise ValueError("is a URL; copy the file to this machine and name the copy")
+        raise ValueError("is a URL; download the file to this machine and use its local path")
     return path

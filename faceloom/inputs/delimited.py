@@ -56,7 +56,7 @@ def read_lines(path: AnyPath, newline: str | None = None, *, split_long: bool = 
                     )
                 yield line
         except UnicodeDecodeError as error:  # only UTF-16 and UTF-32 can raise this
-            raise UserError(f"{path} is damaged or cut off ({error.reason}); save it again as UTF-8") from None
+            raise UserError(f"{path} is damaged or truncated ({error.reason}); save it again as UTF-8") from None
 
 
 def is_text(text: str) -> bool:

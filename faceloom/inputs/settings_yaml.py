@@ -65,7 +65,7 @@ class _StrictLoader(yaml.SafeLoader):
                 continue
             if key.value in line_by_key:
                 raise _UnclearError(
-                    key, f"{key.value!r} is already in line {line_by_key[key.value]}; put both together"
+                    key, f"{key.value!r} is already in line {line_by_key[key.value]}; merge the two entries"
                 )
             line_by_key[key.value] = key.start_mark.line + 1
         return mapping
@@ -77,9 +77,14 @@ def _construct_number(loader: _StrictLoader, node: yaml.ScalarNode) -> int | flo
     value = loader.construct_yaml_int(node) if is_whole else loader.construct_yaml_float(node)
     digits = node.value.replace("_", "").lstrip("+-")
     if ":" in digits:
-        raise _UnclearError(node, f"YAML reads {node.value} as {value}; write that, or put quotes around a text")
+        raise _UnclearError(
+            node,
+            f"YAML reads {node.value} as {value}; write that number instead, or put the value in quotes if it is text",
+        )
     if is_whole and digits.isdecimal() and int(digits) != abs(value):
-        raise _UnclearError(node, f"YAML reads {node.value} as {value}, because it begins with 0; leave that out")
+        raise _UnclearError(
+            node, f"YAML reads {node.value} as {value}, because it begins with 0; remove the leading zero"
+        )
     return value
 
 

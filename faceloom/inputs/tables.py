@@ -100,14 +100,14 @@ class Row:
         if is_missing(cell):
             return ""
         if isinstance(cell, list | dict | bytes):
-            raise self.bad(column, "is not a text")
+            raise self.bad(column, "is not text")
         text = str(cell).strip().strip(_INVISIBLE_CHARACTERS).strip()
         if text in MISSING_VALUE_TEXTS:
             return ""
         if SPREADSHEET_ERROR.fullmatch(text):
-            raise self.bad(column, "is an error of the spreadsheet; fix the formula")
+            raise self.bad(column, "is a spreadsheet error; fix the formula")
         if not text.isprintable() and any(unicodedata.category(character) in ("Cc", "Cs") for character in text):
-            raise self.bad(column, "holds a line break or another control character; remove it")
+            raise self.bad(column, "contains a line break or another control character; remove it")
         return text
 
     def read(self, column: str, parse: Callable[[str], T]) -> T | None:
@@ -187,7 +187,7 @@ class Table:
                     raise UserError(f"{path} has more than {MOST_ROWS} rows; split it into several tables")
                 self._rows = iter(rows)
         except OSError as error:
-            raise UserError(f"cannot read {path}: {error.strerror}; give another table with {option}") from None
+            raise UserError(f"cannot read {path}: {error.strerror}; pass another table with {option}") from None
 
     def __iter__(self) -> Iterator[Row]:
         return (Row(self, line, cells) for line, cells in self._rows)
@@ -201,7 +201,8 @@ class Table:
         mib = self.path.stat().st_size / 2**20
         if self._held and mib > MOST_MIB:
             raise UserError(
-                f"{self.path} has {mib:.0f} MiB, and a table may have {MOST_MIB}; split it into several tables"
+                f"{self.path} has {mib:.0f} MiB, but the limit for a table is {MOST_MIB} MiB; split it into several "
+                "tables"
             )
 
     def _open(self) -> Iterator[tuple[int, dict[str, Any]]]:
@@ -249,8 +250,8 @@ class Table:
         for line, cells in table.rows():
             if cells is None:
                 raise UserError(
-                    f"{self.path}, line {line}: a quote is not closed, or text follows a closing quote; in a value "
-                    "with quotes around it, write each quote twice"
+                    f"{self.path}, line {line}: a quote is not closed, or text follows a closing quote; inside a "
+                    "quoted value, write each quote twice"
                 )
             has_too_few_cells = self._full and len(cells) < width and any(cells)
             if has_too_few_cells or any(cells[width:]):
@@ -276,7 +277,7 @@ class Table:
 
         def name_cells(line: int, cells: list[str]) -> dict[str, Any]:
             if any(cells[num_columns:]):
-                raise UserError(f"{self.path}, line {line}: a cell has no heading; give its column one")
+                raise UserError(f"{self.path}, line {line}: a cell has no heading; add a heading to its column")
             return {name: cell for name, cell in zip(names, cells, strict=False) if name}
 
         return ((line, name_cells(line, cells)) for line, cells in rows)
@@ -364,20 +365,20 @@ class Table:
         for heading in self.others:
             if match := looks_like(heading, absent_columns):
                 raise UserError(
-                    f"{self.path}: the column {heading!r} is not known, but looks like {match!r}; rename it to that, or to "
-                    "another name if it is something else"
+                    f"{self.path}: the column {heading!r} is not recognised, but looks like {match!r}; rename it to "
+                    "that, or to a clearly different name if it is something else"
                 )
         return names
 
     def _raise_no_header(self, start: str) -> None:
         """Raise :class:`NoHeader`, quoting how the table begins, or a plain :class:`UserError` if that is not text."""
         if not is_text(start) or "\0" in start:
-            raise UserError(f"{self.path} is not a text in UTF-8; save the table as 'CSV UTF-8'. {ARCHIVE_HINT}")
+            raise UserError(f"{self.path} is not UTF-8 text; save the table as 'CSV UTF-8'. {ARCHIVE_HINT}")
         required = ", ".join(self._needed)
         optional_names = ", ".join([name for name in self._names if name not in self._needed][:4])
         raise NoHeader(
-            f"{self.path} has no header with {required} (it begins with {start[:120]!r}); name the columns in its first "
-            f"line: {required}{optional_names and f', and if you want {optional_names}'}"
+            f"{self.path} has no header with {required} (it begins with {start[:120]!r}); name the columns in its "
+            f"first line: {required}{optional_names and f', and optionally {optional_names}'}"
         )
 
 

@@ -101,12 +101,12 @@ def _read_playlist(
     # exist. `playlist.named` also has those of the other variants and audio tracks.
     missing_names = [name for name in stream.names if not playlist.has(name)]
     note = (
-        f"{key} lacks {len(missing_names)} of its files, such as {missing_names[0]}; the rest is used"
+        f"{key} is missing {len(missing_names)} of its files, such as {missing_names[0]}; the rest is used"
         if missing_names
         else ""
     )
     if playlist.lacks_audio:
-        note = f"{key} names audio tracks, but none in its folder can be read; download one"
+        note = f"{key} refers to audio tracks, but none of them can be read from its folder; download one"
     files = filter(playlist.has, stream.names)
     unused_names = sorted(playlist.named.difference(stream.names))
     return CompositeSource(key, key, tuple(map(to_key, files)), tuple(map(to_key, unused_names)), note)
@@ -131,7 +131,9 @@ def find_frame_sequences(keys: Iterable[str], fps: float) -> Iterator[CompositeS
             key = folder if folder and len(groups) == 1 else to_key(pattern)
             if _CAMERA_PHOTO_PATTERN.fullmatch(pattern):
                 yield RefusedComposite(
-                    key, f"has a camera's photos, such as {min(names)}; if they are frames, rename them"
+                    key,
+                    f"contains files named like a camera's photos, such as {min(names)}; if they are video "
+                    "frames, rename them",
                 )
                 continue
             try:
@@ -142,7 +144,7 @@ def find_frame_sequences(keys: Iterable[str], fps: float) -> Iterator[CompositeS
 
             # `frames` maps frame indices from 0 to file names, and lacks the indices at which the numbering skips.
             num_missing = max(frames) + 1 - len(frames)
-            note = f"{key} lacks {num_missing} of its frames; the rest is used" if num_missing else ""
+            note = f"{key} is missing {num_missing} of its frames; the rest is used" if num_missing else ""
             yield CompositeSource(
                 key, add_fps_suffix(to_key(pattern), fps), tuple(map(to_key, frames.values())), note=note
             )

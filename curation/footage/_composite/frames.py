@@ -92,14 +92,14 @@ def order_frames(pattern: str, names: Iterable[str]) -> dict[int, str]:
     frame_index = 0
     for step, (_, name) in zip(steps, numbered_names[1:], strict=True):
         if not step:
-            raise Unusable(f"has two frames with one number, {frames[frame_index]} and {name}; remove one")
+            raise Unusable(f"has two frames with the same number, {frames[frame_index]} and {name}; remove one")
         # Round the step, because the numbers may be milliseconds.
         frame_index += min(max(1, round(Fraction(step, usual_step))), _MAX_GAP_FRAMES)
         frames[frame_index] = name
 
     # Refuse the sequence if more than a quarter of the steps differ from the usual one by more than a quarter.
     if 4 * sum(4 * abs(step - usual_step) > usual_step for step in steps) > len(steps):
-        raise Unusable("is not numbered in even steps; if these pictures are frames, number them without gaps")
+        raise Unusable("is not numbered in even steps; if these images are video frames, number them without gaps")
     return frames
 
 
@@ -183,10 +183,10 @@ def _choose_frame_format(format_counts: Counter[_FrameFormat]) -> _FrameFormat:
     it.
     """
     if not format_counts:
-        raise Unusable(f"has no picture that can be read and has at most {MAX_PIXELS / 1e6:.0f} million pixels")
+        raise Unusable(f"has no readable image with at most {MAX_PIXELS / 1e6:.0f} million pixels")
     frame_format, count = format_counts.most_common(1)[0]
     if count < 0.9 * format_counts.total():
-        raise Unusable("has pictures of different sizes or formats; put the frames of each video into their own folder")
+        raise Unusable("has images of different sizes or formats; put the frames of each video into their own folder")
     return frame_format
 
 

@@ -102,7 +102,7 @@ def join_playlist(path: Path, target: Path, scratch: Path, max_bytes: int) -> No
         return
     spans = [span for run in video_runs if (span := _measure_video_span(run))]
     if not spans:
-        raise Unusable("has no segment with video that can be read; download it again")
+        raise Unusable("has no readable video segment; download it again")
 
     # Pair each audio run with the video of the same period. Without separate audio, take the audio from the video's
     # runs.
@@ -120,7 +120,7 @@ def join_playlist(path: Path, target: Path, scratch: Path, max_bytes: int) -> No
         ):
             out.mux(packet)
         if audio_runs and not out.streams.audio:
-            raise Unusable("has audio whose times do not match its video; remove the audio's playlist")
+            raise Unusable("has audio whose timestamps do not match its video; remove the audio playlist")
 
 
 def _measure_video_span(run: SegmentRun) -> _VideoSpan | None:

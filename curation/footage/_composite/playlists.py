@@ -166,7 +166,7 @@ class Playlist:
         # Report a real error in preference to the finding that an entry is not a video.
         if not variants:
             errors.sort(key=lambda error: isinstance(error, NotVideo))
-            raise errors[0] if errors else Unusable("names no variant that is in its folder; download one")
+            raise errors[0] if errors else Unusable("refers to no variant that exists in its folder; download one")
         best_attributes, video_stream = self._choose_complete_variant(
             sorted(variants, key=lambda variant: _rank_variant(variant[0]), reverse=True)
         )
@@ -220,7 +220,7 @@ class Playlist:
         is_utf16 = data.startswith((b"\xff\xfe", b"\xfe\xff"))  # as PowerShell saves text
         text = data.decode("utf-16" if is_utf16 else "utf-8-sig", "replace")
         if not re.search(r"(?i)#EXT-X-(TARGETDURATION|STREAM-INF|MEDIA-SEQUENCE|ENDLIST)", text):
-            raise NotVideo("is not a video file but a playlist of separate files; list these themselves")
+            raise NotVideo("is not a video file but a playlist of separate files; list those files instead")
         lines = []
         for match in re.finditer(r"\S[^\r\n]*", text):
             tag, _, value = (line := match[0].rstrip()).partition(":")
@@ -276,9 +276,9 @@ class Playlist:
         if max(Counter(segment.media for segment in segments if segment.media).values(), default=0) > MAX_REPEATS:
             raise Unusable(f"repeats a segment more than {MAX_REPEATS} times")
         if not any(segment.header is None or self.has(segment.header.name) for segment in segments) and segments:
-            raise Unusable("lacks the file that its EXT-X-MAP names; download it")
+            raise Unusable("is missing the file that its EXT-X-MAP refers to; download it")
         if not any(map(self.has_segment_files, segments)):
-            raise Unusable("names no segment that is in its folder; download the segments")
+            raise Unusable("refers to no segment that exists in its folder; download the segments")
 
     def _resolve_uri(self, playlist_name: str, uri: str) -> str:
         """Return the file that a URI in a playlist refers to, relative to the source's folder.
@@ -313,8 +313,8 @@ class Playlist:
             if "\0" not in name and "::" not in name and not self._links_outside(name):
                 return name
         raise Unusable(
-            f"is a playlist that leads outside its folder, to {scrubbed(bare_uri)[:80]!r}; put its files into that folder, "
-            "and name them by relative paths"
+            f"is a playlist that refers to a file outside its folder, {scrubbed(bare_uri)[:80]!r}; put its files into "
+            "that folder, and refer to them by relative paths"
         )
 
     def _links_outside(self, name: str) -> bool:
@@ -340,7 +340,7 @@ def _check_tag(tag: str, value: str) -> None:
     if tag == "#EXT-X-KEY" and _parse_attributes(value).get("METHOD", "").upper() != "NONE":
         raise Unusable("is encrypted; save it without encryption")
     if tag == "#EXT-X-STREAM-INF":
-        raise Unusable("names another master playlist, which HLS does not allow")
+        raise Unusable("refers to another master playlist, which HLS does not allow")
     if tag in ("#EXT-X-I-FRAMES-ONLY", "#EXT-X-IMAGES-ONLY"):
         raise NotVideo("is a playlist of previews; list its master playlist")
 
@@ -371,7 +371,7 @@ def _parse_attributes(text: str) -> dict[str, str]:
 def _parse_number(text: str) -> float:
     """Return the number with which a text begins, or raise :class:`Unusable` if there is none."""
     if (match := re.match(r"[0-9]{1,18}(\.[0-9]+)?|\.[0-9]+", text)) is None:
-        raise Unusable(f"has {text[:40]!r} in place of a number; download it again")
+        raise Unusable(f"has {text[:40]!r} where a number is expected; download it again")
     return float(match[0])
 
 

@@ -96,7 +96,7 @@ def read_file(path: Path, start: int = 0, size: int | None = None, most: int = M
             raise
         return b""  # S3 refuses a range that starts after the end of the file
     if len(data) > most:
-        raise Unusable(f"is not read, because {path.name} has more than {most >> 20} MiB")
+        raise Unusable(f"is not read, because {path.name} is larger than {most >> 20} MiB")
     return data
 
 

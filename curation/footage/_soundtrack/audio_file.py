@@ -52,7 +52,8 @@ def with_audio_file(probed: Probe, path: str, *, is_beside: bool = False) -> Pro
         video_s = min(audio_s, probed._packets.end_s - float(probed.pts_s[0]))
     if abs(audio_s - video_s) > _MAX_LENGTH_DIFFERENCE_S:
         raise UnpairedError(
-            f"lasts {audio_s:.1f} s, and the video {video_s:.1f} s; if they belong together, cut them to the same time"
+            f"lasts {audio_s:.1f} s, but the video lasts {video_s:.1f} s; if they belong together, trim them to the "
+            "same length"
         )
     with open_footage(probed.path) as container:
         is_extract = is_beside and any(track.codec_context.rate > rate for track in list_audio_tracks(container))
@@ -79,7 +80,7 @@ def _read_audio_timing(path: str) -> tuple[float, float, int]:
     """
     with open_footage(path) as container:
         if _find_video_stream(container) is not None:
-            raise UnpairedError("is a video itself; rename it, or save its audio alone")
+            raise UnpairedError("is a video itself; rename it, or extract its audio")
         if not (tracks := list_audio_tracks(container)):
             raise UnpairedError("has no audio that can be decoded; convert it to WAV")
         track = tracks[0]

@@ -250,5 +250,5 @@ def _note_gaps(contents: FolderContents, notes: list[str]) -> None:
     """
     if notes:
         contents.notes.append(
-            escape_non_utf8(notes[0]) + (f" ({len(notes):,} sources have gaps)" if len(notes) > 1 else "")
+            escape_non_utf8(notes[0]) + (f" ({len(notes):,} videos have gaps)" if len(notes) > 1 else "")
         )

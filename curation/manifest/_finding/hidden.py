@@ -6,7 +6,9 @@ from faceloom.curation.manifest._finding.names import is_companion, is_hidden, i
 from faceloom.shards._format.photos import is_photo
 from faceloom.storage._archives.names import is_archive
 
-_HIDDEN_REASON = "hidden, since its name or a folder's begins with a dot; if it is footage, rename or move it"
+_HIDDEN_REASON = (
+    "it is hidden, because its name or a folder's name begins with a dot; if it is footage, rename or move it"
+)
 
 
 def drop_hidden(contents: FolderContents, *, photos: bool) -> None:

@@ -21,7 +21,7 @@ from faceloom.shards._format.photos import is_photo
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME
 from faceloom.storage._file_kinds import ANIMATED_IMAGE_MESSAGE, is_animated
 
-_THUMBNAIL_REASON = "taken for a thumbnail; if it is a photo, rename or move it"
+_THUMBNAIL_REASON = "it looks like a thumbnail; if it is a photo, rename or move it"
 _THUMBNAIL_FOLDER_PATTERN = re.compile(r"(?:^|/)(?:thumb(?:nail)?s|thmbnl)/", re.IGNORECASE)
 _ARTWORK_SUFFIX_PATTERN = re.compile(r"[-_.](?:thumb(?:nail)?|poster|fanart)$")
 """Matches what media servers append to a video's stem to name its artwork, such as ``-poster``."""

@@ -23,9 +23,10 @@ from faceloom.storage._archives.names import split_member_path
 from faceloom.storage._whole_files import read_range
 from faceloom.storage.location import location
 
-_UNPACKED_REASON = "it is also there unpacked, or in another archive, and is listed once"
+_UNPACKED_REASON = "the same file also exists unpacked or in another archive, so it is listed only once"
 _KEY_TAKEN_REASON = (
-    "a different file has its place in the folder of the archive's name; remove that, or rename the archive"
+    "a different file has the same path in the folder that is named like the archive; remove that file, or rename "
+    "the archive"
 )
 _CHUNK_BYTES = 8 << 20
 """How many bytes are read at a time to compute a checksum."""

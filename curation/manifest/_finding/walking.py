@@ -141,7 +141,11 @@ def walk_footage(
         counts = (
             (len(archives), "archive", "archives"),
             (num_playlists, "playlist", "playlists"),
-            (sum(map(len, unsuffixed_videos.values())), "video without a suffix", "videos without a suffix"),
+            (
+                sum(map(len, unsuffixed_videos.values())),
+                "video without a file extension",
+                "videos without a file extension",
+            ),
         )
         contents.notes.append(
             f"not read: {', '.join(pluralize(*count_and_nouns) for count_and_nouns in counts if count_and_nouns[0])}; "

@@ -141,7 +141,7 @@ class BoxColumns:
 
         # A position between 0 and 1 is in fractions of the frame, but a size above 2 can only be in pixels.
         if min(w, h) > 2 and all(0 < value < 1 for value in values[:2]):
-            raise ValueError("mixes shares of the frame with pixels")
+            raise ValueError("mixes fractions of the frame with pixels")
 
         # Round away the floating-point error of the sums.
         return round(x, 9), round(y, 9), round(x + w, 9), round(y + h, 9)
@@ -220,18 +220,21 @@ class BoxColumnFinder:
             doubt = self._describe_unknown_order(first_candidate)
         elif not is_mostly_true(self._try_read_box(columns, row) for row in self._get_filled_rows(columns)):
             doubt = (
-                f"the values of {columns} do not make boxes; "
-                f"fix them, or say what each is, as in {_format_box_options(columns)}"
+                f"the values of {columns} are not valid boxes; fix them, or specify the meaning of each column, as in "
+                f"{_format_box_options(columns)}"
             )
         elif self._may_be_percent(columns):
-            doubt = f"{columns} may be percent; divide them by 100 or, if they are pixels, add {_format_box_options(columns)}"
+            doubt = (
+                f"{columns} may be percentages; divide them by 100 or, if they are pixels, add "
+                f"{_format_box_options(columns)}"
+            )
         elif not is_mostly_true(self._check_boxes_fit(columns, _MAX_OVERHANG)):
             doubt = f"{self._describe_overhang(columns)}, or add {_format_box_options(columns)}"
         else:
             self.columns = columns
             self.note = self._describe_overhang(columns)
             return
-        self.note = f"no box is read, so the columns are only labels: {doubt}"
+        self.note = f"no box is read, and the columns are kept only as labels: {doubt}"
 
     def _infer_order(self, columns: BoxColumns) -> BoxColumns | None:
         """Return ``columns`` with the order inferred from the values, or None if that is ambiguous.
@@ -266,9 +269,9 @@ class BoxColumnFinder:
         """Return a message that asks the user to state the order of a single-column box."""
         (heading,) = columns.headings
         return (
-            f"the numbers of {heading!r} do not tell their order; "
-            f"add {format_column_option(heading, 'box_xyxy')} for left, top, right, "
-            f"bottom, or {format_column_option(heading, 'box_xywh')} for left, top, width, height"
+            f"the order of the numbers in {heading!r} is ambiguous; add {format_column_option(heading, 'box_xyxy')} "
+            f"for left, top, right, bottom, or {format_column_option(heading, 'box_xywh')} for left, top, width, "
+            "height"
         )
 
     def _get_filled_rows(self, columns: BoxColumns) -> list[Row]:
@@ -317,8 +320,8 @@ class BoxColumnFinder:
             if size and not fits:
                 frame_text = "frame" if size == (1, 1) else f"video of {size[0]:.0f}×{size[1]:.0f} px"
                 return (
-                    f"the box in line {row.line} reaches beyond its {frame_text}; if the boxes were drawn at another size, "
-                    "give them as shares of the frame"
+                    f"the box in line {row.line} extends beyond its {frame_text}; if the boxes were drawn at another "
+                    "resolution, write them as fractions of the frame"
                 )
         return None
 
@@ -362,9 +365,9 @@ def _build_explicit_columns(box_meanings: Mapping[str, str]) -> BoxColumns:
         if len(box_meanings) == 4 and heading_by_part.keys() == set(sides):
             return BoxColumns(tuple(heading_by_part[side] for side in sides), order)
     raise UserError(
-        f"{' '.join(format_column_option(*option) for option in box_meanings.items())}: "
-        "that is not one box; give one column as box_xyxy or "
-        "box_xywh, or four as box_left, box_top, and box_right, box_bottom or box_width, box_height"
+        f"{' '.join(format_column_option(*option) for option in box_meanings.items())}: these options do not describe "
+        "one box; declare one column as box_xyxy or box_xywh, or four as box_left, box_top, and box_right, "
+        "box_bottom or box_width, box_height"
     )
 
 

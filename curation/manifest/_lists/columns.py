@@ -95,7 +95,7 @@ def parse_column_options(options: Sequence[str]) -> dict[str, str]:
                 "box_top, box_right, box_bottom, box_width or box_height"
             )
         if meanings.setdefault(heading, meaning) != meaning:
-            raise UserError(f"--column gives {heading!r} two meanings; keep one")
+            raise UserError(f"--column assigns two meanings to {heading!r}; keep one")
     return meanings
 
 
@@ -223,8 +223,8 @@ class ColumnLayout:
                 }
             if name := looks_like(heading, missing_columns):
                 raise UserError(
-                    f"{self.path}: the column {heading!r} is not known, but looks like {name!r}; say what it is with "
-                    f"{format_column_option(heading, name)} or {format_column_option(heading, 'label')}"
+                    f"{self.path}: the column {heading!r} is not recognised, but looks like {name!r}; specify its "
+                    f"meaning with {format_column_option(heading, name)} or {format_column_option(heading, 'label')}"
                 )
 
     def _resolve_heading(self, heading: str, headings: Sequence[str]) -> str:
@@ -298,8 +298,9 @@ class ColumnLayout:
                 self.named["path"] = chosen_heading
         if "path" not in self.named:
             raise UserError(
-                f"{self.path} has no column path (it has {_quote_headings([*self._top_headings, *self._nested_headings])}); "
-                "name the column of the videos with --column HEADING=path"
+                f"{self.path} has no column path (it has "
+                f"{_quote_headings([*self._top_headings, *self._nested_headings])}); specify the column that contains "
+                "the videos with --column HEADING=path"
             )
 
     def _prefer_files(self) -> None:
@@ -379,8 +380,8 @@ class ColumnLayout:
         for column in explicit_columns:
             if column in self.spare:
                 raise UserError(
-                    f"{format_column_option(column.heading, self.given[column.heading])} is one too many; "
-                    "give a span, or a start with an end or a duration"
+                    f"{format_column_option(column.heading, self.given[column.heading])} is one time column too many; "
+                    "use a span, or a start with an end or a duration"
                 )
         self._refuse_unclear_units()
         self._refuse_split_times()
@@ -538,8 +539,9 @@ class ColumnLayout:
                     if time_column.unit == "frame"
                 )
                 raise UserError(
-                    f"{self.path}: the column {heading!r} counts frames; add a column fps with their rate, use the rate of "
-                    f"each video with {frame_options}, or keep it as a label with {format_column_option(heading, 'label')}"
+                    f"{self.path}: the column {heading!r} contains frame numbers; add a column fps with their frame "
+                    f"rate, use each video's own frame rate with {frame_options}, or keep it as a label with "
+                    f"{format_column_option(heading, 'label')}"
                 )
             if (
                 "mmss" in plain(heading)
@@ -548,12 +550,13 @@ class ColumnLayout:
                 and any(value for (value,) in self.sample.get_joint_values(heading))
             ):
                 raise UserError(
-                    f"{self.path}: the column {heading!r} says minutes and seconds, but holds plain numbers; write mm:ss, "
-                    f"or add {format_column_option(heading, f'{part}_s')} if they are seconds"
+                    f"{self.path}: the heading {heading!r} suggests minutes and seconds, but the column contains "
+                    f"plain numbers; write mm:ss, or add {format_column_option(heading, f'{part}_s')} if they are "
+                    "seconds"
                 )
             if stated_units and not column.unit and heading in self.inferred and self.sample.has_bare_numbers(heading):
                 raise UserError(
-                    f"{self.path}: the column {heading!r} has no unit; give one with "
+                    f"{self.path}: the column {heading!r} has no unit; specify one with "
                     f"{format_column_option(heading, f'{part}_{min(stated_units)}')} or "
                     f"{format_column_option(heading, f'{part}_s')}"
                 )

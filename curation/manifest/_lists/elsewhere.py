@@ -176,7 +176,7 @@ class MisplacedFileFinder:
                 self._from_parent_example = self._from_parent_example or f"{written_path} is {path_from_parent}"
                 return path_from_parent
             self._passed_over_example = (
-                self._passed_over_example or f"{path_from_parent} is not taken for {written_path}"
+                self._passed_over_example or f"{path_from_parent} is not used for {written_path}"
             )
 
         self._lacks_files = True
@@ -192,7 +192,10 @@ class MisplacedFileFinder:
     def explain_absence(self) -> str:
         """Return the reason why :meth:`find` returned None, worded to follow the path in a message."""
         if self._searches_by_name and self._survey.problems:
-            return f"is in no folder or archive below {self._contents.root}; if you download more, run this again"
+            return (
+                f"was not found in any folder or archive below {self._contents.root}; if you download more, run this "
+                "again"
+            )
         return "does not exist; paths are relative to the folder of the list"
 
     def report(self) -> Iterator[Entry]:
@@ -200,17 +203,17 @@ class MisplacedFileFinder:
         if self._found_by_name_example:
             yield Notice(f"files were found by name: {self._found_by_name_example}")
         if self._from_parent_example:
-            yield Notice(f"paths were read from the folder above the list: {self._from_parent_example}")
+            yield Notice(f"paths were resolved relative to the folder above the list: {self._from_parent_example}")
         for doubt in filter(None, (self._ambiguous_path_example, self._passed_over_example)):
-            yield Notice(f"{doubt}; if the paths begin in the folder above, move the list there")
+            yield Notice(f"{doubt}; if the paths are relative to the folder above, move the list there")
         if self._has_folders and not self._survey.listing.frames_fps:
-            yield Notice(f"some rows name folders; {FRAMES_FPS_ADVICE}")
+            yield Notice(f"some rows refer to folders; {FRAMES_FPS_ADVICE}")
         if self._lacks_files and self._searches_by_name:
             yield from self._contents.left_out
         elif self._lacks_files and any(
             map(is_archive, (self._survey.list_folder(self._given[:-1]) or FolderListing()).names)
         ):
-            yield Notice(f"not read: the archives beside the list; {ALL_SHAPES_ADVICE}")
+            yield Notice(f"not read: the archives next to the list; {ALL_SHAPES_ADVICE}")
 
     def _find_from_parent(self, path: str) -> str | None:
         """Return the file that a row names if its relative path starts in the parent folder, or None if there is none."""
@@ -239,7 +242,7 @@ class MisplacedFileFinder:
             return
         if os.path.realpath(path_from_parent) != os.path.realpath(used_path):
             self._ambiguous_path_example = (
-                f"{path.removeprefix(self._given)} fits two files: {used_path} is used, and not {path_from_parent}"
+                f"{path.removeprefix(self._given)} matches two files: {used_path} is used, and not {path_from_parent}"
             )
 
     def _search(self, path: str) -> str | None:
@@ -282,7 +285,7 @@ class MisplacedFileFinder:
         # An exact match beats loose ones only if the row names a folder.
         matches = exact_matches if written_folder and exact_matches else exact_matches + loose_matches
         if len(matches) > 1:
-            raise ValueError("fits several files; write its archive or folder before it, as in part1/NAME.mp4")
+            raise ValueError("matches several files; prefix it with its archive or folder, as in part1/NAME.mp4")
         return matches[0] if matches else None
 
     def _group_by_folder(self, stem: str) -> dict[str, list[_IndexedFile]]:

@@ -68,7 +68,7 @@ def parse_timecode_s(text: str, fps: float, origin: str | None = None) -> float:
         """Return a timecode's frame index. Drop-frame counting skips numbers in every minute except each tenth."""
         hours, minutes, secs, frames = map(int, re.split("[:;]", timecode))
         if frames >= nominal_fps or (minutes % 10 and not secs and frames < dropped_per_minute):
-            raise ValueError(f"is not a timecode at {fps:.5g} fps; give its rate in a column fps")
+            raise ValueError(f"is not a timecode at {fps:.5g} fps; specify its frame rate in a column fps")
         minutes += 60 * hours
         return (60 * minutes + secs) * nominal_fps + frames - dropped_per_minute * (minutes - minutes // 10)
 

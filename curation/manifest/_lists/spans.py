@@ -121,14 +121,16 @@ class RowSpanReader:
                 and self._videos.has_id(row)
             ):
                 return (
-                    f"{layout.path.name}:{row.line} is as long as its whole file; if it is from yt-dlp --download-sections, "
-                    "put its .info.json beside it (--write-info-json), or keep each time with --column HEADING=label"
+                    f"{layout.path.name}:{row.line} is as long as its whole file; if the file is from yt-dlp "
+                    "--download-sections, put its .info.json next to it (--write-info-json), or keep each time "
+                    "column as a label with --column HEADING=label"
                 )
             if duration_s and (t0_s >= duration_s or (are_whole_numbers and latest_s > duration_s + 1)):
                 remedy = (
                     unit_advice
                     if are_whole_numbers
-                    else "if the videos are cut already, keep each time with --column HEADING=label"
+                    else "if the videos are already trimmed, keep each time column as a label with --column "
+                    "HEADING=label"
                 )
                 message = (
                     f"{layout.path.name}:{row.line} reaches {latest_s:g} s, "
@@ -143,7 +145,10 @@ class RowSpanReader:
                 return message
 
         if are_whole_numbers and "fps" in layout.named and not has_compared:
-            return f"{layout.path.name}: whole numbers beside a frame rate were read as seconds; {unit_advice}"
+            return (
+                f"{layout.path.name}: the times are whole numbers and were read as seconds, although the list has a "
+                f"frame rate; {unit_advice}"
+            )
         return None
 
     def _read_span(
@@ -159,7 +164,7 @@ class RowSpanReader:
         if end_column.part == "duration":
             t1_s += t0_s
         if t1_s <= t0_s:
-            raise end_row.bad(end_column.heading, f"is not after the start of the clip ({t0_s:g} s)")
+            raise end_row.bad(end_column.heading, f"is not after the start of the segment ({t0_s:g} s)")
         return t0_s, t1_s
 
     def _read_seconds(self, row: Row, column: TimeColumn) -> float | None:
@@ -192,7 +197,9 @@ class RowSpanReader:
         )
         if column.part == "start" and time_s and header.duration_s and time_s >= header.duration_s:
             raise row.bad(
-                column.heading, "is after the end of the video; give timecodes of the source, not of a timeline"
+                column.heading,
+                "is after the end of the video; use the timecodes of the source video, not those of an editing "
+                "timeline",
             )
         return time_s
 
@@ -222,7 +229,7 @@ class RowSpanReader:
         Otherwise, an empty cell means the start or the end of the file.
         """
         if str(row.cells.get(column.heading)).strip() == "#N/A":
-            raise row.bad(column.heading, "is an error of the spreadsheet; fix the formula")
+            raise row.bad(column.heading, "is a spreadsheet error; fix the formula")
         for spare_column in self._layout.spare:
             if self._has_time_instead(row, spare_column, column):
                 raise row.bad(
@@ -260,9 +267,9 @@ class RowSpanReader:
                 self._signs.setdefault(pattern, row.line)
         if len(self._signs) == 2:
             raise UserError(
-                f"{row.table.path}: line {self._signs[_DECIMAL_COMMA_PATTERN]} has a decimal comma, so a number in line "
-                f"{self._signs[_MAYBE_THOUSANDS_PATTERN]} can mean a fraction or thousands; write all numbers "
-                "without separators of thousands, and with decimal points"
+                f"{row.table.path}: line {self._signs[_DECIMAL_COMMA_PATTERN]} has a decimal comma, so the dot in a "
+                f"number in line {self._signs[_MAYBE_THOUSANDS_PATTERN]} could be a decimal point or a thousands "
+                "separator; write all numbers with decimal points and without thousands separators"
             )
 
 

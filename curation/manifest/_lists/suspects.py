@@ -53,9 +53,9 @@ def check_unused_time_columns(layout: ColumnLayout, preview: ColumnPreview) -> s
     if layout.has_complete_span:
         if further_headings := _find_further_span_columns(layout, preview):
             raise UserError(
-                f"{layout.path}: {' and '.join(map(repr, further_headings))} may hold further spans; "
-                "give each span its own row, or "
-                f"add {' '.join(format_column_option(heading, 'label') for heading in further_headings)}"
+                f"{layout.path}: {' and '.join(map(repr, further_headings))} may contain additional spans; put each "
+                "span in its own row, or add "
+                f"{' '.join(format_column_option(heading, 'label') for heading in further_headings)}"
             )
         return None
 
@@ -89,8 +89,8 @@ def _describe_timed_link(layout: ColumnLayout, preview: ColumnPreview) -> str | 
     if timed_row is None or "start" in layout.times:
         return None
     return (
-        f"{layout.path.name}:{timed_row.line}: the time in the link is not read; "
-        "if the clip starts there, add a column start"
+        f"{layout.path.name}:{timed_row.line}: the time in the link is ignored; if the segment starts there, add a "
+        "column start"
     )
 
 
@@ -123,9 +123,9 @@ def _format_advice(suspect_parts: Mapping[str, str], preview: ColumnPreview) -> 
         if first_heading_by_part[part] == heading
     )
     return (
-        f"{examples} may say where clips start or end. If so, add for example {options} (also: duration, span, "
-        f"start_ms, end_frame, …). "
-        f"If not, add {' '.join(format_column_option(heading, 'label') for heading in suspect_parts)}"
+        f"{examples} may be the start or end times of segments. If so, add for example {options} (also: duration, "
+        "span, start_ms, end_frame, …). If not, add "
+        f"{' '.join(format_column_option(heading, 'label') for heading in suspect_parts)}"
     )
 
 

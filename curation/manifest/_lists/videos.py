@@ -187,7 +187,7 @@ class RowVideoFinder:
         """
         text = row.text(self._heading)
         if not text:
-            raise row.bad(self._heading, "is empty; name the file")
+            raise row.bad(self._heading, "is empty; enter the video's path")
         youtube_id = _parse_youtube_id(text)
 
         # The cell is a path, or a bare id. A bare id may also be the complete name of a file.

@@ -263,7 +263,7 @@ def _open_table(path: Path, explicit_meanings: Mapping[str, str]) -> tuple[Seque
         UserError: If the table is missing or unreadable, has no header, or repeats a heading.
     """
     if not path.exists():
-        raise UserError(f"{path} does not exist; give --table a list of clips")
+        raise UserError(f"{path} does not exist; pass a video list to --table")
     local_path = _download_if_remote(path)
 
     # The known names only serve to find the header row of a text table, which must have the column ``path``. With
@@ -273,9 +273,11 @@ def _open_table(path: Path, explicit_meanings: Mapping[str, str]) -> tuple[Seque
         table = Table(local_path, header_names(explicit_meanings), ["path"], "--table", by_heading=True)
     except NoHeader as error:
         message = str(error).replace(str(local_path), str(path))
-        raise UserError(f"{message}; or name the column of the videos with --column HEADING=path") from None
+        raise UserError(
+            f"{message}; or specify the column that contains the videos with --column HEADING=path"
+        ) from None
     if len(set(table.others)) < len(table.others):
-        raise UserError(f"{path}: several columns have the same heading; give each its own")
+        raise UserError(f"{path}: several columns have the same heading; make the headings unique")
     if not local_path.is_file():  # A pipe cannot be read twice.
         rows = list(table)
         return table.others, ColumnPreview(table.others, rows), rows
@@ -379,7 +381,7 @@ def _read_label(row: Row, column: str) -> object:
     try:
         text = json.dumps(cell, ensure_ascii=False, allow_nan=False, default=str)
     except (ValueError, TypeError):
-        raise row.bad(column, "holds a number that JSON lacks; remove it") from None
+        raise row.bad(column, "contains a number that JSON cannot represent; remove it") from None
     if not is_text(text):
-        raise row.bad(column, "holds half a character; remove it")
+        raise row.bad(column, "contains an invalid Unicode character; remove it")
     return json.loads(text)

@@ -41,10 +41,10 @@ _SPLIT_FILE_PATTERN = re.compile(
 _SET_NUMBERS = range(1, 6)
 
 _WORKBOOK_ONLY_NOTE = (
-    f"clips without a single label, or without a face that the authors detected, are only in {_WORKBOOK}"
+    f"videos without a single label, or in which the authors detected no face, are listed only in {_WORKBOOK}"
 )
-_BAD_ROW_REASON = "a row without a valid clip number and label"
-_NO_VIDEO_REASON = "a labelled clip without a video below Clip/original"
+_BAD_ROW_REASON = "a row without a valid video number and label"
+_NO_VIDEO_REASON = "a labelled video that is missing from Clip/original"
 
 
 @dataclass
@@ -91,8 +91,8 @@ def entries(root: AnyPath) -> Iterator[Entry]:
     original_keys = {key for key in tree.videos if key.startswith("Clip/original/")}
     if not original_keys and any((tree.root / "Clip").glob(f"{_SMALL_CLIPS_PREFIX}*")):
         raise UserError(
-            f"{tree.root} has the clips of 224 px and no originals, which are too small for samples of 480×720; "
-            "unpack the archives of Clip/original"
+            f"{tree.root} has only the 224 px videos, which are too small for samples of 480×720; unpack the archives "
+            "of Clip/original"
         )
 
     annotations: dict[int, _ClipAnnotation] = {}
@@ -160,7 +160,8 @@ def _read_labels(tree: Tree, annotations: dict[int, _ClipAnnotation]) -> Iterato
     ]
     if missing_files:
         yield Notice(
-            f"not in {tree.root}/EmoLabel_DataSplit: {', '.join(missing_files)}; clips lack the labels in these files"
+            f"not in {tree.root}/EmoLabel_DataSplit: {', '.join(missing_files)}; the videos do not get the labels "
+            "from these files"
         )
     if _WORKBOOK in tree.annotations:
         yield from _read_workbook(tree.path(_WORKBOOK), annotations)
@@ -203,7 +204,7 @@ def _read_workbook(path: Path, annotations: dict[int, _ClipAnnotation]) -> Itera
         # the zip states, so checking that is enough.
         if unpacked_bytes > _WORKBOOK_MAX_BYTES:
             yield Notice(
-                f"{_WORKBOOK} is not used: unpacked it has {unpacked_bytes >> 20} MiB, while the original has only a few"
+                f"{_WORKBOOK} is not used: it unpacks to {unpacked_bytes >> 20} MiB, but the original has only a few"
             )
             return
         rows = load_workbook(path, read_only=True, data_only=True).worksheets[0].iter_rows(values_only=True)
@@ -216,7 +217,7 @@ def _read_workbook(path: Path, annotations: dict[int, _ClipAnnotation]) -> Itera
             if any(cell is not None for cell in row):
                 yield from _read_workbook_row(f"{_WORKBOOK}:{line}", row, columns, annotations)
     except (OSError, BadZipFile, InvalidFileException, KeyError, ValueError, IndexError, SyntaxError) as error:
-        yield Notice(f"{_WORKBOOK} cannot be read to its end ({type(error).__name__}); download it again")
+        yield Notice(f"{_WORKBOOK} cannot be read completely ({type(error).__name__}); download it again")
 
 
 def _find_workbook_columns(header: list[str]) -> dict[str, int] | None:
@@ -253,7 +254,7 @@ def _read_workbook_row(
         return
     annotation = annotations.setdefault(clip_number, _ClipAnnotation(where))
     if annotation.votes is not None:
-        yield LeftOut(f"{where} {clip_number}", "a row for a clip that the table already has")
+        yield LeftOut(f"{where} {clip_number}", "a second row for the same video")
         return
     annotation.labels.add(label)
     annotation.votes = [vote for vote in votes if vote is not None]

@@ -52,7 +52,7 @@ def entries_of_tree(tree: Tree) -> Iterator[Entry]:
 
     # Remote files are not searched for duplicates, because they would have to be downloaded.
     if "://" in str(tree.root):
-        yield Notice(f"files below {tree.root} were not compared: copies of one video are listed as separate clips")
+        yield Notice(f"files below {tree.root} were not compared, so identical files are listed as separate videos")
 
     # The audio stream of a download may have a video's suffix, as in ``talk.f251.webm``. Once paired, it is not a clip
     # of its own. ``_locate`` turns a key into the file's real path or URL.

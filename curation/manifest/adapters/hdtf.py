@@ -33,10 +33,10 @@ _SPAN_PATTERN = re.compile(r"(\d{1,3}):([0-5]\d)-(\d{1,3}):([0-5]\d)", re.ASCII)
 _CUT_NAME_PATTERN = re.compile(r"(.+)_(\d{1,3})", re.ASCII | re.DOTALL)
 """Matches the stem of a file that was cut to one clip. The groups are the video's name and the clip's index."""
 
-_NOT_ON_DISK_REASON = "a clip whose video is not on disk"
+_NOT_ON_DISK_REASON = "a segment whose video is not on disk"
 _BAD_SPAN_REASON = "a time span that is not MM:SS-MM:SS with the end after the start"
 _REPEATED_SPAN_REASON = "a time span that is listed twice for its video, perhaps under another name of it"
-_WHOLE_VIDEO_USED_REASON = "cut from a video that is on disk as a whole; the clip is taken from there, uncropped"
+_WHOLE_VIDEO_USED_REASON = "the whole video is also on disk, so this segment is taken from there, uncropped"
 
 
 @dataclass
@@ -111,7 +111,7 @@ def entries(root: AnyPath) -> Iterator[Entry]:
         if isinstance(role, str):
             yield LeftOut(key, role)
         elif role in key_by_role:
-            yield LeftOut(key, "another file has the name of the same video or clip")
+            yield LeftOut(key, "another file is named for the same video or segment")
         else:
             key_by_role[role] = key
 
@@ -125,7 +125,7 @@ def entries(root: AnyPath) -> Iterator[Entry]:
     if footage.overlapping:
         examples = ", ".join(footage.overlapping[:3]) + (", …" if len(footage.overlapping) > 3 else "")
         yield Notice(
-            f"time spans that overlap another one of their video, so that both show the same seconds: {examples}"
+            f"time spans that overlap another span of the same video, so that some footage is used twice: {examples}"
         )
 
 
@@ -263,7 +263,7 @@ def _identify_file(
             if int(cut_match[2]) < subset.count_clips(cut_match[1]):
                 roles.append(_FileRole(subset_name, cut_match[1], int(cut_match[2])))
             else:
-                reason = "its video has fewer clips in annotion_time"
+                reason = "annotion_time lists fewer segments for its video"
 
     # Failing that, the stem may end with a YouTube id. All videos with that id are the same, so the first stands for
     # them.
@@ -272,7 +272,7 @@ def _identify_file(
         roles.extend(videos_by_youtube_id.get(youtube_match[1], ())[:1])
     if len(roles) == 1:
         return roles[0]
-    return "its name fits several videos; move it into a folder named RD, WDA or WRA" if roles else reason
+    return "its name matches several videos; move it into a folder named RD, WDA or WRA" if roles else reason
 
 
 def _parse_span(text: str) -> tuple[float, float] | None:
@@ -312,13 +312,17 @@ def _read_tables(tree: Tree, subsets: dict[str, _Subset]) -> Iterator[Entry]:
         elif _read_all_cells(tree, key) == _read_all_cells(tree, table_keys[table]):
             yield Ignored(".txt")  # Both repositories contain the tables.
         else:
-            raise UserError(f"{tree.root} holds two versions, {table_keys[table]} and {key}; keep only the right one")
+            raise UserError(
+                f"{tree.root} contains two versions, {table_keys[table]} and {key}; keep only the right one"
+            )
 
     for name in _SUBSETS:
         missing_tables = [kind for kind in _TABLES if (name, kind) not in table_keys]
         if missing_tables:
             missing_files = ", ".join(f"{name}_{kind}.txt" for kind in missing_tables)
-            consequence = "its clips cannot be listed" if _TIMES_TABLE in missing_tables else "their labels are missing"
+            consequence = (
+                "its videos cannot be listed" if _TIMES_TABLE in missing_tables else "their labels are missing"
+            )
             yield Notice(
                 f"not in {tree.root}: {missing_files}; {consequence}; get them from {HDTF.origin.partition(';')[0]}"
             )
@@ -350,11 +354,11 @@ def _read_table(tree: Tree, key: str, table: str, rows: dict[str, tuple[str, lis
         if name in ("", ".", "..") or PurePosixPath(name).name != name:
             yield LeftOut(f"{where} {name[:80]}", "a row that does not begin with a plain file name")
         elif name in rows:
-            yield LeftOut(f"{where} {name[:80]}", "a row for a video or clip that its table already has")
+            yield LeftOut(f"{where} {name[:80]}", "a second row for the same video or segment")
         elif table == _TIMES_TABLE and not cells:
             yield LeftOut(f"{where} {name[:80]}", "a video without time spans")
         elif not _has_valid_cells(table, cells):
-            yield LeftOut(f"{where} {name[:80]}", f"a row with values that {table} cannot have")
+            yield LeftOut(f"{where} {name[:80]}", f"a row with values that are not valid for {table}")
         else:
             rows[name] = where, cells
 

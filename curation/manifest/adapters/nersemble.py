@@ -33,8 +33,10 @@ Reference frames have the same limit (``MAX_YAW_DEG`` in ``face_tokens``).
 """
 
 _NOT_CHOSEN_REASON = f"other cameras of the sequence are more frontal ({_MAX_CAMERAS} are listed)"
-_OFF_AXIS_REASON = f"its camera stands more than {_MAX_OFF_AXIS_DEG:g}° off the front"
-_MISPLACED_REASON = "is not at PPP/sequences/SEQUENCE/images/cam_SERIAL.mp4; give --root the folder of the participants"
+_OFF_AXIS_REASON = f"its camera is more than {_MAX_OFF_AXIS_DEG:g}° from the frontal view"
+_MISPLACED_REASON = (
+    "is not at PPP/sequences/SEQUENCE/images/cam_SERIAL.mp4; pass the folder of the participants to --root"
+)
 
 
 def camera_angles(world_to_camera: Mapping[str, np.ndarray]) -> dict[str, tuple[float, float]]:
@@ -84,7 +86,7 @@ def _compute_mean_axes(axes: np.ndarray) -> np.ndarray:
     z = axes[:, 2].mean(0)
     y = axes[:, 1].mean(0)
     if np.linalg.norm(z) < 0.1:
-        raise ValueError("the cameras stand all around the face: no side is the front")
+        raise ValueError("the cameras surround the face, so no side is the front")
     z /= np.linalg.norm(z)
     y -= y @ z * z
     y /= np.linalg.norm(y)
@@ -128,7 +130,8 @@ def entries(root: AnyPath) -> Iterator[Entry]:
                 yield LeftOut(cell_description, "an available sequence without a video on disk")
     else:
         yield Notice(
-            f"{_SEQUENCES_FILE} is not in {tree.root}: missing sequences cannot be named; nersemble-data stores it now"
+            f"{_SEQUENCES_FILE} is not in {tree.root}, so missing sequences cannot be reported; current versions of "
+            "nersemble-data download it"
         )
     for key in tree.annotations:
         if key != _SEQUENCES_FILE and not re.fullmatch(rf"\d{{3}}/calibration/{_CALIBRATION_FILE}", key, re.ASCII):
@@ -140,7 +143,7 @@ def entries(root: AnyPath) -> Iterator[Entry]:
             angles_by_participant[participant] = _read_camera_angles(tree, participant)
         angles_or_reason = angles_by_participant[participant]
         if available_sequences is not None and (participant, sequence) not in available_sequences:
-            yield from (LeftOut(key, f"{_SEQUENCES_FILE} does not have its sequence") for key in key_by_serial.values())
+            yield from (LeftOut(key, f"{_SEQUENCES_FILE} does not list its sequence") for key in key_by_serial.values())
         elif isinstance(angles_or_reason, str):
             yield from (LeftOut(key, angles_or_reason) for key in key_by_serial.values())
         else:
@@ -213,7 +216,10 @@ def _read_camera_angles(tree: Tree, participant: str) -> dict[str, tuple[float, 
     """
     key = f"{participant}/calibration/{_CALIBRATION_FILE}"
     if key not in tree.annotations:
-        return f"its participant has no calibration/{_CALIBRATION_FILE}, which shows the frontal cameras; download it"
+        return (
+            f"its participant has no calibration/{_CALIBRATION_FILE}, which is needed to find the frontal cameras; "
+            "download it"
+        )
     try:
         matrices = json.loads(tree.path(key).read_text("utf-8-sig"))["world_2_cam"]
         return camera_angles({str(serial): np.asarray(matrix, np.float64) for serial, matrix in matrices.items()})

@@ -46,7 +46,8 @@ _NO_SUCH_ROW_REASON = "the CSV file has no row with its number"
 _MISPLACED_REASON = "is not at SSSSS/SSSSSVV_CCCCC.mp4"
 _BAD_ROW_REASON = "its row of the CSV file cannot be used"
 _UNCHECKED_REASON = (
-    "no .json file beside the clips says which video they are from: their row may be another's; download them again"
+    "no .json file next to the segments says which video they are from, so they could be matched to the wrong row; "
+    "download them again"
 )
 
 _URL_FIELD_PATTERN = re.compile(rb'"url":\s*("(?:[^"\\]|\\.)*")')
@@ -134,8 +135,8 @@ def entries(root: AnyPath) -> Iterator[Entry]:
 
     if not has_filter_columns:
         yield Notice(
-            f"{csv_path.name} lacks desirable_filtering or shot_boundary_detection, so clips are listed without that filter; "
-            "the newer CSV files have both"
+            f"{csv_path.name} has no column desirable_filtering or shot_boundary_detection, so that filter is not "
+            "applied; the newer CSV files have both"
         )
     if first_clip_path is not None and (height := _height_px(first_clip_path)) and height < _MIN_HEIGHT_PX:
         yield Notice(
@@ -195,11 +196,11 @@ def _iter_row_entries(video: _DownloadedVideo, cells: Mapping[str, str], row_des
         return
     for clip_index in range(len(row.spans)):
         if clip_index not in video.clips:
-            yield LeftOut(f"{row_description} clip {clip_index}", "a clip without a file on disk")
+            yield LeftOut(f"{row_description} segment {clip_index}", "a segment without a file on disk")
     for clip_index, name in sorted(video.clips.items()):
         relative_path = f"{video.shard.name}/{name}"
         if clip_index >= len(row.spans):
-            yield LeftOut(relative_path, "its row of the CSV file has fewer clips")
+            yield LeftOut(relative_path, "its row of the CSV file has fewer segments")
             continue
 
         # The dataset's filter says "desirable", or else gives its objection as a digit and a few words. ``shots`` has
@@ -307,8 +308,8 @@ def _scan_root(root: Path) -> Generator[Entry, None, tuple[Path, list[Path]]]:
     if len(csv_paths) != 1:
         names = ", ".join(shown(path, root) for path in csv_paths[:5]) or "none"
         raise UserError(
-            f"{root} has to hold one CSV file, the one that its clips were downloaded with (found: {names}); "
-            f"expected: {PANDA70M.layout}"
+            f"{root} must contain exactly one CSV file, the one that its videos were downloaded with (found: "
+            f"{names}); expected: {PANDA70M.layout}"
         )
     return csv_paths[0], shards
 
@@ -354,8 +355,8 @@ def _check_download_url(video: _DownloadedVideo, url: str, csv_path: Path) -> bo
         download_url = _read_download_url(sidecar)
         if download_url not in (None, url):
             raise UserError(
-                f"{sidecar} was downloaded from {str(download_url)[:80]!a}, but row {video.row} of {csv_path.name} says "
-                f"{url[:80]!a}: the clips were downloaded with another CSV file; use that one instead"
+                f"{sidecar} was downloaded from {str(download_url)[:80]!a}, but row {video.row} of {csv_path.name} "
+                f"says {url[:80]!a}: the videos were downloaded with another CSV file; use that one instead"
             )
         has_url = has_url or download_url is not None
     return has_url

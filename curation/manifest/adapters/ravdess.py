@@ -113,10 +113,10 @@ def _find_exclusion_reason(
         return "its name and its folder disagree about the actor"
     if modality == "02":
         if f"01{name[2:]}" in stems_on_disk:
-            return "the take without sound; the file with sound is on disk too"
-        return "the take without sound, and the file with sound is not on disk; unpack the archive again"
+            return "the take without audio; the file with audio is on disk too"
+        return "the take without audio, and the file with audio is not on disk; unpack the archive again"
     if modality == "03":
-        return "sound only"
+        return "audio only"
     return "another file has the same name" if name in listed_stems else ""
 
 

@@ -35,7 +35,7 @@ The stem is ``ID``, or the default name from yt-dlp or youtube-dl: ``TITLE [ID]`
 _NEEDS_PATH_JOIN_PATTERN = re.compile(r"/\.{0,2}/|:[:/]")
 """Finds what a path object may normalise or take for a protocol, so that joining strings would give a different result."""
 
-COMPANION = "a companion of macOS beside the file itself (._NAME); it holds no pictures"
+COMPANION = "a macOS metadata file (._NAME), which contains no video"
 """The reason that is reported for the ``._NAME`` metadata files of macOS."""
 
 
@@ -105,7 +105,7 @@ def folder_of(root: Path) -> Path:
     is_prefix = str(root).startswith(("s3://", "s3a://")) and root.exists() and not root.is_file()
     if not (is_prefix or root.is_dir()):
         state = "is not a folder" if root.exists() else "does not exist"
-        raise UserError(f"{root} {state}; give --root the folder that holds the videos")
+        raise UserError(f"{root} {state}; pass the folder that contains the videos to --root")
     return root
 
 
@@ -204,7 +204,11 @@ def _order_keys(files: list[tuple[str, str]], left_out: list[LeftOut], real_path
                 real_paths[key] = path
         # A repeated ASCII key is not reported, because it is only a file that is both in an archive and unpacked.
         elif not key.isascii():
-            left_out.append(LeftOut(path, "another file has the same name in another Unicode form; rename one of them"))
+            left_out.append(
+                LeftOut(
+                    path, "another file has the same name in a different Unicode normalisation form; rename one of them"
+                )
+            )
     return tuple(keys)
 
 

@@ -90,7 +90,7 @@ def _import_measure_module(module_or_file: str, label: str, builtins: Collection
     is_file = path.suffix.lower() == ".py" or path.is_file()
     other_choices = f", MODULE:CLASS or one of: {', '.join(builtins)}" if builtins else " or MODULE:CLASS"
     not_found_error = UserError(
-        f"{label}: there is no such {'file' if is_file else 'module'}; give FILE.py:CLASS{other_choices}"
+        f"{label}: there is no such {'file' if is_file else 'module'}; pass FILE.py:CLASS{other_choices}"
     )
     if not (path.is_file() if is_file else all(word.isidentifier() for word in module_or_file.split("."))):
         raise not_found_error
@@ -174,7 +174,7 @@ class SerialisedMeasure:
         except Exception as error:
             raise UserError(
                 f"the {measure._noun} {type(measure).__name__} cannot be sent to workers ({error}); open files and "
-                "networks in load(), or move the class into a file of its own"
+                "load models in load(), or move the class into its own file"
             ) from None
 
     def load_measure(self) -> Measure:

@@ -94,14 +94,14 @@ class MeasureDeclaration(BaseModel):
         rules = [limit.rule for limit in self.limits]
         for limit in self.limits:
             if not re.fullmatch(r"[a-z][a-z0-9_]*", limit.rule) or rules.count(limit.rule) > 1:
-                raise ValueError(f"the limit {limit.rule!r} needs a name of its own, of a-z, 0-9 and _")
+                raise ValueError(f"the limit {limit.rule!r} needs a unique name that consists of a-z, 0-9 and _")
             if limit.statistic not in self.statistics:
                 raise ValueError(
-                    f"the limit {limit.rule} is on {limit.statistic!r}, which is not one of its statistics"
+                    f"the limit {limit.rule} refers to {limit.statistic!r}, which is not one of its statistics"
                 )
             if self.thresholds.get(limit.setting, {}).get("kind") not in ("number", "whole"):
                 raise ValueError(
-                    f"the limit {limit.rule} needs a setting that is a number: {limit.setting}: float | None = None"
+                    f"the limit {limit.rule} needs a numeric setting, such as: {limit.setting}: float | None = None"
                 )
         return self
 
@@ -170,7 +170,7 @@ def _check_measure_class(measure_class: type[Measure], base: type[Measure]) -> N
                 f"{measure_class.__name__}.{name} cannot be a setting; remove its annotation, or choose another name"
             )
     if measure_class.__call__ is base.__call__:
-        raise UserError(f"{measure_class.__name__} computes nothing; give it a method __call__(self, window)")
+        raise UserError(f"{measure_class.__name__} computes nothing; define a method __call__(self, window)")
 
 
 @dataclass(frozen=True)
@@ -262,7 +262,7 @@ class LoadedMeasure:
             raise MeasureError(f"the measure {self.name} returned a {type(value).__name__} as {name}, not one number")
         if math.isinf(number := float(value.item() if hasattr(value, "item") else value)):
             raise MeasureError(
-                f"the measure {self.name} returned {number} as {name}; return None if it cannot be judged"
+                f"the measure {self.name} returned {number} as {name}; return None if it cannot be computed"
             )
         return number
 
@@ -367,7 +367,7 @@ class DeclaredMeasure:
                 message += locate_user_error(measure, error)
             hint = "; install what it imports on every node" if isinstance(error, ImportError) else ""
             if "'__main__'" in message:  # For example, a function with functools.cache is pickled by its name.
-                hint = "; move the class and what it uses into a file of its own"
+                hint = "; move the class and everything that it uses into a separate file"
             raise UserError(f"{measure_label} cannot be loaded: {message}{hint}") from error
 
         # ``using`` returns a copy of the measure that holds what ``load`` returned. The column name of "" is the prefix
@@ -401,8 +401,8 @@ def _explain_validation_error(error: ValidationError) -> str:
         return first_error["msg"].removeprefix("Value error, ")
     if first_error["type"].startswith("string_") and first_error["type"] != "string_type":
         return (
-            f"the name {first_error['input']!r} must be of a-z, 0-9 and _, begin with a letter, "
-            "and have at most 64 characters"
+            f"the name {first_error['input']!r} must consist of a-z, 0-9 and _, begin with a letter, and have at most "
+            "64 characters"
         )
     if first_error["loc"][0] == "text_columns":
         return 'declare its text columns as: text_columns = {"name": "meaning"}'
