@@ -41,29 +41,32 @@ FaceTokens = Literal[729, 81, 9, 1]
 class ScratchConfig(Section):
     """Sizes of a transformer without pretrained weights; used only with ``model.init: scratch``.
 
-    Such a model is a stand-in. It shows on a small machine that training works, but it is too small to draw good pictures.
+    Such a model is a stand-in. It shows on a small machine that training works, but it is too small to generate good images.
     """
 
     num_layers: int = Field(4, ge=1)
-    """Transformer blocks."""
+    """Number of transformer blocks."""
     num_attention_heads: int = Field(4, ge=1)
-    """Attention heads per block."""
+    """Number of attention heads per block."""
     attention_head_dim: int = Field(32, ge=16, multiple_of=16)
     """Channels per head. The rotary embedding uses a quarter of them for time and three eighths each for height and width."""
     time_embed_dim: int = Field(128, ge=1)
     """Size of the timestep embedding."""
     text_embed_dim: int = Field(128, ge=1)
-    """Channels of the face projector's output tokens. The real model has 4096, the size of the T5 embeddings they replace."""
+    """Channels of the face projector's output tokens. The full-size model has 4096, which is the size of the T5 text
+    embeddings that these tokens replace."""
     face_tokens: FaceTokens = 729
     """Number of face tokens. With fewer than 729, each token is the mean over a square of patches. On a small latent grid,
     729 tokens would take most of the computing time."""
     guider_channels: int = Field(0, ge=0, multiple_of=4, exclude_if=lambda channels: not channels)
-    """Width of a small convolutional encoder in the guider of the codec ``pixels``. 0: none. Without it, a cell sees only its
-    own piece of a drawn line."""
+    """Width of a small convolutional encoder that is added to the landmark guider when the codec is ``pixels``. With 0
+    there is no such encoder, and each latent cell sees only the part of a drawn line that falls inside it."""
     snr_shift: float = Field(1.0, gt=0, exclude_if=lambda shift: shift == 1.0)
-    """The schedule's ``snr_shift_scale``. With more noise, the model has to use its inputs sooner."""
+    """The noise schedule's ``snr_shift_scale``. Higher values add more noise, which forces the model to use its
+    conditioning inputs earlier in training."""
     preview: bool = Field(False, exclude_if=lambda preview: not preview)
-    """The model of ``--config preview``, which moves the portrait's own pixels, and learns only how lips and eyes move."""
+    """Train the small model of ``--config preview``. It warps the pixels of the portrait, and learns only how the lips
+    and eyes move."""
     warp: bool = Field(False, exclude_if=lambda warp: not warp)
     """With ``preview``, train the demo's warp model instead. A geometric warp moves its lips, and only the strength of that
     warp is learned, so this model cannot show whether a dataset teaches lip motion."""
@@ -73,16 +76,18 @@ class ModelConfig(Section):
     """The weights that training starts from."""
 
     init: str = "THUDM/CogVideoX-5b-I2V"
-    """A folder, or the id of a model in the local Hugging Face cache: CogVideoX-5B-I2V, the release of SkyReels-A1, or a
-    folder written by ``faceloom export``. Faceloom recognises which one it is by its tensors. ``scratch``: random weights, in
-    the sizes of ``model.scratch``. CogVideoX-5B-I2V, of ``THUDM`` or ``zai-org``, is fetched on first use."""
+    """The initial weights, as a folder or as the id of a model in the local Hugging Face cache. This can be
+    CogVideoX-5B-I2V, the released SkyReels-A1 model, or a folder written by ``faceloom export``; the kind is detected
+    from the tensors. CogVideoX-5B-I2V (from ``THUDM`` or ``zai-org``) is downloaded on first use. Pass ``scratch`` for
+    random weights with the sizes in ``model.scratch``."""
     guider: str | None = None
-    """Folder of the autoencoder whose encoder the landmark guider starts from, or a folder that contains ``pose_guider/``,
-    ``guider/`` or ``vae/``. Default: the guider of ``model.init``, or the codec's VAE if ``model.init`` has none."""
+    """The initial weights of the landmark guider, which encodes the landmark drawings. Pass the folder of an
+    autoencoder, whose encoder is used, or a folder that contains ``pose_guider/``, ``guider/`` or ``vae/``. Default:
+    the guider of ``model.init``, or the codec's VAE if ``model.init`` has no guider."""
     scratch: ScratchConfig = ScratchConfig()
     seed: int = 0
-    """Seed of the weights that no checkpoint provides: the face projector's first layer when training starts from CogVideoX,
-    a new adapter, and all weights with ``scratch``."""
+    """Seed for the weights that are initialised randomly: the first layer of the face projector when training starts
+    from CogVideoX, a new adapter, and all weights with ``scratch``."""
 
     @model_validator(mode="after")
     def _check_init(self) -> "ModelConfig":
@@ -93,35 +98,39 @@ class ModelConfig(Section):
 
 
 class LoraConfig(Section):
-    """A low-rank adapter (LoRA) in the transformer, which is trained in place of the model's own weights."""
+    """A low-rank adapter (LoRA) for the transformer, which is trained instead of the model's own weights."""
 
     rank: int = Field(0, ge=0)
-    """Rank of the change that the adapter makes to each layer. 0: no adapter. ``--config lora`` sets it, with a stage that
-    trains the adapter."""
+    """Rank of the adapter, or 0 for no adapter. ``--config lora`` sets this, and defines a stage that trains the
+    adapter."""
     alpha: int | None = Field(None, ge=1)
-    """The change is multiplied by ``alpha`` / ``rank``. Default: the rank."""
+    """The adapter's update is scaled by ``alpha`` / ``rank``. Default: equal to the rank."""
     targets: tuple[str, ...] = Field(("to_q", "to_k", "to_v", "to_out.0"), min_length=1)
-    """The layers to adapt, by the ends of their names. The default is attention; ``ff.net.0.proj`` and ``ff.net.2`` are the
-    feed-forward layers."""
+    """Suffixes of the names of the layers to adapt. The default is the attention layers. The feed-forward layers are
+    ``ff.net.0.proj`` and ``ff.net.2``."""
 
 
 class CodecConfig(Section):
-    """Which codec encodes, and how. All settings except ``slicing`` and ``device`` affect the latents."""
+    """The codec, which encodes frames into latents. All settings except ``slicing`` and ``device`` affect the
+    latents.
+    """
 
     codec: Literal["pixels", "vae"] = "pixels"
-    """``pixels``: a thumbnail video, computed without a network. ``vae``: CogVideoX's autoencoder, as SkyReels-A1 uses it."""
+    """``pixels`` stores a low-resolution copy of the video, and needs no model. ``vae`` is CogVideoX's autoencoder,
+    which SkyReels-A1 uses."""
     vae_model: str = "THUDM/CogVideoX-5b-I2V"
-    """A folder with the VAE, a folder with a pipeline that contains ``vae/``, or the id of a pipeline on the Hugging Face
-    hub, whose VAE every node fetches on first use. ``THUDM`` and ``zai-org`` name the same CogVideoX-5B-I2V."""
+    """A folder with the VAE, a folder with a pipeline that contains ``vae/``, or the id of a pipeline on the Hugging
+    Face Hub. With an id, every node downloads the VAE on first use. ``THUDM`` and ``zai-org`` host the same
+    CogVideoX-5B-I2V."""
     dtype: Literal["fp32", "bf16"] = "bf16"
-    """Precision in which the VAE computes. Latents are always stored as bfloat16. Unless you set it, a new layer or run
-    takes ``fp32`` on GPUs below compute capability 8.0."""
+    """Precision in which the VAE computes. Latents are always stored as bfloat16. If you do not set this, a new layer
+    or run uses ``fp32`` on GPUs below compute capability 8.0."""
     tiling: bool = False
-    """Encode overlapping tiles and blend them. This takes less memory, and the latents differ slightly."""
+    """Encode overlapping tiles and blend them. This needs less memory, and changes the latents slightly."""
     slicing: bool = False
     """Encode the videos of a batch one at a time. This has no effect, because Faceloom encodes one video at a time anyway."""
     device: Device = "auto"
-    """``auto`` uses a GPU if torch finds one."""
+    """Device for the codec. ``auto`` uses a GPU if PyTorch finds one."""
 
 
 Layout = Literal["contiguous49", "ref1+48"]
@@ -133,11 +142,13 @@ class RenderConfig(Section):
     """How landmarks are drawn before they are encoded."""
 
     mode: Literal["self", "first", "relative", "animate"] = "self"
-    """``self``: each frame's face where it is. ``first``: the same with frame 0 as the reference, as when a portrait is
-    animated. ``relative``: the motion of the face applied to the sample's own reference frame, whose head position and size
-    are kept. ``animate``: the same with frame 0 as the reference. The last two draw beside a face that moves."""
+    """Where the landmarks are drawn. ``self`` draws them at the face's real position in each frame. ``first`` does the
+    same, but uses frame 0 as the reference image, as when a portrait is animated. ``relative`` applies the face's
+    motion to the sample's reference frame, and keeps that frame's head position and size. ``animate`` does the same
+    with frame 0 as the reference. In the last two modes, the drawing no longer lines up with the face when the head
+    moves."""
     style: Literal["a1_3d", "a1_2d", "fye"] = "a1_3d"
-    """Drawing style. ``a1_3d``: SkyReels-A1's for the driving video. ``a1_2d``: its style for the portrait. ``fye``: the
+    """Drawing style. SkyReels-A1 uses ``a1_3d`` for the driving video and ``a1_2d`` for the portrait. ``fye`` is the
     style of Follow-Your-Emoji."""
 
     @property
@@ -152,23 +163,25 @@ class RenderConfig(Section):
 
 
 class EncodeRunConfig(WorkersConfig):
-    """Workers of the run on Ray, and their memory. With the codec ``vae``, ``threads`` is part of the layer's fingerprint."""
+    """The Ray workers that encode, and their memory. With the codec ``vae``, ``threads`` is part of the layer's
+    fingerprint.
+    """
 
     held_mib: int = Field(4096, ge=1)
-    """Memory for latents that are being encoded or wait to be written. When it is full, the run finishes the parts it has
-    started before it starts another."""
+    """Memory in MiB for latents that are being encoded or are waiting to be written. When it is full, the run finishes
+    the parts (groups of samples) that it has started before it starts another."""
 
 
 class EncodeConfig(Section):
-    """What ``faceloom encode`` reads from ``--config`` and ``--set``."""
+    """The settings that ``faceloom encode`` reads from ``--config`` and ``--set``."""
 
     part: ClassVar[str] = "encode"
 
     codec: CodecConfig = CodecConfig()
     landmarks: RenderConfig = RenderConfig()
     layout: Layout = "contiguous49"
-    """Which 49 frames are encoded. ``contiguous49``: the frames of the sample. ``ref1+48``: its reference frame, then frames
-    1 to 48."""
+    """Which 49 frames are encoded. ``contiguous49`` encodes the frames of the sample. ``ref1+48`` encodes its reference
+    frame, followed by frames 1 to 48."""
     run: EncodeRunConfig = EncodeRunConfig()
 
     @property
@@ -188,36 +201,39 @@ class EncodeConfig(Section):
 
 
 class DataConfig(Section):
-    """Which data are read, and how."""
+    """Which data is read, and how."""
 
     layer: str = "latents"
-    """The layer that holds the latents, as given to ``faceloom encode --layer``."""
+    """The dataset layer that contains the latents, as passed to ``faceloom encode --layer``."""
     layout: Layout = "contiguous49"
-    """The layout that the layer was encoded with. If you do not set it, it is read from the layer; if you do, any other is
-    refused."""
+    """The frame layout with which the layer was encoded. By default it is read from the layer. If you set it, a layer
+    with a different layout is an error."""
     face_tokens: Literal["siglip", "patches", "none"] = "siglip"
-    """The encoder that the face tokens must come from. ``patches`` are pixels instead of an embedding, for trials without
-    SigLIP. ``none`` is for the preview."""
+    """The encoder that must have produced the dataset's face tokens. ``patches`` are raw pixels instead of an
+    embedding, for trial runs without SigLIP. The preview model uses ``none``."""
     shrink: Literal[1, 3, 5, 15] = 1
-    """Make the latent cells this many times as wide and high, for machines without a GPU. Works only with the codec
-    ``pixels``. The 60×90 cells become 20×30, 12×18 or 4×6."""
+    """Downscale the latents by this factor, for machines without a GPU. The 60×90 latent grid becomes 20×30, 12×18 or
+    4×6. This works only with the codec ``pixels``."""
     keep_shrunk: bool = Field(False, exclude_if=lambda keep: not keep)
-    """With ``shrink``: shrink the drawings too, and keep up to 1 GiB of shrunk batches in memory. This pays if
-    ``batch.micro`` is 1."""
+    """With ``shrink``, also downscale the landmark drawings, and cache up to 1 GiB of downscaled batches in memory.
+    This speeds up training if ``batch.micro`` is 1."""
     reorder: bool = Field(False, exclude_if=lambda reorder: not reorder)
-    """Play each sample from a random latent frame, forwards or backwards, so that a stand-in cannot learn a few clips by
-    heart. Works only with the codec ``pixels``."""
+    """Play each sample forwards or backwards from a random latent frame, so that a small model cannot memorise a few
+    samples. This works only with the codec ``pixels``."""
     threads: int = Field(2, ge=1)
-    """Threads that read samples, per rank; four times as many for remote datasets. One more prepares the batches."""
+    """Number of threads per rank that read samples. Remote datasets use four times as many. One additional thread
+    prepares the batches."""
     prefetch_mib: int = Field(512, ge=1)
-    """Memory for samples that are read ahead, per rank."""
+    """Memory in MiB per rank for prefetched samples."""
     cache: str | None = None
-    """Folder on a disk of each node for what it has fetched of remote datasets. All ranks of the node share it. By
-    default ``faceloom-<user id>/shards`` in the system's folder for temporary files (``TMPDIR``)."""
+    """Local folder in which each node caches data from remote datasets. All ranks of a node share it. Default:
+    ``faceloom-<user id>/shards`` in the system's temporary folder (``TMPDIR``)."""
     cache_mib: int = Field(CACHE_MIB, ge=1)
-    """Size in MiB that this folder may reach. Samples are kept for later epochs if all tars of their dataset would fit."""
+    """Maximum size of the cache in MiB. Samples are kept for later epochs only if all tar files of their dataset
+    fit."""
     max_damaged_share: float = Field(0.001, ge=0, le=1)
-    """A damaged sample is logged and replaced by another. If more than this share of the samples is damaged, the run ends."""
+    """The run stops if more than this fraction of the samples is damaged. Below that, a damaged sample is logged and
+    replaced by another one."""
 
     @property
     def grid(self) -> tuple[int, int]:
@@ -231,18 +247,19 @@ class DataConfig(Section):
 
 
 class ReferenceConfig(Section):
-    """The reference image: the picture to be animated."""
+    """The reference image, which is the portrait to be animated."""
 
     frame: Literal["stored", "first", "random_in_clip"] = "stored"
-    """``stored``: the frame whose moments the layer holds; curation chose it at random, but in the landmark modes ``first``
-    and ``animate`` it is frame 0. ``first``: frame 0.
-    ``random_in_clip``: a new random frame each time the sample is seen. The last two decode the sample's video
-    during training. A sample holds only its 49 frames, so the reference cannot come from elsewhere in the track."""
+    """Which frame is the reference. ``stored`` is the frame whose latents are stored in the layer: a random frame that
+    curation chose, or frame 0 in the landmark modes ``first`` and ``animate``. ``first`` is frame 0. ``random_in_clip``
+    draws a new frame each time the sample is read. The last two decode the sample's video during training. The
+    reference is always one of the sample's own 49 frames."""
     noise: bool = False
     """Add Gaussian noise to the pixels before encoding, with ln σ ~ N(−3, 0.5) for values in [−1, 1], as CogVideoX's
     image-to-video fine-tuning does. The image is then encoded during training. SkyReels-A1's inference uses a clean image."""
     dropout: float = Field(0.05, ge=0, le=1)
-    """Share of samples whose reference latent is set to zero. 0.05 is the value of CogVideoX's image-to-video fine-tuning."""
+    """Fraction of the samples whose reference latent is set to zero. CogVideoX's image-to-video fine-tuning uses
+    0.05."""
 
     @property
     def of_pixels(self) -> bool:
@@ -254,10 +271,11 @@ class WeightConfig(Section):
     """The face-aware loss weight (SkyReels-A1 Eq. 7); see :func:`faceloom.shards._reading.motion_weight.motion_weight`."""
 
     variant: Literal[Variant, "landmarks"] = "norm"
-    """How optical flow is scaled before Eq. 7 turns it into a weight. ``norm``: by its 99.5th percentile in the clip.
-    ``norm_frame``: by the maximum of each latent frame. ``literal``: not at all, as Eq. 7 is printed; every weight is then 1.
-    ``delta``: as ``norm``, with δ = 1. ``face``: as ``delta``, but only on the face. ``landmarks`` needs no flow: mouth and
-    eyes count 20 times as much as the rest, and black bars not at all."""
+    """How optical flow is normalised before Eq. 7 turns it into a loss weight. ``norm`` divides it by its 99.5th
+    percentile in the sample, and ``norm_frame`` by the maximum of each latent frame. ``literal`` applies Eq. 7 as
+    printed, without normalisation, so every weight is 1. ``delta`` is ``norm`` with δ = 1, and ``face`` is ``delta``
+    restricted to the face. ``landmarks`` needs no flow: it weights the mouth and eyes 20 times as much as the rest, and
+    ignores black bars."""
     delta: float | None = Field(None, gt=0, le=1)
     """δ of Eq. 7: weights range from 1 to 1 + δ. Default: 0.5 as in the paper, but 1 for the variants ``delta`` and ``face``.
     """
@@ -266,7 +284,7 @@ class WeightConfig(Section):
     def _check_delta(self) -> "WeightConfig":
         """Reject a ``delta`` for the variant ``landmarks``, which does not use it."""
         if self.variant == "landmarks" and self.delta is not None:
-            raise ValueError("the variant landmarks has no delta; leave it out")
+            raise ValueError("weight.delta has no effect with the variant landmarks; remove it")
         return self
 
 
@@ -274,22 +292,26 @@ class ParallelConfig(Section):
     """The processes of a run, and options that save memory or time in each of them."""
 
     replicas: int = Field(1, ge=1)
-    """Number of groups of ranks that each hold a whole model; only for stages with the strategy ``fsdp``. 1 spreads one model
-    over all ranks. Set it to the number of nodes to keep the traffic between shards inside each node (HSDP)."""
+    """Number of groups of ranks that each hold a full copy of the model. It applies only to stages with the strategy
+    ``fsdp``. With 1, the model is sharded over all ranks. Set it to the number of nodes to shard only within each node
+    (HSDP)."""
     activation_checkpointing: bool | Literal["selective", "auto"] = True
-    """Keep only the inputs of each block for the backward pass, and recompute the rest. Steps take a third longer and need a
-    fraction of the memory. ``selective`` also keeps the output of attention, which halves what the blocks recompute.
-    With ``auto``, each stage keeps what fits its GPUs, attention first. The weights are the same under every choice."""
+    """Keep only the inputs of each block for the backward pass, and recompute the rest. Steps take a third longer and
+    need much less memory. ``selective`` also keeps the attention output, which halves the recomputation in the blocks.
+    With ``auto``, each stage keeps as many activations as fit on its GPUs, starting with attention. This setting does
+    not affect the trained weights."""
     memory_share: float = Field(0.85, ge=0, le=1, exclude_if=lambda share: share == 0.85)
-    """Share of the free GPU memory that ``auto`` fills; the rest is for NCCL, workspaces and fragmentation."""
+    """Fraction of the free GPU memory that ``activation_checkpointing=auto`` may fill. The rest is reserved for NCCL,
+    workspaces and fragmentation."""
     compile: bool = False
     """Compile each block with ``torch.compile``. The first step then takes minutes, and later steps are faster."""
     init_timeout_s: float = Field(300.0, gt=0)
     """Seconds that the ranks wait for each other at the start."""
     wait_s: float = Field(3600.0, gt=0)
-    """With ``--ray``: seconds that the run waits for room in the cluster, at the start and after it lost a node."""
+    """With ``--ray``, how many seconds the run waits for free resources in the cluster, both at the start and after
+    losing a node."""
     step_timeout_s: float = Field(600.0, gt=0)
-    """Seconds that a rank may take for a micro-batch. After that, the run ends and the message names the rank."""
+    """Timeout in seconds for one micro-batch. If a rank exceeds it, the run ends with an error that names the rank."""
 
 
 class CheckpointConfig(Section):
@@ -298,17 +320,19 @@ class CheckpointConfig(Section):
     every: int = Field(200, ge=1)
     """Optimizer steps between checkpoints."""
     every_s: float = Field(1800.0, gt=0, exclude_if=lambda seconds: seconds == 1800.0)
-    """Also save after a step that ends this many seconds or more after the last checkpoint. Such a checkpoint does not count
-    towards ``keep``, and the next one replaces it. The same holds for the checkpoint of a stop."""
+    """Also save a checkpoint once this many seconds have passed since the last one. Such a checkpoint does not count
+    towards ``keep``, and is replaced by the next one. The same applies to the checkpoint that is saved when a run is
+    stopped."""
     keep: int = Field(3, ge=2)
-    """How many of the newest checkpoints are kept, besides the last of each stage. At least 2, so that one is left if the
-    disk damages the other."""
+    """Number of recent checkpoints to keep, in addition to the last one of each stage. The minimum is 2, so that one
+    remains if the other is corrupted."""
     asynchronous: bool = True
-    """Continue training while the checkpoint is written from a copy in host memory, which is as large as the checkpoint."""
+    """Write checkpoints in the background while training continues. This needs as much host memory as the checkpoint's
+    size."""
 
 
 class MetricsConfig(Section):
-    """Where a run reports its metrics, besides ``metrics.jsonl`` and the terminal, which always get them."""
+    """Where a run reports its metrics. They always go to ``metrics.jsonl`` and the terminal as well."""
 
     every: int = Field(10, ge=1)
     """Steps between reports. A report covers all steps since the last one. The last step of a stage is always reported."""
@@ -317,25 +341,28 @@ class MetricsConfig(Section):
     tensorboard: bool = True
     """Write event files for ``tensorboard --logdir RUN/tensorboard``."""
     wandb: str | None = None
-    """Also report to this project at Weights & Biases. Needs the package ``wandb``, which is not installed by default."""
+    """Also report to this Weights & Biases project. This needs the package ``wandb``, which is not installed by
+    default."""
 
 
 class ValidationConfig(Section):
-    """What is measured on held-out clips, before the first step and at regular intervals."""
+    """What is measured on held-out samples, before the first step and at regular intervals."""
 
     every: int = Field(200, ge=1)
-    """Steps between validations. The run also validates before its first step, and early and at the end of each stage."""
+    """Steps between validations. The run also validates before its first step, once early in each stage, and at the end
+    of each stage."""
     samples: int = Field(16, ge=1)
-    """Number of held-out clips whose loss is measured, starting with the first. If there are fewer, all are used."""
+    """Number of held-out samples on which the loss is measured. The first ones are used, or all if there are fewer."""
     timesteps: tuple[int, ...] = (100, 300, 500, 700, 900)
     """Timesteps at which the loss is measured, from 0 (no noise) to 999 (only noise). The noise is the same every time."""
     videos: int = Field(2, ge=0)
-    """Number of held-out clips that are also generated from noise, written next to the true clips, and scored.
-    One more video is driven by another person. 0: none."""
+    """Number of held-out samples that are also generated from noise, saved side by side with the real video, and
+    scored. One additional video is driven by another person. Set this to 0 to generate no videos."""
     video_steps: int = Field(10, ge=1, le=1000)
     """DDIM steps per video. SkyReels-A1's inference code uses 10."""
     guidance: float = Field(3.0, ge=1)
-    """Classifier-free guidance of the face in videos. 1 turns it off. SkyReels-A1's inference code uses 3."""
+    """Classifier-free guidance scale for the face tokens in validation videos. 1 turns guidance off. SkyReels-A1's
+    inference code uses 3."""
 
     @field_validator("timesteps")
     @classmethod
@@ -347,11 +374,11 @@ class ValidationConfig(Section):
 
 
 class EmaConfig(Section):
-    """An exponential moving average of the trained parameters, kept in addition to them."""
+    """An exponential moving average (EMA) of the trained parameters, which is stored in addition to them."""
 
     decay: float = Field(0.0, ge=0, lt=1)
-    """Share of the old average that each step keeps, such as 0.9999. 0 keeps no average. Validation uses the average, and the
-    next stage starts from it."""
+    """Decay rate of the moving average per step, such as 0.9999, or 0 for no average. Validation uses the averaged
+    weights, and the next stage starts from them."""
 
 
 class StageConfig(Section):
@@ -360,25 +387,26 @@ class StageConfig(Section):
     name: str = Field(pattern=r"[a-z][a-z0-9_]*")
     """Name of the stage in reports and in ``--set stages.NAME.steps=…``."""
     steps: int = Field(ge=1)
-    """Optimizer steps."""
+    """Number of optimizer steps."""
     lr: float = Field(gt=0)
     """Learning rate after the ``warmup_steps``. It stays constant until the last ``decay_share`` of the steps."""
     warmup_steps: int = Field(0, ge=0)
     """Steps at the start during which the learning rate rises linearly."""
     decay_share: float = Field(0.0, ge=0, le=1)
-    """Share of the steps, at the end, during which the learning rate falls linearly towards 0. The paper names no decay."""
+    """Fraction of the steps, at the end of the stage, during which the learning rate falls linearly towards 0. The
+    paper mentions no decay."""
     trainable: tuple[str, ...] = Field(min_length=1)
     """Regular expressions. A parameter is trained if one of them matches the beginning of its name."""
     landmarks: Literal["cached", "rendered"] = "cached"
-    """``cached``: landmark latents from the dataset's layer. ``rendered``: drawings that the landmark guider encodes during
-    training. A stage that trains the guider needs ``rendered``."""
+    """``cached`` reads the landmark latents from the dataset's layer. ``rendered`` draws the landmarks during training,
+    and encodes them with the landmark guider. A stage that trains the guider needs ``rendered``."""
     face_dropout: float = Field(0.1, ge=0, le=1)
-    """Share of samples whose face tokens are set to zero, for classifier-free guidance."""
+    """Fraction of the samples whose face tokens are set to zero, for classifier-free guidance."""
     landmark_dropout: float = Field(0.0, ge=0, le=1)
-    """Share of samples whose landmark latents are set to zero."""
+    """Fraction of the samples whose landmark latents are set to zero."""
     strategy: Literal["ddp", "fsdp"] = "ddp"
-    """``ddp``: every GPU holds the whole model; for stages that train a small part of it. ``fsdp``: parameters, gradients and
-    optimizer state are sharded over the GPUs."""
+    """With ``ddp``, every GPU holds the whole model, which suits stages that train only a small part of it. With
+    ``fsdp``, the parameters, gradients and optimizer state are sharded over the GPUs."""
 
     @field_validator("trainable")
     @classmethod
@@ -397,43 +425,45 @@ class StageConfig(Section):
 
 
 class BatchConfig(Section):
-    """How many samples an optimizer step takes, and how many a rank processes at a time."""
+    """The global batch size, and the micro-batch size of each rank."""
 
     size: int = Field(512, ge=1)
     """Samples per optimizer step, over all ranks."""
     micro: int = Field(1, ge=1)
-    """Samples that a rank processes at a time. Their gradients are added up until the step is complete."""
+    """Number of samples that a rank processes at a time. Gradients are accumulated until the step is complete."""
 
 
 class OptimizerConfig(Section):
-    """AdamW."""
+    """The settings of the AdamW optimizer."""
 
     betas: tuple[float, float] = (0.9, 0.95)
     """Decay rates of the moving averages of the gradients and of their squares."""
     eps: float = Field(1e-8, gt=0)
-    """Keeps the step finite where gradients vanish."""
+    """Term added to the denominator for numerical stability."""
     weight_decay: float = Field(1e-4, ge=0)
-    """Each step reduces the weights by this share times the learning rate."""
+    """Weight decay. Each step shrinks the weights by this fraction times the learning rate."""
     clip_grad_norm: float = Field(1.0, gt=0)
-    """Largest norm of the gradient. Larger gradients are scaled down to it."""
+    """Maximum gradient norm. Larger gradients are scaled down to it."""
     muon: bool = Field(False, exclude_if=lambda muon: not muon)
-    """Train matrices of up to 65,536 entries with Muon. For stand-in models, and not with the strategy ``fsdp``."""
+    """Use the Muon optimizer for matrices with up to 65,536 entries. This is meant for small models, and does not work
+    with the strategy ``fsdp``."""
 
 
 class TrainConfig(Section):
-    """What ``faceloom train`` reads from ``--config`` and ``--set``."""
+    """The settings that ``faceloom train`` reads from ``--config`` and ``--set``."""
 
     part: ClassVar[str] = "train"
 
     seed: int = 0
-    """Seed of the order of the samples, and of everything that is drawn at random for them."""
+    """Seed for the order of the samples, and for their noise, timesteps and dropout."""
     dtype: Literal["fp32", "bf16"] = "bf16"
-    """Precision in which the model computes. Trained parameters, summed gradients, loss and noise are always float32.
-    Unless you set it, a new run takes ``fp32`` on GPUs below compute capability 8.0, such as the T4 and V100."""
+    """Precision in which the model computes. Trained parameters, accumulated gradients, the loss and the noise are
+    always float32. If you do not set this, a new run uses ``fp32`` on GPUs below compute capability 8.0, such as the T4
+    and V100."""
     model: ModelConfig = ModelConfig()
     lora: LoraConfig = Field(LoraConfig(), exclude_if=lambda lora: not lora.rank)
     codec: CodecConfig = CodecConfig(codec="vae")
-    """The codec that the latents were encoded with; any other is refused."""
+    """The codec with which the latents were encoded. A layer that was encoded with a different codec is an error."""
     data: DataConfig = DataConfig()
     reference: ReferenceConfig = ReferenceConfig()
     weight: WeightConfig = WeightConfig()
@@ -453,9 +483,11 @@ class TrainConfig(Section):
         if len(set(names)) < len(names):
             raise ValueError(f"two stages have the same name: {', '.join(names)}")
         if self.data.reorder and self.codec.codec != "pixels":
-            raise ValueError("data.reorder works only with the codec pixels; turn it off")
+            raise ValueError("data.reorder works only with codec.codec=pixels; turn it off")
         if self.optimizer.muon and any(stage.strategy == "fsdp" for stage in self.stages):
-            raise ValueError("optimizer.muon needs whole matrices; turn it off, or give every stage the strategy ddp")
+            raise ValueError(
+                "optimizer.muon does not work with sharded parameters; turn it off, or use the strategy ddp in every stage"
+            )
         return self
 
     @model_validator(mode="after")
@@ -466,7 +498,8 @@ class TrainConfig(Section):
             "data.face_tokens=none": self.data._is_for_preview,
             "codec.codec=pixels": self.codec.codec == "pixels",
             "weight.variant=landmarks": self.weight.variant == "landmarks",
-            "whole samples in their order": self.data.shrink == 1 and not (self.data.reorder or self.data.keep_shrunk),
+            "data.shrink=1 without data.reorder or data.keep_shrunk": self.data.shrink == 1
+            and not (self.data.reorder or self.data.keep_shrunk),
             "the stored reference without noise": not self.reference.of_pixels,
             "rendered landmarks without dropout": all(
                 stage.landmarks == "rendered" and not stage.landmark_dropout for stage in self.stages
