@@ -62,7 +62,7 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
         begin()
         relisting.apply()
         setup.print_lines(f"note: {note}" for note in plan_notes(plan, setup.config))
-        verb = "do" if request.target is None else "process"
+        verb = "do" if request.target is None else "curate"
         clips_label = f"in {request.footage_names}" + (" within --limit" if num_beyond_limit else "")
         setup.print_lines(
             [f"nothing to {verb}: all videos {clips_label} have already been processed into {request.dataset}"]
