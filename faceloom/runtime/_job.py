@@ -22,6 +22,7 @@ from types import TracebackType
 from typing import Any, Literal, NoReturn, Self
 
 from faceloom.errors import CheckFailed, UserError
+from faceloom.host._step_labels import label_step
 from faceloom.runtime._termination import is_caused_by_interrupt
 from faceloom.runtime.lease import Lease, _held_leases
 from faceloom.runtime.lease_file import (
@@ -279,10 +280,11 @@ class JobStatus:
         # Add the name only if the command does not begin with it, as for the job of a layer.
         title = self.command if self.command.startswith(self.name) else f"{self.command} ({self.name})"
         since = self._format_since(" since %Y-%m-%d %H:%M:%S UTC") or ""
-        step = f", while {self.step}" if self.step else ""
+        step_label = label_step(self.step) if self.step else ""
+        step = f", while {step_label}" if step_label else ""
         if self.state == "running":
             where = f" on {self.holder.host}, process {self.holder.pid}," if self.holder else ""
-            return f"{title}: running{where}{since}" + (f"; {self.step}" if self.step else "")
+            return f"{title}: running{where}{since}" + (f"; {step_label}" if step_label else "")
         if self.state == "failed":
             return f"{title}: failed{since.replace('since', 'at')}{step}: {self.error}"
         return f"{title}: stopped{since}{step}; run the same command to resume it"

@@ -128,7 +128,7 @@ def test_the_drawing_holds_still_while_the_face_is_gone(retarget, man):
 @pytest.mark.parametrize(
     ("arguments", "like", "told"),
     [
-        (["--frames", 10], "wan", "takes 4n + 1 frames"),
+        (["--frames", 10], "wan", "accepts 4n + 1 frames"),
         (["--frames", 13], "wan", "talk.mp4: it has only 12 frames"),
         (["--style", "fye"], "wan", "leave out --style"),
         (["--out", "talk.mp4"], "wan", "is an input"),

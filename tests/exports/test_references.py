@@ -477,7 +477,7 @@ def test_check_finds_the_faults_of_references(tmp_path):
         "too many references": [image, *[voice] * 4],
         "is not a list of types and paths": [image, {"type": ["sound"]}],
         "none.wav does not exist": [image, voice | {"path": "none.wav"}],
-        "reference 2 lasts 0.50 s": [image, voice | {"path": "short.wav"}],
+        "reference 2 lasts only 0.50 s": [image, voice | {"path": "short.wav"}],
         "reference 2 is the video itself": [image, voice | {"path": str(video)}],
         "reference 1 lasts 1 s": [{"type": "video", "path": "short.mp4"}],
     }

@@ -69,7 +69,7 @@ def test_a_recipe_states_its_memory_follows_the_export_and_saves_on_the_way(trai
         assert int(
             re.search(r"(?:save_every\w*|save_steps|checkpointing_steps|ckpt_every_steps|interval)[ =:]+(\d+)", run)[1]
         ) <= (steps / 10 if trainer == "videox-fun" else 200)
-        assert re.search(r"## GPU memory\n\n.*(computed|claims|recommends|unknown)", readme)
+        assert re.search(r"## GPU memory\n\n.*(an estimate|trainer's authors|unknown)", readme)
         assert "resume" in readme
         assert re.search(r"## Disk space\n\n.*(\d GB in total|unknown)", readme)
         assert re.search(r"commit (\w+)", readme)[1] in (ROOT / "docs/design/status.md").read_text("utf-8")

@@ -47,6 +47,6 @@ def test_neither_the_name_of_a_file_nor_a_bad_index_is_an_error_of_a_gpu():
 def test_the_driver_recognises_an_error_of_a_gpu_that_was_put_into_other_words():
     with pytest.raises(MemoryError) as worded, telling_remedy(None):
         raise RuntimeError("CUDA error: out of memory")
-    with pytest.raises(Exception, match="stop other programs") as raised:
+    with pytest.raises(Exception, match="other programs") as raised:
         Failure.of(worded.value, "animate", of_item=True)
     assert is_gpu_error(pickle.loads(pickle.dumps(raised.value)))  # noqa: S301
