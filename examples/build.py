@@ -1,4 +1,4 @@
-"""Make clips for musubi-tuner: python examples/build.py FOOTAGE OUT."""
+"""Export clips for musubi-tuner: python examples/build.py FOOTAGE OUT."""
 
 import sys
 

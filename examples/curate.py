@@ -1,4 +1,4 @@
-"""Curate your own list of clips: python examples/curate.py FOOTAGE DATASET."""
+"""Curate your own list of videos: python examples/curate.py FOOTAGE DATASET."""
 
 import sys
 from pathlib import Path
@@ -16,7 +16,7 @@ from faceloom.runtime.progress import progress_display
 
 footage, out = Path(sys.argv[1]), Path(sys.argv[2])
 
-# A clip is a video file, or a time span of one. Person, licence and labels are optional.
+# A `Clip` is one manifest entry: a video, or a segment of one. Person, licence and labels are optional.
 videos = sorted(footage.absolute().glob("*.mp4"))
 manifest = Path(f"{out}.parquet")
 write_manifest([Clip("interviews", video.name, str(video), licence="our own") for video in videos], manifest)

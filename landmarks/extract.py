@@ -60,7 +60,7 @@ def extract(
     if last_box is None:
         raise UserError(
             "no face found; the person must look towards the camera, and the face must fill at least a tenth of the "
-            "picture's height"
+            "image's height"
         )
     return measured_record(np.stack(points), np.stack(blendshapes), width, height, canonical)[0]
 

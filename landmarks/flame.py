@@ -179,7 +179,7 @@ def read_flame(model: AnyPath, embedding: AnyPath, left_eyelid: AnyPath, right_e
     if missing_eye_points or len(set(landmark_indices.tolist())) != LANDMARKS:
         raise UserError(
             f"{embedding}: landmark_indices must list {LANDMARKS} different landmarks, including those around the eyes "
-            f"(missing: {missing_eye_points}); supply the file as released"
+            f"(missing: {missing_eye_points}); use the original, unmodified file"
         )
 
     # Keep only the vertices of the triangles that carry a landmark.
@@ -228,12 +228,12 @@ def _check_arrays(
     arrays = {}
     for key, shape in shapes.items():
         if key not in content:
-            raise UserError(f"{path}: {key} is missing; supply the file as released")
+            raise UserError(f"{path}: {key} is missing; use the original, unmodified file")
         array = content[key]
         if array.shape != shape or not np.issubdtype(array.dtype, np.number) or not np.isfinite(array).all():
             raise UserError(
                 f"{path}: {key} must be {list(shape)} finite numbers, not {array.dtype}{list(array.shape)}; "
-                "supply the file as released"
+                "use the original, unmodified file"
             )
         arrays[key] = array
     return arrays
@@ -242,7 +242,9 @@ def _check_arrays(
 def _check_indices(path: Path, key: str, array: NDArray[np.number], stop: int) -> NDArray[np.int64]:
     """Return ``array`` as int64, or raise :class:`UserError` unless it holds whole numbers from 0 to ``stop - 1``."""
     if array.min() < 0 or array.max() >= stop or (array != np.floor(array)).any():
-        raise UserError(f"{path}: {key} must hold whole numbers from 0 to {stop - 1}; supply the file as released")
+        raise UserError(
+            f"{path}: {key} must hold whole numbers from 0 to {stop - 1}; use the original, unmodified file"
+        )
     return array.astype(np.int64)
 
 
@@ -263,9 +265,9 @@ def _read_eyelid(path: Path) -> NDArray[np.number]:
     try:
         array = np.load(path, allow_pickle=False)
     except Exception as error:  # NumPy passes on all errors of zipfile, zlib and its own header parser.
-        raise UserError(f"{path} is not an npy file ({error}); supply the file as released") from error
+        raise UserError(f"{path} is not an npy file ({error}); use the original, unmodified file") from error
     if not isinstance(array, np.ndarray):
-        raise UserError(f"{path} is an archive of npy files, not a single one; supply the file as released")
+        raise UserError(f"{path} is an archive of npy files, not a single one; use the original, unmodified file")
     return _check_arrays(path, {"the array": array}, {"the array": (VERTICES, 3)})["the array"]
 
 
@@ -275,7 +277,9 @@ def _read_npz(path: Path, keys: Iterable[str]) -> dict[str, NDArray[Any]]:
         with np.load(path, allow_pickle=False) as content:
             return {key: content[key] for key in keys if key in content}
     except Exception as error:  # NumPy passes on all errors of zipfile, zlib and its own header parser.
-        raise UserError(f"{path} is not an npz file of plain arrays ({error}); supply the file as released") from error
+        raise UserError(
+            f"{path} is not an npz file of plain arrays ({error}); use the original, unmodified file"
+        ) from error
 
 
 def _read_pickle(path: Path, keys: Iterable[str]) -> dict[str, NDArray[Any]]:
@@ -291,7 +295,7 @@ def _read_pickle(path: Path, keys: Iterable[str]) -> dict[str, NDArray[Any]]:
     except UserError:
         raise
     except Exception as error:  # By its documentation, pickle may raise more than UnpicklingError for a broken file.
-        raise UserError(f"{path} is not a readable pickle ({error!r}); supply the file as released") from error
+        raise UserError(f"{path} is not a readable pickle ({error!r}); use the original, unmodified file") from error
 
 
 class _PickledState:
@@ -342,7 +346,7 @@ class _FlameUnpickler(pickle.Unpickler):
         if f"{module}.{name}" not in _ALLOWED_GLOBALS:
             raise UserError(
                 f"{self._path} was refused: it refers to {module}.{name}, which a head model does not need and which "
-                "could run code; supply generic_model.pkl as released, or an npz of its arrays"
+                "could run code; use the original generic_model.pkl, or an npz of its arrays"
             )
         constructor: Callable[..., Any] = super().find_class(module, name)
         return constructor

@@ -160,7 +160,7 @@ def read_geometry(task_file: AnyPath) -> CanonicalFace:
             metadata = bundle.read(_METADATA_FILE)
         return _parse_metadata(metadata)
     except (zipfile.BadZipFile, LookupError, ValueError, TypeError, struct.error) as error:
-        raise ValueError(f"{task_file} holds no readable face geometry ({error})") from error
+        raise ValueError(f"{task_file} contains no readable face geometry ({error})") from error
 
 
 def _place_on_near_plane(points: Floats, width: int, height: int) -> NDArray[np.float64]:

@@ -20,7 +20,8 @@ def import_mediapipe() -> Any:
         import mediapipe
     except ImportError as error:
         raise UserError(
-            f"{_SETTING} needs Google's package on every node ({error}); install it with: pip install 'mediapipe>=0.10.32'"
+            f"{_SETTING} needs the mediapipe package on every node ({error}); install it with: pip install "
+            "'mediapipe>=0.10.32'"
         ) from None
     return mediapipe
 

@@ -154,13 +154,13 @@ def _load_weights(network: nn.Module, checkpoint: Path) -> None:
         }
     except Exception as error:  # torch.load passes on its readers' errors: RuntimeError, EOFError, UnpicklingError, ...
         raise UserError(
-            f"{checkpoint} is not a readable checkpoint ({error}); supply SMIRK_em1.pt as released"
+            f"{checkpoint} is not a readable checkpoint ({error}); use the original SMIRK_em1.pt"
         ) from error
     try:
         network.load_state_dict(weights)
     except RuntimeError as error:
         raise UserError(
-            f"{checkpoint} does not hold SMIRK's encoder; supply SMIRK_em1.pt as released. {error}"
+            f"{checkpoint} does not contain SMIRK's encoder; use the original SMIRK_em1.pt. {error}"
         ) from error
 
 

@@ -30,7 +30,7 @@ class SmirkMotion:
     """The 361 parameters of SMIRK and FLAME over T frames: 61 per frame, and 300 for the shape of the whole clip.
 
     Raises:
-        ValueError: If an array has the wrong shape or dtype, or holds a value that is not finite.
+        ValueError: If an array has the wrong shape or dtype, or contains a value that is not finite.
     """
 
     parameters: NDArray[np.float32]
@@ -50,7 +50,7 @@ class SmirkMotion:
             if array.dtype != np.float32 or array.shape != shape:
                 raise ValueError(f"{name} must be float32{list(shape)}, not {array.dtype}{list(array.shape)}")
             if not np.isfinite(array).all():
-                raise ValueError(f"{name} holds a value that is not finite")
+                raise ValueError(f"{name} contains a value that is not finite")
 
     def __len__(self) -> int:
         return len(self.parameters)

@@ -239,7 +239,7 @@ class ShardCache:
             except OSError as error:
                 if error.errno in _DISK_FULL_ERRNOS:
                     raise UserError(
-                        f"the cache {self.folder} has no room for {url}: {error.strerror}; free some space, or put the "
+                        f"the cache {self.folder} has no space for {url}: {error.strerror}; free some space, or put the "
                         "cache on a larger disk"
                     ) from error
                 raise type(error)(error.errno, f"cannot read {scrubbed(url)}: {error.strerror or error}") from error
@@ -268,7 +268,7 @@ class ShardCache:
             os.fsync(descriptor)
         received_bytes = os.fstat(descriptor).st_size
         if nbytes is not None and received_bytes != nbytes:
-            raise ConnectionError(f"it broke off after {received_bytes} of {nbytes} bytes")
+            raise ConnectionError(f"the download stopped after {received_bytes} of {nbytes} bytes")
         return digest.hexdigest()
 
     def _reserve_space(self, descriptor: int, nbytes: int) -> None:
@@ -385,7 +385,9 @@ def shared_cache(folder: str | None = None, max_mib: int = CACHE_MIB) -> ShardCa
     try:
         return ShardCache(Path(folder) if folder else temporary_folder() / "shards", max_mib << 20)
     except OSError as error:
-        raise UserError(f"cannot create a folder for copies of remote files ({error}); set TMPDIR to another") from None
+        raise UserError(
+            f"cannot create a cache folder for remote files ({error}); set TMPDIR to a writable folder"
+        ) from None
 
 
 def _is_cache_file(path: Path) -> bool:

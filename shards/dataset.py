@@ -389,10 +389,10 @@ class DatasetRecord(SealedRecord):
         try:
             data = read_bytes(path)
         except OSError as error:
-            remedy = "give the folder that `faceloom build` or `faceloom curate` wrote"
+            remedy = "pass the folder that `faceloom build` or `faceloom curate` wrote"
             with suppress(OSError, UserError):
                 if isinstance(error, FileNotFoundError) and (root / "dataset" / name).is_file():
-                    remedy = f"it holds a build, so give {root / 'dataset'}"
+                    remedy = f"this folder is a build, so pass {root / 'dataset'}"
             raise UserError(f"no readable dataset at {root}: {path}: {error.strerror}; {remedy}") from None
 
         # Parsed records are cached, so give the caller its own copies of these mutable mappings.
@@ -405,7 +405,9 @@ class DatasetRecord(SealedRecord):
         # they were lost.
         put_in_place(root, RECORD_NAME)
         if read_bytes(path) == data:
-            raise UnfinishedReplacement(f"{root} lacks the files that were to replace others; restore it from a backup")
+            raise UnfinishedReplacement(
+                f"{root} is missing the new files of an interrupted update; restore it from a backup"
+            )
         return cls.load(root, name)
 
     @classmethod

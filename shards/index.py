@@ -235,7 +235,7 @@ def _read_fields(tar: Path, entries: Sequence[Entry]) -> dict[str, bytes]:
 def _check_field(tar: Path, entry: Entry, data: bytes) -> bytes:
     """Return ``data`` if it has the size and the crc32c that ``entry`` lists. Otherwise raise :class:`DamageError`."""
     if len(data) != entry.nbytes:
-        raise DamageError(f"{tar}: {entry.member} is cut short: {len(data)} of {entry.nbytes} bytes")
+        raise DamageError(f"{tar}: {entry.member} is truncated: {len(data)} of {entry.nbytes} bytes")
     if google_crc32c.value(data) != entry.crc32c:
         raise DamageError(f"{tar}: {entry.member} is damaged: its crc32c differs from the index")
     return data

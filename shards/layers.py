@@ -163,7 +163,7 @@ class LayerRecord(SealedRecord):
         except FileNotFoundError:
             existing_layers = ", ".join(layer_names(root)) or "none"
             raise UserError(
-                f"{root} has no layer {layer!r} (it has: {existing_layers}); make it with: {command}"
+                f"{root} has no layer {layer!r} (it has: {existing_layers}); create it with: {command}"
             ) from None
         except OSError as error:
             raise UserError(f"{path}: {error.strerror}") from None
@@ -178,7 +178,7 @@ class LayerRecord(SealedRecord):
             if may_lag:
                 return record
             raise UserError(
-                f"clips were added to {root} after layer {layer!r} was made; to add theirs to the layer, run the same "
+                f"videos were added to {root} after layer {layer!r} was computed; to extend the layer, run the same "
                 f"`{command}` command again"
             )
         if record.base != base.checksum:
@@ -206,6 +206,6 @@ def filled_tars(root: AnyPath, layer: str = BASE_LAYER) -> list[Path]:
     tars = [root / file.file for file in record.shards if file.layer == layer and file.samples]
     if not tars:
         raise UserError(
-            f"{root} holds no samples, because no clip was kept; `faceloom audit {quote_path(root)}` shows why"
+            f"{root} has no samples, because no footage was kept; `faceloom audit {quote_path(root)}` shows why"
         )
     return tars

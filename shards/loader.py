@@ -63,7 +63,7 @@ def resume(state: Mapping[str, Any], plan: Plan) -> int:
     # is compared.
     plan._adopt_window_mode(state["digest"])
     digest_explanation = (
-        ", because other datasets are given, or clips were added, left out or taken down (to go on after that, give the "
+        ", because the datasets differ, or samples were added, excluded or taken down (to resume anyway, pass the "
         "state to ShardedDataset as `resuming`)"
     )
     for name, current_value, explanation in (("digest", plan.digest, digest_explanation), ("seed", plan.seed, "")):
@@ -231,7 +231,7 @@ class Loader:
                     raise UserError(
                         f"field {name!r} is {first_spec[0]} {list(first_spec[1])} in {first.root} and "
                         f"{other_spec[0]} {list(other_spec[1])} in "
-                        f"{other.root}; one batch cannot hold both: make the datasets with the same configuration"
+                        f"{other.root}; one batch cannot contain both: build the datasets with the same configuration"
                     )
 
     def _estimate_sample_nbytes(self) -> int:

@@ -231,7 +231,7 @@ class _EpochOrder:
     def __init__(self, shape: DatasetShape, seed: int, fixed_windows: bool) -> None:
         sizes = np.array(shape.shard_sizes, np.int64)
         if not sizes.sum():
-            raise UserError(f"the dataset {shape.digest[:12]} has no samples to train on; leave it out")
+            raise UserError(f"the dataset {shape.digest[:12]} has no samples to train on; remove it from the list")
         self._shards = np.flatnonzero(sizes)
         self._sizes = sizes
         self._starts = np.cumsum(sizes) - sizes
@@ -280,8 +280,8 @@ def _compute_quotas(datasets: Sequence[DatasetShape]) -> list[int]:
     for index, shape in enumerate(datasets):
         if not 0 < shape.weight < float("inf"):
             raise UserError(
-                f"dataset {index} ({shape.digest[:12]}) has weight {shape.weight}; make it greater than 0, or leave "
-                "the dataset out"
+                f"dataset {index} ({shape.digest[:12]}) has weight {shape.weight}; make it greater than 0, or remove "
+                "the dataset"
             )
 
     # Exact arithmetic gives the same quotas on every machine.
@@ -297,8 +297,9 @@ def _compute_quotas(datasets: Sequence[DatasetShape]) -> list[int]:
     for index, quota in enumerate(quotas):
         if not quota:
             raise UserError(
-                f"dataset {index} has a share of {float(exact_quotas[index] / PERIOD):.2g} of the weights, which is less "
-                f"than one sample in {PERIOD}; raise its weight or leave the dataset out"
+                f"dataset {index} has a fraction of {float(exact_quotas[index] / PERIOD):.2g} of the total weight, "
+                "which is less "
+                f"than one sample in {PERIOD}; raise its weight or remove the dataset"
             )
     return quotas
 

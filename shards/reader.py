@@ -140,7 +140,7 @@ class ShardedDataset:
         }
         self._fields = tuple(self._names)
         if not self._names:
-            raise UserError(f"no fields to read from {root}; name one or more")
+            raise UserError(f"no fields to read from {root}; pass at least one")
         layers = list(dict.fromkeys(name.layer for name in self._names.values()))
 
         # `meta.json` must describe the flow that is read with it, so this field is needed although it was not
@@ -509,7 +509,9 @@ class ShardedDataset:
         keys = join.list_samples(part, rows_by_layer)
         if len(keys) != self.shard_sizes[number]:
             names = ", ".join(self._join.files.name(file.file) for file in part.files.values())
-            raise DamageError(f"{names}: these do not have the same clips, although the dataset's records say so")
+            raise DamageError(
+                f"{names}: these files do not contain the same samples, although the dataset's records say that they do"
+            )
 
         files = self._join.files
         tar_names = {layer: files.name(file.file) for layer, file in part.files.items()}
@@ -550,7 +552,7 @@ class ShardedDataset:
         if len(names) < self.excluded_count:
             names.append("…")
         logger.warning(
-            "%s: %d of %d samples are left out: %s",
+            "%s: %d of %d samples are excluded: %s",
             self.root,
             self.excluded_count,
             self.excluded_count + len(self),
@@ -620,7 +622,7 @@ class ShardedDataset:
 def _make_all_taken_down_error(datasets: Sequence[ShardedDataset]) -> UserError:
     """Create the error for a run that has no sample left in ``datasets``."""
     roots = " and ".join(dataset.root for dataset in datasets)
-    return UserError(f"all samples that this run had of {roots} were taken down; use other data")
+    return UserError(f"all of this run's samples from {roots} were taken down; use other data")
 
 
 class _OpenTar:
@@ -695,7 +697,7 @@ class _OpenField:
         except OSError as error:
             raise DamageError(f"{self.tar}: {member_name} cannot be read: {error.strerror}") from error
         if num_bytes_read != nbytes:
-            raise DamageError(f"{self.tar}: {member_name} is cut short: {num_bytes_read} of {nbytes} bytes")
+            raise DamageError(f"{self.tar}: {member_name} is truncated: {num_bytes_read} of {nbytes} bytes")
         # This holds the interpreter's lock, but runs at 23 GB/s: 0.3 ms for a sample of 6.4 MB.
         if google_crc32c.extend(google_crc32c.value(header), target) != self.rows.crc32c[tar_row]:
             raise DamageError(f"{self.tar}: {member_name} is damaged: its crc32c differs from the index")

@@ -311,9 +311,9 @@ def _decompress(name: str, data: bytes, nbytes: int = MAX_SAMPLE_BYTES) -> bytes
     try:
         content = decompressor.decompress(data, nbytes + _MAX_NPY_HEADER_BYTES)
     except zlib.error as error:
-        raise ValueError(f"{name}: not a usable gzip file: {error}") from None
+        raise ValueError(f"{name}: not a valid gzip file: {error}") from None
     if not decompressor.eof:
-        raise ValueError(f"{name}: is cut short, or holds more than {nbytes:,} bytes")
+        raise ValueError(f"{name}: is truncated, or contains more than {nbytes:,} bytes")
     return content
 
 
@@ -325,7 +325,7 @@ def _read_npy(name: str, data: bytes) -> np.ndarray:
         shape, dtype = _parse_npy_header(bytes(data[:offset]))
         return np.frombuffer(data, dtype, offset=offset).reshape(shape)
     except ValueError as error:
-        raise ValueError(f"{name}: not a usable .npy file: {error}") from None
+        raise ValueError(f"{name}: not a valid .npy file: {error}") from None
 
 
 @lru_cache(maxsize=64)
@@ -364,7 +364,7 @@ def _read_bfloat16(name: str, data: bytes) -> np.ndarray:
         if tensors or tensor["dtype"] != "BF16":
             raise ValueError(f"expected one tensor {_TENSOR_NAME!r} of BF16")
     except (safetensors.SafetensorError, KeyError, ValueError) as error:
-        raise ValueError(f"{name}: not a usable .safetensors file: {error}") from None
+        raise ValueError(f"{name}: not a valid .safetensors file: {error}") from None
 
     # The values are the last bytes of the file, so they can be viewed in place.
     nbytes = len(tensor["data"])
@@ -384,7 +384,7 @@ def _check_array(field: Field, value: Any) -> None:
     else:
         is_finite = np.isfinite(value) if value.dtype.kind == "f" else True
     if not np.all(is_finite):
-        raise ValueError(f"{field.name}: holds a value that is not finite")
+        raise ValueError(f"{field.name}: contains a value that is not finite")
 
 
 def _check_json_keys(name: str, value: Any) -> None:

@@ -58,7 +58,7 @@ from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage._whole_files import is_temporary, map_parts, read_bytes
 from faceloom.storage.location import AnyPath
 
-_UNEXPECTED_MESSAGE = "unexpected file: neither listed nor committed by a ledger fragment"
+_UNEXPECTED_MESSAGE = "unexpected file: not listed in the dataset, and not part of a completed block"
 
 
 def verify(dataset_dir: AnyPath) -> list[Problem]:
@@ -84,7 +84,9 @@ def verify(dataset_dir: AnyPath) -> list[Problem]:
     # `manifest` summarises the list of input clips. Its stated number of blocks must be the one that follows from its
     # row counts.
     if manifest.block_clips < 1 or manifest.blocks != manifest.blocks_of_clips:
-        message = f"{manifest.clips} clips do not make {manifest.blocks} blocks of {manifest.block_clips}"
+        message = (
+            f"{manifest.clips} manifest entries do not add up to {manifest.blocks} blocks of {manifest.block_clips}"
+        )
         problems.append(Problem(RECORD_NAME, None, message))
     for layer in (base, *layers):
         problems += layer.check_record(manifest.blocks)
@@ -126,10 +128,12 @@ def _check_part(
     expected_clips = record.manifest.block_rows(part)
     num_clips = 0 if fragment is None else len(fragment.clips if record.repacked else fragment.manifest_clips)
     if fragment and num_clips != expected_clips:
-        message = f"has {num_clips} clips of the manifest, but its block has {expected_clips}"
+        message = f"has {num_clips} manifest entries, but its block has {expected_clips}"
         problems.append(Problem(base.fragment_file(part), None, message))
     if fragment and not record.repacked and fragment.first_misplaced_window:
-        message = f"the row of {fragment.first_misplaced_window}, a further window, does not follow the row of its clip"
+        message = (
+            f"the row of {fragment.first_misplaced_window}, an additional sample, does not follow the row of its video"
+        )
         problems.append(Problem(base.fragment_file(part), None, message))
 
     # The ledger of a further layer has one row for each sample of the base, whether it was encoded or not.
@@ -137,7 +141,7 @@ def _check_part(
         layer_fragment, layer_problems = layer.check_part(part)
         problems += layer_problems
         if fragment and layer_fragment and layer_fragment.clips != fragment.done:
-            message = _describe_difference(layer_fragment.clips, fragment.done, "the kept clips of the base")
+            message = _describe_difference(layer_fragment.clips, fragment.done, "the kept samples of the base layer")
             problems.append(Problem(layer.fragment_file(part), None, message))
     return problems
 
@@ -262,7 +266,7 @@ class _LayerChecker:
             keys, tar_problems = check_tar(self.root, listed_file, self.file)
             problems += tar_problems
             if fragment and keys is not None and list(keys) != fragment.done:
-                message = _describe_difference(keys, fragment.done, f"the {self.done} clips of the ledger")
+                message = _describe_difference(keys, fragment.done, f"the {self.done} samples of the ledger")
                 tar = tar_path(self.root, part, self.name).relative_to(self.root)
                 problems.append(Problem(str(tar), None, message))
         return fragment, problems
@@ -298,12 +302,12 @@ class _LayerChecker:
         if len(clips) != stated_rows:
             problems.append(Problem(file, None, f"has {len(clips)} rows, but its metadata says {stated_rows}"))
         if len(set(clips)) != len(clips):
-            problems.append(Problem(file, None, "lists a clip more than once"))
+            problems.append(Problem(file, None, "lists an id more than once"))
 
         # `shard_sample` is the position of a row's sample in the tar.
         sample_rows = [row for row, outcome in enumerate(outcomes) if outcome == self.done]
         if [positions[row] for row in sample_rows] != list(range(len(sample_rows))):
-            problems.append(Problem(file, None, f"the {self.done} clips are not numbered 0, 1, 2, … in shard_sample"))
+            problems.append(Problem(file, None, f"the {self.done} samples are not numbered 0, 1, 2, … in shard_sample"))
         return _LedgerFragment(clips, [clips[row] for row in sample_rows], of_clips), problems
 
 
@@ -414,7 +418,7 @@ def _list_orphans(root: Path) -> set[str]:
 def _describe_orphan(root: Path, layer: str) -> str:
     """Return the message for a file of a layer that has no record."""
     return (
-        f"orphan of the layer {layer}, which has no record; run the same `{layer_command(root, layer)}` command again, "
+        f"belongs to the layer {layer}, whose record is missing; run the same `{layer_command(root, layer)}` command again, "
         f"or delete the layer: {format_command('verify', root, '--forget', f'{LAYERS_FOLDER}/{layer}')}"
     )
 

@@ -43,7 +43,7 @@ def decode_video(video: bytes, decoder: Literal["pyav", "decord"] = "pyav") -> n
         # decord has no limits, and guesses the format from the first bytes.
         codec = stream.codec_context
         if video[4:8] != b"ftyp" or not codec or not 0 < codec.width * codec.height <= _MAX_PIXELS:
-            raise av.InvalidDataError(0, "it is not an MP4 with pictures of at most 8K")
+            raise av.InvalidDataError(0, "it is not an MP4 with a resolution of at most 8K")
         return _decode_with_decord(video)
 
 
@@ -94,7 +94,7 @@ def _decode_jpeg(image: bytes) -> np.ndarray:
     with open_input(io.BytesIO(image), _FFMPEG_LIMITS, "jpeg_pipe") as container:
         for frame in _iter_frames(container.streams.video[0], 1):
             return _convert_frame(frame, VideoReformatter())
-    raise av.InvalidDataError(0, "it has no picture")
+    raise av.InvalidDataError(0, "it contains no image")
 
 
 def _decode_selected_frames(video: bytes, frame_indices: Collection[int]) -> dict[int, np.ndarray]:

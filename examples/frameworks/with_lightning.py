@@ -1,4 +1,4 @@
-"""Trains a toy model with Lightning, which needs no word about ranks or epochs.
+"""Trains a toy model with Lightning, which needs no extra code for ranks or epochs.
 
 python with_lightning.py talks/export
 """
@@ -13,7 +13,7 @@ import faceloom
 
 
 class Model(lightning.LightningModule):
-    """One layer."""
+    """A single linear layer."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -24,11 +24,11 @@ class Model(lightning.LightningModule):
         return torch.abs(self.layer(batch["landmarks"])).mean()
 
     def configure_optimizers(self) -> torch.optim.Optimizer:
-        """AdamW."""
+        """Returns an AdamW optimiser."""
         return torch.optim.AdamW(self.parameters())
 
 
 if __name__ == "__main__":
-    clips = faceloom.open(sys.argv[1]).torch(["landmarks"])
-    batches = DataLoader(clips, batch_sampler=clips.sampler(2), num_workers=2)
+    samples = faceloom.open(sys.argv[1]).torch(["landmarks"])
+    batches = DataLoader(samples, batch_sampler=samples.sampler(2), num_workers=2)
     lightning.Trainer(devices=2, strategy="ddp", max_epochs=3).fit(Model(), batches)

@@ -15,13 +15,13 @@ import faceloom
 
 
 def train(config: dict[str, str]) -> None:
-    """One rank."""
-    clips = faceloom.open(config["data"]).torch(["landmarks"])
-    batches = DataLoader(clips, batch_sampler=(sampler := clips.sampler(2)), num_workers=2)
-    batches = prepare_data_loader(batches, add_dist_sampler=False)  # the sampler splits the clips
+    """Runs the training loop of one rank."""
+    samples = faceloom.open(config["data"]).torch(["landmarks"])
+    batches = DataLoader(samples, batch_sampler=(sampler := samples.sampler(2)), num_workers=2)
+    batches = prepare_data_loader(batches, add_dist_sampler=False)  # The sampler already splits the samples.
     model = prepare_model(torch.nn.Linear(3, 1))
     optimizer = torch.optim.AdamW(model.parameters())
-    for epoch in range(3):  # a resumed run begins with its own number
+    for epoch in range(3):  # When resuming, start at the saved epoch.
         sampler.set_epoch(epoch)
         for batch in batches:
             optimizer.zero_grad()

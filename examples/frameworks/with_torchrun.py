@@ -12,11 +12,11 @@ import faceloom
 
 if __name__ == "__main__":
     torch.distributed.init_process_group("gloo")
-    clips = faceloom.open(sys.argv[1]).torch(["landmarks"])
-    batches = DataLoader(clips, batch_sampler=(sampler := clips.sampler(2)), num_workers=2)
+    samples = faceloom.open(sys.argv[1]).torch(["landmarks"])
+    batches = DataLoader(samples, batch_sampler=(sampler := samples.sampler(2)), num_workers=2)
     model = torch.nn.parallel.DistributedDataParallel(torch.nn.Linear(3, 1))
     optimizer = torch.optim.AdamW(model.parameters())
-    for epoch in range(3):  # a resumed run begins with its own number
+    for epoch in range(3):  # When resuming, start at the saved epoch.
         sampler.set_epoch(epoch)
         for batch in batches:
             optimizer.zero_grad()

@@ -1,4 +1,4 @@
-# A build on Kubernetes, for KubeRay 1.7. It has not run yet; docs/guides/cluster.md says what it needs.
+# A build on Kubernetes, for KubeRay 1.7. It has not been tested on a cluster; see docs/guides/cluster.md.
 apiVersion: ray.io/v1
 kind: RayJob
 metadata:
@@ -8,7 +8,7 @@ spec:
   backoffLimit: 2                       # each retry gets a new cluster, and the build resumes
   shutdownAfterJobFinishes: true
   rayClusterSpec:
-    rayVersion: "2.60.0"                # the one in the image
+    rayVersion: "2.60.0"                # must match the version in the image
     authOptions: {mode: token}          # KubeRay makes a Secret with a token, and gives it to all pods
     headGroupSpec:
       rayStartParams: {num-cpus: "0"}   # keeps workers off the head, which runs the driver

@@ -14,19 +14,25 @@ _Path = str | os.PathLike[str]
 
 
 def open(path: _Path | Sequence[_Path], weights: Sequence[float] | None = None) -> Dataset:  # noqa: A001
-    """Open a build, a dataset or an export in ``webdataset`` format, or mix several of them.
+    """Open a dataset for reading, or mix several datasets.
+
+    For example, this reads batches of two decoded samples::
+
+        samples = faceloom.open("talks").torch(["video", "landmarks"])
+        loader = torch.utils.data.DataLoader(samples, batch_sampler=samples.sampler(2))
 
     Args:
-        path: A folder or URL, or a list of them to mix. A list with one entry opens just that dataset.
+        path: The folder or URL of a dataset, of the output of ``faceloom build``, or of an export made with
+            ``--for webdataset``. Pass a list to mix several. A list with one entry opens just that dataset.
         weights: One positive number per dataset. Each dataset then supplies that proportion of the samples that are
             drawn, whatever its size. Without weights, an epoch of a mix contains each sample once.
 
     Raises:
-        UserError: If there is no dataset, a file is lost, a dataset is listed twice, or the weights are invalid.
+        UserError: If there is no dataset, a file is missing, a dataset is listed twice, or the weights are invalid.
     """
     paths = path if isinstance(path, Sequence) and not isinstance(path, str | bytes) else [path]
     if not paths:
-        raise UserError("the list of datasets is empty; give one or more")
+        raise UserError("the list of datasets is empty; pass at least one")
     datasets = [_open_dataset_or_export(dataset_path) for dataset_path in paths]
     if len(datasets) == 1 and weights is None:
         return datasets[0]

@@ -48,7 +48,7 @@ class ClipDataset(torch.utils.data.Dataset[dict[str, Any]]):
         return len(self._reader)
 
     def __getitem__(self, index: int) -> dict[str, Any]:
-        """Return the decoded fields of a sample, with its clip id under ``__key__``.
+        """Return the decoded fields of a sample, with its id under ``__key__``.
 
         Raises:
             IndexError: If there is no such sample.
@@ -98,4 +98,4 @@ class ClipDataset(torch.utils.data.Dataset[dict[str, Any]]):
 
     def __repr__(self) -> str:
         shapes = (f"{count:,} of {t} frames, {h} px high and {w} wide" for (t, h, w), count in self.shapes.items())
-        return f"<clips of {self._reader.root} with {', '.join(self._decoder.fields)}: {'; '.join(shapes)}>"
+        return f"<samples of {self._reader.root} with {', '.join(self._decoder.fields)}: {'; '.join(shapes)}>"

@@ -31,7 +31,7 @@ class DecodedClip(_PortableDict):
         """Raise ``KeyError``, with advice for key 0, which a collate function requests if it mistakes a sample for a
         batch.
         """
-        message = "the DataLoader has lost its batch_sampler; give Ray's prepare_data_loader add_dist_sampler=False"
+        message = "the DataLoader has lost its batch_sampler; pass add_dist_sampler=False to Ray's prepare_data_loader"
         raise KeyError(message if key == 0 else key)
 
 
@@ -59,7 +59,7 @@ def collate_clips(clips: Sequence[DecodedClip], **_: object) -> dict[str, Any]:
         else:
             raise UserError(
                 f"{field} has the shapes {list(shapes[0])} and {list(shapes[-1])} in one batch; for batches of one "
-                f"shape, use DataLoader(clips, batch_sampler=clips.sampler({len(clips)}))"
+                f"shape, use DataLoader(samples, batch_sampler=samples.sampler({len(clips)}))"
             )
     return batch
 

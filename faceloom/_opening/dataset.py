@@ -61,19 +61,22 @@ class NothingFound(UserError):
 
 
 class Dataset:
-    """A dataset with its captions, people and review decisions. Each call reads the dataset's current state.
+    """A dataset of training samples, as returned by :func:`faceloom.open`.
+
+    Use :meth:`torch`, :meth:`loader` or :meth:`webdataset` for training, and :meth:`samples` for a table of metadata. Each
+    call reads the dataset's current state, including its captions, people and review decisions.
 
     Many methods take a ``scope``, which selects the samples:
 
     - ``"training"``: the samples that ``faceloom train`` reads, and that an export contains if they suit its trainer;
-    - ``"not_dropped"``: also the worse copies of duplicated footage, and people whom ``--person`` did not choose;
-    - ``"stored"``: also the samples that were dropped in review, their worse copies, and those that were replaced when
-      their source was curated again.
+    - ``"not_dropped"``: also lower-quality duplicates of other samples, and people whom ``--person`` did not select;
+    - ``"stored"``: also the samples that were dropped in review, their duplicates, and those that were replaced when
+      their source video was processed again.
 
     Many also take ``where``, a SQL condition on the columns of :meth:`samples`, which requires DuckDB.
 
-    Methods raise :class:`UserError` for an invalid argument or a lost or damaged table, and :class:`DamageError` for a
-    damaged shard.
+    Methods raise :class:`UserError` for an invalid argument or a missing or damaged table, and :class:`DamageError` for
+    a damaged shard.
     """
 
     path: Path
@@ -98,9 +101,9 @@ class Dataset:
     ) -> pa.Table:
         """Return a table with one row per sample, in the order of the tar files. By default, it has all columns.
 
-        Besides the columns of the ledger (the per-clip results) and of added measures, there are ``caption``,
-        ``prompt`` (the caption with the build's trigger word), ``person``, ``person_name`` and ``left_out`` (why the
-        sample is excluded from training, or null).
+        Besides the columns of the ledger (the dataset's table of outcomes and statistics) and of added measures, there
+        are ``caption``, ``prompt`` (the caption with the build's trigger word), ``person``, ``person_name`` and
+        ``left_out`` (why the sample is excluded from training, or null). The sample's id is ``clip_id``.
         """
         return self.batches(columns, where=where, scope=scope).read_all()
 
@@ -132,14 +135,14 @@ class Dataset:
         where: str | None = None,
         scope: Scope = "training",
     ) -> pa.Table:
-        """Return the samples that best match a phrase or an example clip, best first.
+        """Return the samples that best match a phrase or an example sample, best first.
 
         This requires ``faceloom add DATASET search``; samples for which that command failed are omitted. The model
         stays in memory after the call, and so do the vectors of a remote dataset, up to 1 GiB.
 
         Args:
             phrase: A description of what to look for. Pass either this or ``like``.
-            like: The clip id of an example.
+            like: The id of a sample that serves as the example.
             limit: The maximum number of rows, or None for all samples.
 
         Returns:
@@ -166,10 +169,10 @@ class Dataset:
 
     def sample(self, which: int | str = 0, *, scope: Scope = "training") -> NotebookSample:
         """Read one sample, which plays as a video in a notebook. Arrays and JSON are decoded; videos and images stay
-        bytes. It includes the arrays of your own layers, if they are up to date and have the sample.
+        bytes. It includes the arrays of your own layers, if they are up to date and cover this sample.
 
         Args:
-            which: A row number in :meth:`samples`, or a clip id. A clip id is looked up regardless of ``scope``.
+            which: A row number in :meth:`samples`, or a sample's id. An id is looked up regardless of ``scope``.
 
         Raises:
             IndexError: If there is no such row.
@@ -179,7 +182,7 @@ class Dataset:
             selection = SelectedSamples(table, "stored", pa.array([which]), with_own_arrays=True)
             row = 0
             if not len(selection):
-                raise NothingFound(f"{self.path} has no sample {which!r}; samples(['clip_id']) lists them")
+                raise NothingFound(f"{self.path} has no sample {which!r}; samples(['clip_id']) lists all ids")
         else:
             selection = SelectedSamples(table, scope, with_own_arrays=True)
             row = which
@@ -213,11 +216,12 @@ class Dataset:
         - ``face_mask`` and ``lip_mask``: uint8 ``[T, H, W]``, 255 inside;
         - any other stored field, such as ``reference``, ``pose`` or ``flow``, decoded if it is named without its
           extension;
-        - an array of your own :class:`Layer`, such as ``speech.features``. Samples without it are left out;
+        - an array of your own :class:`Layer`, such as ``speech.features``. Samples without it are excluded;
         - any text or number column of :meth:`samples`, such as ``prompt``. Null becomes ``""`` or NaN. An export offers
           the keys of its ``meta.json`` instead.
 
-        Later reviews do not affect the returned dataset, but later takedowns do, as described in :class:`ShardedDataset`.
+        Review decisions that are made after this call do not affect the returned dataset. Samples that ``faceloom takedown``
+        removes later are replaced by others, as described in :class:`ShardedDataset`.
 
         Args:
             fields: The fields to read. The default is ``video``, ``landmarks``, ``valid`` and ``prompt``.
@@ -241,7 +245,7 @@ class Dataset:
 
         Values are bytes until you call ``decode()`` on it. A pass yields each sample once, split evenly over the ranks
         and their ``DataLoader`` workers. In a process group, up to ``world - 1`` samples are repeated so that all ranks
-        get equally many.
+        get the same number.
 
         Args:
             fields: The stored fields to read. The default is those of the base layer, plus flow and face tokens if they
@@ -276,7 +280,7 @@ class Dataset:
             fields: The fields to read, named as in :meth:`torch`.
             global_batch: The batch size summed over all ranks.
             state: The result of an earlier loader's ``state()``. The run then resumes exactly, with the set of samples
-                that it began with.
+                that it started with.
             cache: The cache through which a remote dataset is read. The default is the one that ``faceloom train`` uses.
             options: Passed to :class:`Loader`. ``rank`` and ``world`` default to the values of ``torch.distributed``.
         """
@@ -346,7 +350,7 @@ class Dataset:
         return True
 
     def __contains__(self, clip_id: object) -> bool:
-        """Return whether the sample with this clip id is in the scope ``"training"``."""
+        """Return whether the sample with this id is in the scope ``"training"``."""
         return any(clip_id in batch[0].to_pylist() for batch in self.batches(["clip_id"]))
 
     def __getitem__(self, which: int | str) -> NotebookSample:
@@ -371,9 +375,9 @@ class Dataset:
         size = f"{sum(file.bytes for file in record.shards) / 1e9:,.2f} GB" if record.complete else "unfinished"
         summary = {
             "dataset": self.path,
-            "training gets": pluralize(table.count(), "sample", grouped=True),
-            "each sample": f"{FRAMES} frames, {HEIGHT} px high and {WIDTH} wide; an export has its own shapes",
-            "left out": summarise_reasons(left_out),
+            "used for training": pluralize(table.count(), "sample", grouped=True),
+            "each sample": f"{FRAMES} frames, {HEIGHT} px high and {WIDTH} wide; exported clips can have other shapes",
+            "excluded": summarise_reasons(left_out),
             "stored": f"{pluralize(table.count('stored'), 'sample', grouped=True)}, {size}",
             "people with samples": len(people),
             "trigger": table.sources.captions.trigger,
@@ -385,7 +389,7 @@ class Dataset:
 def _parse_location(path: str | os.PathLike[str]) -> Path:
     """Convert a user's path or URL to a path object, and expand ``~``. Raises :class:`UserError` for any other type."""
     if not isinstance(path, str | os.PathLike) and not hasattr(path, "iterdir"):  # Remote paths may not be PathLike.
-        raise UserError(f"{path!r} is no path or URL; to mix datasets, write faceloom.open([a, b], weights=[3, 1])")
+        raise UserError(f"{path!r} is not a path or URL; to mix datasets, write faceloom.open([a, b], weights=[3, 1])")
     return location(os.path.expanduser(path) if isinstance(path, str | Path) else path)  # noqa: PTH111
 
 
@@ -406,6 +410,10 @@ def _make_no_samples_error(table: SampleTable, where: str | None = None, num_lac
         num_lacking: The number of samples that would be read if the layers of the requested fields had them.
     """
     if num_lacking:
-        return NothingFound(f"{table.root} has no samples to read: a requested layer has skipped or failed on them all")
-    reason = f"none meets: {where}" if where else table.describe_training_subset() or "no clip was kept"
+        return NothingFound(
+            f"{table.root} has no samples to read: every sample was skipped by a requested layer, or failed in it"
+        )
+    reason = (
+        f"none satisfies the condition: {where}" if where else table.describe_training_subset() or "no footage was kept"
+    )
     return NothingFound(f"{table.root} has no samples to read: {reason}")

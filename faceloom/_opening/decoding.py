@@ -62,7 +62,7 @@ class SampleDecoder:
         self, root: object, fields: Sequence[str], stored: Collection[str], keys: Mapping[str, Any], audio_rate: int
     ) -> None:
         if not isinstance(audio_rate, int) or audio_rate < 1:
-            raise UserError(f"audio_rate={audio_rate!r}: give the samples per second, such as 16000")
+            raise UserError(f"audio_rate={audio_rate!r}: pass the sample rate in Hz, such as 16000")
 
         # Map each field that can be requested to the stored field that it is made from. An export may store `valid` as
         # an array, while for a dataset it is computed from `meta.json`. A key of `meta.json` never hides a built-in
@@ -78,13 +78,13 @@ class SampleDecoder:
         # check.
         for field in (field for field in fields if "." not in field and field not in sources):
             if field in _DRAWN_FIELDS:
-                raise UserError(f"{root} has no {field}; make an export with --control {_DRAWN_FIELDS[field]}")
+                raise UserError(f"{root} has no {field}; create an export with --control {_DRAWN_FIELDS[field]}")
             suggestion = "".join(f" (did you mean {match}?)" for match in difflib.get_close_matches(field, sources, 1))
             other_choices = (
                 "a column of samples()" if _QUANTISED_LANDMARKS_FIELD in stored else f"a key of its {META_FIELD}"
             )
             raise UserError(
-                f"{root} has no field {field!r}{suggestion}; give {', '.join(builtin_sources)}, or {other_choices}"
+                f"{root} has no field {field!r}{suggestion}; pass one of {', '.join(builtin_sources)}, or {other_choices}"
             )
 
         self._root = str(root)

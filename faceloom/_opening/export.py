@@ -49,8 +49,9 @@ def find_export(path: Path) -> "ExportDataset | None":
         ):
             build = quote_path(path.parent) if is_build(path.parent) else "BUILD"
             raise UserError(
-                f"no readable dataset at {path}: it has loose files for {trainer}; open the build, or make shards in "
-                f"any --size, --frames and --fps with: faceloom export-clips {build} --for webdataset --out DIR"
+                f"no readable dataset at {path}: it is an export of separate files for {trainer}; open the build "
+                f"instead, or export shards (at any --size, --frames and --fps) with: faceloom export-clips {build} "
+                "--for webdataset --out DIR"
             )
         return ExportDataset(path)
     except (OSError, ValueError, KeyError, TypeError):
@@ -81,11 +82,11 @@ class ExportDataset(Dataset):
         return table.read([columns] if isinstance(columns, str) else columns, where).to_reader()
 
     def sample(self, which: int | str = 0, *, scope: Scope = "training") -> NotebookSample:
-        """Read one sample, by its row number in :meth:`samples` or by its clip id."""
+        """Read one sample, by its row number in :meth:`samples` or by its id."""
         # Arrow's `index` returns -1 for an id that is absent.
         row = self.samples("clip_id")[0].index(which).as_py() if isinstance(which, str) else which
         if isinstance(which, str) and row < 0:
-            raise NothingFound(f"{self.path} has no sample {which!r}; samples(['clip_id']) lists them")
+            raise NothingFound(f"{self.path} has no sample {which!r}; samples(['clip_id']) lists all ids")
         sample = self.torch(self._read_shard_list(scope).fields)[row]
         return NotebookSample(
             {name: value.numpy() if name.endswith(".npy") else value for name, value in sample.items()}
@@ -93,7 +94,9 @@ class ExportDataset(Dataset):
 
     def _select_samples(self, *_: Any, **__: Any) -> NoReturn:
         """Raise :class:`UserError`, because an export's tars need no filtering and ``webdataset`` can read them directly."""
-        raise UserError(f"give the tars in {self.path / 'shards'} to webdataset.WebDataset itself, or use torch()")
+        raise UserError(
+            f"for an export, pass the tar files in {self.path / 'shards'} directly to webdataset.WebDataset, or use torch()"
+        )
 
     def search(self, *_: Any, **__: Any) -> NoReturn:
         """Raise :class:`UserError`, because only a dataset stores the vectors for searching."""
@@ -134,7 +137,9 @@ class ExportDataset(Dataset):
         if not state and where is not None:
             runs = [ShardRun(*run_fields) for run_fields in table.iter_shard_runs(where)]
         if not state and (runs == [] or not shard_list.shards):
-            raise NothingFound(f"{self.path} has no samples to read" + f": none meets: {where}" * bool(where))
+            raise NothingFound(
+                f"{self.path} has no samples to read" + f": none satisfies the condition: {where}" * bool(where)
+            )
 
         # Listing the keys of `meta.json` reads a shard, so do it only if a requested field is not a stored one.
         stored_names = {"audio", *shard_list.fields, *(name.partition(".")[0] for name in shard_list.fields)}
@@ -146,7 +151,8 @@ class ExportDataset(Dataset):
         # The mean size of a sample is 0 only if none of the selected samples is still in the export.
         if not reader.sample_nbytes:
             raise UserError(
-                f"{self.path} has none of the samples that this run began with; open its data, or start a new run"
+                f"{self.path} has none of the samples that this run started with; open the run's original data, or "
+                "start a new run"
             )
         return ClipDataset(reader, reader.shapes, decoder)
 
@@ -157,7 +163,9 @@ class ExportDataset(Dataset):
     def _read_shard_list(self, scope: Scope = "training") -> ClipShardList:
         """Read the export's current ``shards.json``. Raises :class:`UserError` for any scope but ``"training"``."""
         if scope != "training":
-            raise UserError(f"an export has only what training gets; for the scope {scope!r}, open its build")
+            raise UserError(
+                f"an export contains only the samples for training; for the scope {scope!r}, open its build"
+            )
         return read_clip_shards(self.path)
 
     def _repr_html_(self) -> str:

@@ -62,7 +62,10 @@ class ExportTable:
         known_columns = export_columns | dict.fromkeys(dataset.schema.names if dataset else ())
         if dataset:
             dataset.require_complete_measures({*columns, *list_sql_words(where or "")} - known_columns.keys())
-        hint = f"{self._root} has the columns {', '.join(export_columns)}, and inside its build those of the dataset"
+        hint = (
+            f"{self._root} has the columns {', '.join(export_columns)}, and also the dataset's columns if it is "
+            "inside its build folder"
+        )
         if unknown_columns := [name for name in columns if name not in known_columns]:
             raise UserError(f"there is no column {unknown_columns[0]!r}; {hint}")
 
@@ -127,7 +130,7 @@ class ExportTable:
             rows = pq.ParquetFile(pa.BufferReader(data), page_checksum_verification=True).read([*columns, "state"])
             return rows.filter(pc.equal(rows["state"], "exported")).select(columns)
 
-        remedy = "copy it with the shards, or run the export's command again"
+        remedy = "copy it with the shards, or run the export command again"
 
         # The name of a shard has the form KIND-VOLUME-NUMBER, so its second piece is the number of its volume.
         try:
@@ -135,7 +138,7 @@ class ExportTable:
         except (OSError, pa.ArrowException) as error:
             raise UserError(f"cannot read {self._root / 'contents'} ({error}); {remedy}") from None
         if sum(map(len, volumes)) != sum(shard.samples for shard in self._shards.values()):
-            raise UserError(f"{self._root / 'contents'} lists other clips than the shards have; {remedy}")
+            raise UserError(f"{self._root / 'contents'} does not list the same clips as the shards; {remedy}")
         return pa.concat_tables([_CONTENTS_SCHEMA.empty_table().select(columns), *volumes])
 
     def _read_meta_columns(self, keys: list[str], shard: ClipShard) -> pa.Table:

@@ -81,12 +81,15 @@ class ClipLoader(Loader):
         if state and state["digest"] != plan.digest:
             if DATASET_STATES_KEY in state:
                 raise UserError(
-                    f"the state is of another mix; open the {len(state[DATASET_STATES_KEY])} datasets of that run in the "
+                    f"the state belongs to a different mix; open the {len(state[DATASET_STATES_KEY])} datasets of "
+                    "that run in the "
                     f"same order, with its weights{', layers and global_batch' if has_several_shapes else ' and layers'}, "
                     "or start a new run"
                 )
             if has_several_shapes:
-                raise UserError("with several shapes, a run resumes only with the global_batch that it began with")
+                raise UserError(
+                    "because the samples have several shapes, the run can resume only with its original global_batch"
+                )
         self._clips = clips
 
         # `_members` are the non-empty datasets of a mix, or else just `clips`. Each has a reader of stored fields and a
@@ -159,7 +162,7 @@ class ClipLoader(Loader):
         Without a length, Lightning reads one batch ahead, and loses it at the end of each epoch and in each checkpoint.
         """
         if not is_called_by_lightning():
-            raise TypeError("a loader never ends")
+            raise TypeError("a loader never ends, so it has no length")
         return _LIGHTNING_LENGTH
 
     def __bool__(self) -> bool:

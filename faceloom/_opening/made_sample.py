@@ -33,7 +33,7 @@ class MadeSample(NotebookSample):
         return NotebookSample(__key__=self.clip_id, **super().decode())
 
     def torch(self, fields: Sequence[str] | None = None, *, audio_rate: int = 16_000) -> dict[str, Any]:
-        """Return the tensors that :meth:`faceloom.Dataset.torch` would give for this sample.
+        """Return the tensors that :meth:`faceloom.Dataset.torch` would return for this sample.
 
         Args:
             fields: The fields to decode. The default is ``video``, ``landmarks``, ``valid`` and ``prompt``.

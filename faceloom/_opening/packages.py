@@ -21,5 +21,5 @@ def explain_missing_package(feature: str, package: str | None = None) -> Iterato
         yield
     except ModuleNotFoundError as error:
         name = _PIP_NAMES.get(str(error.name), error.name)
-        remedy = f"install {package} with its dependencies" if package else f"get it with: pip install {name}"
+        remedy = f"install {package} with its dependencies" if package else f"install it with: pip install {name}"
         raise UserError(f"{feature} needs {name}, which is not installed; {remedy}") from None

@@ -106,7 +106,11 @@ class ExportShardReader(ShardedDataset):
     ) -> None:
         if not fields or not set(fields) <= set(shard_list.fields):
             has_own_array = any(map(find_own_layer, set(fields) - set(shard_list.fields)))
-            hint = "; an export lacks the arrays of your own layers, so open its dataset" if has_own_array else ""
+            hint = (
+                "; an export does not contain the arrays of your own layers, so open its dataset"
+                if has_own_array
+                else ""
+            )
             raise UserError(f"{root} has the fields {', '.join(shard_list.fields)}; you asked for {list(fields)}{hint}")
 
         # The base constructor would load a dataset's record, so it is not called. Its attributes are set here instead.
@@ -267,12 +271,14 @@ class _ExportWatcher(TakedownWatcher):
                     raise
             time.sleep(_POLL_INTERVAL_S)
             self._refresh_if_stale(time.time() - _POLL_INTERVAL_S)
-        raise UserError(f"the shards of {self._root} are unfinished; wait for the export's command, or run it again")
+        raise UserError(
+            f"the shards of {self._root} are unfinished; wait for the export command to finish, or run it again"
+        )
 
     def forget(self, tars: set[str]) -> None:
         """Warn if any tar with one of these SHA-256 checksums has left the export, and delete its cached copy."""
         if outdated := tars - {shard.sha256 for shard in self.gaps.shards.values()}:
-            logger.warning("%s was updated; clips that have left it are skipped", scrubbed(self._root))
+            logger.warning("%s was updated; clips that were removed from it are skipped", scrubbed(self._root))
             if self._cache is not None:
                 self._cache._erase(outdated)
 
@@ -281,7 +287,7 @@ class _ExportWatcher(TakedownWatcher):
         if not origin.has_checksum(self._root, self._seen, SHARDS_NAME):
             data = origin.read_file(self._root, SHARDS_NAME)
             previous_shards = self.gaps
-            shard_list = ClipShardList.from_bytes(data, Path(SHARDS_NAME), "run the export's command again")
+            shard_list = ClipShardList.from_bytes(data, Path(SHARDS_NAME), "run the export command again")
             self.gaps = _CurrentShards(shard_list)
 
             # `_faults` are the errors that no update explained, and which therefore trigger no further poll. Forget

@@ -144,15 +144,15 @@ def find_rank(rank: int | None = None, world: int | None = None, *, reads: bool 
             for name in ("WORLD_SIZE", "SLURM_STEP_NUM_TASKS", "OMPI_COMM_WORLD_SIZE") if reads else ():
                 if os.environ.get(name, "1") != "1":
                     warnings.warn(
-                        f"{name} is {os.environ[name]}, but this process has no rank yet, so it reads all samples; start "
-                        "torch.distributed first, or give rank= and world=",
+                        f"{name} is {os.environ[name]}, but this process has no rank yet, so it reads all samples; "
+                        "initialise torch.distributed first, or pass rank= and world=",
                         stacklevel=2,
                     )
             return 0, 1
         rank = int(os.environ["RANK"])
         world = int(os.environ["WORLD_SIZE"])
     if rank is None or world is None or not 0 <= rank < world:
-        raise UserError(f"rank={rank}, world={world}: give both, with a rank from 0 to world - 1")
+        raise UserError(f"rank={rank}, world={world}: pass both, with a rank from 0 to world - 1")
     return rank, world
 
 

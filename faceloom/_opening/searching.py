@@ -41,17 +41,19 @@ def get_query_vector(root: Path, phrase: str | None, like: str | None) -> np.nda
         UserError: If not exactly one of the two is passed, the dataset cannot be searched, or the example has no vector.
     """
     if (phrase is None) == (like is None) or not isinstance(like if phrase is None else phrase, str):
-        raise UserError("give either a phrase, or like= with the id of one clip")
+        raise UserError("pass either a phrase, or like= with the id of one sample")
     record = _load_record(root)
     if phrase is not None:
-        with explain_missing_package("searching by words", "faceloom"):
+        with explain_missing_package("searching by text", "faceloom"):
             from faceloom.managing.adding._search.embedding import embed_phrase
 
             return embed_phrase(record, phrase)
     for rows in _iter_vector_tables(root, record):
         if (row := pc.index(rows["clip_id"], like).as_py()) >= 0:
             if (packed := rows[VECTOR_FIELD.name][row].as_py()) is None:
-                raise UserError(f"the sample {like} has no vector; its column {record.failure_column} says why")
+                raise UserError(
+                    f"the sample {like} has no search embedding; its column {record.failure_column} says why"
+                )
             return unpack_vector(packed)
     raise UserError(f"{root} has no sample {like!r}")
 

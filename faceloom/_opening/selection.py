@@ -162,7 +162,7 @@ class SelectedSamples:
         self.num_lacking = num_selected - len(self)
         if self.num_lacking:
             logger.warning(
-                "%s: %d of %d samples are left out, because they are not in %s",
+                "%s: %d of %d samples are excluded, because they are not in %s",
                 self.root,
                 self.num_lacking,
                 num_selected,
@@ -341,7 +341,7 @@ class SelectedSamples:
             for member, data in member_data.items():
                 if not member.matches_checksum(data):
                     raise DamageError(
-                        f"{tar}: {members[member].member} is damaged or cut short; run: "
+                        f"{tar}: {members[member].member} is damaged or truncated; run: "
                         f"faceloom verify {quote_path(self.root)}"
                     )
                 fields[FieldName(file.layer, members[member].field)] = data

@@ -59,12 +59,12 @@ class _OrderFactory(Protocol):
 ShapeGroups = Sequence[tuple[int, ...]] | _OrderFactory
 """For each shape, the number of its samples in each shard; or the layout of a mix, which creates its own orders."""
 _LENGTH_TOO_SHORT_WARNING = (
-    "before Accelerate's prepare, len(loader) gave the batches of one rank, so a schedule of that length ends early; "
-    "give the sampler rank=0, world=1"
+    "before Accelerate's prepare, len(loader) counted the batches of only one rank, so a learning-rate schedule of "
+    "that length ends early; pass rank=0, world=1 to the sampler"
 )
 _LENGTH_TOO_LONG_WARNING = (
-    "len(loader) gave the batches of all ranks, as Accelerate expects, but the loader is read without its prepare; "
-    "prepare it, or give the sampler rank= and world="
+    "len(loader) counted the batches of all ranks, as Accelerate expects, but the loader was not passed to "
+    "Accelerate's prepare; prepare it, or pass rank= and world= to the sampler"
 )
 
 
@@ -98,7 +98,7 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
         world: int | None = None,
     ) -> None:
         if batch_size < 1:
-            raise UserError(f"batch_size={batch_size}: give 1 or more")
+            raise UserError(f"batch_size={batch_size}: pass 1 or more")
         self._epochs = EpochCounter()
         if isinstance(groups, torch.utils.data.Sampler):
             assert isinstance(batch_size, _BatchSizeWithState)
@@ -155,7 +155,7 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
         if not (num_steps := self._divide(sum(self._batches_per_shape), world)):
             raise UserError(
                 f"too few samples of one shape to give {pluralize(world, 'rank')} a batch of {self._batch_size}; "
-                "make it smaller, or leave out drop_last"
+                "reduce the batch size, or turn off drop_last"
             )
         return num_steps
 

@@ -27,7 +27,7 @@ _ANIMATION_HEADER_PATTERN = re.compile(
     rb"RIFF....WEBPVP8X....(.)|\x89PNG(?:(?!IDAT).)*\0\x08acTL|\0...ftypavis|GIF89a.*NETSCAPE2", re.DOTALL
 )
 """Matches the start of an animated PNG, AVIF or GIF, or of an extended WebP. Group 1 is the WebP's byte of flags."""
-ANIMATED_IMAGE_MESSAGE = "is an animated picture, which is not read; convert it to MP4"
+ANIMATED_IMAGE_MESSAGE = "is an animated image, which is not supported; convert it to MP4"
 """The error for an animated image. It continues a sentence that begins with the file's path."""
 LFS_POINTER_MESSAGE = "is only a Git LFS pointer, so get the file with: git lfs pull"
 """The error for a Git LFS pointer. It continues a sentence that begins with the file's path."""
@@ -36,7 +36,7 @@ _PLACEHOLDER_MESSAGES = {
     rb"(?:(?:\.\./)*\.git)?/annex/objects/": "is only a git-annex pointer, so get the file with: git annex get",
     rb"(?:<\?xml[^>]*>\s*)?<(?:!|html|head|body|title|script|meta|h1|div)": "is a web page; download it again",
     rb"(?:<\?xml[^>]*>\s*)?<Error|\{\s*\"|[ -~]{0,200}(?:not found|denied|forbidden|unauthorized|restricted|expired"
-    rb"|too many requests|invalid username)": "is a server's message in place of the file; download it again",
+    rb"|too many requests|invalid username)": "contains a server's error message instead of the file; download it again",
 }
 """Maps a pattern for the start of a text that a download can leave in place of a file to the error message."""
 

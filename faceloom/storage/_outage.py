@@ -65,7 +65,7 @@ class OutageTimer:
         if age_s >= self._wait_s:
             self.end()
             raise UserError(
-                f"gave up after storage.wait_s, {self._wait_s:g} s: {cause}; the same command resumes the run"
+                f"gave up after storage.wait_s, {self._wait_s:g} s: {cause}; run the same command again to resume"
             ) from None
 
         self.reason = f"waiting for the storage: {cause}"

@@ -62,6 +62,6 @@ def put_in_place(root: Path, last: str) -> None:
             map_parts(root, move, indices)
     except Exception as error:  # Every fsspec backend has its own exceptions.
         raise UserError(
-            f"files of {root} were being replaced when that was interrupted, and cannot be put in place: {error}; run "
+            f"an update of {root} was interrupted, and its new files cannot be moved into place: {error}; run "
             f"`faceloom status {quote_path(root)}` as a user with write access"
         ) from None

@@ -113,7 +113,7 @@ class DriverRun:
         """End the wait for ``storage`` that :meth:`pause` began, and log that it answers again."""
         # A timer has a ``reason`` only while its outage lasts.
         if (outage := self._outages.get(storage)) and outage.reason and not self.stopped.is_set():
-            logger.warning("the storage answers again")
+            logger.warning("the storage is reachable again")
             outage.end()
 
     def check_leases(self) -> None:
@@ -213,7 +213,7 @@ class WorkerRun:
                 with suppress(FileNotFoundError):
                     if token.encode() in system.cat_file(key):
                         continue
-                raise OutageError(f"{key} no longer names this run")
+                raise OutageError(f"the lock file {key} no longer belongs to this run")
 
     def _list_stale_leases(self, storage: str) -> list[tuple[str, str]]:
         """Return the key and the token of each lease in ``storage`` that was not renewed recently enough to be trusted."""

@@ -51,14 +51,14 @@ def parse_path(text: str) -> Path:
             "set the credentials in the environment, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
         )
     if "::" in text:
-        raise UserError(f"{text}: chained URLs are not supported; name the file itself")
+        raise UserError(f"{text}: chained URLs are not supported; pass the URL of the file itself")
     try:
         fsspec.get_filesystem_class(protocol)
     except ValueError:
         raise UserError(f"{text}: no file system is known for {protocol}://; use a folder or s3://…") from None
     except ImportError as error:
         package = _PACKAGES_BY_PROTOCOL.get(protocol)
-        remedy = f"get it with: pip install {package}" if package else str(error)
+        remedy = f"install it with: pip install {package}" if package else str(error)
         raise UserError(f"{text}: the package that reads {protocol}:// is not installed; {remedy}") from None
 
     options = _prepare_options(protocol)

@@ -229,9 +229,7 @@ def move_folder(folder: Path, target: Path) -> None:
         UserError: If the folder is remote, where it cannot be renamed.
     """
     if is_remote(folder):
-        raise UserError(
-            f"{target} is remote, where a folder with many files cannot appear all at once; choose a local folder"
-        )
+        raise UserError(f"{target} is remote, where a folder cannot be created atomically; choose a local folder")
     folder.replace(target)
     sync_folder(target.parent)
 

@@ -37,7 +37,7 @@ class Scratch:
         except OSError as error:
             raise UserError(
                 f"cannot create a scratch folder in {base} ({error.strerror or error}); "
-                "choose another place with storage.scratch or TMPDIR"
+                "choose another location with storage.scratch or TMPDIR"
             ) from None
 
     def file(self, suffix: str = "") -> Path:

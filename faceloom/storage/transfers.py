@@ -159,7 +159,7 @@ class Attempts:
         self.retries += 1
         wait_s = min(_FIRST_WAIT_S * 2 ** (num_failures - 1), _MAX_WAIT_S) * random.uniform(0.5, 1)  # noqa: S311
         logger.warning(
-            "%s: %s; try %d of %d in %.1f s", description, reason(error), num_failures + 1, max_tries, wait_s
+            "%s: %s; attempt %d of %d in %.1f s", description, reason(error), num_failures + 1, max_tries, wait_s
         )
         time.sleep(wait_s)
 
@@ -250,8 +250,8 @@ def _walk_remote_files(folder: Path) -> Iterator[tuple[str, dict[str, Any]]]:
 def _warn_of_whole_files(folder: str) -> None:
     """Warn, once per folder, that its server ignores range requests."""
     logger.warning(
-        "%s: the server sends a whole file for each part that is asked for, which is slow; copy the folder, or use a server "
-        "that supports ranges, such as nginx",
+        "%s: the server ignores range requests and sends the whole file each time, which is slow; copy the folder, "
+        "or use a server that supports them, such as nginx",
         scrubbed(folder),
     )
 
@@ -292,7 +292,9 @@ def download(path: Path, local: Path, max_bytes: int | None = None) -> None:
         # Skip the size check for web servers. Some send a compressed file although asked not to, so that the sizes
         # differ, and aiohttp already checks that the download is complete.
         if not read_options and size_limit.size is not None and local.stat().st_size != size_limit.size:
-            raise ConnectionError(f"{path} broke off after {local.stat().st_size} of {size_limit.size} bytes")
+            raise ConnectionError(
+                f"the download of {path} stopped after {local.stat().st_size} of {size_limit.size} bytes"
+            )
 
     current().run(f"reading {path}", transfer)
 

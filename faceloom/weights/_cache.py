@@ -30,7 +30,9 @@ def cache_folder() -> Path:
     try:
         return in_home(".cache/faceloom/models") or temporary_folder() / "models"
     except OSError as error:
-        raise UserError(f"no folder can hold models ({error}); set XDG_CACHE_HOME to one that can be written") from None
+        raise UserError(
+            f"cannot create a folder for models ({error}); set XDG_CACHE_HOME to a writable folder"
+        ) from None
 
 
 def cache_on_disk(key: object, make: Callable[[], bytes]) -> bytes:

@@ -72,26 +72,26 @@ def _declare_version() -> Any:
 
 
 class WeightsConfig(Section):
-    """The version of each of Faceloom's own weights. A dataset keeps those that it was begun with."""
+    """The version of each of Faceloom's own weights. A dataset keeps the versions that it was started with."""
 
     jumps: int = _declare_version()
-    """The weights that find jump cuts, for ``edits.recheck``."""
+    """The weights that detect jump cuts, for ``edits.recheck``."""
     laid_text: int = _declare_version()
-    """The weights that tell captions from text in the scene, for ``overlays.thorough``."""
+    """The weights that distinguish overlaid captions from text in the scene, for ``overlays.thorough``."""
     patches: int = _declare_version()
-    """The weights that find overlays and insets in a crop, for ``overlays.probe``."""
+    """The weights that detect overlays and insets in a crop, for ``overlays.probe``."""
     covers: int = _declare_version()
-    """The weights that find what hides mouth or eyes, for the measure ``cover``."""
+    """The weights that detect occlusion of the mouth or eyes, for the measure ``cover``."""
     company: int = _declare_version()
-    """The weights that find people in the background, for the measure ``company``."""
+    """The weights that detect people in the background, for the measure ``company``."""
     picture: int = _declare_version()
-    """The weights that judge detail and compression, for the measure ``picture``."""
+    """The weights that rate detail and compression artefacts, for the measure ``picture``."""
     music: int = _declare_version()
-    """The weights that find music, for the measure ``acoustics``."""
+    """The weights that detect music, for the measure ``acoustics``."""
     lip_sync: int = _declare_version()
-    """The weights that compare lips and audio, for ``sound`` and the measure ``speaker``."""
+    """The weights that measure lip sync, for ``sound`` and the measure ``speaker``."""
     drawn_captions: int = _declare_version()
-    """The embeddings behind a build's note on drawn faces."""
+    """The text embeddings that a build uses to warn about drawn or animated faces."""
 
     @field_validator("*")
     @classmethod

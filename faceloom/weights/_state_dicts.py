@@ -63,7 +63,7 @@ def _read_legacy_format(data: bytes) -> Any:
         storage = storages[key]
         num_elements = int.from_bytes(stream.read(8), "little")
         if num_elements != len(storage) or stream.readinto(storage.view(torch.uint8).numpy().data) != storage.nbytes:
-            raise pickle.UnpicklingError("the file is damaged or cut short")
+            raise pickle.UnpicklingError("the file is damaged or truncated")
     return tensors
 
 
@@ -106,7 +106,7 @@ class _TensorUnpickler(pickle.Unpickler):
                 if key not in self._storages:
                     self._remaining_bytes -= count * dtype.itemsize
                     if self._remaining_bytes < 0:
-                        raise pickle.UnpicklingError("the file is damaged or cut short")
+                        raise pickle.UnpicklingError("the file is damaged or truncated")
                     self._storages[key] = torch.zeros(count, dtype=dtype, device="cpu")
                 return self._storages[key][view[1] if view else 0 :]
-        raise pickle.UnpicklingError("it holds more than tensors")
+        raise pickle.UnpicklingError("it contains objects other than tensors")

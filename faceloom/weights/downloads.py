@@ -23,7 +23,7 @@ FIRST_ANSWER_S = 4.0
 PAUSE_S = 30.0
 """How long a server may stay silent after it has first responded."""
 
-HUB_REMEDY = "set HF_ENDPOINT to a mirror, or HF_HUB_ETAG_TIMEOUT to the seconds that a slow one needs"
+HUB_REMEDY = "set HF_ENDPOINT to a mirror, or raise HF_HUB_ETAG_TIMEOUT (in seconds) if the server is slow"
 """The advice for the user when the hub cannot be reached."""
 
 _MAX_TIMEOUT_S = 86_400
@@ -89,7 +89,7 @@ def download(url: str, folder: Path) -> Path:
 
     with response, target.open("wb") as file:
         if not response.ok:
-            raise Unavailable(f"answers with HTTP {response.status_code}")
+            raise Unavailable(f"responded with HTTP {response.status_code}")
         name = url.rpartition("/")[2]
         size = response.raw.length_remaining
         bar = tqdm(desc=name, total=size, unit="B", unit_scale=True, disable=None, leave=False)  # type: ignore[no-untyped-call]
@@ -98,9 +98,9 @@ def download(url: str, folder: Path) -> Path:
                 for chunk in response.iter_content(2**18):
                     bar.update(file.write(chunk))
                     if file.tell() > _MAX_DOWNLOAD_BYTES:
-                        raise Unavailable("sends a file that is too large")
+                        raise Unavailable("sent a file that is too large")
         except requests.RequestException:
-            raise Unavailable("broke off the download") from None
+            raise Unavailable("interrupted the download") from None
     return target
 
 
@@ -113,7 +113,7 @@ def refuse_socks(error: Exception) -> None:
     )
     if proxy_variables and isinstance(error, ImportError | ValueError):
         raise Unavailable(
-            f"was not asked, because of the SOCKS proxy in {' and '.join(proxy_variables)}; run "
+            f"was not contacted, because of the SOCKS proxy in {' and '.join(proxy_variables)}; run "
             f"`unset {' '.join(proxy_variables)}`, or write it as socks5://HOST:PORT and run `pip install socksio pysocks`"
         ) from None
 
@@ -170,7 +170,7 @@ def writing_to(cache: Path, variable: str) -> Iterator[None]:
         cache.mkdir(parents=True, exist_ok=True)
         yield
     except OSError as error:
-        space_advice = "make room there, or " if error.errno in (errno.ENOSPC, errno.EDQUOT) else ""
+        space_advice = "free some space there, or " if error.errno in (errno.ENOSPC, errno.EDQUOT) else ""
         raise UserError(
             f"cannot write to the model cache {cache}: {error.strerror}; {space_advice}set {variable}"
         ) from None

@@ -133,7 +133,7 @@ def fetch(model: str, *parts: str, wanted_by: str) -> Path | None:
                     _take_from_release(files, cache / f"models--{hub_id.replace('/', '--')}" / "snapshots" / revision)
                 _download_files(hub_id, revision, files, cache)
         if (folder := cached(model, *parts)) is None:
-            raise downloads.Unavailable("has only a part of it")
+            raise downloads.Unavailable("has only some of its files")
     except downloads.Unavailable as error:
         raise UserError(
             f"{wanted_by}: {model!r} is neither a folder nor in the local cache, and the Hugging Face hub {error}"
@@ -166,7 +166,7 @@ def _select_weight_files(names: Collection[str], get_local_path: Callable[[str],
     try:
         return [preferred, *sorted({*json.loads(get_local_path(preferred).read_bytes())["weight_map"].values()})]
     except (ValueError, KeyError, TypeError, AttributeError):
-        raise ValueError(f"{preferred} is no index of weights") from None
+        raise ValueError(f"{preferred} is not a valid index of weights") from None
 
 
 def _get_config_path(part: str) -> str:
@@ -197,7 +197,7 @@ def _listing(hub_id: str, revision: str, parts: Sequence[str]) -> list["RepoFile
     from huggingface_hub.hf_api import RepoFile
 
     if constants.HF_HUB_OFFLINE:
-        raise downloads.Unavailable("is switched off by HF_HUB_OFFLINE")
+        raise downloads.Unavailable("is disabled by HF_HUB_OFFLINE")
     api = HfApi()
     first_response_s, pause_s = downloads.hub_waits()
     with _translate_hub_errors("cannot be reached", f"check the network, or {downloads.HUB_REMEDY}"):
@@ -224,7 +224,7 @@ def _drop_unused_weights(hub_id: str, revision: str, files: Sequence["RepoFile"]
     from huggingface_hub import hf_hub_download
 
     def download_file(part: Path, name: str) -> Path:
-        with _translate_hub_errors(f"broke off the download of {part / name}"):
+        with _translate_hub_errors(f"interrupted the download of {part / name}"):
             return Path(hf_hub_download(hub_id, str(part / name), revision=revision))
 
     paths = [Path(file.path) for file in files]
@@ -260,7 +260,7 @@ def _take_from_release(files: Sequence["RepoFile"], snapshot: Path) -> None:
             for candidate in release.glob(f"*/{target.name}"):
                 if candidate.stat().st_size == file.size and file_sha256(candidate) == file.lfs.sha256:
                     _link_or_copy(candidate.resolve(), target)
-                    logger.log(NOTE, "took %s instead of downloading it", candidate)
+                    logger.log(NOTE, "using %s instead of downloading it", candidate)
                     break
 
 
@@ -298,7 +298,7 @@ def _download_files(hub_id: str, revision: str, files: Sequence["RepoFile"], cac
         NOTE, "fetching %s (%s) from the Hugging Face hub into %s", hub_id, downloads.in_words(missing_bytes), cache
     )
     for file in files:
-        with _translate_hub_errors(f"broke off the download of {file.path}"):
+        with _translate_hub_errors(f"interrupted the download of {file.path}"):
             path = Path(hf_hub_download(hub_id, file.path, revision=revision))
         # The hub's client compares only the size.
         if file.lfs and file_sha256(path) != file.lfs.sha256:
@@ -328,9 +328,7 @@ def _translate_hub_errors(failure: str, remedy: str = "check the network and try
             raise
         status = getattr(getattr(error, "response", None), "status_code", None)
         if status in (401, 403, 404):
-            reason = (
-                f"does not give it (HTTP {status}); check the id, and log in with `hf auth login` if it is restricted"
-            )
+            reason = f"does not provide it (HTTP {status}); check the id, and log in with `hf auth login` if it is restricted"
         else:
             reason = f"{failure} ({f'HTTP {status}' if status else type(error).__name__}); {remedy}"
         raise downloads.Unavailable(reason) from None

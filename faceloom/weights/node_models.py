@@ -43,7 +43,8 @@ def bring_to_node(wanted: Mapping[str, str]) -> dict[str, Path]:
             still_missing = to_fetch(wanted) or missing
             descriptions = ", ".join(f"{name} ({wanted[name]})" for name in still_missing)
             raise UserError(
-                f"this machine, {socket.gethostname()}, lacks the models {descriptions} and cannot fetch them: {error}\n"
-                f"To get everything that is missing: faceloom models fetch {' '.join(still_missing)}"
+                f"this machine, {socket.gethostname()}, does not have the models {descriptions} and cannot fetch "
+                f"them: {error}\n"
+                f"To download everything that is missing, run: faceloom models fetch {' '.join(still_missing)}"
             ) from None
     return {name: model_path(name, wanted_by) for name, wanted_by in wanted.items()}

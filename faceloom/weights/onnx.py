@@ -21,6 +21,6 @@ def read_network(file: AnyPath, wanted_by: str) -> cv2.dnn.Net:
     except cv2.error as error:
         reason = str(error).strip().splitlines()[-1]
         raise UserError(
-            f"{wanted_by}: OpenCV {cv2.__version__} cannot read {file} as an ONNX network ({reason}); "
+            f"{wanted_by}: OpenCV {cv2.__version__} cannot read {file} as an ONNX model ({reason}); "
             "replace the file, or run without it"
         ) from None

@@ -51,7 +51,7 @@ def read_decisions_strictly(root: Path) -> None:
     read_decisions(root)
     if is_truncated(read_dataset_file(root, DECISIONS_NAME) or b""):
         raise UserError(
-            "its last line is cut off; restore it from a backup, or delete that line if a review was killed"
+            "its last line is truncated; restore the file from a backup, or delete that line if `faceloom review` was killed"
         )
 
 

@@ -72,7 +72,7 @@ class KeyedLayer(StoredLayer):
             if (schema := file.schema_arrow) not in schemas:  # a dataset may have grown under a later version
                 schemas.append(schema)
         if not tables:
-            raise UserError("this dataset has no clips")
+            raise UserError("this dataset has no videos")
         key_table = pa.concat_tables(tables, promote_options="default").combine_chunks()
         row_parts = np.repeat(np.arange(len(row_indices)), list(map(len, row_indices)))
         return cls(

@@ -305,7 +305,8 @@ def read_table_for_takedown(path: Path, source: Path | BinaryIO) -> pa.Table:
         return pq.read_table(source)
     except (pa.ArrowException, OSError) as error:
         raise UserError(
-            f"{path} cannot be read ({error}), and may hold what is taken down; delete it, then run the same command again"
+            f"{path} cannot be read ({error}), and may contain data that the takedown must remove; delete it, then "
+            "run the same command again"
         ) from None
 
 

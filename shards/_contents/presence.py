@@ -75,7 +75,7 @@ def forget_lost_files(root: Path, name: str) -> list[str]:
         UserError: If the inventory does not list files of this kind.
     """
     if name not in _REQUIRED_KINDS:
-        raise UserError(f"--forget {name}: give one of {', '.join(_REQUIRED_KINDS)}")
+        raise UserError(f"--forget {name}: unknown name; pass one of {', '.join(_REQUIRED_KINDS)}")
     lost_files = [file for kind, file in find_lost_files(root) if kind.name == name]
     if name == DECISIONS_NAME:
         add_to_inventory(root, decisions=0)

@@ -124,7 +124,7 @@ class StoredLayer:
         for key, part in zip(keys, parts, strict=True):
             tar = tar_path(self.root, part, self.name)
             if not entries[key]:
-                raise DamageError(f"{tar} does not contain {key}, although the ledger says so")
+                raise DamageError(f"{tar} does not contain {key}, although the ledger lists it")
             fields = _read_fields(tar, entries[key])
             if key in captions:
                 fields["meta.json"] = with_caption(fields["meta.json"], captions[key])

@@ -76,7 +76,7 @@ class SampleTable:
     def read_left_out(self, scope: Scope = "training") -> pa.Table:
         """Return the stored samples that are not in ``scope``, with the columns of :data:`left_out.SCHEMA`."""
         if scope not in get_args(Scope):
-            raise UserError(f"there is no scope {scope!r}; give one of {', '.join(get_args(Scope))}")
+            raise UserError(f"there is no scope {scope!r}; pass one of {', '.join(get_args(Scope))}")
         if scope == "stored":
             return left_out.SCHEMA.empty_table()
         return self.sources.left_out if scope == "training" else self.sources.barred
@@ -101,7 +101,7 @@ class SampleTable:
             return None
         num_samples = self.count("stored") if among is None else len(among)
         return (
-            f"training gets {num_samples - len(left_out_rows):,} of {pluralize(num_samples, 'sample', grouped=True)} "
+            f"training uses {num_samples - len(left_out_rows):,} of {pluralize(num_samples, 'sample', grouped=True)} "
             f"({left_out.summarise_reasons(left_out_rows)})"
         )
 

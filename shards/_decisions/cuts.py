@@ -38,8 +38,10 @@ from faceloom.shards._side_tables.receipts import kept_out
 
 Row = dict[str, Any]
 FACE_NOT_FOUND_MESSAGE = "this face was not found at that time"
-_TAKEN_DOWN_MESSAGE = "something was taken down from this video, so it is not cut again"
-_UNSEARCHED_MESSAGE = "a person was taken down, and the faces here were never compared with theirs"
+_TAKEN_DOWN_MESSAGE = "footage was taken down from this video, so no new samples can be cut from it"
+_UNSEARCHED_MESSAGE = (
+    "a person was taken down, and the faces in this segment were never compared with that person's face"
+)
 _PIECE_COLUMNS = ["clip_id", "dataset", "source_key", "path", "duplicate_of", "outcome", "message", "stretches"]
 _CUT_SAMPLES_SCHEMA = pa.schema([("clip_id", pa.string()), (CUT_COLUMN, pa.string())])
 
@@ -109,19 +111,21 @@ class SourcePieceIndex:
         """
         rows = self._rows_by_source.get((place.dataset, place.source), [])
         if place.sample in self._restored:
-            raise UserError("the video of this clip was overwritten")
+            raise UserError("the source video of this sample was overwritten")
 
         # `may_show` says that the file may show somebody who was taken down. `duplicate_of` names an earlier, identical
         # file. Both concern the whole source, so the first row is checked.
         if rows and self.taken_down.may_show(rows[0]):
             raise UserError(_TAKEN_DOWN_MESSAGE)
         if rows and rows[0].get("duplicate_of"):
-            raise UserError(f"this file is a copy of {rows[0]['duplicate_of']}; cut that one")
+            raise UserError(
+                f"this file is a duplicate of {rows[0]['duplicate_of']}; cut the sample from that file instead"
+            )
         for row in rows:
             for stretch_index, stretch in enumerate(row.get("stretches") or ()):
                 # Every stretch of a photo has this nominal end.
                 if stretch["t1_s"] == PHOTO_DURATION_S:
-                    raise UserError("a photo gives no clip")
+                    raise UserError("a sample cannot be cut from a photo")
                 if stretch["t0_s"] <= sum(place.span_s) / 2 < stretch["t1_s"] and is_same_face(
                     stretch["face"], place.face
                 ):
@@ -133,9 +137,13 @@ class SourcePieceIndex:
 
         # No stretch matches, so explain why.
         if failed_rows := [row for row in rows if row["outcome"] == "failed"]:
-            raise UserError(f"the video has failed ({failed_rows[0]['message']}); run `build` with --retry-failed")
+            raise UserError(
+                f"the video could not be processed ({failed_rows[0]['message']}); run `build` with --retry-failed"
+            )
         if not any(row.get("stretches") for row in rows):
-            raise UserError("the dataset does not know the shots of this video; make one with `faceloom build`")
+            raise UserError(
+                "the dataset has no shot boundaries for this video; create a dataset with `faceloom build`, which stores them"
+            )
         raise UserError(FACE_NOT_FOUND_MESSAGE)
 
 
@@ -213,7 +221,7 @@ def read_cuts(root: Path, decisions: Sequence[ReviewDecision]) -> Cuts:
         if row.get(CUT_COLUMN) and row["outcome"] == "kept":
             state.samples[row["clip_id"]] = row[CUT_COLUMN]
             if has_takedown and row[CUT_COLUMN] not in active_cut_ids:
-                state.refused[row[CUT_COLUMN]] = f"{_TAKEN_DOWN_MESSAGE}; drop the clip instead"
+                state.refused[row[CUT_COLUMN]] = f"{_TAKEN_DOWN_MESSAGE}; drop the sample instead"
         elif row.get(CUT_COLUMN) in active_cut_ids:
             state.refused[row[CUT_COLUMN]] = row["message"]
 

@@ -91,9 +91,9 @@ class FaceSpan(BaseModel):
     def _validate_location(self) -> Self:
         """Raise ``ValueError`` unless the place has a valid time span, or else a sample id and no time."""
         if (self.t0_s is None) != (self.t1_s is None) or (self.t0_s is None and self.sample is None):
-            raise ValueError("a place needs t0_s and t1_s, or a sample")
+            raise ValueError("each entry of places needs t0_s and t1_s, or a sample")
         if self.t0_s is not None and self.t1_s is not None and self.t1_s < self.t0_s:
-            raise ValueError("t1_s lies before t0_s")
+            raise ValueError("t1_s is before t0_s")
         return self
 
     @property
@@ -203,7 +203,7 @@ class ReviewDecision(BaseModel):
         invalid.
         """
         if self.of not in _SCOPES_BY_ACTION[self.action]:
-            raise ValueError(f"{self.action} cannot be of {self.of or 'nothing'}")
+            raise ValueError(f"{self.action} cannot apply to {self.of or 'nothing'}; correct the key 'of'")
 
         # An action that is not listed here needs only `places`. The draw of a spot check has no place.
         required_fields = {"undo": ("undoes",), "merge": ("places", "others"), "split": ("places", "others")}
@@ -215,7 +215,7 @@ class ReviewDecision(BaseModel):
         if self.action == "cut" and any(place.t0_s == place.t1_s for place in self.places):
             raise ValueError("a cut needs t0_s and a later t1_s")
         if self.crop and not (0 <= self.crop[0] < self.crop[2] <= 1 and 0 <= self.crop[1] < self.crop[3] <= 1):
-            raise ValueError("a crop is x0, y0, x1 and y1, as shares of the frame from 0 to 1")
+            raise ValueError("a crop must be x0, y0, x1 and y1, as fractions of the frame from 0 to 1")
         return self
 
     def without_overwritten(self) -> "ReviewDecision":
@@ -259,9 +259,9 @@ def read_decisions(root: Path) -> list[ReviewDecision]:
 
     # A user may have deleted whole lines on purpose. A file that also breaks off within a line is damaged.
     if len(decisions) < num_saved:
-        fault = f"has {len(decisions):,} of the {num_saved:,} decisions that were saved"
+        fault = f"has only {len(decisions):,} of the {num_saved:,} decisions that were saved"
         if is_truncated(data):
-            raise UserError(*LostFile.of(root, DECISIONS_NAME, fault=f"is cut short: it {fault}").args)
+            raise UserError(*LostFile.of(root, DECISIONS_NAME, fault=f"is truncated: it {fault}").args)
         _warn_once(f"{path} {fault}; unless you deleted the others, restore it from a backup")
     return decisions
 
@@ -330,7 +330,7 @@ def _iter_parsed_lines(data: bytes) -> Iterator[ReviewDecision | None]:
             if line.decode(errors="replace").encode() != line:
                 raise ValueError(f"line {number}: the text is not in UTF-8; save the file as UTF-8") from None
             field_path = "".join(f"{part}: " for part in first_error["loc"])
-            fault = "it ends before its decision does" if is_incomplete else field_path + first_error["msg"]
+            fault = "the line ends in the middle of a decision" if is_incomplete else field_path + first_error["msg"]
             raise ValueError(f"line {number}: {fault}; correct or delete that line") from None
 
 

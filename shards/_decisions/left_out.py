@@ -210,21 +210,21 @@ def describe_barred(rows: pa.Table) -> str:
     )
     counts = {
         "dropped in review": len(rows) - num_replaced - num_unlisted,
-        "from before a source was decided again": num_replaced,
+        "replaced when a video was processed again": num_replaced,
     }
-    counts["no longer listed"] = num_unlisted
+    counts["no longer in the input list"] = num_unlisted
     return ", ".join(f"{pluralize(count, 'sample', grouped=True)} {label}" for label, count in counts.items() if count)
 
 
 def summarise_reasons(rows: pa.Table) -> str:
-    """Return a phrase such as "2 dropped in review, 1 with a better copy" for left-out rows. It names no source or
+    """Return a phrase such as "2 dropped in review, 1 with a better duplicate" for excluded rows. It names no source or
     person.
     """
     suffix_by_label = {
         "dropped in review": DROPPED_REASON,
         "replaced": REPLACED_REASON,
-        "no longer listed": UNLISTED,
-        "of people who were not chosen": OTHER_PERSON_REASON,
+        "no longer in the input list": UNLISTED,
+        "of people who were not selected": OTHER_PERSON_REASON,
     }
 
     # Match the end of the reason, so that the worse copies of dropped samples count as dropped too.
@@ -232,7 +232,7 @@ def summarise_reasons(rows: pa.Table) -> str:
         label: pc.sum(pc.ends_with(rows["reason"], suffix), min_count=0).as_py()
         for label, suffix in suffix_by_label.items()
     }
-    counts["with a better copy"] = len(rows) - sum(counts.values())
+    counts["with a better duplicate"] = len(rows) - sum(counts.values())
     return ", ".join(f"{count:,} {label}" for label, count in counts.items() if count)
 
 

@@ -183,13 +183,15 @@ def describe_latest_checks(
         if len(begun_checks) > 1:  # Reveal it if somebody repeats the check until the result is good.
             lines.append(f"This is spot check {number} of {len(begun_checks)}.")
         if (check.draw.dataset, check.draw.left_out) != (record.checksum, hash_left_out(left_out)):
-            lines.append("The dataset has changed since the draw; the figures describe it as it was.")
+            lines.append(
+                "The dataset has changed since these samples were drawn, so the figures describe its earlier state."
+            )
         reports.append(lines)
     return reports
 
 
 def describe_spot_check(check: SpotCheck, name_rule: Callable[[str], str]) -> Iterator[str]:
-    """Yield sentences that say what fraction of the kept clips is fit, and how much of the rejected footage.
+    """Yield sentences that say what fraction of the kept samples is usable, and how much of the rejected footage.
 
     Args:
         name_rule: Returns the display name of a filter.
@@ -200,9 +202,12 @@ def describe_spot_check(check: SpotCheck, name_rule: Callable[[str], str]) -> It
     clip_counts = check.count_marks(of_clips=True)
     moment_counts = check.count_marks(of_clips=False)
     if any(clip_counts[:2]):
-        yield f"{_format_fit(clip_counts, 'clip', draw.of_clips)} drawn at random from the {draw.of_clips:,} for training."
+        yield (
+            f"{_format_fit(clip_counts, 'sample', draw.of_clips)} drawn at random from the {draw.of_clips:,} used for "
+            "training."
+        )
     else:
-        yield "No kept clip was judged."
+        yield "No kept sample was rated."
     if num_judged := sum(moment_counts[:2]):
         yield f"Rejected footage ({_format_duration(draw.of_seconds)}): {_format_fit(moment_counts, 'random moment')}."
 
@@ -216,11 +221,17 @@ def describe_spot_check(check: SpotCheck, name_rule: Callable[[str], str]) -> It
         ]
         if fit_moments_by_rule:
             lost_s = draw.of_seconds * fit_moments_by_rule.total() / num_judged
-            yield f"So about {_format_duration(lost_s)} of good footage is lost, to: {'; '.join(rule_phrases)}."
+            yield (
+                f"So about {_format_duration(lost_s)} of usable footage was rejected, by these filters: "
+                f"{'; '.join(rule_phrases)}."
+            )
     if num_unknown := clip_counts[2] + moment_counts[2]:
-        yield f"{pluralize(num_unknown, 'other was', 'others were')} skipped or removed; the ranges allow for either answer."
+        yield (
+            f"{pluralize(num_unknown, 'other was', 'others were')} skipped or removed; the intervals allow for either "
+            "rating."
+        )
     if not check.is_finished:
-        yield f"The check is unfinished: {check.position:,} of {len(check.items):,} are marked."
+        yield f"The check is unfinished: {check.position:,} of {len(check.items):,} items are rated."
 
 
 def _format_fit(counts: tuple[int, int, int], noun: str, population: int | None = None) -> str:
@@ -236,7 +247,7 @@ def _format_fit(counts: tuple[int, int, int], noun: str, population: int | None 
     # Rounding must neither narrow the interval nor hide a fault.
     interval = "" if low == high else f" ({math.floor(low)} to {math.ceil(high)} %)"
     percent = min(round(100 * fit / (fit + unfit)), 99 if unfit else 100)
-    return f"{percent} % fit{interval}, from {pluralize(fit + unfit, noun, grouped=True)}"
+    return f"{percent} % usable{interval}, based on {pluralize(fit + unfit, noun, grouped=True)}"
 
 
 def _format_duration(seconds: float) -> str:

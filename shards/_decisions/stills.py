@@ -34,7 +34,7 @@ from faceloom.storage._whole_files import file_names, read_bytes, remove_files, 
 
 STILLS_NAME = "stills.parquet"
 STILLS_FOLDER = "stills"
-STILLS_ADVICE = "give `build` its --stills again, or "
+STILLS_ADVICE = "run `build` again with the same --stills, or "
 """The advice in the error message about a lost ``stills.parquet``."""
 STILL_FILE = re.compile(r"[0-9a-f]{16}\.(png|jpg|txt)")
 """Matches the name of a still's image or text file."""
@@ -85,7 +85,7 @@ StillRow = dict[str, Any]
 
 def read_stills(root: Path) -> pa.Table:
     """Read the table, or return an empty one if the dataset has none. Raise :class:`UserError` if it is lost or damaged."""
-    remedy = "delete it, and give `build` its --stills again"
+    remedy = "delete it, and run `build` again with the same --stills"
     stills = read_dataset_table(root, STILLS_NAME, remedy=remedy, advice=STILLS_ADVICE)
     return SCHEMA.empty_table() if stills is None else stills
 
@@ -116,7 +116,7 @@ def read_still_image(root: Path, still: Mapping[str, Any]) -> bytes:
         OSError: If it cannot be read.
     """
     path = root / STILLS_FOLDER / still["file"]
-    remedy = "run `build` again, which cuts it anew"
+    remedy = "run `build` again to recreate it"
     try:
         data = read_bytes(path)
     except FileNotFoundError:

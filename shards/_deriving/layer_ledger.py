@@ -115,7 +115,10 @@ def summary_lines(root: Path, layer: str, outcomes: pa.Table) -> Iterator[str]:
     yield from failure_lines(failed_rows, "clip_id")
     if failed_rows:
         ledger_folder = layer_ledger_path(root, layer, 0).parent
-        yield f"to try these samples again, delete their fragments in {ledger_folder} and run the same command again"
+        yield (
+            f"to retry these samples, delete the part files that list them in {ledger_folder} and run the same "
+            "command again"
+        )
 
 
 def _describe_unreadable(path: Path, error: Exception) -> str:

@@ -166,7 +166,7 @@ def _list_layer_files(plan: LayerPlan, known_files: Mapping[int, LayerFile]) -> 
             files.append(known_files.get(part) or read_layer_file(plan.dataset, part, layer))
             tar = tar_path(plan.dataset, part, layer)
             if size_by_name.get(tar.name) != files[-1].bytes:
-                raise DamageError(f"{tar} is missing or cut short")
+                raise DamageError(f"{tar} is missing or truncated")
         except DamageError as error:
             fragment = layer_ledger_path(plan.dataset, layer, part)
             raise UserError(f"{error}; delete {fragment} and run the same command again") from None

@@ -40,7 +40,7 @@ from faceloom.storage.location import location
 
 PlanT = TypeVar("PlanT", bound=LayerPlan)
 
-AGAIN = "delete the ledger fragment of its part and run the same command again"
+AGAIN = "delete the layer's part file for it (layers/NAME/part-NNNNN.parquet) and run the same command again"
 """The advice for retrying a sample that failed."""
 
 

@@ -434,7 +434,11 @@ def _read_volume_file(path: Path, columns: Sequence[str] | None) -> pa.Table | N
 @cache
 def _warn_of_damage(path: str, error: str) -> None:
     """Log a warning about an unreadable catalogue file, once for each path and error."""
-    logger.warning("%s cannot be read (%s), which only costs time; delete it, and run `build` again", path, error)
+    logger.warning(
+        "%s cannot be read (%s), so reading is slower, but no data is lost; delete it, and run `build` again",
+        path,
+        error,
+    )
 
 
 def _concat_volume(volume: _CatalogueVolume, tables: Sequence[pa.Table]) -> pa.Table:

@@ -138,7 +138,7 @@ def _check_volume(root: Path, name: str) -> Problem | None:
         with suppress(FileNotFoundError):  # A build may have just replaced it.
             _read_volume(root, name)
     except _DAMAGE_ERRORS as error:
-        return Problem(f"{CATALOGUE_FOLDER}/{name}", None, f"cannot be read ({error}); delete it: it only saves time")
+        return Problem(f"{CATALOGUE_FOLDER}/{name}", None, f"cannot be read ({error}); delete it: it is only a cache")
     return None
 
 

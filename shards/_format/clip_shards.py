@@ -79,13 +79,15 @@ def find_clip_shards(export: Path) -> ClipShardList | None:
         data = read_bytes(export / SHARDS_NAME)
     except (FileNotFoundError, NotADirectoryError):
         return None
-    return ClipShardList.from_bytes(data, export / SHARDS_NAME, "delete it, and run the export's command again")
+    return ClipShardList.from_bytes(data, export / SHARDS_NAME, "delete it, and run the export command again")
 
 
 def read_clip_shards(export: Path) -> ClipShardList:
     """Read the ``shards.json`` of a finished export. Raise :class:`UserError` if it is missing, damaged or incomplete."""
     if (shard_list := find_clip_shards(export)) is None:
-        raise UserError(f"{export} has no {SHARDS_NAME}; make or finish an export with --for webdataset")
+        raise UserError(f"{export} has no {SHARDS_NAME}; create or finish an export with --for webdataset")
     if not shard_list.complete:
-        raise UserError(f"the shards of {export} are unfinished; wait for the export's command, or run it again")
+        raise UserError(
+            f"the shards of {export} are unfinished; wait for the export command to finish, or run it again"
+        )
     return shard_list

@@ -91,7 +91,7 @@ def _check_index(file: str, index: LayerIndex, listed: LayerFile, record_name: s
     """
     index_header = (index.layer, index.schema_version, index.samples, index.tar_bytes, index.tar_sha256)
     if index_header != (listed.layer, SCHEMA_VERSION, listed.samples, listed.bytes, listed.sha256):
-        yield Problem(file, None, f"its metadata contradicts {record_name}")
+        yield Problem(file, None, f"its metadata does not match {record_name}")
     try:
         fields = stored_fields(listed.layer, {entry.field for entry in index.entries})
     except ValueError as error:
@@ -101,7 +101,7 @@ def _check_index(file: str, index: LayerIndex, listed: LayerFile, record_name: s
         yield Problem(
             file,
             None,
-            f"has {len(index.entries)} rows of {len(index.keys)} clips, but should have {listed.samples} samples",
+            f"has {len(index.entries)} rows for {len(index.keys)} samples, but should have {listed.samples} samples",
         )
         return
 
@@ -120,10 +120,10 @@ def _check_index(file: str, index: LayerIndex, listed: LayerFile, record_name: s
         actual = (entry.sample, entry.key, entry.field, entry.offset, entry.dtype)
         expected = (sample, index.keys[sample], field.name, offset, field.dtype)
         if actual != expected or not field.fits(entry.shape) or entry.nbytes < 0:
-            yield Problem(file, entry.member, "this row contradicts the schema or the rows before it")
+            yield Problem(file, entry.member, "this row is inconsistent with the schema or the rows before it")
             return
         if not CLIP_ID.fullmatch(entry.key):
-            yield Problem(file, entry.member, "the key is not a clip id")
+            yield Problem(file, entry.member, "the key is not a valid sample id")
             return
         offset += entry.nbytes + len(ustar.padding(entry.nbytes)) + ustar.BLOCK
     if offset - ustar.BLOCK + len(ustar.END) != listed.bytes:
@@ -152,7 +152,7 @@ def _check_tar_bytes(
             yield Problem(file, entry.member, message)
         if stream.tell() < entry.offset + entry.nbytes:
             yield Problem(
-                file, None, f"cut short: {size} of {listed.bytes} bytes; nothing after {entry.member} can be read"
+                file, None, f"truncated: {size} of {listed.bytes} bytes; nothing after {entry.member} can be read"
             )
             return
     if index:
@@ -178,7 +178,7 @@ def _describe_member_damage(entry: Entry, member: bytes) -> str | None:
     data = member[ustar.BLOCK : end]
     padding = member[end:]
     if len(header) < ustar.BLOCK or len(data) < entry.nbytes:
-        return f"cut short: {len(data)} of {entry.nbytes} bytes"
+        return f"truncated: {len(data)} of {entry.nbytes} bytes"
     if header != ustar.header(entry.member, entry.nbytes):
         return "its tar header is altered"
     if google_crc32c.value(data) != entry.crc32c:
@@ -190,5 +190,5 @@ def _describe_member_damage(entry: Entry, member: bytes) -> str | None:
     except ValueError as error:
         return str(error)
     if entry.field == "meta.json" and value["clip_id"] != entry.key:
-        return f"describes another clip, {value['clip_id']}"
+        return f"describes another sample, {value['clip_id']}"
     return None

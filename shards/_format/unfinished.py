@@ -131,8 +131,9 @@ def warn_of_missing_steps(dataset: Path | str, checksum: str) -> None:
         is_missing = data == b"" or ("://" not in str(dataset) and was_left_unfinished(Path(dataset)))
     if is_missing:
         logger.warning(
-            "%s: its build has not taken its last steps, so copies and people who were not chosen may be among the samples, "
-            "and captions may be missing; let it finish, or run it again (see: faceloom status %s)",
+            "%s: the build has not finished its last steps, so the samples may include duplicates and people who "
+            "were not selected, and captions may be missing; wait for the build, or run it again (see: faceloom "
+            "status %s)",
             scrubbed(str(dataset)),
             scrubbed(quote_path(dataset)),
         )

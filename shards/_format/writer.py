@@ -119,7 +119,7 @@ def _iter_checked_samples(
         if layer.startswith(OWN_PREFIX):
             own_fields = tuple(_describe_own_field(field.name, arrays[field.name]) for field in fields)
             if sample and own_fields != fields:
-                raise ValueError(f"clip {key}: its arrays have other types or shapes than those of the first sample")
+                raise ValueError(f"sample {key}: its arrays have other types or shapes than those of the first sample")
             fields = own_fields
         members = [
             Member(
@@ -140,14 +140,14 @@ def _check_sample(
         seen_keys: The clip ids of the tar's earlier samples. ``key`` is added to it.
     """
     if not CLIP_ID.fullmatch(key):
-        raise ValueError(f"clip {key!r}: a clip id is 16 lower-case hexadecimal digits")
+        raise ValueError(f"sample {key!r}: an id must be 16 lower-case hexadecimal digits")
     if key in seen_keys:
-        raise ValueError(f"clip {key}: occurs twice in one shard")
+        raise ValueError(f"sample {key}: occurs twice in one shard")
     seen_keys.add(key)
     names = {field.name for field in fields}
     if names != set(values):
         raise ValueError(
-            f"clip {key}: missing fields: {sorted(names - set(values))}, fields not in its layer: "
+            f"sample {key}: missing fields: {sorted(names - set(values))}, fields not in its layer: "
             f"{sorted(set(values) - names)}"
         )
     arrays = {}
@@ -155,9 +155,9 @@ def _check_sample(
         try:
             value = decode_field(name, data)
         except ValueError as error:
-            raise ValueError(f"clip {key}: {error}") from None
+            raise ValueError(f"sample {key}: {error}") from None
         if isinstance(value, np.ndarray):
             arrays[name] = value
         if name == "meta.json" and value["clip_id"] != key:
-            raise ValueError(f"clip {key}: meta.json belongs to clip {value['clip_id']}")
+            raise ValueError(f"sample {key}: meta.json belongs to sample {value['clip_id']}")
     return arrays

@@ -50,10 +50,10 @@ class DamageLimit:
             for message in messages:
                 if message not in self._messages:
                     self._messages[message] = None
-                    logger.warning("damaged and replaced by another sample: %s", message)
+                    logger.warning("replaced a damaged sample with another one: %s", message)
         if self.replaced > math.ceil(self.max_share * max(self.served, FEW_SERVED)):
             raise DamageError(
-                f"{self.replaced} of {self.served} samples were damaged, more than the allowed share of "
-                f"{self.max_share:g}; `faceloom verify` lists all damage of a dataset or export. The first:\n"
+                f"{self.replaced} of {self.served} samples were damaged, more than the allowed fraction of "
+                f"{self.max_share:g}; `faceloom verify` lists all damage in a dataset or export. The first errors were:\n"
                 + "\n".join(f"  {message}" for message in list(self._messages)[:_MAX_QUOTED_MESSAGES])
             )

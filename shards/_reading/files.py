@@ -67,8 +67,7 @@ class DatasetFiles:
         if cache is None and "://" in self.root:
             raise UserError(
                 f"{root} is not on this machine; copy it with "
-                f"`faceloom shards repack {quote_path(root)} --out DIR`, or in Python give "
-                "the dataset a cache (a folder and a size)"
+                f"`faceloom shards repack {quote_path(root)} --out DIR`, or in Python pass cache=ShardCache(folder, size)"
             )
 
         # The output folder of `faceloom build` has its dataset in a subfolder.
@@ -106,8 +105,8 @@ class DatasetFiles:
         if "https" not in system.protocol or len(origin.fetch_bytes(system, path, start=0, end=1)) == 1:
             return True
         logger.warning(
-            "%s: the server sends only whole files, so every node fetches nearly every shard; give the cache room for "
-            "10,000 samples or 32 shards, or use a server that supports ranges, such as nginx",
+            "%s: the server does not support range requests, so every node downloads nearly every shard; make the "
+            "cache large enough for 10,000 samples or 32 shards, or use a server that supports them, such as nginx",
             scrubbed(self.root),
         )
         return False

@@ -52,7 +52,7 @@ def local_folder(url: str, wanted: Callable[[str], bool] = bool) -> Path:
     """
     names = _list_files(url, wanted)
     file_cache = shared_cache()
-    logger.log(NOTE, "reading %d files of %s, which are kept in %s", len(names), url, file_cache.folder)
+    logger.log(NOTE, "reading %d files of %s, which are cached in %s", len(names), url, file_cache.folder)
 
     # `file()` only picks an unused path in the scratch space. The folder below it keeps the name of the remote one.
     folder = _get_process_scratch().file() / PurePosixPath(url).name
@@ -88,7 +88,7 @@ def _list_files(url: str, is_wanted: Callable[[str], bool]) -> list[str]:
     paths = transfers.current().run(f"listing {url}", lambda: system.find(root))
     names = [name for path in paths if is_wanted(name := path.removeprefix(root).strip("/"))]
     if any(".." in Path(name).parts for name in names):  # A web server may list any path.
-        raise UserError(f"{url} lists files outside of it; use another server")
+        raise UserError(f"{url} lists files outside that folder; use another server")
     if not names:
         raise UserError(f"there are no files at {url}; check the URL")
     return names

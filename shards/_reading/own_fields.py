@@ -28,7 +28,7 @@ def resolve_own_field(root: str, name: str, has_layer: Callable[[str], bool]) ->
     if not has_layer(layer):
         # The name may just as well be a misspelt field of the schema.
         raise UserError(
-            f"{root} has no field {name!r}; give one of {', '.join(FIELDS)}, or add your own layer {layer_name} with: "
+            f"{root} has no field {name!r}; pass one of {', '.join(FIELDS)}, or add your own layer {layer_name} with: "
             f"faceloom add {quote_path(root)} FILE.py:CLASS"
         )
     _, records, _ = load_records(root, [layer])

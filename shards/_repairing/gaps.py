@@ -62,7 +62,7 @@ def find_gaps(root: Path, record: DatasetRecord, new: LayerFile) -> _RewrittenPa
         old_keys = list(old_index.keys) if member_sets[0] <= member_sets[1] else []
     except DamageError:
         with suppress(UserError, DamageError):
-            (new_fragment,) = read_ledger_files([ledger_path(root / NEXT_FOLDER, part)], None, "repair it again")
+            (new_fragment,) = read_ledger_files([ledger_path(root / NEXT_FOLDER, part)], None, "run the repair again")
             old_windows = _list_windows(read_fragment(root, record, part))
             old_keys = (
                 [clip_id for clip_id, *_ in old_windows] if set(_list_windows(new_fragment)) <= set(old_windows) else []

@@ -88,7 +88,7 @@ def choose_samples(
     # order.
     rows = np.concatenate([np.flatnonzero(before), candidates])
     if not len(rows):
-        raise UserError("the dataset has no kept clips")
+        raise UserError("the dataset has no samples")
     num_chosen_before = int(np.count_nonzero(before))
     candidate_traits = traits.take(rows)
     if not num_chosen_before:

@@ -73,13 +73,13 @@ def format_composition(composition: Mapping[str, Any]) -> Iterator[str]:
         if num_others := shares["others"]["distinct"]:
             yield line(shares["others"], pluralize(num_others, "other", grouped=True))
     percent_by_evidence = {value["name"]: 100 * value["share"] for value in composition["known"]}
-    named_text = f"the person is named for {percent_by_evidence.get(PERSON_NAMED, 0):.1f} % of the time"
+    named_text = f"the person has a name for {percent_by_evidence.get(PERSON_NAMED, 0):.1f} % of the time"
     named_text += (
-        f", and known by the face alone for {percent_by_evidence[PERSON_RECOGNISED]:.1f} %"
+        f", and is identified only by face for {percent_by_evidence[PERSON_RECOGNISED]:.1f} %"
         if PERSON_RECOGNISED in percent_by_evidence
         else ""
     )
-    tracks_text = pluralize(composition["tracks"], "track", grouped=True)
+    tracks_text = pluralize(composition["tracks"], "face track", grouped=True)
     yield f"{named_text}; the samples come from {tracks_text}, each of one person"
 
 
@@ -104,7 +104,7 @@ def describe_selection(
             traits.seconds[taken].sum() + traits.seconds[is_left_over].min() if is_duration else taken.sum() + 1
         )
         if amount_with_one_more <= selection.take.value:
-            lines.append(f"note: the caps allow less than --take {selection.take}")
+            lines.append(f"note: the limits per person or per source video allow less than --take {selection.take}")
 
     # The notes say which people or languages are unknown, which does not matter for a cap per source alone.
     if selection.take or selection.max_per_person:

@@ -154,8 +154,8 @@ def describe_leaks(
     if other_names[0] != other_keys[0]:
         condition = f"dataset = '{other_datasets[0].replace(*_QUOTE_ESCAPE)}' AND {condition}"
     return (
-        f"the condition takes {pluralize(len(pairs), 'copy', 'copies', grouped=True)} of what it leaves out: {examples}"
-        f"{'; …' * (len(pairs) > _MAX_EXAMPLES)}; to keep videos out with their copies, name them in {FUNCTION}, as in: "
+        f"the condition selects {pluralize(len(pairs), 'duplicate', grouped=True)} of footage that it excludes: {examples}"
+        f"{'; …' * (len(pairs) > _MAX_EXAMPLES)}; to exclude videos together with their duplicates, use {FUNCTION}, as in: "
         f"NOT {FUNCTION}({condition})"
     )
 

@@ -78,4 +78,7 @@ def format_people_hint(table: SampleTable, sql: str) -> str:
     """Return a line to append to an SQL error if the query mentions people before they were identified, or else ``""``."""
     if has_people(table.root) or not mentions_columns(sql, ["people", *people.COLUMNS]):
         return ""
-    return f"\npeople, person and person_name exist once the people are known; run: faceloom people {quote_path(table.root)}"
+    return (
+        "\nthe view people and the columns person and person_name exist only after the people have been identified; "
+        f"run: faceloom people {quote_path(table.root)}"
+    )

@@ -58,6 +58,6 @@ def open_scratch_database() -> Iterator[ScratchDatabase]:
                 yield ScratchDatabase(connection)
         except (duckdb.IOException, duckdb.OutOfMemoryException, duckdb.TransactionException) as error:
             raise UserError(
-                f"cannot hold intermediate results in {folder} ({str(error).splitlines()[0]}); "
+                f"cannot store intermediate results in {folder} ({str(error).splitlines()[0]}); "
                 "free some space, or set TMPDIR to another folder"
             ) from None

@@ -65,7 +65,9 @@ class SampleQuota(Record):
         """Raise :class:`UserError` if a time limit is shorter than one sample of the given duration."""
         for option, amount in self.limits.items():
             if amount.unit == "s" and amount.value < round(seconds, 6):
-                raise UserError(f"{option} {amount} is less than one sample, which lasts {seconds:.4g} s; allow more")
+                raise UserError(
+                    f"{option} {amount} is less than one sample, which lasts {seconds:.4g} s; pass a larger amount"
+                )
 
 
 def parse_sample_quota(
@@ -80,7 +82,7 @@ def parse_sample_quota(
         UserError: If a value is invalid, or if a seed is passed without a limit.
     """
     if seed is not None and (not isinstance(seed, int) or isinstance(seed, bool) or seed < 0):
-        raise UserError(f"--seed {seed}: give a whole number, 0 or more")
+        raise UserError(f"--seed {seed}: pass a whole number, 0 or more")
     selection = SampleQuota(
         max_per_person=_parse_amount("--max-per-person", max_per_person),
         max_per_source=_parse_amount("--max-per-source", max_per_source),
@@ -88,7 +90,7 @@ def parse_sample_quota(
         seed=seed or 0,
     )
     if seed is not None and not selection.limits:
-        raise UserError("--seed has no effect without --take, --max-per-person or --max-per-source; leave it out")
+        raise UserError("--seed has no effect without --take, --max-per-person or --max-per-source; remove it")
     return selection if selection.limits else None
 
 
@@ -100,10 +102,10 @@ def _parse_amount(option: str, text: str | None) -> QuotaAmount | None:
         return None
     match = _AMOUNT_PATTERN.fullmatch(str(text).strip().lower())
     if match is None or match[2] not in (*_SECONDS_PER_UNIT, *_SAMPLE_UNITS):
-        raise UserError(f"{option} {text}: give a positive number with a unit, such as 90s, 10min, 1.5h or 200samples")
+        raise UserError(f"{option} {text}: pass a positive number with a unit, such as 90s, 10min, 1.5h or 200samples")
     value = float(match[1]) if match[2] in _SAMPLE_UNITS else round(float(match[1]) * _SECONDS_PER_UNIT[match[2]], 6)
     if not value:
-        raise UserError(f"{option} {text} would select nothing; for no limit, leave the option out")
+        raise UserError(f"{option} {text} would select nothing; for no limit, omit the option")
     if match[2] in _SAMPLE_UNITS and not value.is_integer():
-        raise UserError(f"{option} {text}: give a whole number of samples")
+        raise UserError(f"{option} {text}: pass a whole number of samples")
     return QuotaAmount(value=value, unit="samples" if match[2] in _SAMPLE_UNITS else "s")

@@ -196,7 +196,7 @@ def mask_matching_samples(
     # The scope ``not_dropped`` does not restrict the result. It only says for which samples to warn about copies.
     is_match = traits.mask_clips(select_ids(table, where, "not_dropped")) if len(traits) else np.zeros(0, bool)
     if not (is_match.any() or may_be_none):
-        raise UserError(f"no kept clip meets: {where}")
+        raise UserError(f"no sample satisfies the condition: {where}")
     return is_match
 
 
@@ -294,12 +294,12 @@ def describe_unnamed_people(root: Path) -> str:
     """Return the note for samples whose person is known only by their source, with the command that may improve this."""
     if has_people(root):
         return (
-            "some samples have no person, and those of a source count as one; "
-            f"if footage was added since people were looked for, run: faceloom people {quote_path(root)}"
+            "some samples have no identified person, so they count as one person per source video; "
+            f"if you added footage after the people were identified, run: faceloom people {quote_path(root)}"
         )
     return (
-        "the unnamed people of a source count as one person, and as another one in each other source; "
-        f"to match them across sources, run: faceloom copies {quote_path(root)}"
+        "unnamed people count as one person per source video; "
+        f"to match them across videos, run: faceloom copies {quote_path(root)}"
     )
 
 

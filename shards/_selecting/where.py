@@ -42,9 +42,9 @@ def select_ids(table: SampleTable, where: str, scope: Scope = "training") -> pa.
         if (relation_rows := table.sources.relations) is None:
             for name in relations.COLUMNS:
                 if mentions_columns(where, [name]) and not (name == "copy_of" and has_file(table.root, COPIES_NAME)):
-                    logger.warning("%s is null until copies are looked for; %s", name, remedy)
+                    logger.warning("%s is null until duplicates have been detected; %s", name, remedy)
         elif get_base_checksum(relation_rows) != table.record.checksum:
-            raise UserError(f"{table.root} has changed since copies were looked for; {remedy}")
+            raise UserError(f"{table.root} has changed since duplicates were last detected; {remedy}")
 
     # Identifying columns, such as ids and paths, can name particular footage. ``with_copies(CONDITION)`` also matches
     # the copies of what meets the condition, and is rewritten as a subquery.

@@ -225,8 +225,8 @@ def read_record(root: Path, part: int, ledger: str | None = None) -> AnalysisRec
         )
     if record.ledger != (ledger or _sha256(_read_file(ledger_path(root, part), part))):
         raise AnalysisError(
-            f"{path} was written for another ledger than {ledger_path(root, part)}: it belongs to another dataset or "
-            f"block, or an older Faceloom has taken clips down; {remedy}"
+            f"{path} does not match the ledger file {ledger_path(root, part)}: it belongs to another dataset or "
+            f"block, or an older version of Faceloom ran a takedown; {remedy}"
         )
     return record
 

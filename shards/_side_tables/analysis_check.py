@@ -73,9 +73,9 @@ def _iter_faults(root: Path, dataset: DatasetRecord, resume: str) -> Iterator[tu
                 yield path, f"left by an interrupted write; {resume}, or delete it"
             elif (block := parse_analysis_part(path)) is None:
                 if path not in folders or path.is_file():
-                    yield path, "unexpected file: not part of the analysis; move it away"
+                    yield path, "unexpected file: not part of the analysis; move it elsewhere"
             elif block not in committed_parts:
-                yield path, f"no ledger fragment commits block {block}; {resume}, or delete it"
+                yield path, f"block {block} was never completed (it has no ledger fragment); {resume}, or delete it"
             elif (
                 folder != folders[0]
                 and (tables := tables_by_part.get(block, set())) is not None

@@ -31,8 +31,8 @@ PROGRESS_FOLDER = "captions-in-progress"
 CAPTIONS_REPAIR = "captions"
 """The subcommand that makes lost captions again."""
 CAPTIONS_ADVICE = (
-    "get a build's own captions back with `verify --forget captions` and the same `build`; for others, add your --table or "
-    "--model when you "
+    "regenerate a build's own captions with `verify --forget captions` and the same `build` command; for other "
+    "captions, pass your --table or --model again when you "
 )
 """The text that precedes that subcommand in the error message about lost captions."""
 SCHEMA = pa.schema(

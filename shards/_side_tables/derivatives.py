@@ -107,7 +107,10 @@ def register_derivative(root: Path, derivative: Derivative, *, replaces: bool = 
             return
         reason = getattr(error, "strerror", None) or error
         logger.warning(
-            "%s cannot record %s (%s), so a takedown finds it only if you name it", root, derivative.path, reason
+            "%s cannot record %s (%s), so a takedown will find it only if you pass its path",
+            root,
+            derivative.path,
+            reason,
         )
 
 

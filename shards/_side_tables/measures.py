@@ -240,11 +240,14 @@ class MeasureRecord(SealedRecord):
             return f"{name} is unfinished; {resume_advice}"
         if self.is_outdated_table(base):
             advice = f"run: {format_join_command(root, self.name)}" if root else replace_advice
-            return f"{name} was joined before clips were added or processed again, so it may miss some; {advice}"
+            return (
+                f"{name} was joined before videos were added or processed again, so some samples may have no values; "
+                f"{advice}"
+            )
         if not self.matches_dataset(base):
             return f"{name} was measured before the dataset was curated again; {replace_advice}"
         if len(self.parts) < base.manifest.blocks:
-            return f"{name} lacks the samples that were added to the dataset since; {resume_advice}"
+            return f"{name} has no values for the samples that were added to the dataset later; {resume_advice}"
         return None
 
 
@@ -264,7 +267,7 @@ def find_measure(root: Path, name: str) -> MeasureRecord | None:
     remedy = _format_restart_advice(folder)
     record = MeasureRecord.from_bytes(read_bytes(path), path, remedy)
     if record.name != name:
-        raise UserError(f"{path} is the record of {record.name!r}; give the folder that name again, or {remedy}")
+        raise UserError(f"{path} is the record of {record.name!r}; rename the folder back to that name, or {remedy}")
     return record
 
 
@@ -404,7 +407,7 @@ def _read_file(root: Path, record: MeasureRecord, part: int) -> pa.Table:
         with pq.ParquetFile(pa.BufferReader(data), page_checksum_verification=True) as file:
             table = file.read(use_threads=False)
         if not table.schema.equals(schema := record.file_schema) or table.schema.metadata != schema.metadata:
-            raise ValueError(f"it was not made as {RECORD_NAME} says")
+            raise ValueError(f"its schema does not match {RECORD_NAME}")
     except (pa.ArrowException, OSError, ValueError) as error:
         raise UserError(f"{path} cannot be read ({error}); {_format_restart_advice(path.parent)}") from None
     return table
@@ -557,7 +560,7 @@ def _describe_part_fault(root: Path, record: MeasureRecord, part: int) -> str | 
     if unknown_ids := clip_ids.difference(ledger["clip_id"].to_pylist()):
         return f"has {min(unknown_ids)}, which is not in this part of the ledger; {remedy}"
     if record.declaration is not None and (missing_ids := set(kept_ids) - clip_ids):
-        return f"lacks the sample {min(missing_ids)}; {remedy}"
+        return f"is missing the sample {min(missing_ids)}; {remedy}"
     return None
 
 

@@ -14,7 +14,7 @@ from faceloom.shards._format.inventory import add_to_inventory, read_dataset_fil
 from faceloom.shards._format.record import SealedRecord
 
 PROMPTS_NAME = "prompts.json"
-PROMPTS_ADVICE = "give `build` its --caption, --trigger and --captioner again, or "
+PROMPTS_ADVICE = "run `build` again with the same --caption, --trigger and --captioner, or "
 """The advice in the error message about a lost ``prompts.json``."""
 
 
@@ -46,7 +46,9 @@ def read_prompts(root: Path) -> PromptsRecord | None:
             return None
     except OSError as error:
         raise UserError(f"cannot read {path}: {error.strerror or error}; fix its permissions") from None
-    return PromptsRecord.from_bytes(data, path, "delete it, and give `build` its --caption, --trigger and --captioner")
+    return PromptsRecord.from_bytes(
+        data, path, "delete it, and run `build` again with the same --caption, --trigger and --captioner"
+    )
 
 
 def write_prompts(root: Path, record: PromptsRecord) -> None:

@@ -301,7 +301,7 @@ def _iter_clip_names(clip: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
 def read_receipts(root: Path) -> list[Receipt]:
     """Read the receipts of a dataset, oldest first. Raise :class:`UserError` if one is lost or damaged."""
     folder = root / RECEIPTS_FOLDER
-    remedy = "restore it from a backup: without it, what was taken down could come back"
+    remedy = "restore it from a backup: without it, footage that was taken down could be added again"
 
     # Start from the inventory, so that a missing receipt raises an error, and add any that it does not list yet. Their
     # names begin with the time.
@@ -325,7 +325,7 @@ def refuse_put_back(root: Path, rows: pa.Table) -> None:
     """
     if kept_out(root).rows(rows).any():
         raise UserError(
-            f"{root} has clips that were taken down; remove them first: faceloom takedown {quote_path(root)}"
+            f"{root} contains footage that was taken down; remove it first: faceloom takedown {quote_path(root)}"
         )
 
 
@@ -340,7 +340,7 @@ def refuse_lanes_put_back(root: Path) -> None:
         taken_down.among("lane", make_lane_keys(lanes)).any() for lanes in lane_batches
     ):
         raise UserError(
-            f"{root} has faces that were taken down; remove them first: faceloom takedown {quote_path(root)}"
+            f"{root} contains faces that were taken down; remove them first: faceloom takedown {quote_path(root)}"
         )
 
 
@@ -354,4 +354,4 @@ def write_receipt(root: Path, receipt: Receipt) -> None:
 def told_of(roots: Iterable[Path]) -> list[str]:
     """Return a phrase with the date of the latest takedown, for each of the datasets that has had one."""
     last_receipts = {root: receipts[-1] for root in roots if (receipts := read_receipts(root))}
-    return [f"clips were taken down from {root} on {receipt.when[:10]}" for root, receipt in last_receipts.items()]
+    return [f"footage was taken down from {root} on {receipt.when[:10]}" for root, receipt in last_receipts.items()]

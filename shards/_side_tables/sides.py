@@ -41,7 +41,8 @@ def read_split_sides(root: Path) -> pa.Table:
         return pq.read_table(source, columns=SCHEMA.names, page_checksum_verification=True)
     except (pa.ArrowException, OSError) as error:
         raise UserError(
-            f"{root / SIDES_NAME} cannot be read ({error}); restore it, or delete it and put the next split beside the last"
+            f"{root / SIDES_NAME} cannot be read ({error}); restore it, or delete it and write the next split into "
+            "the same parent folder as the last one"
         ) from None
 
 

@@ -122,7 +122,7 @@ def _explain_read_errors(path: Path) -> Iterator[None]:
         yield
     except (pa.ArrowException, OSError) as error:
         raise UserError(
-            f"{path} cannot be read ({error}); delete it to continue without the copies of its clips"
+            f"{path} cannot be read ({error}); delete it to continue without detecting duplicates of its videos"
         ) from None
 
 

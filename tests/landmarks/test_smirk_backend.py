@@ -222,7 +222,7 @@ def test_without_the_users_files_all_that_are_missing_are_listed(tmp_path, monke
     with pytest.raises(UserError) as caught:
         load_smirk_backend("landmarks.backend")
     message = str(caught.value)
-    assert message.startswith("landmarks.backend asks for")
+    assert message.startswith("landmarks.backend needs")
     for name in ("flame", "smirk-left-eyelid"):
         assert str(tmp_path / models.user_files()[name].file) in message
     assert "smirk-right-eyelid" not in message

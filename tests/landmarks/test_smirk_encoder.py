@@ -155,7 +155,7 @@ def test_a_checkpoint_that_does_not_fit_is_refused_by_name(tmp_path, weights, sp
     stored = dict(weights)
     spoil(stored)
     torch.save(stored, tmp_path / "other.pt")
-    with pytest.raises(UserError, match=r"other\.pt does not hold SMIRK's encoder"):
+    with pytest.raises(UserError, match=r"other\.pt .* SMIRK's encoder"):
         SmirkEncoder(tmp_path / "other.pt")
 
 
@@ -227,6 +227,6 @@ def test_loading_gives_encoder_backend_and_the_fingerprint_of_their_files(tmp_pa
 def test_without_any_file_one_error_lists_all_five(tmp_path, monkeypatch):
     monkeypatch.setenv("FACELOOM_MODELS", str(tmp_path))
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
-    with pytest.raises(UserError, match=r"landmarks\.backend asks for files") as caught:
+    with pytest.raises(UserError, match=r"landmarks\.backend needs files") as caught:
         load_smirk("landmarks.backend")
     assert str(caught.value).count(f"put at   {tmp_path}") == 5

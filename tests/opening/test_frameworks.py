@@ -145,7 +145,7 @@ def test_mistakes_name_their_fix(folder, monkeypatch):
     with pytest.raises(KeyError, match="add_dist_sampler=False"):
         next(iter(DataLoader(clips, None, collate_fn=default_collate)))  # as prepare_data_loader makes it
     monkeypatch.setenv("SLURM_STEP_NUM_TASKS", "8")
-    with pytest.warns(UserWarning, match="give rank= and world="):
+    with pytest.warns(UserWarning, match="rank= and world="):
         list(clips.sampler(1))
 
     def fail(*_, **__):

@@ -106,7 +106,7 @@ def test_weights_hold_across_shapes_and_each_dataset_is_read_evenly(exports):
         assert max(wide := [counts[0, key] for key in "abcdefg"]) - min(wide) <= 1
     early, state = load(mix, 5, ["landmarks"])
     assert keys(early + load(mix, 5, ["landmarks"], state=state)[0]) == keys(batches[:10])
-    with pytest.warns(UserWarning, match="weights count only with"):
+    with pytest.warns(UserWarning, match="weights are ignored"):
         next(iter(DataLoader(mix.torch("landmarks"))))
 
 
@@ -156,10 +156,10 @@ def test_a_filter_may_empty_a_dataset_unless_it_has_a_weight(both, caplog):
     mix, where = faceloom.open(both), "person = 'eve'"
     batches, state = load(mix, 1, where=where)
     assert pair(batches) == pair(load(mix, 1, state=state)[0]) == [(1, "eve")] * 2
-    assert "goes on without it" in caplog.text
+    assert "continues without it" in caplog.text
     with pytest.raises(UserError, match=r"show/dataset has no samples.*its weight"):
         faceloom.open(both, [1, 1]).torch("person", where=where)
-    with pytest.raises(UserError, match=r"none meets.*none meets"):
+    with pytest.raises(UserError, match=r"none satisfies.*none satisfies"):
         mix.torch("person", where="false")
 
 
@@ -169,10 +169,10 @@ def test_a_state_of_another_run_is_refused(both, exports):
     assert single == load(faceloom.open(both[0]), 1)[1]
     load(faceloom.open(both, [0.25, 0.75]), 1, state=state)
     for other in (faceloom.open(both), faceloom.open(both, [3, 1]), faceloom.open(both[::-1], [3, 1]), alone):
-        with pytest.raises(UserError, match="another mix"):
+        with pytest.raises(UserError, match="different mix"):
             load(other, 1, state=state)
     for other, given in ((mix, single), (faceloom.open([*both, exports[0]]), state)):
-        with pytest.raises(UserError, match="the state is of a run on"):
+        with pytest.raises(UserError, match="belongs to a run on"):
             load(other, 1, state=given)
 
 
@@ -187,14 +187,14 @@ def test_mistakes_name_their_cause(both, exports, tmp_path):
     for message, call in (
         ("raise its weight", lambda: faceloom.open(both, [1, 1e-6])),
         ("is empty", lambda: faceloom.open([])),
-        ("no path or URL", lambda: faceloom.open(dict.fromkeys(both, 1))),
-        ("no path or URL", lambda: faceloom.open([(root, 1) for root in both])),
+        ("not a path or URL", lambda: faceloom.open(dict.fromkeys(both, 1))),
+        ("not a path or URL", lambda: faceloom.open([(root, 1) for root in both])),
         ("the same dataset", lambda: faceloom.open([both[0], both[0].parent])),
         ("the same dataset", lambda: faceloom.open([exports[0], shutil.copytree(exports[0], tmp_path / "copy")])),
         ("codec_fingerprint", lambda: mix.torch("latents/video_moments.safetensors")),
         ("all has the fields", lambda: packed.torch("pose.npy")),
         ("show/dataset: .*nothing", lambda: mix.samples(where="nothing > 1")),
-        ("takes no weights", faceloom.open(both, [1, 2]).webdataset),
+        ("not support weights", faceloom.open(both, [1, 2]).webdataset),
         (r"use torch\(\)", packed.webdataset),
         ("each of its", lambda: mix.sql("SELECT 1")),
         ("each of its", lambda: mix.search("a hat")),

@@ -75,7 +75,7 @@ def test_all_readers_of_a_real_build_agree(talks, run, load):  # noqa: F811
     done(run("export-clips", talks, "--for", "musubi", "--out", "clips"))
     assert {path.stem: path.read_text() for path in Path("clips/videos").glob("*.txt")} == {clip: "zxq, 他 talks"}
     assert trained_on(talks / "dataset") == [clip]
-    with pytest.raises(UserError, match=r"loose files for musubi.* --for webdataset"):
+    with pytest.raises(UserError, match=r"separate files for musubi.* --for webdataset"):
         faceloom.open("clips")
     done(run("export-clips", talks, "--for", "webdataset", "--frames", "9", "--out", "talks/packed"))
 
@@ -104,11 +104,11 @@ def test_all_readers_of_a_real_build_agree(talks, run, load):  # noqa: F811
 
 
 def test_released_commands_keep_their_scope_and_say_what_training_gets(talks, run):
-    others = "1 of people who were not chosen, 1 with a better copy)"
+    others = "1 of people who were not selected, 1 with a better duplicate)"
     for command in (["status"], ["shards", "stats"], ["encode", "--plan", "--set", "codec.codec=pixels"]):
-        assert f"training gets 1 of 4 samples (1 dropped in review, {others}" in done(run(*command, talks))
+        assert f"training uses 1 of 4 samples (1 dropped in review, {others}" in done(run(*command, talks))
     for command in (["composition"], ["repack", "--out", "new"]):
-        assert f"training gets 1 of 3 samples ({others}" in done(run("shards", *command, talks))
+        assert f"training uses 1 of 3 samples ({others}" in done(run("shards", *command, talks))
     assert pick([json.loads(run("status", talks, "--json")[1])], "samples", "training_samples") == [(4, 1)]
 
 

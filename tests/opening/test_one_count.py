@@ -67,7 +67,7 @@ def test_all_five_agree_on_what_training_gets(dataset, tmp_path, run, monkeypatc
         " ".join(count_yield(request, ExportSummary(len(exported), [])).drops),
         request.audit.read_text("utf-8"),
     ):
-        assert f"training gets {len(training)} of {len(ids(*VIDEOS.values()))} samples" in text.lower()
+        assert f" {len(training)} of {len(ids(*VIDEOS.values()))} samples" in text.lower()
         assert f"get {len(training)} samples, but the export has {len(exported)};" in text
 
     state = ReviewState(dataset, request.export)

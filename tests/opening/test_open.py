@@ -112,10 +112,12 @@ def test_decisions_that_were_cut_short_stop_readers_and_reviewers(show, run, cap
     whole = file.read_bytes()
     file.write_bytes(whole.splitlines(keepends=True)[0])  # a user's edit
     assert opened.count() == 11
-    assert caplog.text.count("has 1 of the 2 decisions that were saved; unless you deleted") == 1
+    assert caplog.text.count("has only 1 of the 2 decisions that were saved; unless you deleted") == 1
     file.write_bytes(whole[:-20])
     for use in (opened.samples, lambda: decide(show, "keep", "panel.mp4")):
-        with pytest.raises(UserError, match=r"cut short: it has \d of the 2 decisions .* --forget decisions.jsonl"):
+        with pytest.raises(
+            UserError, match=r"truncated: it has only \d of the 2 decisions .* --forget decisions.jsonl"
+        ):
             use()
     assert run("verify", show)[0] == 1
     assert run("verify", show, "--forget", "decisions.jsonl")[0] == 0
@@ -179,7 +181,7 @@ def test_a_stream_joins_layers_and_notices_damage(show):
     assert np.array_equal(samples[0].decode()[field], latent_values(rest[0], "latents")[Path(field).name])
     tar = filled_tars(show)[0]
     tar.write_bytes(tar.read_bytes()[: tar.stat().st_size // 2])
-    with pytest.raises(DamageError, match="damaged or cut short"):
+    with pytest.raises(DamageError, match="damaged or truncated"):
         list(opened.webdataset())
 
 
@@ -248,12 +250,12 @@ def test_a_notebook_shows_counts_and_a_video_and_keeps_text_as_text(show):
     ("call", "message"),
     [
         (lambda opened: opened.samples(["captoin"]), "no column 'captoin'; did you mean caption"),
-        (lambda opened: opened.samples(scope="train"), "give one of stored, not_dropped, training"),
+        (lambda opened: opened.samples(scope="train"), "one of stored, not_dropped, training"),
         (lambda opened: opened.samples(where="nothing = 1"), "nothing"),
         (lambda opened: opened.sample("0" * 16), "has no sample"),
         (lambda opened: opened.webdataset(["face_tokens.npy"]), "has no field 'face_tokens.npy'"),
-        (lambda opened: opened.webdataset(where="false"), "none meets: false"),
-        (lambda opened: opened.webdataset(rank=1), "give both"),
+        (lambda opened: opened.webdataset(where="false"), "condition: false"),
+        (lambda opened: opened.webdataset(rank=1), "pass both"),
         (lambda opened: faceloom.open(opened.path / "shards"), "no readable dataset"),
     ],
 )

@@ -140,7 +140,7 @@ def test_a_moved_export_gives_what_its_tars_hold(made, tmp_path):
     for message, options in {
         "with --control landmarks": {"fields": "control"},
         "did you mean video": {"fields": "videos"},
-        "none meets": {"where": "width > 96"},
+        "none satisfies": {"where": "width > 96"},
         "has the columns": {"where": "yaw_p95_deg < 9"},
         "open its build": {"scope": "stored"},
     }.items():
@@ -254,7 +254,7 @@ def test_a_loader_of_several_shapes_is_fair_and_resumes_on_other_ranks(export):
     assert Counter("".join(whole)) == dict.fromkeys(SHAPES, 4)
     halves = [load(export, 17, state=state, rank=rank, world=2)[0] for rank in range(2)]
     assert begun + list(map(str.__add__, *halves)) == whole
-    with pytest.raises(UserError, match="only with the global_batch"):
+    with pytest.raises(UserError, match="original global_batch"):
         faceloom.open(export).loader(["video"], 4, state=state)
 
 

@@ -78,7 +78,7 @@ def copy(source, target):
 
 
 def of_another_dataset(root):
-    write_analysis(root, 1, [tables_of(BLOCKS[0][0].clip.clip_id)], b"another ledger")
+    write_analysis(root, 1, [tables_of(BLOCKS[0][0].clip.clip_id)], b"does not match the ledger")
 
 
 ANNAS = "analysis/census/part-00000.parquet"
@@ -89,9 +89,9 @@ DAMAGE = {
     "missing table": (lambda root: (root / CENSUS).unlink(), [CENSUS], "is missing"),
     "flipped record": (lambda root: flip(root / RECORD), [RECORD], "part-00001.json"),
     "missing record": (lambda root: (root / RECORD).unlink(), [CENSUS, TRACKS], "no record"),
-    "another block's record": (copy("analysis/part-00000.json", RECORD), [RECORD], "another ledger"),
+    "another block's record": (copy("analysis/part-00000.json", RECORD), [RECORD], "does not match the ledger"),
     "another block's table": (copy(ANNAS, name := "analysis/census/part-00003.parquet"), [name], "sha256 differs"),
-    "another dataset's": (of_another_dataset, [RECORD], "another ledger"),
+    "another dataset's": (of_another_dataset, [RECORD], "does not match the ledger"),
     "unlisted table": (copy(ANNAS, name := "analysis/faces/part-00003.parquet"), [name], "no record"),
     "uncommitted": (copy(ANNAS, name := "analysis/census/part-00004.parquet"), [name], "no ledger fragment"),
     "temporary": (copy(ANNAS, TEMPORARY), [TEMPORARY], "interrupted write"),

@@ -113,7 +113,7 @@ def test_shares_and_caps_count_by_name_or_else_by_id_and_an_own_name_wins(panel,
         "unnamed, in set/late.mp4": 1,
     }
     text = run("shards", "composition", panel)[1]
-    assert "named for 55.6 % of the time, and known by the face alone for 33.3 %" in text
+    assert "name for 55.6 % of the time, and is identified only by face for 33.3 %" in text
     assert "uncertain" not in text
     assert "run: faceloom people" in text
     repack(panel, tmp_path / "even", 9, max_per_person="1sample")

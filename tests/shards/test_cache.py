@@ -125,7 +125,7 @@ def test_a_full_disk_is_not_taken_for_damage(origin: Origin, tmp_path: Path, mon
 
     monkeypatch.setattr(os, "posix_fallocate", full)
     url, sha256 = origin.put("a.tar", b"abc")
-    with pytest.raises(UserError, match=r"no room for memory://origin/a\.tar: No space left on device"):
+    with pytest.raises(UserError, match=r"no space for memory://origin/a\.tar: No space left on device"):
         ShardCache(tmp_path / "cache", 1 << 20).open(url, sha256)
     assert not list((tmp_path / "cache").iterdir())
 

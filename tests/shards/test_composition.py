@@ -230,7 +230,7 @@ def test_what_was_taken_down_uses_up_nothing(small, tmp_path):
     take([small])
     made = repack(small, tmp_path / "new", 4, take="3samples", max_per_person="1sample")
     assert sorted(key[0] for key in read_ledger(tmp_path / "new")["source_key"].to_pylist()) == ["b", "c"]
-    assert "note: the caps allow less than --take 3samples" in made.notes
+    assert any(note.endswith("less than --take 3samples") for note in made.notes)
 
 
 @pytest.mark.parametrize(

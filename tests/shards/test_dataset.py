@@ -58,5 +58,5 @@ def test_anything_else_is_refused_by_path(tmp_path: Path, content: bytes) -> Non
 
 
 def test_a_folder_without_a_record_says_what_to_give(tmp_path: Path) -> None:
-    with pytest.raises(UserError, match="give the folder"):
+    with pytest.raises(UserError, match="pass the folder"):
         DatasetRecord.load(tmp_path)

@@ -14,7 +14,7 @@ from faceloom.shards._side_tables.worse_copies import read_copies
     [
         (read_copies, "copies.parquet", "run: faceloom copies"),
         (read_people, "people.parquet", "run: faceloom people"),
-        (read_stills, "stills.parquet", "give `build` its --stills again"),
+        (read_stills, "stills.parquet", "run `build` again with the same --stills"),
     ],
 )
 def test_an_absent_table_is_empty_and_a_lost_or_damaged_one_names_its_remedy(tmp_path, read, file, remedy):

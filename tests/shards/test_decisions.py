@@ -87,9 +87,9 @@ GOOD = said("caption", at(0, 4), text="café", time="2026-03-14T09:26:53+00:00",
     [
         (GOOD.decode().encode("cp1252"), "not in UTF-8; save the file as UTF-8"),
         (GOOD.replace(b'", "of"', b'" "of"').strip(), "Invalid JSON"),  # a slip, although it lacks its line break
-        (GOOD[:30] + b"\n", "it ends before its decision does"),
+        (GOOD[:30] + b"\n", "in the middle of a decision"),
         (GOOD.replace(b"caption", b"Drop"), "action: Input should be 'drop'"),
-        (GOOD.replace(b'"t0_s": 0.0', b'"t0_s": 5'), "t1_s lies before t0_s"),
+        (GOOD.replace(b'"t0_s": 0.0', b'"t0_s": 5'), "t1_s is before t0_s"),
         (GOOD.replace(b'"text"', b'"txt"'), "txt: Extra inputs"),
         (b'{"action": "undo"}', "undo needs undoes"),
     ],
@@ -207,8 +207,8 @@ def test_only_a_cut_that_was_made_frees_its_clip_of_a_drop():
         ('"t1_s": 4', '"t1_s": 0', "a later t1_s"),
         ('"t1_s": 4', '"t1_s": "0:04"', "t1_s: .*number"),
         ('"t0_s": 0, "t1_s": 4', '"sample": "x"', "needs t0_s"),
-        ('"of"', '"crop": [0, 0, 640, 480], "of"', "shares of the frame"),
-        ('"of"', '"crop": [0, 0, NaN, 1], "of"', "shares of the frame"),
+        ('"of"', '"crop": [0, 0, 640, 480], "of"', "fractions of the frame"),
+        ('"of"', '"crop": [0, 0, NaN, 1], "of"', "fractions of the frame"),
     ],
 )
 def test_a_bad_cut_is_named_with_its_line(tmp_path, old, new, fault):

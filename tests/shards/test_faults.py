@@ -85,7 +85,7 @@ def take_the_index_of_another_part(root: Path) -> None:
 MATRIX = [
     (flip_a_number, [4], "part-00002.base.tar: {4} is damaged: its crc32c differs"),
     (flip_in_the_npy_header, [4], "part-00002.base.tar: {4} is damaged: its crc32c differs"),
-    (truncate_the_tar, [5], "part-00002.base.tar: {5} is cut short: 10 of"),
+    (truncate_the_tar, [5], "part-00002.base.tar: {5} is truncated: 10 of"),
     (delete_the_tar, [4, 5], "part-00002.base.tar: missing"),
     (delete_the_index, [4, 5], "part-00002.base.parquet: missing"),
     (flip_in_the_index, [4, 5], "part-00002.base.parquet: not the index that the dataset lists"),
@@ -200,7 +200,7 @@ def test_too_much_damage_ends_the_run_with_the_names(root: Path) -> None:
             next(loader)
         with pytest.raises(DamageError) as error:
             next(loader)
-    assert f"1 of {first + 1} samples were damaged, more than the allowed share of 0" in str(error.value)
+    assert f"1 of {first + 1} samples were damaged, more than the allowed fraction of 0" in str(error.value)
     assert f"{tar_path(root, 2)}: missing" in str(error.value)
     assert "faceloom verify" in str(error.value)
 

@@ -77,7 +77,7 @@ def test_the_requests_of_a_batch_wait_together(dataset, s3, tmp_path):
     assert not together.broken
 
 
-@pytest.mark.parametrize("fault", ["crc32c differs", "cut short", "missing"])
+@pytest.mark.parametrize("fault", ["crc32c differs", "truncated", "missing"])
 def test_damage_at_the_origin_is_named_and_a_repair_is_seen(dataset, s3, cache, fault):
     url, place = s3.put_folder(dataset, "set"), {"Bucket": "footage", "Key": "set/shards/part-00000.base.tar"}
     whole, at = (
@@ -86,7 +86,7 @@ def test_damage_at_the_origin_is_named_and_a_repair_is_seen(dataset, s3, cache, 
     )
     s3.client().delete_object(**place)
     if fault != "missing":
-        s3.client().put_object(**place, Body=whole[:at] + (b"" if fault == "cut short" else b"?" + whole[at + 1 :]))
+        s3.client().put_object(**place, Body=whole[:at] + (b"" if fault == "truncated" else b"?" + whole[at + 1 :]))
     with pytest.raises(DamageError, match=rf"s3://footage/set/shards/part-00000\.base\.tar: .*{fault}"):
         ShardedDataset(url, FIELDS, cache=cache)[1]
     assert s3.count(TARS) <= 4
@@ -123,4 +123,4 @@ def test_a_web_server_without_ranges_sends_each_tar_once(dataset, cache, caplog)
         finally:
             server.shutdown()
     assert sum(line.startswith("GET") and ".tar" in line for line in sent) == 2
-    assert "sends only whole files" in caplog.text
+    assert "range requests" in caplog.text

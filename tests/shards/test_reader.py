@@ -88,7 +88,7 @@ def test_samples_that_a_layer_lacks_are_named_and_not_counted(layered: Path, cap
     other = "latents-other/reference_moments.safetensors"
     with caplog.at_level(logging.WARNING):
         samples = ShardedDataset(layered, ["pose.npy", other])
-    assert f"1 of 4 samples are left out: {KEYS[0]} (not in latents-other)" in caplog.text
+    assert f"1 of 4 samples are excluded: {KEYS[0]} (not in latents-other)" in caplog.text
     assert (len(samples), samples.shard_sizes, samples.excluded_count) == (3, (1, 2, 0), 1)
     assert list(samples.excluded()) == [(KEYS[0], "latents-other")]
     for sample in samples:
@@ -333,7 +333,7 @@ def test_a_tar_that_is_cut_short_is_found_where_it_matters(tmp_path: Path) -> No
     os.truncate(tar_path(root, 0), entry.offset + 100)
     samples = ShardedDataset(root, ["pose.npy"])
     assert samples[0]["__key__"] == KEYS[0]
-    with pytest.raises(DamageError, match=rf"{KEYS[1]}\.pose\.npy is cut short: 100 of {entry.nbytes} bytes"):
+    with pytest.raises(DamageError, match=rf"{KEYS[1]}\.pose\.npy is truncated: 100 of {entry.nbytes} bytes"):
         samples[1]
 
 
@@ -382,7 +382,7 @@ def test_a_record_that_was_changed_is_refused(tmp_path: Path) -> None:
 
 
 def test_a_remote_dataset_needs_a_cache() -> None:
-    with pytest.raises(UserError, match="give the dataset a cache"):
+    with pytest.raises(UserError, match="cache=ShardCache"):
         ShardedDataset("s3://bucket/dataset", ["pose.npy"])
 
 

@@ -112,7 +112,7 @@ def test_open_and_resumed_loaders_agree_on_any_number_of_ranks(root, dropped):
         assert not [key for key in NAMES if key in (root / "dataset.json").read_text()]
         remove(root, "c")
         for reading in (lambda: next(loader), lambda: load(root, state=state)):
-            with pytest.raises(UserError, match=r"all samples .* were taken down"):
+            with pytest.raises(UserError, match=r"all .* samples .* were taken down"):
                 reading()
 
 
@@ -177,7 +177,7 @@ def test_readers_without_write_access_go_on_while_the_files_are_moved(root, tmp_
     move = replacing.move_file
     monkeypatch.setattr(replacing, "move_file", Mock(side_effect=PermissionError))
     with faceloom.open(root).loader(FIELDS, 2, **options) as loader:
-        with pytest.raises(UserError, match="cannot be put in place"):
+        with pytest.raises(UserError, match="cannot be moved into place"):
             remove(root, "b")
         prepared = sorted(path for path in (root / "next").rglob("*") if path.is_file())
         for path in sorted(prepared, key=lambda path: path.name == "dataset.json"):

@@ -125,7 +125,7 @@ def test_a_tar_cut_short_names_the_first_member_that_is_cut(dataset: Path, data:
     with altered(dataset / TAR, lambda content: content.__delitem__(slice(length, None))):
         problems = verify(dataset)
     assert (problems[0].file, problems[0].member) == (TAR, name)
-    assert "cut short" in problems[0].message
+    assert "truncated" in problems[0].message
     assert all(problem.member in (None, name) for problem in problems)
 
 
@@ -375,7 +375,7 @@ def test_further_windows_of_a_clip_are_no_clips_of_the_manifest(copy: Path) -> N
 
 def test_a_clip_of_the_manifest_that_is_missing_is_not_made_up_for_by_a_further_window(copy: Path) -> None:
     (problem,) = further_windows(copy, [(3, None), (33, 3), (5, None)])
-    assert (problem.file, problem.message) == (LEDGER, "has 2 clips of the manifest, but its block has 3")
+    assert (problem.file, problem.message) == (LEDGER, "has 2 manifest entries, but its block has 3")
 
 
 @pytest.mark.parametrize(

@@ -113,7 +113,7 @@ def _with(name: str, data: bytes | None) -> tuple[str, dict[str, bytes]]:
 @pytest.mark.parametrize(
     ("samples", "message"),
     [
-        ([("clip 7", {})], "clip 'clip 7'"),
+        ([("clip 7", {})], "sample 'clip 7'"),
         ([encoded_sample(KEYS[0])] * 2, f"{KEYS[0]}: occurs twice"),
         ([_with("pose.npy", None)], f"{KEYS[0]}.*pose.npy"),
         ([encoded_sample(KEYS[1]), _with("face_tokens.npy", None)], f"{KEYS[0]}.*face_tokens.npy"),
@@ -139,7 +139,7 @@ def test_a_damaged_field_is_refused_on_read(tmp_path: Path) -> None:
     with pytest.raises(DamageError, match=rf"{tar}.*{KEYS[0]}\.face\.jpg"):
         read_field(tar, entry)
     tar.write_bytes(data[: entry.offset + 5])
-    with pytest.raises(DamageError, match=rf"{KEYS[0]}\.face\.jpg is cut short: 5 of"):
+    with pytest.raises(DamageError, match=rf"{KEYS[0]}\.face\.jpg is truncated: 5 of"):
         read_field(tar, entry)
 
 
@@ -181,5 +181,5 @@ def test_workers_that_share_the_filled_tars_read_every_sample(tmp_path: Path) ->
 
 def test_a_dataset_without_samples_says_so(tmp_path: Path) -> None:
     root = build_dataset(tmp_path / "dataset", clips=3)
-    with pytest.raises(UserError, match=r"dataset holds no samples, because no clip was kept; `faceloom audit"):
+    with pytest.raises(UserError, match=r"dataset has no samples, .* `faceloom audit"):
         filled_tars(root)

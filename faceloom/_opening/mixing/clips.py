@@ -89,7 +89,10 @@ class MixedClipDataset(ClipDataset):
         called.
         """
         if self._groups.quotas and not self._has_sampler:
-            warnings.warn("the weights count only with DataLoader(clips, batch_sampler=clips.sampler(n))", stacklevel=2)
+            warnings.warn(
+                "the weights are ignored unless you use DataLoader(samples, batch_sampler=samples.sampler(n))",
+                stacklevel=2,
+            )
         return [self[index] for index in indexes]
 
     def sampler(self, *arguments: Any, **options: Any) -> ShapeSampler:

@@ -22,7 +22,7 @@ from faceloom.shards._format.source_identity import pair_with_checksums
 from faceloom.shards._format.tracks import get_track_ids
 from faceloom.shards._side_tables.relations import concat_relations
 
-_LEFT_OUT_REASON = f"{left_out.COPY_REASON_PREFIX}a clip in another dataset of the mix"
+_LEFT_OUT_REASON = f"{left_out.COPY_REASON_PREFIX}a sample in another dataset of the mix"
 _NEEDED_COLUMNS = ("clip_id", "part", "track", "of_clip", "copy_of", "file_checksum")
 _TRACK_COLUMNS = ("clip_id", "file_checksum")
 

@@ -62,6 +62,6 @@ def refuse_differences(facts_by_dataset: Iterable[tuple[object, Mapping[str, obj
         for name, value in first_facts.items():
             if second_facts.get(name, value) != value:
                 raise UserError(
-                    f"{first} and {second} cannot share a batch: {name} is {value} in the one, and {second_facts[name]} "
-                    "in the other; make them alike, or read other fields"
+                    f"{first} and {second} cannot share a batch: {name} is {value} in the first, and "
+                    f"{second_facts[name]} in the second; build them with the same settings, or read other fields"
                 )

@@ -11,7 +11,7 @@ import copy
 import logging
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 import pyarrow as pa
@@ -55,6 +55,7 @@ class DatasetMix(Dataset):
 
     def __init__(self, datasets: Sequence[Dataset], weights: Sequence[float] | None) -> None:
         self.datasets = tuple(datasets)
+        self._cached_keys: tuple[dict[int, str], MixKeys] | None = None
         self.weights = None if weights is None else _check_weights(weights, len(datasets))
 
         # Convert the weights to quotas: each dataset's whole number of draws out of every 4096. Only the weight and a
@@ -71,7 +72,7 @@ class DatasetMix(Dataset):
         for dataset in datasets:
             if (first := datasets_by_checksum.setdefault(dataset._read_checksum(), dataset)) is not dataset:
                 raise UserError(
-                    f"{first.path} and {dataset.path} are the same dataset; name it once, and give it a larger weight"
+                    f"{first.path} and {dataset.path} are the same dataset; list it once, and give it a larger weight"
                 )
 
     @property
@@ -106,7 +107,7 @@ class DatasetMix(Dataset):
         try:
             schema = pa.unify_schemas([reader.schema for reader in readers], promote_options="permissive")
         except pa.ArrowException as error:
-            raise UserError(f"the tables of {self} do not fit together ({error}); name other columns") from None
+            raise UserError(f"the tables of {self} have incompatible columns ({error}); select other columns") from None
 
         # A member omits the columns of an outdated table. If another member has them, they must not appear as nulls.
         for dataset in self._exclude_duplicates() if member_columns is None else ():
@@ -131,9 +132,9 @@ class DatasetMix(Dataset):
             if len(matches) != 1:
                 dataset_names = " and ".join(f"datasets[{index}]" for index in matches)
                 remedy = (
-                    f"ask one of {dataset_names}, as with '{which}@{min(matches)}'"
+                    f"specify one of {dataset_names}, for example with '{which}@{min(matches)}'"
                     if matches
-                    else "samples(['clip_id']) lists them"
+                    else "samples(['clip_id']) lists all ids"
                 )
                 raise UserError(f"{self} has {len(matches) or 'no'} samples with the id {which!r}; {remedy}")
             index, sample = matches.popitem()
@@ -152,17 +153,18 @@ class DatasetMix(Dataset):
 
     def search(self, *_: Any, **__: Any) -> NoReturn:
         """Raise :class:`UserError`, because the vectors for searching belong to the individual datasets."""
-        raise UserError("a mix cannot be searched; call search() of each of its `datasets`")
+        raise UserError("a mix cannot be searched; call search() on each of its `datasets`")
 
     def sql(self, query: str) -> NoReturn:  # noqa: ARG002
         """Raise :class:`UserError`, because the SQL views belong to the individual datasets."""
-        raise UserError("a mix has no views; use samples(where=…), or sql() of each of its `datasets`")
+        raise UserError("a mix has no SQL views; use samples(where=…), or call sql() on each of its `datasets`")
 
     def _select_samples(self, fields: Sequence[str] | None, where: str | None, scope: Scope) -> SelectedSamples:
         """Select the samples of all datasets for :meth:`webdataset`. Raises :class:`UserError` if the mix has weights."""
         if self.weights:
             raise UserError(
-                "a stream has each sample once, and takes no weights; use loader(), or torch() with its sampler"
+                "webdataset() yields each sample once, and does not support weights; use loader(), or torch() with "
+                "its sampler"
             )
         warn_of_mixed_poses(self.datasets, fields)
         selections = self._map_datasets(lambda dataset: dataset._select_samples(fields, where, scope))
@@ -200,7 +202,7 @@ class DatasetMix(Dataset):
         states = state.get(DATASET_STATES_KEY, [state])
         if len(states) != len(self.datasets) or (self.weights and not all(states)):
             raise UserError(
-                f"the state is of a run on {pluralize(sum(map(bool, states)), 'dataset')}, not on {self}; open the "
+                f"the state belongs to a run on {pluralize(sum(map(bool, states)), 'dataset')}, not on {self}; open the "
                 "datasets of that run, or start a new one"
             )
         clip_datasets = [
@@ -224,13 +226,13 @@ class DatasetMix(Dataset):
                     results.append(function(dataset))
             except NothingFound as error:
                 if self.weights:
-                    raise UserError(f"{error}; leave it and its weight out of the mix") from None
+                    raise UserError(f"{error}; remove it and its weight from the mix") from None
                 results.append(None)
                 empty_reasons.append(str(error))
         if len(empty_reasons) == len(results):
             raise UserError("; ".join(empty_reasons))
         for reason in empty_reasons:
-            logger.warning("%s; the mix goes on without it", reason)
+            logger.warning("%s; the mix continues without it", reason)
         return results
 
     def _exclude_duplicates(self) -> list[Dataset]:
@@ -253,15 +255,28 @@ class DatasetMix(Dataset):
         """Find the clip ids that the datasets use for different videos.
 
         An export has no checksums, so it takes part only if it lies in its build, whose dataset has them.
+
+        The ids are read again only if a dataset has changed since the previous call.
         """
-        samples = {}
+        tables = {}
         for index, dataset in enumerate(self.datasets):
             if not isinstance(dataset, ExportDataset):
-                samples[index] = SampleTable(dataset.path).read(ID_COLUMNS, "stored")
+                tables[index] = SampleTable(dataset.path)
             elif is_build(dataset.path.parent):
                 with suppress(UserError):  # An export can be read without its dataset.
-                    samples[index] = SampleTable(dataset.path.parent / DATASET_FOLDER).read(ID_COLUMNS, "stored")
-        return MixKeys(samples)
+                    tables[index] = SampleTable(dataset.path.parent / DATASET_FOLDER)
+
+        # The checksum of a complete dataset covers its ledger. That of an unfinished one stays the same while it grows.
+        checksums = {index: table.record.checksum for index, table in tables.items() if table.record.complete}
+        if self._cached_keys and self._cached_keys[0] == checksums and len(checksums) == len(tables):
+            return self._cached_keys[1]
+        samples = {}
+        for index, table in tables.items():
+            with suppress(UserError) if isinstance(self.datasets[index], ExportDataset) else nullcontext():
+                samples[index] = table.read(ID_COLUMNS, "stored")
+        keys = MixKeys(samples)
+        self._cached_keys = (checksums, keys) if samples.keys() == checksums.keys() else None
+        return keys
 
     def __repr__(self) -> str:
         weights = f", weights={list(self.weights)}" if self.weights else ""
@@ -284,7 +299,7 @@ def _check_weights(weights: Any, num_datasets: int) -> tuple[float, ...]:
             numbers = tuple(map(float, weights))
     if len(numbers) != num_datasets or not all(0 < number < math.inf for number in numbers):
         raise UserError(
-            f"weights={weights!r}: give a list of {pluralize(num_datasets, 'number')} above 0, one for each dataset"
+            f"weights={weights!r}: pass a list of {pluralize(num_datasets, 'number')} above 0, one for each dataset"
         )
     return numbers
 

@@ -28,8 +28,8 @@ def warn_of_mixed_poses(datasets: Sequence[Dataset], fields: Sequence[str] | Non
     if 0 < len(former_paths) < len(datasets):
         warnings.warn(
             f"`pose` has two conventions in this mix: in {' and '.join(former_paths)}, a head's angles depend on its "
-            "place in the frame, and in the other datasets they do not; build the former again into a new folder with "
-            "--reuse, or read no `pose`",
+            "position in the frame, and in the other datasets they do not; rebuild the former into a new folder with "
+            "--reuse, or do not read `pose`",
             stacklevel=4,  # This is the caller of the mix's public method.
         )
 

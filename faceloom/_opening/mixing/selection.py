@@ -37,7 +37,7 @@ class MixedSelection(SelectedSamples):
         for other in others:
             if unshared_fields := sorted(first._fields.keys() ^ other._fields.keys()):
                 raise UserError(
-                    f"only one of {first.root} and {other.root} has {unshared_fields[0]}; name the fields to read"
+                    f"only one of {first.root} and {other.root} has {unshared_fields[0]}; specify the fields to read"
                 )
         refuse_differences(
             (

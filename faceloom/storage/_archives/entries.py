@@ -17,7 +17,7 @@ EXPANSION_ALLOWANCE_BYTES = 256 << 20
 
 DAMAGED_MESSAGE = "is damaged; download the archive again"
 EXPANSION_MESSAGE = (
-    f"expands to more than {MAX_EXPANSION_RATIO} times its size, which footage does not; "
+    f"expands to more than {MAX_EXPANSION_RATIO} times its size, which is abnormal for video; "
     "unpack it yourself if you trust it"
 )
 LINK_MESSAGE = "is a link, not a file; pack the file itself"

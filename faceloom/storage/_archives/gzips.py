@@ -192,4 +192,6 @@ def _load_zlib() -> ctypes.CDLL:
     except OSError:
         if name := ctypes.util.find_library("z"):
             return ctypes.CDLL(name)
-        raise OSError("a .tgz needs the system's zlib; install that, or make a .tar of it with gunzip") from None
+        raise OSError(
+            "a .tgz needs the system's zlib; install zlib, or convert the file to a .tar with gunzip"
+        ) from None

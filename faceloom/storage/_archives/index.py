@@ -155,7 +155,7 @@ class ArchiveIndex:
         except sqlite3.DatabaseError as error:
             self._file.unlink(missing_ok=True)
             code = errno.ENOSPC if error.sqlite_errorcode == sqlite3.SQLITE_FULL else errno.EIO
-            raise OSError(code, f"cannot keep an index in {self._file.parent} ({error}); set TMPDIR") from None
+            raise OSError(code, f"cannot write an index to {self._file.parent} ({error}); set TMPDIR") from None
 
     def _connect(self) -> sqlite3.Connection:
         """Open the index file read-only. A new connection for each query is quick, and safe with threads and forks."""

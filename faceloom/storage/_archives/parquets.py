@@ -108,7 +108,8 @@ def scan_parquet(parts: ArchiveFiles) -> Iterator[ArchiveEntry]:
             has_several_captions = False
             for unused_heading in unused_headings:
                 yield ArchiveEntry(
-                    unused_heading, problem="is a column that is not taken for the captions; name it 'caption' if it is"
+                    unused_heading,
+                    problem="is a column that is not used for captions; if it contains them, rename it to 'caption'",
                 )
 
             # Walk through the videos and the text rows in step. Stems are made unique by appending the row number.
@@ -135,7 +136,7 @@ def scan_parquet(parts: ArchiveFiles) -> Iterator[ArchiveEntry]:
 def _open_parquet(parts: ArchiveFiles) -> pq.ParquetFile:
     """Open the archive with PyArrow, or raise :class:`FormatError` if its footer cannot be parsed."""
     file = ArrowFile(parts, ArchiveCursor(parts, 0, 0), parts.size)
-    with translate_parse_errors("is cut off or damaged; download it again"):
+    with translate_parse_errors("is truncated or damaged; download it again"):
         return pq.ParquetFile(pa.PythonFile(file, "r"), pre_buffer=False)
 
 
@@ -152,7 +153,7 @@ def _scan_row_groups(
         FormatError: If the column holds lists, or cannot be scanned.
     """
     if (column := metadata.schema[column_index]).max_repetition_level:
-        raise FormatError(f"has lists of videos in {column.path}; give each video a row")
+        raise FormatError(f"has lists of videos in {column.path}; store one video per row")
     for group in map(metadata.row_group, range(metadata.num_row_groups)):
         yield from scan_column(parts, group.column(column_index), column.max_definition_level) if group.num_rows else ()
 

@@ -22,7 +22,7 @@ _FIRST_REQUEST_BYTES = 4 << 10
 _MAX_REMOTE_READ_AHEAD_BYTES = 16 << 20
 _VERSION_KEYS = ("ETag", "etag", "generation", "LastModified", "Last-Modified", "last_modified", "mtime", "created")
 """The keys under which fsspec backends report the version of a file, in order of preference."""
-_NO_RANGES_MESSAGE = "lies on a server that sends only whole files; download it first"
+_NO_RANGES_MESSAGE = "is on a server that does not support range requests; download it first"
 
 
 class _Part(NamedTuple):
@@ -68,9 +68,9 @@ class ArchiveFiles:
         last_name = self.files[-1].path.name
         if next_name := get_part_name(last_name, 1):
             return FormatError(
-                f"is cut off: its part {next_name} is missing, or {last_name} is incomplete; download that"
+                f"is truncated: its part {next_name} is missing, or {last_name} is incomplete; download that part"
             )
-        return FormatError("is cut off; download it again")
+        return FormatError("is truncated; download it again")
 
     def require_range_requests(self) -> None:
         """Raise :class:`ArchiveError` if a web server would answer each read with the whole archive."""

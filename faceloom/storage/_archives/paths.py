@@ -145,7 +145,7 @@ class MemberPath:
     def open(self, mode: str = "r", buffering: int = -1, **text_options: Any) -> IO[Any]:
         """Open the member as a seekable binary or text file. Any mode that is not read-only raises ``OSError``."""
         if mode not in ("r", "rt", "rb"):
-            raise OSError(errno.EROFS, "an archive is only read", str(self))
+            raise OSError(errno.EROFS, "archives are read-only", str(self))
         file = io.BufferedReader(self._read_with_entry(MemberFile), max(buffering, io.DEFAULT_BUFFER_SIZE))
         return file if mode == "rb" else io.TextIOWrapper(file, **text_options)
 

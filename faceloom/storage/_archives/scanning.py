@@ -33,7 +33,7 @@ INDEX_FORMAT_VERSION = 4
 """Part of each index's key. Increase it whenever the same archive would get a different index."""
 NESTED_ARCHIVE_MESSAGE = "is an archive inside an archive; unpack the outer one first"
 _UNVERIFIED_GZIP_MESSAGE = (
-    "is damaged, and gzip cannot tell in which member; download it again, or unpack it and check the files"
+    "is damaged, and gzip cannot identify the affected file; download it again, or unpack it and check the files"
 )
 _MAX_NAME_LENGTH = 4096
 _MAX_INDEX_DATA_BYTES = 512 << 20
@@ -54,7 +54,7 @@ _OVERLAP_QUERY = """
     ) WHERE stop > next
 """
 """Returns a row if a zip's member reaches into the next one. Its parameter is the smallest size of a header."""
-_COMPRESSED_MESSAGE = "is compressed with {0}, which cannot be read in place; make a plain .tar of it with: {0} -d"
+_COMPRESSED_MESSAGE = "is compressed with {0}, which cannot be read in place; convert it to a plain .tar with: {0} -d"
 _UNSUPPORTED_FORMATS = {
     b"Rar!": "is a RAR archive, which is not supported; unpack it first",
     b"7z\xbc\xaf": "is a 7z archive, which is not supported; unpack it first",
@@ -87,7 +87,7 @@ def write_index(parts: ArchiveFiles, file: Path, spread: ParallelMap) -> None:
         _decode_zip_names(connection)
         if kind == "zip" and connection.execute(_OVERLAP_QUERY, [ZIP_LOCAL_HEADER.size]).fetchone():
             connection.execute("DELETE FROM entries")
-            problem = "has members that overlap, so it is damaged or made to expand without end; download it again"
+            problem = "has members that overlap, so it is damaged or is a zip bomb; download it again"
         connection.execute("INSERT INTO archive VALUES (?, ?)", (kind, problem))
 
 
@@ -127,9 +127,11 @@ def _find_kind(parts: ArchiveFiles) -> str:
     # 7-Zip numbers its parts from 001, so no part is missing before that one.
     if (previous_part := get_part_name(name, -1)) and not name.endswith(".001"):
         raise FormatError(
-            f"is not the beginning of an archive; its part {previous_part} is missing, or must be named instead"
+            f"is not the beginning of an archive; its part {previous_part} is missing, or you must pass that part instead"
         )
-    raise FormatError(f"is {'no zip or tar archive' if any(head) else 'empty or begins with zeros'}; download it again")
+    raise FormatError(
+        f"is {'not a zip or tar archive' if any(head) else 'empty or begins with zeros'}; download it again"
+    )
 
 
 def _scan_members(parts: ArchiveFiles, kind: str, connection: sqlite3.Connection, spread: ParallelMap) -> None:
@@ -223,5 +225,5 @@ def _check_name(entry: ArchiveEntry) -> ArchiveEntry:
             f"{entry.name[:100]}…", problem=f"has a name of more than {_MAX_NAME_LENGTH} characters; rename it"
         )
     if "/../" in f"/{entry.name}/":
-        return ArchiveEntry(entry.name, problem="has a name that leads out of its folder; pack it without '..'")
+        return ArchiveEntry(entry.name, problem="has a path that points outside the archive; pack it without '..'")
     return entry._replace(problem=NESTED_ARCHIVE_MESSAGE) if is_archive(entry.name) else entry

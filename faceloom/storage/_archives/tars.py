@@ -97,7 +97,7 @@ def scan_tar(
         try:
             entry = _consume_content(parts, stream, entry, is_inlined=is_inlined)
         except FormatError as error:
-            yield ArchiveEntry(entry.name, problem=f"lies where its archive {error}")
+            yield ArchiveEntry(entry.name, problem=f"is located where its archive {error}")
             raise
         yield ArchiveEntry(entry.name, problem=_SPARSE_MESSAGE) if info.type == tarfile.GNUTYPE_SPARSE else entry
 
@@ -135,7 +135,7 @@ def _consume_content(
             next_header_offset = stop + -stop % BLOCKSIZE
             if any(block := parts.read(next_header_offset, next_header_offset + BLOCKSIZE)) and not parse_header(block):
                 raise FormatError(
-                    f"is damaged: its part {file_ranges[0][0].name} may be incomplete; download that again"
+                    f"is damaged: its part {file_ranges[0][0].name} may be incomplete; download that part again"
                 )
     if stream.position < stop:
         raise parts.make_truncation_error()
@@ -151,7 +151,7 @@ def _read_header(parts: ArchiveFiles, stream: ArchiveCursor | Inflater) -> tuple
     start = stream.position
     while (block := stream.read(BLOCKSIZE)) == _ZERO_BLOCK:  # Another tar may follow the end marker.
         if stream.position - start > _MAX_PADDING_BYTES:
-            raise FormatError("goes on with zeros, as an unfinished download does; download it again")
+            raise FormatError("is filled with zeros from some point on, like an unfinished download; download it again")
 
     # The archive ends properly if the data runs out after at least one block of zeros.
     if stream.position - start >= BLOCKSIZE and not any(block):
@@ -177,7 +177,9 @@ def _read_header(parts: ArchiveFiles, stream: ArchiveCursor | Inflater) -> tuple
         raise parts.make_truncation_error()
     if info is None or not re.fullmatch(rb"\d{1,18}", size := fields.get(b"size", b"%d" % info.size)):
         raise FormatError(
-            DAMAGED_MESSAGE if start else "holds no tar, or is damaged; unpack it first, or download it again"
+            DAMAGED_MESSAGE
+            if start
+            else "contains no tar archive, or is damaged; unpack it first, or download it again"
         )
 
     # GNU's incremental backups store times where ustar has the name's folder, and `tarfile` mistakes them for one.

@@ -183,7 +183,7 @@ def _find_directory(parts: ArchiveFiles) -> tuple[int, int, bool]:
 
     # The directory ends where the end record begins. Its stated offset must agree with that, up to multiples of 4 GiB.
     if (shift := stop - size - stated_start) < 0 or shift % _UINT32_RANGE:
-        raise FormatError("has not the size that it states, so some of it is cut off or damaged; download it again")
+        raise FormatError("does not have the size that it declares, so it is truncated or damaged; download it again")
     return stop - size, stop, shift > 0
 
 
@@ -224,7 +224,8 @@ def _read_record(cursor: ArchiveCursor) -> tuple[bytes, ArchiveEntry]:
     elif method not in _SUPPORTED_METHODS:
         method_name = _UNSUPPORTED_METHOD_NAMES.get(method, f"method {method}")
         problem = (
-            f"is compressed with {method_name}, which is not supported; unpack the archive first, such as with 7-Zip"
+            f"is compressed with {method_name}, which is not supported; unpack the archive first, for example with "
+            "7-Zip"
         )
     elif stat.S_ISLNK(mode >> 16):
         problem = LINK_MESSAGE

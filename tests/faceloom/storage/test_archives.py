@@ -175,7 +175,7 @@ def test_no_name_leads_outside_and_no_inner_archive_is_opened(name: str) -> None
 def test_the_whole_members_of_a_cut_off_tar_are_read(name: str) -> None:
     Path(name).write_bytes(PACKERS[name](FILES)[:-50_000])
     assert unpack(name) == {key: FILES[key] for key in ("a.mp4", "a.txt")}
-    assert "cut off" in str(index.read_index(name).problem)
+    assert "truncated" in str(index.read_index(name).problem)
 
 
 def test_an_incremental_tar_in_more_than_90_numbered_parts() -> None:
@@ -218,7 +218,7 @@ BAD: dict[str, Callable[[], bytes]] = {
     "overlap": lambda: edit_record(42, bytes(4)),
     "damaged": lambda: overwrite(pack_zip(FILES), 999, b"bad"),
     "is damaged": lambda: edit_record(24, struct.pack("<L", 99), PACKERS["bzip2.zip"]({"a.mp4": bytes(40 << 20)})),
-    "cut off": lambda: pack_zip(FILES)[:-30],
+    "truncated": lambda: pack_zip(FILES)[:-30],
     "spans": lambda: overwrite(pack_zip(FILES), -18, b"\1")[100:],
     "expands": lambda: PACKERS["deflated.zip"]({"a.mp4": bytes(40 << 20)}),
     "archive expands": lambda: gzip.compress(make_header(1 << 40)) + gzip.compress(bytes(4 << 20)) * 999,

@@ -346,6 +346,6 @@ def test_a_worker_between_two_tries_does_not_overwrite_a_second_driver(s3, root,
         s3.lines.clear()
         write_bytes(root / "a", b"a")
         assert s3.lines == ["PUT /footage/set/a"], "a fresh lease costs no request"
-        with s3.fault("^PUT", AWAY, times=1), pytest.raises(OutageError, match="no longer names this run"):
+        with s3.fault("^PUT", AWAY, times=1), pytest.raises(OutageError, match="no longer belongs to this run"):
             write_bytes(root / "a", b"late")
     assert s3.objects("set/") == untouched(has_ended)

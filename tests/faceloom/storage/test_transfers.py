@@ -181,7 +181,7 @@ def test_files_of_web_servers_that_compress_them_or_know_no_ranges_are_read_as_t
     assert caplog.messages == []
     assert [read_bytes(location(f"{web}/a"), start, start + 5) for start in (3, 991)] == [b"34567", b"12345"]
     assert [message.partition(";")[0] for message in caplog.messages] == [
-        f"{web}/: the server sends a whole file for each part that is asked for, which is slow"
+        f"{web}/: the server ignores range requests and sends the whole file each time, which is slow"
     ]
 
 

@@ -101,7 +101,7 @@ def test_weights_that_the_release_has_are_not_downloaded_again(python, server, t
 def test_any_other_model_is_fetched_at_its_newest_revision(python, server):
     fetch = "hub.fetch('us/see', wanted_by='key')"
     (error,) = python(fetch)
-    assert "does not give it (HTTP 404); check the id" in error
+    assert "(HTTP 404); check the id" in error
     server.publish("us/see", "1" * 40, FILES, "main")
     python(fetch)
     assert content(hub.cached("us/see")) == FILES
@@ -135,7 +135,7 @@ def test_a_hub_that_never_answers_is_given_up_with_the_variables_that_help(pytho
     (error,) = python(FETCH, HF_HUB_ETAG_TIMEOUT="1")
     assert error.startswith(f"key: '{SIGLIP.hub_id}'")
     assert "hub cannot be reached" in error
-    assert "set HF_ENDPOINT to a mirror, or HF_HUB_ETAG_TIMEOUT" in error
+    assert "set HF_ENDPOINT to a mirror, or raise HF_HUB_ETAG_TIMEOUT" in error
 
 
 def test_a_slow_mirror_has_as_long_as_the_hubs_client_would_give_it(python, server):
@@ -150,7 +150,7 @@ def test_a_slow_mirror_has_as_long_as_the_hubs_client_would_give_it(python, serv
 @pytest.mark.parametrize(
     ("fault", "first", "words"),
     [
-        ("cut", "time.sleep = lambda _: None", "broke off the download of model.safetensors"),
+        ("cut", "time.sleep = lambda _: None", "interrupted the download of model.safetensors"),
         ("damaged", "pass", "sent a damaged model.safetensors"),
         (None, "resource.setrlimit(resource.RLIMIT_FSIZE, (50_000, 50_000))", "cannot write to the model cache"),
         (None, "shutil.disk_usage = lambda _: types.SimpleNamespace(free=1e5)", "needs 0.2 MB, and 0.1 MB are free"),

@@ -65,7 +65,7 @@ def test_the_makers_are_asked_first_and_once_for_all_their_files(makers, monkeyp
 def test_a_third_partys_copy_needs_the_switch_that_the_error_names(makers, monkeypatch):
     makers.files.clear()
     monkeypatch.setenv(SWITCH, "0")
-    with pytest.raises(UserError, match=rf"answers with HTTP 404\n.*models.zip into .*set {SWITCH}=1"):
+    with pytest.raises(UserError, match=rf"HTTP 404\n.*models.zip into .*set {SWITCH}=1"):
         places("weights-a")
     monkeypatch.setenv(SWITCH, "1")
     assert places("weights-a") == ["127.0.0.1", "carrier==1.0"]
@@ -75,7 +75,7 @@ def test_a_third_partys_copy_needs_the_switch_that_the_error_names(makers, monke
 
 @pytest.mark.parametrize(
     ("fault", "words"),
-    [("cut", "broke off the download"), ("damaged", "not a whole archive"), ("silent", "be reached")],
+    [("cut", "interrupted the download"), ("damaged", "invalid archive"), ("silent", "be reached")],
 )
 def test_a_broken_download_is_named_and_loses_nothing(makers, monkeypatch, fault, words):
     places("weights-b")
@@ -93,9 +93,9 @@ def test_a_file_that_its_makers_have_compressed_is_unpacked_and_checked(server, 
     registry["weights-a"] = replace(registry["weights-a"], url=f"{server.url}/a.dat.bz2", third_party=True)
     packed = bz2.compress(CONTENT["weights-a"])
     for sent, words in (
-        (b"<html>", "not a whole archive"),
-        (packed[:-20], "not a whole archive"),
-        (bz2.compress(CONTENT["weights-a"] + b"more"), "not the file that was tested"),
+        (b"<html>", "invalid archive"),
+        (packed[:-20], "invalid archive"),
+        (bz2.compress(CONTENT["weights-a"] + b"more"), "wrong checksum"),
     ):
         server.files["/a.dat.bz2"] = sent
         with pytest.raises(UserError, match=rf"{words}.*\n.*a.dat.bz2, unpacked, into"):
@@ -112,7 +112,7 @@ def test_a_full_disk_is_one_sentence_and_no_reason_to_ask_a_third_party(makers, 
     code, _, error = run("models", "fetch")
     assert (code, kept()) == (2, [])
     assert error == (
-        f"error: cannot write to the model cache {models.cache_folder()}: No space left on device; make room there, or "
+        f"error: cannot write to the model cache {models.cache_folder()}: No space left on device; free some space there, or "
         "set XDG_CACHE_HOME\n"
     )
 
@@ -151,7 +151,7 @@ def test_a_port_with_the_same_tensors_stands_in_under_the_same_fingerprint(publi
 
 def test_a_port_with_other_tensors_runs_only_under_its_own_name_and_fingerprint(publish_port):
     tensors = publish_port("raft-small", change=1e-6)
-    with pytest.raises(UserError, match=r"other tensors\n.*--set flow.model=raft-small-torchvision"):
+    with pytest.raises(UserError, match=r"tensors .* differ.*\n.*--set flow.model=raft-small-torchvision"):
         models.fetch(["raft-small"])
     port = FlowConfig(model="raft-small-torchvision").model
     assert models.sha256_of(port) != models.sha256_of("raft-small")
@@ -161,7 +161,7 @@ def test_a_port_with_other_tensors_runs_only_under_its_own_name_and_fingerprint(
 def test_a_damaged_port_is_not_kept(publish_port, server):
     publish_port("raft-small")
     server.faults[".pth"] = "damaged"
-    with pytest.raises(UserError, match="is not the file that was tested"):
+    with pytest.raises(UserError, match="wrong checksum"):
         models.fetch(["raft-small"])
     assert kept() == []
 

@@ -57,7 +57,7 @@ def test_every_file_that_the_user_supplies_has_a_name_a_place_a_licence_and_a_so
 def test_a_missing_model_names_itself_the_config_key_and_the_command(registry):
     message = message_of(models.model_path, "weights-a", "flow.model")
     assert "weights-a" in message
-    assert "flow.model asks for it" in message
+    assert "flow.model needs it" in message
     assert message.endswith("faceloom models fetch weights-a")
 
 
@@ -153,7 +153,7 @@ def test_a_file_that_changes_while_the_process_runs_is_noticed(registry):
     later = path.stat().st_mtime_ns + 1_000_000_000
     path.write_bytes(b"FIRST WEIGHTS")
     os.utime(path, ns=(later, later))
-    assert "is not the file that was tested" in message_of(models.model_path, "weights-a", "flow.model")
+    assert "expected checksum" in message_of(models.model_path, "weights-a", "flow.model")
 
 
 def test_verify_reads_the_bytes_again_even_when_size_and_time_are_unchanged(registry):
@@ -192,7 +192,7 @@ def test_a_cache_that_cannot_be_written_is_named(registry, tmp_path, monkeypatch
 
 
 def test_an_unknown_name_suggests_the_nearest(registry):
-    assert "nearest is weights-a" in message_of(models.model_path, "weight-a", "flow.model")
+    assert "match is weights-a" in message_of(models.model_path, "weight-a", "flow.model")
 
 
 def test_a_hub_model_has_no_pinned_file_and_the_message_says_where_it_comes_from():
@@ -218,7 +218,7 @@ def supplied(tmp_path, monkeypatch) -> dict[str, models.UserFile]:
 
 def test_a_file_to_supply_is_described_with_source_terms_and_the_path_to_put_it_at(supplied, tmp_path):
     message = message_of(models.user_path, "head", "landmarks.backend")
-    assert message.startswith("landmarks.backend asks for")
+    assert message.startswith("landmarks.backend needs")
     for words in ("what head is", "https://head.example", "terms of head", f"{tmp_path}/models/mine/head.bin"):
         assert words in message
     assert "lid" not in message

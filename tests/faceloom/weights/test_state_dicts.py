@@ -45,5 +45,5 @@ def test_no_code_runs(tmp_path):
 def test_a_file_that_is_cut_short_is_refused(tmp_path, lost):
     torch.save({"a": torch.ones(1000)}, file := tmp_path / "a.pt", _use_new_zipfile_serialization=False)
     file.write_bytes(file.read_bytes()[:-lost])
-    with pytest.raises(pickle.UnpicklingError, match="cut short"):
+    with pytest.raises(pickle.UnpicklingError, match="truncated"):
         load_state_dict(file)
