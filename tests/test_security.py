@@ -177,7 +177,7 @@ def test_a_contact_sheet_is_never_written_outside_its_folder(escaping, tmp_path,
 
 def test_verify_names_a_member_that_would_unpack_elsewhere(escaping):
     problems = [str(problem) for problem in verify(escaping)]
-    assert any("../../escaped" in problem and "not a clip id" in problem for problem in problems)
+    assert any("../../escaped" in problem and "not a valid sample id" in problem for problem in problems)
 
 
 @pytest.mark.parametrize(
@@ -202,7 +202,7 @@ def test_a_record_that_lists_files_elsewhere_is_refused(tmp_path, name, value):
 def test_an_index_cannot_ask_for_more_than_the_tar_has(tmp_path, offset, nbytes):
     tar = tmp_path / "x.tar"
     tar.write_bytes(bytes(2048))
-    with pytest.raises(DamageError, match=r"cut short|damaged"):
+    with pytest.raises(DamageError, match=r"truncated|damaged"):
         read_field(tar, Entry(0, "0" * 16, "pose.npy", offset, nbytes, None, None, 0))
 
 

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterable, Sequence
+from textwrap import dedent
 
 
 def text(plain: str) -> str:
@@ -11,8 +12,12 @@ def text(plain: str) -> str:
 
 
 def paragraphs(plain: str) -> Iterable[str]:
-    """The paragraphs of ``plain``, with one sentence per line."""
-    return (re.sub(r"(?<=\.) (?=[A-Z`-])", "\n", text(paragraph)) for paragraph in plain.split("\n\n"))
+    """The paragraphs of ``plain``, with one sentence per line. An indented one with an import is Python code."""
+    for paragraph in plain.split("\n\n"):
+        if all(line.startswith("    ") for line in paragraph.splitlines()) and "import " in paragraph:
+            yield f"```python\n{dedent(paragraph)}\n```"
+        else:
+            yield re.sub(r"(?<=\.) (?=[A-Z`-])", "\n", text(paragraph))
 
 
 def is_long(meaning: str) -> bool:

@@ -246,7 +246,7 @@ def test_the_layers_follow_a_dataset_that_has_grown(manifest, single, siglip, tm
     faceloom(*adding(tmp_path, siglip))
     done = committed(tmp_path.glob("layers/*/part-*"))
     curate(manifest, tmp_path, *BARE)
-    with pytest.raises(UserError, match=f"clips were added.*faceloom add {tmp_path} flow"):
+    with pytest.raises(UserError, match=f"videos were added.*faceloom add {tmp_path} flow"):
         ShardedDataset(tmp_path, ["flow.npy"])
 
     faceloom(*adding(tmp_path, siglip))

@@ -57,7 +57,7 @@ def test_new_clips_are_added_and_the_rest_stays_as_it_is(footage: dict[str, Clip
     assert {"a", "b"} < {*grown.licences}
     assert grown.continues == (record.checksum,)
     assert "nothing to do: all 5 clips" in faceloom(*curate_arguments(manifest, out)).stdout
-    with pytest.raises(UserError, match=r"clips were added to .* run the same `faceloom encode .*` command again"):
+    with pytest.raises(UserError, match=r"videos were added to .* run the same `faceloom encode .*` command again"):
         ShardedDataset(out, LATENTS)
 
     encoded = tar_path(out, 0, "latents").stat().st_mtime_ns

@@ -146,7 +146,7 @@ def test_a_begun_run_keeps_its_steps(demo: Path, tmp_path: Path) -> None:
 
 
 def test_training_gets_neither_half_of_the_split_screen_twice(demo: Path) -> None:
-    assert "2 with a better copy" in SampleTable(demo / "dataset").describe_training_subset()
+    assert "2 with a better duplicate" in SampleTable(demo / "dataset").describe_training_subset()
 
 
 def test_without_the_hub_the_demo_says_that_it_uses_the_stand_in(ended: Demo) -> None:
@@ -212,7 +212,7 @@ def test_a_spot_check_by_keys_is_blind_and_its_figure_reaches_page_and_card(demo
                 mark("d" if item is bad else "k")
             assert ("Faceloom kept it" if item.of == "clip" else "Faceloom rejected it") in tab.text("#said")
         figure = tab.text("#panel h2")
-        assert re.match(r"50 % fit \(\d+ to \d+ %\), from 2 clips", figure)
+        assert re.match(r"50 % usable \(\d+ to \d+ %\), based on 2 samples", figure)
         assert not read_verdicts(dataset).drops
         assert "1 of 2 kept clips and 0 of 1 rejected clip were" in run("calibrate", dataset)[1]
         tab.press("x")
@@ -221,7 +221,7 @@ def test_a_spot_check_by_keys_is_blind_and_its_figure_reaches_page_and_card(demo
     assert [verdicts.samples["clip_id"][row].as_py() for row in verdicts.drops] == [bad.places[0].sample]
     visit.open(tmp_path / "audit.html")
     for text in (visit.page.locator(".check").inner_text(), (dataset / "README.md").read_text("utf-8")):
-        assert all(words in text for words in (figure, "of good footage is lost", "has changed since the draw")), text
+        assert all(words in text for words in (figure, "of usable footage was rejected", "has changed since")), text
 
 
 def test_explain_is_short_and_all_places_tell_each_rule_alike(demo, run, visit, tmp_path, monkeypatch) -> None:

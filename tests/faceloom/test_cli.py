@@ -211,7 +211,7 @@ def test_a_machine_without_room_for_temporary_files_is_told_which_variable_names
     monkeypatch.setattr(tempfile, "_candidate_tempdir_list", lambda: ["/absent"])
     monkeypatch.setattr(models, "locate", lambda _name: tempfile.gettempdir())
     code, _, err = run("models", "list")
-    assert (code, err) == (2, "error: no folder for temporary files can be written; set TMPDIR to one that can\n")
+    assert (code, err) == (2, "error: cannot write temporary files; set TMPDIR to a writable folder\n")
 
 
 def test_fetch_then_verify_passes(run, registry):
@@ -258,7 +258,7 @@ def test_list_tells_what_the_user_has_to_supply_and_where_to_put_it(run, registr
     assert "Google Drive" in rows["smirk-encoder"]["source"]
     _, out, _ = run("models", "list")
     assert "supply it yourself" in out
-    assert "no pinned sha256" in out
+    assert "no checksums" in out
 
 
 def test_a_manifest_is_made_of_what_lies_behind_a_url_and_written_there(run, s3):

@@ -103,7 +103,7 @@ class LayerHistory(History):
         self.succeed("verify", "--forget", "layers")
         self.model.orphans.add(name)
         has_files = any(self.studio.dataset.glob(f"shards/*.own-{name}.*"))
-        assert (f"orphan of the layer own-{name}" in self.studio.run("verify")[1]) >= has_files
+        assert (f"belongs to the layer own-{name}" in self.studio.run("verify")[1]) >= has_files
 
     def damage_layer(self, name):
         self.complete_layer(name)

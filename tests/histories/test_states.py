@@ -23,7 +23,7 @@ from tests.histories.studio import Studio
 STEPS = [step for step in BuildStep if step is not BuildStep.TRANSCRIPTS]
 """Only a build that is asked for transcripts afterwards has that step."""
 READ_BY_NOBODY = (BuildStep.YIELD, BuildStep.ADVICE, BuildStep.NOTES)
-WARNING = "has not taken its last steps"
+WARNING = "has not finished its last steps"
 
 
 def status(studio, folder=None):

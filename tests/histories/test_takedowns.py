@@ -220,7 +220,7 @@ def test_a_dataset_that_cannot_be_written_is_still_repacked_and_exported(built, 
     code, told = built.run("shards repack", "--out", tmp_path / "packed")
     built.export_to(tmp_path / "clips")
 
-    assert (code, "a takedown finds it only if you name it" in " ".join(told.split())) == (0, True)
+    assert (code, "a takedown will find it only if" in " ".join(told.split())) == (0, True)
     assert takes_below(tmp_path / "packed") == takes_below(tmp_path / "clips") == {0, 1, 2, 3}
 
 

@@ -42,6 +42,6 @@ def test_the_list_of_models_says_what_is_not_known():
     told = {name: block for name in WEIGHTS_KINDS for block in blocks if block.startswith(f"weights.{name}, version 1")}
     unlicensed = {name for name in WEIGHTS_KINDS if "no known licence" in told[name]}
     assert unlicensed == {"jumps", "laid_text", "patches", "covers", "company", "music"}
-    assert "not listed: the frames" in told["covers"]
+    assert "list of inputs: the frames" in told["covers"]
     rows = json.loads(CliRunner().invoke(group, ["list", "--json"]).stdout)
     assert len(next(row for row in rows if row["name"] == "weights.lip_sync")["inputs"]) == 30
