@@ -104,7 +104,9 @@ def test_rejected_seconds_are_drawn_by_length_and_look_like_clips(dataset, monke
     assert any(each.rule for each in lines[:4])
     append_decisions(dataset, [first, *lines, *answer(lines, lambda each: "fit" if each.rule == "roll" else "unfit")])
     lost_min = 4002 * rules["roll"] / 300 / 60
-    assert f"about {lost_min:.0f} min of good footage is lost, to: head tilted (" in read_card(dataset)
+    assert f"about {lost_min:.0f} min of usable footage was rejected, by these filters: head tilted (" in read_card(
+        dataset
+    )
 
 
 def test_browsing_leaves_the_figure_and_a_second_check_hides_no_finished_one(dataset):
@@ -112,7 +114,7 @@ def test_browsing_leaves_the_figure_and_a_second_check_hides_no_finished_one(dat
     bad = next(each for each in lines if each.of == "clip")
     append_decisions(dataset, [first, *lines, *answer(lines, lambda each: "unfit" if each is bad else "fit")])
     append_decisions(dataset, [ReviewDecision(action="keep", of="clip", places=bad.places)])
-    figure = "75 % fit, from 4 clips drawn at random from the 4 for training."
+    figure = "75 % usable, based on 4 samples drawn at random from the 4 used for training."
     assert (figure in read_card(dataset), "has changed" in read_card(dataset)) == (True, False)
     append_decisions(dataset, [ReviewDecision(action="drop", of="clip", places=bad.places)])
     assert (figure in read_card(dataset), "has changed" in read_card(dataset)) == (True, True)
@@ -125,7 +127,9 @@ def test_browsing_leaves_the_figure_and_a_second_check_hides_no_finished_one(dat
     assert (figure in read_card(dataset), "unfinished: 5 of 6" in read_card(dataset)) == (True, True)
     append_decisions(dataset, marks[-1:])
     assert figure not in read_card(dataset)
-    assert re.search(r"100 % fit \(66 to 100 %\), from 2 clips.*spot check 2 of 2", read_card(dataset), re.DOTALL)
+    assert re.search(
+        r"100 % usable \(66 to 100 %\), based on 2 samples.*spot check 2 of 2", read_card(dataset), re.DOTALL
+    )
 
 
 def test_a_takedown_removes_the_persons_items_and_does_not_raise_the_lower_bound(tmp_path):
@@ -133,7 +137,7 @@ def test_a_takedown_removes_the_persons_items_and_does_not_raise_the_lower_bound
     first, *lines = draw(root, 100)
     marks = answer(lines, lambda each: "unfit" if each.places[0].source == "named.mp4" else "fit")
     append_decisions(root, [first, *lines, *marks])
-    before = int(re.search(r"(\d+) % fit, from", read_card(root))[1])
+    before = int(re.search(r"(\d+) % usable, based on", read_card(root))[1])
     take([root])
     staying = set(SampleTable(root).read(["clip_id"], scope="stored")["clip_id"].to_pylist())
     assert {each.places[0].sample for each in read_decisions(root) if each.of == "clip"} == staying

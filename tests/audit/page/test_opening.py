@@ -164,7 +164,7 @@ def test_with_nothing_rejected_or_a_damaged_shard_it_says_so(visit, tmp_path):
     write_page(tmp_path / "set", file)
     visit.open(file)
     kept, rest = visit.page.locator(".opening .empty").all_inner_texts()
-    assert "reference.jpg is cut short" in kept
+    assert "reference.jpg is truncated" in kept
     assert rest == "There is no rest: all footage is in samples."
     assert visit.page.locator(".thresholds .card:visible").count() == 0
 

@@ -338,7 +338,7 @@ def test_the_command_writes_the_page_and_says_how_large_it_is(dataset: Path, tmp
 def test_what_cannot_be_read_or_written_is_told_with_a_remedy(dataset: Path, tmp_path: Path):
     with pytest.raises(UserError, match="existing folder with --out"):
         write_page(dataset, tmp_path / "nowhere" / "audit.html")
-    with pytest.raises(UserError, match="give the folder"):
+    with pytest.raises(UserError, match="pass the folder"):
         write_page(tmp_path, tmp_path / "audit.html")
     with pytest.raises(UserError, match="has no rows yet"):
         write_page(write_ledger(tmp_path / "empty", made_up_ledger(3).slice(0, 0)), tmp_path / "audit.html")

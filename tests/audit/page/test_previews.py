@@ -108,7 +108,7 @@ def test_a_damaged_shard_gives_the_reason_in_place_of_the_picture(dataset: Path,
     tar.write_bytes(tar.read_bytes()[:2000])
     preview = kept_preview(dataset, 0, Clip("set", "kept.mp4", "/kept.mp4").clip_id)
     assert preview.video is None
-    assert "cut short" in preview.note
+    assert "truncated" in preview.note
     assert "does not list" in kept_preview(dataset, 0, "0" * 16).note
 
 
