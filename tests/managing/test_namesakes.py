@@ -95,7 +95,7 @@ def test_a_mix_refuses_face_tokens_of_two_models_with_one_name(tmp_path, monkeyp
 
     mix = faceloom.open([roots["first"], roots["other"]])
     for read in (mix.torch, mix.webdataset, lambda fields: mix.loader(fields, 1)):
-        with pytest.raises(UserError, match="encoder is aaaaaaaaaaaa in the one, and bbbbbbbbbbbb in the other"):
+        with pytest.raises(UserError, match="encoder is aaaaaaaaaaaa in the first, and bbbbbbbbbbbb in the second"):
             read(["face_tokens.npy"])
     assert len(mix.torch("pose")) == 2
 

@@ -261,7 +261,7 @@ def test_only_the_ledger_leads_to_files_and_damage_is_named(tmp_path, source, ma
     assert "cut short" in make("video", item)
     file.unlink()
     next((tmp_path / "dataset/shards").glob("*.tar")).write_bytes(b"")
-    assert "video.mp4 is cut short" in make("still", item)
+    assert "video.mp4 is truncated" in make("still", item)
 
 
 # Stretches

@@ -156,6 +156,6 @@ def test_verify_names_the_orphans_and_the_command_that_deletes_them(root, run, l
     assert {f"shards/{path.name}" for path in root.glob(f"shards/*.{layer}.*")} <= {
         problem.file for problem in problems
     }
-    assert all(f"orphan of the layer {layer}," in problem.message for problem in problems)
+    assert all(f"belongs to the layer {layer}," in problem.message for problem in problems)
     assert run("verify", root, "--forget", problems[0].message.split()[-1])[0] == 0
     assert verify(root) == []

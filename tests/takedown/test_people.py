@@ -230,7 +230,7 @@ def test_a_restored_backup_is_refused_and_cleared_by_the_receipts_alone(tmp_path
     backup = shutil.copytree(root, tmp_path / "backup")
     take([root], Request(persons=(lanes(root)["beside.mp4", 0, 1],)))
     shutil.copytree(backup, root, dirs_exist_ok=True)
-    with pytest.raises(UserError, match="has faces that were taken down; remove them first"):
+    with pytest.raises(UserError, match="contains faces that were taken down; remove them first"):
         write_page(root, tmp_path / "audit.html")
     (backup / PEOPLE_NAME).unlink()
     forget_lost_files(backup, PEOPLE_NAME)

@@ -226,7 +226,7 @@ def test_a_killed_run_resumes_to_the_same_bytes_and_later_takes_added_samples(me
         assert run(*command)[0] == 0
         assert tree(root) == tree(measured[0])
         write(root, fields, 3)
-        with pytest.raises(UserError, match="lacks the samples that were added"):
+        with pytest.raises(UserError, match="no values for the samples that were added"):
             lumas(root)
         assert "samples to measure: 2 of 6" in run(*command, "--plan")[1]
         assert run(*command)[0] == 0

@@ -112,7 +112,7 @@ def test_integers_keep_every_bit():
 def test_a_compressed_array_cannot_take_more_memory_than_the_index_says():
     data = schema.encode_field("mine.x.npy.gz", np.zeros(1 << 20, bool))
     assert len(schema._decompress("mine.x.npy.gz", data, 1 << 20)) > 1 << 20
-    with pytest.raises(ValueError, match="holds more than 100 bytes"):
+    with pytest.raises(ValueError, match="more than 100 bytes"):
         schema._decompress("mine.x.npy.gz", data, 100)
 
 

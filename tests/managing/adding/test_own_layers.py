@@ -115,7 +115,7 @@ def test_every_reader_returns_the_arrays_and_leaves_out_the_samples_without_them
         assert [sample["__key__"] for sample in samples] == IDS[:2]
         for sample in samples:
             check(sample)
-    assert caplog.text.count("2 of 4 samples are left out") == len(readers)
+    assert caplog.text.count("2 of 4 samples are excluded") == len(readers)
 
     assert np.array_equal(opened[1]["grey.mask"], readers[0][1]["grey.mask"])
     assert "grey.mask" not in opened[3]
@@ -132,7 +132,7 @@ def test_ranks_of_a_stream_share_the_samples_that_have_the_arrays(added):
     assert ranks == [IDS[:1], IDS[1:2]]
     assert [sample["__key__"] for sample in opened.webdataset(NAMES, where=f"clip_id <> '{IDS[0]}'")] == IDS[1:2]
     for read in (opened.webdataset, opened.torch):
-        with pytest.raises(UserError, match="skipped or failed on them all"):
+        with pytest.raises(UserError, match="every sample was skipped"):
             read(NAMES, where=f"clip_id = '{IDS[3]}'")
 
 

@@ -68,7 +68,7 @@ def expect_scores(model, phrase):
 def test_samples_come_best_first_and_a_kept_phrase_follows_growth(root, samples, add, siglip):  # noqa: F811
     talks = add(root, "hat=a hat")
     write(root, samples, 3)
-    with pytest.raises(UserError, match=r"lacks the samples .* `faceloom add DATASET search`"):
+    with pytest.raises(UserError, match=r"no values for the samples .* `faceloom add DATASET search`"):
         talks.search("a hat")
     assert embed_new_samples(root, [], CurationConfig(), QUIET, None) == []
     expected = expect_scores(siglip[1], "a hat")
