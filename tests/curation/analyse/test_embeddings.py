@@ -174,7 +174,7 @@ def test_settings_that_cannot_give_embeddings_are_refused_before_the_run(tmp_pat
         _check_people(settings("character.each=false"))
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     monkeypatch.delenv("FACELOOM_MODELS", raising=False)
-    with pytest.raises(UserError, match=r"people.model asks for files that you must supply"):
+    with pytest.raises(UserError, match=r"people.model needs files that you must supply"):
         _check_people(settings("people.model=sface"))
 
 

@@ -104,7 +104,7 @@ def test_what_was_not_seen_is_not_compared() -> None:
 def test_a_file_that_is_no_network_is_refused_by_name(tmp_path: Path) -> None:
     bad = tmp_path / "arcface.onnx"
     bad.write_bytes(b"not a network")
-    with pytest.raises(UserError, match=r"identity_check\.model: .*arcface\.onnx as an ONNX network"):
+    with pytest.raises(UserError, match=r"identity_check\.model: .*arcface\.onnx as an ONNX model"):
         Recogniser("arcface", bad)
 
 
@@ -113,7 +113,7 @@ def test_a_network_that_is_not_there_is_asked_for(
 ) -> None:
     monkeypatch.setenv("FACELOOM_MODELS", str(tmp_path))
     config = CurationConfig.model_validate({"identity_check": {"model": "sface"}})
-    with pytest.raises(UserError, match=r"identity_check\.model asks for files.*\n.*sface"):
+    with pytest.raises(UserError, match=r"identity_check\.model needs files.*\n.*sface"):
         FaceTools.load(task_file, config)
     (tmp_path / "identity").mkdir()
     write_patch_means(tmp_path / "identity" / "face_recognition_sface_2021dec.onnx")

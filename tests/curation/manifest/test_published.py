@@ -161,7 +161,7 @@ def test_a_folder_of_parquet_files_tells_videos_from_lists_and_faults(root, tmp_
     assert [*found.rows] == ["a/000000.mp4", "a/000001.mp4", "b/7-000001.mp4", "b/7.mp4", "c.mp4"]
     assert found.captions == {"b/7.mp4": "a man"}
     assert all(
-        told in found.told for told in ("cut.parquet: is cut off", "with LZ4", "git lfs pull", "prompt: is a col")
+        told in found.told for told in ("cut.parquet: is truncated", "with LZ4", "git lfs pull", "prompt: is a col")
     )
     assert [*Listed(root / "list.parquet", tmp_path, NEW).rows] == [*Listed(root, tmp_path, BEGUN).rows] == ["c.mp4"]
     with pytest.raises(UserError, match="git lfs pull"):
@@ -193,9 +193,9 @@ def test_damage_in_parquet_is_a_fault_of_the_archive(tmp_path, compression):
     [
         (POINTER, "git lfs pull"),
         ("\ufeff\n<HTML><body>Quota", "web page"),
-        ('<?xml version="1.0"?>\n<Error><Code>AccessDenied', "server's message"),
-        ('{"error": 1}', "server's message"),
-        ("Entry not found", "server's message"),
+        ('<?xml version="1.0"?>\n<Error><Code>AccessDenied', "server's error"),
+        ('{"error": 1}', "server's error"),
+        ("Entry not found", "server's error"),
     ],
 )
 def test_what_a_download_left_is_named(tmp_path, name, text, told):
@@ -210,4 +210,4 @@ def test_an_animated_picture_is_no_photo(tmp_path, suffix):
     first.save(tmp_path / f"moves.{suffix}", save_all=True, append_images=[second])
     found = Listed(tmp_path, tmp_path, NEW, photos=True)
     assert [*found.rows] == [f"still.{suffix}"]
-    assert f"moves.{suffix}: is an animated picture" in found.told
+    assert f"moves.{suffix}: is an animated image" in found.told

@@ -136,10 +136,10 @@ def test_shards_may_repeat_names_and_bad_ones_are_named(listed):
     files |= {"here.zip": {"v/c.mp4": "c", "v/d.mp4": "d"}, "v/c.mp4": "c"}
     found = listed(files)
     assert found.read() == {"0/a.mp4": "0", "1/a.mp4": "1", "p2/b.mp4": "split", "v/c.mp4": "c", "here/v/d.mp4": "d"}
-    assert "cut.zip: is cut off" in found.told
+    assert "cut.zip: is truncated" in found.told
     assert "1.tar!/in.zip: is an archive inside" in found.told
     assert "not used" not in found.told
-    with pytest.raises(UserError, match="is cut off"):
+    with pytest.raises(UserError, match="is truncated"):
         listed({}, "cut.zip")
 
 

@@ -69,5 +69,5 @@ def test_a_crop_gets_the_nearest_shape_and_shows_nothing_more(shares, expected):
 
 @pytest.mark.parametrize("crop", [(0, 0, 640, 480), (0.5, 0, 0.5, 1), (float("nan"), 0, 1, 1)])
 def test_a_crop_is_in_shares(crop):
-    with pytest.raises(ValueError, match="shares of the frame"):
+    with pytest.raises(ValueError, match="fractions of the frame"):
         cut({"dataset": "d", "source_key": "a", "face": None}, 0, 3, crop=crop)
