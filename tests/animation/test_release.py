@@ -51,7 +51,7 @@ def test_the_release_is_animated_with_the_files_that_come_with_it(
     release: Path, extra_models: Path, pair: Pair, tmp_path: Path, place: str
 ) -> None:
     checkpoint = shutil.copytree(release, tmp_path / "pretrained_models/SkyReels-A1")
-    with pytest.raises(UserError, match="asks for files that you must supply"):
+    with pytest.raises(UserError, match="files that you must supply"):
         prepared(checkpoint, pair, AnimateConfig())
     shutil.copytree(extra_models, tmp_path / "pretrained_models" / place, dirs_exist_ok=True)
 

@@ -23,7 +23,7 @@ def test_outdated_latents_stop_a_new_run_but_not_a_resumed_one(tmp_path, run):
     history = {"continues": (before.checksum,), "grown_from": {before.checksum: 2}}
     DatasetRecord.load(root).model_copy(update=history).save(root)
 
-    assert "clips were added" in run(*command, "--out", tmp_path / "new")[2]
-    assert "cannot start yet: clips were added" in run(*command, "--plan")[2]
+    assert "videos were added" in run(*command, "--out", tmp_path / "new")[2]
+    assert "cannot start yet: videos were added" in run(*command, "--plan")[2]
     code, _, warnings = run(*command, "--out", tmp_path / "run", "--resume", "--plan")
     assert (code, "cannot start" in warnings) == (0, False)

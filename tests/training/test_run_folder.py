@@ -18,5 +18,5 @@ def test_a_run_whose_data_was_taken_down_says_so(tmp_path: Path) -> None:
 
     claim(tmp_path / "run", record, resume=True)  # with the same samples
 
-    with pytest.raises(UserError, match=rf"samples: a → b\n  clips were taken down from {data} on 2026-01-02\n"):
+    with pytest.raises(UserError, match=rf"samples: a → b\n  footage was taken down from {data} on 2026-01-02\n"):
         claim(tmp_path / "run", record | {"deciding": {"samples": "b"}}, resume=True)
