@@ -78,5 +78,5 @@ def test_without_the_hub_a_config_still_gets_its_files_but_the_options_of_a_buil
     monkeypatch.setattr(models, "fetch", lambda names, _report: asked.extend(names) or {})
     code, _, error = run("models", "fetch", "--for", "cluster")
     assert (code, set(asked)) == (0, OF_CURATE | OF_BUILD | {"raft-large"})
-    assert error.startswith("warning: a build may still lack models: no hub")
+    assert error.startswith("warning: some models that a build needs may still be missing: no hub")
     assert run("models", "fetch", "--config", "cluster")[0] == 2

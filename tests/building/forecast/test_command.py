@@ -96,7 +96,7 @@ def test_the_papers_recipe_is_forecast_without_weights_and_refused_only_by_the_r
             "build", footage, "--out", tmp_path / "out", *options[:2], "--set", "face.encoder=none", *more
         )
         assert code == 2
-        assert "landmarks.backend asks for files that you must supply" in errors
+        assert "landmarks.backend needs files that you must supply" in errors
 
 
 @pytest.mark.usefixtures("_without_models")
