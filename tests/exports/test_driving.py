@@ -130,7 +130,7 @@ def test_the_drawing_holds_still_while_the_face_is_gone(retarget, man):
     [
         (["--frames", 10], "wan", "accepts 4n + 1 frames"),
         (["--frames", 13], "wan", "talk.mp4: it has only 12 frames"),
-        (["--style", "fye"], "wan", "leave out --style"),
+        (["--style", "fye"], "wan", "remove --style"),
         (["--out", "talk.mp4"], "wan", "is an input"),
         (["third.mp4"], "wan", "one portrait and one driving video"),
         ([], "absent", "no export.json"),

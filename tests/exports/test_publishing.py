@@ -53,7 +53,9 @@ def test_an_upload_has_its_card_and_licences_and_nothing_of_this_machine(make, f
         name for name, data in tree(upload).items() if bytes(tmp_path.parent) in data or b"our-own-node" in data
     ]
     card = (upload / "README.md").read_text("utf-8")
-    assert all(each in card for each in ("license: cc-by-4.0\n", "| CC BY 4.0 | 2 |", "100 % fit", "were taken from"))
+    assert all(
+        each in card for each in ("license: cc-by-4.0\n", "| CC BY 4.0 | 2 |", "100 % usable", "were taken from")
+    )
     datasets = pytest.importorskip("datasets", minversion="5")
     rows = datasets.load_dataset(str(upload), split="train", cache_dir=str(tmp_path / "cache"))
     assert [meta["licence"] for meta in rows["meta.json"]] == ["CC BY 4.0"] * 2
