@@ -37,7 +37,7 @@ class OutcomeTime:
     seconds: float
     person_seconds: float
     full_seconds: float
-    """The time with each person counted separately, and time without anybody counted once. Outcomes are ranked by it."""
+    """The time with each person counted separately, and time without anybody counted once."""
     clips: int
     sources: int
     longest: dict[str, Any]
@@ -49,7 +49,7 @@ class TimeBreakdown:
     """How the footage of some source videos is divided among outcomes.
 
     Attributes:
-        costs: One entry per outcome and reason. Kept time comes first, and the others follow from largest to smallest.
+        costs: One entry per outcome and reason. Kept time comes first, and the others follow by descending ``seconds``.
         sources: The number of source videos.
     """
 
@@ -61,6 +61,14 @@ class TimeBreakdown:
     """The number of samples whose position in their clip was not read. They are counted as if they overlapped no other."""
     photos: int = 0
     """The number of photos. They have no duration, and are not included in any other number."""
+
+    def __post_init__(self) -> None:
+        # Every list of reasons shows `seconds` first, so that figure must be the one that sorts. Sorting here also
+        # covers a breakdown that an earlier release has cached in another order.
+        ordered_costs = sorted(
+            self.costs, key=lambda cost: (cost.outcome != "kept", -cost.seconds, -cost.full_seconds, cost.rule)
+        )
+        object.__setattr__(self, "costs", tuple(ordered_costs))
 
     @property
     def seconds(self) -> float:
@@ -147,7 +155,4 @@ def compute_time_breakdown(batches: Iterable[pa.Table]) -> TimeBreakdown:
                 longest=max(previous.longest, longest, key=lambda stretch: stretch["t1_s"] - stretch["t0_s"]),
             )
 
-    ordered_costs = sorted(
-        costs.values(), key=lambda cost: (cost.outcome != "kept", -cost.full_seconds, -cost.seconds, cost.rule)
-    )
-    return TimeBreakdown(tuple(ordered_costs), num_sources, num_unmeasured, num_estimated, num_photos)
+    return TimeBreakdown(tuple(costs.values()), num_sources, num_unmeasured, num_estimated, num_photos)

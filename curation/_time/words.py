@@ -14,7 +14,7 @@ A stretch has these keys, besides its times ``t0_s`` and ``t1_s``:
 - ``sample`` is the id of the ledger row of the sample that the stretch became, or None.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -22,7 +22,6 @@ from faceloom.curation._stretches import LEFTOVER_REASON, LIMIT_REASON
 from faceloom.curation._time.table import NOT_CHOSEN_REASON, REMOVED_REASON
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.reasons import in_words, name_rule
-from faceloom.host._plural import pluralize
 from faceloom.shards._format.photos import is_photo
 from faceloom.shards._format.tracks import TAKEN_DOWN_RULE, TO_RECOMPUTE_RULE
 
@@ -31,30 +30,32 @@ MIN_PLAYED_STRETCH_S = 0.5
 SHORT_SHOT_RULE = "shot_too_short"
 """The name of the rule that rejects shots that are too short for a sample."""
 CUT_TIMES_KEY = "cuts_s"
-"""An optional key of a stretch that :data:`SHORT_SHOT_RULE` rejected. It holds the start and end time of each cut,
-taken from the stored analysis.
+"""An optional key of a stretch that :data:`SHORT_SHOT_RULE` rejected, or that is left over because of a cut. It holds
+the start and end time of each cut, taken from the stored analysis.
 """
+JUMP_CUT_TIMES_KEY = "jump_cuts_s"
+"""An optional key with the start times of those of a stretch's cuts that are jump cuts."""
 
 _LABELS = {
     LEFTOVER_REASON: "too short for another sample",
-    LIMIT_REASON: "over your limit on samples",
-    NOT_CHOSEN_REASON: "outside the chosen windows",
-    REMOVED_REASON: "left out of this dataset",
+    LIMIT_REASON: "sample limit reached",
+    NOT_CHOSEN_REASON: "not among the best windows",
+    REMOVED_REASON: "not included in this dataset",
     TAKEN_DOWN_RULE: "taken down",
-    TO_RECOMPUTE_RULE: "to be curated again",
+    TO_RECOMPUTE_RULE: "needs reprocessing",
 }
 """Short labels for the reasons that are not rules."""
 _UNUSED_EXPLANATIONS = {
-    LEFTOVER_REASON: "breaks no rule, but is too short for another sample",
-    LIMIT_REASON: "passes, but window.most or window.per_minute allows no more samples",
-    NOT_CHOSEN_REASON: "only the best windows of this clip were taken; window.tile=true tries every second",
-    REMOVED_REASON: "has no sample in this dataset, which was made from another one",
-    TAKEN_DOWN_RULE: "this person was taken down",
-    TO_RECOMPUTE_RULE: "the thresholds were changed, so its clip must be curated again",
+    LEFTOVER_REASON: "the remaining time is too short for another sample",
+    LIMIT_REASON: "the footage passes the filters, but window.most or window.per_minute allows no more samples",
+    NOT_CHOSEN_REASON: "only the best windows of this video became samples; set window.tile=true to use all of it",
+    REMOVED_REASON: "this dataset was derived from another one, and does not include this sample",
+    TAKEN_DOWN_RULE: "this person was removed by a takedown",
+    TO_RECOMPUTE_RULE: "the thresholds were changed, so the video must be processed again",
 }
 """The full explanation of each reason why time is ``unused``."""
 _MAX_LISTED_CUTS = 4
-"""The maximum number of cut times that a message lists."""
+"""The maximum number of cuts that a message lists."""
 _MAX_FRAME_DURATION_S = 0.25
 """An upper bound on how long one frame is shown. A stretch is longer than the measured shot in it by its last frame."""
 
@@ -68,7 +69,7 @@ def label_outcome(outcome: str, rule: str | None, config: CurationConfig | None 
     if outcome == "failed":
         return "could not be processed"
     if outcome == "unknown":
-        return "to be curated again"
+        return "needs reprocessing"
     return _LABELS.get(rule) or name_rule(rule, config) if rule else outcome
 
 
@@ -81,6 +82,9 @@ def describe_stretch_outcome(stretch: Mapping[str, Any], config: CurationConfig 
             return _describe_too_short(stretch, config) or in_words(
                 rule, stretch["value"], stretch["threshold"], config
             )
+    if rule == LEFTOVER_REASON and (cuts_s := stretch.get(CUT_TIMES_KEY)):
+        cuts_text = _list_cuts(cuts_s, stretch.get(JUMP_CUT_TIMES_KEY, ()))
+        return f"{_UNUSED_EXPLANATIONS[rule]}, and a sample cannot span {cuts_text}"
     return _UNUSED_EXPLANATIONS.get(rule, rule) if outcome == "unused" else label_outcome(outcome, rule)
 
 
@@ -118,10 +122,10 @@ def _describe_too_short(stretch: Mapping[str, Any], config: CurationConfig | Non
     has_person = stretch["face"] is not None
     if rule in ("face_lost", "no_face") and has_person:
         return (
-            f"the person turns away, is hidden or leaves; a sample needs the face for {min_duration_s:.1f} s in a row"
+            f"the person turns away, is hidden or leaves; a sample needs {min_duration_s:.1f} s with the face in view"
         )
     if rule == SHORT_SHOT_RULE and stretch.get(CUT_TIMES_KEY):
-        return describe_cuts(stretch[CUT_TIMES_KEY], min_duration_s)
+        return describe_cuts(stretch[CUT_TIMES_KEY], min_duration_s, stretch.get(JUMP_CUT_TIMES_KEY, ()))
 
     # A stretch with a lane but no face box, such as one derived from a ledger without stretches, gets the usual
     # message.
@@ -138,23 +142,39 @@ def _describe_too_short(stretch: Mapping[str, Any], config: CurationConfig | Non
     return None
 
 
-def describe_cuts(cuts_s: Sequence[Sequence[float]], min_duration_s: float) -> str:
+def describe_cuts(cuts_s: Sequence[Sequence[float]], min_duration_s: float, jump_cuts_s: Container[float] = ()) -> str:
     """Describe footage that was rejected because cuts or transitions make its shots too short.
 
     Args:
         cuts_s: The start and end time of each cut. They differ only for a transition.
         min_duration_s: The length of shot that a sample needs.
+        jump_cuts_s: The times of those cuts that are jump cuts.
     """
-    num_transitions = sum(t0_s < t1_s for t0_s, t1_s in cuts_s)
-    count_phrases = (
-        pluralize(count, kind)
-        for count, kind in ((len(cuts_s) - num_transitions, "cut"), (num_transitions, "transition"))
-        if count
-    )
-    times = [format_video_time(t0_s) + f" to {format_video_time(t1_s)}" * (t0_s < t1_s) for t0_s, t1_s in cuts_s]
-    *earlier_times, last_time = times if len(times) <= _MAX_LISTED_CUTS else [*times[: _MAX_LISTED_CUTS - 1], "later"]
-    when = f"{', '.join(earlier_times)} and {last_time}" if earlier_times else last_time
-    return f"{' and '.join(count_phrases)}, at {when}; a sample needs a shot of {min_duration_s:.1f} s"
+    return f"{_list_cuts(cuts_s, jump_cuts_s)}; a sample needs a shot of {min_duration_s:.1f} s"
+
+
+def _list_cuts(cuts_s: Sequence[Sequence[float]], jump_cuts_s: Container[float]) -> str:
+    """List cuts by kind and time, such as ``a jump cut at 0:01.5 and cuts at 0:03.0 and 0:04.2``."""
+    listed_cuts = cuts_s if len(cuts_s) <= _MAX_LISTED_CUTS else cuts_s[: _MAX_LISTED_CUTS - 1]
+    times_by_kind: dict[str, list[str]] = {}
+    for t0_s, t1_s in listed_cuts:
+        kind = "transition" if t0_s < t1_s else "jump cut" if t0_s in jump_cuts_s else "cut"
+        time_text = format_video_time(t0_s) + f" to {format_video_time(t1_s)}" * (t0_s < t1_s)
+        times_by_kind.setdefault(kind, []).append(time_text)
+
+    phrases = [
+        f"{f'{kind}s' if times[1:] else f'a {kind}'} {'from' if kind == 'transition' else 'at'} {_join_with_and(times)}"
+        for kind, times in times_by_kind.items()
+    ]
+    if num_omitted := len(cuts_s) - len(listed_cuts):
+        return f"{', '.join(phrases)}, and {num_omitted} more"
+    return _join_with_and(phrases)
+
+
+def _join_with_and(phrases: Sequence[str]) -> str:
+    """Join at least one phrase as ``a, b and c``."""
+    *earlier_phrases, last_phrase = phrases
+    return f"{', '.join(earlier_phrases)} and {last_phrase}" if earlier_phrases else last_phrase
 
 
 def describe_sample_change(
@@ -172,7 +192,7 @@ def describe_sample_change(
         f"{count} ({format_footage_duration(duration_s, total_s)})"
         for count, duration_s in zip(samples, seconds, strict=True)
     )
-    return f"samples: {before} before, {after} after" + (f": {moved[0]} new, {moved[1]} gone" if moved else "")
+    return f"samples: {before} before, {after} after" + (f": {moved[0]} added, {moved[1]} removed" if moved else "")
 
 
 def format_footage_duration(seconds: float, whole_s: float) -> str:

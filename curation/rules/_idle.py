@@ -83,30 +83,33 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
             config._fills_shots,
             ("window.stride", "window.avoid_extremes"),
         ),
-        "without window.tile or character.each, except on clips with a box": (
+        "without window.tile or character.each, except on manifest entries with a face box": (
             not config._fills_shots,
             _TILING_SETTINGS,
         ),
-        "on curation with character.each, which crops other people out; character.each=false rejects their time": (
+        "on curation with character.each, which crops other people out; character.each=false rejects such footage": (
             config.character.each,
             "character.max_contested_",
         ),
-        "with export.sizes, as for another trainer": (bool(export.sizes), ("crop.mode", "crop.portrait_")),
+        "when export.sizes is set, as it is by --for": (bool(export.sizes), ("crop.mode", "crop.portrait_")),
         "unless crop.mode is portrait or mix": (config.crop.mode in ("wide", "release"), "crop.portrait_"),
         "on curation without export.sizes": (not export.sizes, ("export.small_size", "crop.search")),
         "without export.framing=auto": (export.framing != "auto", ("crop.search", *_COMPOSITION_SETTINGS)),
-        "on curation without export.sizes, window.tile or character.each, except on clips with a box": (
+        "on curation without export.sizes, window.tile or character.each, except on manifest entries with a face box": (
             not (export.sizes or config._fills_shots),
             ("export.framing", *_COMPOSITION_SETTINGS),
         ),
         "on curation without crop.search, export.sizes and export.framing=auto": (not is_searched, "crop.max_above_"),
         "without character.silhouettes": (not config.character.silhouettes, "character.max_silhouette_share"),
-        "on clips for another trainer; try --frames auto": (bool(export.seconds), "window.min_take_frames"),
+        "on clips that are exported for another trainer; try --frames auto": (
+            bool(export.seconds),
+            "window.min_take_frames",
+        ),
         "without video.piece_s": (not config.video.piece_s, "video.piece_frames"),
-        "with face.encoder=none, as for another trainer": (config.face.encoder == "none", ("face.per", "face.device")),
+        "with face.encoder=none, which --for sets": (config.face.encoder == "none", ("face.per", "face.device")),
         "unless census.detector is both": (config.census.detector != "both", "census.small_main_share"),
         "on `curate`, only on `build`": (not builds, ("listing.", "beside.", "weights.drawn_captions")),
-        "with flow.model=none, as for another trainer": (config.flow.model == "none", "flow."),
+        "with flow.model=none, which --for sets": (config.flow.model == "none", "flow."),
         "without face.encoder=siglip": (config.face.encoder != "siglip", "face.siglip_model"),
         "with census.detector=blazeface": (config.census.detector == "blazeface", "census.mtcnn_"),
         "with identity_check.model=none": (
@@ -121,12 +124,12 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
         "without motion.own": (not config.motion.own, "motion.measure_noise"),
         "on curation without --for": (not export.seconds and not export.frames, _EXPORT_CLIP_SETTINGS),
         "without edits.find and edits.recheck": (not (config.edits.find and config.edits.recheck), "weights.jumps"),
-        "without sound.measure or the measure speaker": (
+        "without sound.measure or the speaker measure": (
             not (config.sound.measure or "speaker" in measures),
             "weights.lip_sync",
         ),
         **{
-            f"without the measure {name}": (name not in measures, f"weights.{key}")
+            f"without the {name} measure": (name not in measures, f"weights.{key}")
             for key, name in _MEASURE_BY_WEIGHTS.items()
         },
     }

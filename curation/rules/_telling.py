@@ -14,6 +14,24 @@ from faceloom.curation.measure.base import Limit
 
 _DISPLAY_UNITS = {"share": "%", "deg": "°", "score": "", "0..1": "", "ratio": ""}
 """The symbol that is displayed for a statistic's unit. Units that are not listed are displayed as they are."""
+_DISPLAYED_REASONS = {
+    "the picture is dark: its highlights reach {}": "the image is too dark: its highlights reach only {}",
+    "the video was enlarged from a small original, which a clip would show at {} times its size": (
+        "the video was upscaled from a small original, which a sample would show at {} times its size"
+    ),
+    "the face is blurred or enlarged: its finest detail is {} wide": (
+        "the face is blurred or upscaled: its finest detail is {} wide"
+    ),
+    "the face is in the dark: its highlights reach {}": "the face is underexposed: its highlights reach only {}",
+    "the voice is only {} above the background": "the voice is only {} above the background noise",
+    "the audio reaches only {}": "the audio bandwidth is only {}",
+    "people in the background are found in {} of the crop": "people in the background cover {} of the crop",
+    "something hides mouth or eyes for {}": "the mouth or eyes are covered for {}",
+}
+"""The displayed form of some rejection messages of Faceloom's optional measures.
+
+The messages themselves are part of a build's fingerprint, so rewording them would prevent begun builds from resuming.
+"""
 
 
 class RuleCurve(StrEnum):
@@ -22,24 +40,24 @@ class RuleCurve(StrEnum):
     ``WINDOWS`` suits every rule on windows. The others are measured in each frame.
     """
 
-    WINDOWS = "the rule's value in the best window that has the frame"
+    WINDOWS = "the filter's value in the best window that contains the frame"
     NO_FACE = "1 where no face was found"
-    SECOND_FACE = "1 where there is a second character"
+    SECOND_FACE = "1 where there is a second person"
     FACE_PX = "height of the face, px"
-    FACE_IN_CROP = "height of the face as a share of the tightest crop's"
-    FACE_SHARE = "height of the face as a share of the frame's"
+    FACE_IN_CROP = "height of the face as a fraction of the tightest crop"
+    FACE_SHARE = "height of the face as a fraction of the frame"
     LOST = "1 where the face was lost"
     LOST_OR_CUT = "1 where the face was lost or a shot begins"
-    UNUSABLE = "1 where the face was lost, a shot begins, or another character is near"
-    YAW = "turn to the side, degrees"
-    PITCH = "nod, degrees"
-    NOD = "nod, degrees from its median"
-    ROLL = "tilt, degrees"
-    POSE = "largest angle over its default limit"
+    UNUSABLE = "1 where the face was lost, a shot begins, or another person is near"
+    YAW = "yaw (turn to the side), degrees"
+    PITCH = "pitch (up or down), degrees"
+    NOD = "pitch (up or down), degrees from its median"
+    ROLL = "roll (tilt), degrees"
+    POSE = "largest angle, as a multiple of its default threshold"
     SPEED = "speed of the head, degrees per second"
     COVERED = "1 where something covers the face"
     OUTSIDE = "1 where part of the face is out of frame"
-    CHANGE = "change of the image, levels"
+    CHANGE = "change from the previous frame, grey levels"
     SHARPNESS = "sharpness of the face, levels²"
 
 
@@ -71,7 +89,13 @@ class RuleDisplay:
         # ``limit.rule`` and ``limit.statistic`` are names within the measure. A limit that was read from a dataset may
         # lack its label, so look that up in the code before making one up from the names.
         label = limit.label or find_label(prefix + limit.rule) or f"{limit.rule.replace('_', ' ')} ({prefix[:-1]})"
-        return cls(label, limit.says or f"{prefix}{limit.statistic} is {{}}", _DISPLAY_UNITS.get(unit, unit))
+        reason = reword_reason(limit.says) or f"{prefix}{limit.statistic} is {{}}"
+        return cls(label, reason, _DISPLAY_UNITS.get(unit, unit))
+
+
+def reword_reason(stored_reason: str) -> str:
+    """Return the rejection message to display for the one that a measure's limit declares."""
+    return _DISPLAYED_REASONS.get(stored_reason, stored_reason)
 
 
 @cache

@@ -87,7 +87,7 @@ _CROP_STATISTICS = _collect_statistics_from(
 _NUM_AVOIDED_FACES = statistic("posters") + statistic("mirrors")
 """The number of faces on posters and in mirrors. The crop leaves these out where its limits allow."""
 
-_THRESHOLD_EXPLANATION = "is a limit for a measured value"
+_THRESHOLD_EXPLANATION = "is a threshold for a measured value"
 
 
 def _iter_built_in_effects(section: str, measure: Measure) -> Iterator[Effect]:
@@ -108,7 +108,7 @@ def _iter_added_measure_effects(config: CurationConfig | None) -> Iterator[Effec
     # effect that covers a setting applies.
     for declared in declarations(config):
         yield Effect(tuple(map(declared.setting_key, declared.thresholds)), "threshold", _THRESHOLD_EXPLANATION)
-        why = f"changes what the measure {declared.name} computes"
+        why = f"changes what the {declared.name} measure computes"
         stale = frozenset([*map(declared.column_name, declared.statistics), *declared.text_column_meanings])
         yield Effect((f"measures.{declared.name}",), "measurement", why, stale)
 
@@ -123,13 +123,13 @@ EFFECTS: tuple[Effect, ...] = (
     Effect(
         ("run", "storage", "flow.device", "face.device"),
         "nothing",
-        "sets where and how a run is carried out; affects no decision",
+        "controls where and how the run executes, and does not affect which footage is kept",
     ),
     Effect(
         # These must precede the entry for `motion`, whose other settings are thresholds.
         ("motion.own", "motion.measure_noise"),
         "measurement",
-        "decides whether the motion of the camera and the noise of the landmarks count",
+        "controls whether camera motion and landmark noise count as motion",
         stale=frozenset({"head_range_deg", "expression_activity", "motion_score"}),
     ),
     Effect(
@@ -163,44 +163,42 @@ EFFECTS: tuple[Effect, ...] = (
     Effect(
         ("video.fps",),
         "measurement",
-        "decides which frames of a clip are analysed",
+        "controls which frames of a video are analysed",
         stale=_collect_statistics_from("census", "analysis_fps", "repeated_share"),
     ),
     Effect(
         ("video.salvage", "video.decomb"),
         "measurement",
-        "decides which frames are read, and how",
+        "controls which frames are read, and how",
         stale=_collect_statistics_from("census", "damaged", "combed_share"),
     ),
     Effect(
         ("video.vet",),
         "measurement",
-        "decides whether faults of a whole file are looked for",
+        "controls whether files are checked for unsuitable formats, such as 3D or slow motion",
         stale=frozenset({"slowed_by", "sped_up_by", "stereo_3d", "declared_generated", "sideways", "swapped_colours"}),
     ),
     Effect(
         ("video.max_fps",),
         "measurement",
-        "decides which frames are analysed in clips shorter than 49 frames",
+        "controls which frames are analysed in videos shorter than 49 frames",
         stale=_collect_statistics_from("census", "analysis_fps", "repeated_share"),
         only=statistic("duration_s") < (FRAMES - 1) / setting("video.fps"),
     ),
-    Effect(
-        ("census",), "measurement", "decides which faces the census finds", stale=_collect_statistics_from("census")
-    ),
-    Effect(("analysis.defer_others",), "sample", "decides how closely people without a sample are looked at"),
-    Effect(("analysis.skip_hopeless",), "sample", "decides how closely a shot without a sample is looked at"),
-    Effect(("analysis.compact",), "sample", "decides whether landmarks are rounded, by far less than their noise"),
+    Effect(("census",), "measurement", "controls which faces are detected", stale=_collect_statistics_from("census")),
+    Effect(("analysis.defer_others",), "sample", "controls how thoroughly people without a sample are analysed"),
+    Effect(("analysis.skip_hopeless",), "sample", "controls how thoroughly shots without a sample are analysed"),
+    Effect(("analysis.compact",), "sample", "controls whether landmarks are rounded, by far less than their noise"),
     Effect(
         ("landmarks.runtime",),
         "measurement",
-        "changes all landmarks a little",
+        "changes all landmarks slightly",
         stale=_collect_statistics_from("census"),
     ),
     Effect(
         ("bystanders",),
         "measurement",
-        "decides which other faces count as still images or reflections",
+        "controls which other faces count as still images or reflections",
         stale=_collect_statistics_from(
             "track", "contested_share", "contested_run", "clear_run_s", "posters", "mirrors"
         ),
@@ -209,14 +207,14 @@ EFFECTS: tuple[Effect, ...] = (
     Effect(
         ("character.second_face_area", "character.second_face_frame_share"),
         "measurement",
-        "decides which other faces count as a second character",
+        "controls which other faces count as a second person",
         stale=_collect_statistics_from("track", "contested_share", "contested_run", "clear_run_s"),
         only=statistic("background_faces") > 0,
     ),
     Effect(
         ("character.max_contested_share", "character.max_contested_run"),
         "measurement",
-        "decides whether the parts with a second character are cut out, and therefore which windows exist",
+        "controls whether footage with a second person is skipped, and therefore which windows exist",
         stale=_collect_statistics_from("window", "clear_run_s", "single_run_s", "windows"),
         only=statistic("contested_share") > 0,
     ),
@@ -230,21 +228,23 @@ EFFECTS: tuple[Effect, ...] = (
             "weights.patches",
         ),
         "measurement",
-        "decides what a crop leaves out",
+        "controls which overlays a crop avoids",
         stale=_collect_statistics_from("census"),
     ),
     Effect(
         ("shots", "edits", "weights.jumps"),
         "measurement",
-        "decides where a shot ends",
+        "controls where a shot ends",
         stale=_collect_statistics_from("track"),
     ),
     # This does not affect every clip. `faceloom.curation.character._leap_marks` tells which ones it does.
-    Effect(("continuity",), "measurement", "decides where a jump ends a shot", stale=_collect_statistics_from("track")),
+    Effect(
+        ("continuity",), "measurement", "controls where a jump ends a shot", stale=_collect_statistics_from("track")
+    ),
     Effect(
         ("occlusion.max_point_change", "occlusion.max_point_share", "occlusion.max_turn_deg"),
         "measurement",
-        "decides in which frames something covers the face",
+        "controls in which frames the face counts as covered",
         stale=frozenset({STATISTICS["occluded_share"].name}),
     ),
     *(
@@ -255,118 +255,119 @@ EFFECTS: tuple[Effect, ...] = (
     Effect(
         ("identity_check.model",),
         "measurement",
-        "chooses the network that checks whether the face stays the same person's",
+        "selects the model that checks whether the face's identity changes",
         stale=frozenset({STATISTICS["identity_similarity"].name}),
     ),
     Effect(
         ("quality.still_change",),
         "measurement",
-        "decides which frames count as repeats",
+        "controls which frames count as repeats",
         stale=frozenset({STATISTICS["frozen_share"].name}),
     ),
     Effect(
         ("voice",),
         "measurement",
-        "decides which audio is heard, and how loud",
+        "controls which audio is used, and its gain",
         stale=frozenset({*SoundConfig.statistics, "no_audio", "audio_gain_db"}),
     ),
     Effect(
         ("weights.lip_sync",),
         "measurement",
-        "decides how the lips are compared with the audio",
+        "controls how the lips are compared with the audio",
         frozenset(SoundConfig.statistics),
     ),
-    Effect(
-        ("weights",), "nothing", "affects no decision, unless the dataset has its measure; then it is a measurement"
-    ),
-    Effect(("quality.grading",), "sample", "decides whether the ledger says which samples look ungraded"),
-    Effect(("quality.judge_exports",), "sample", "decides whether an export leaves out clips whose frames repeat"),
+    Effect(("weights",), "nothing", "affects results only if the dataset has the measure that uses these weights"),
+    Effect(("quality.grading",), "sample", "controls whether the ledger flags samples that look ungraded"),
+    Effect(("quality.judge_exports",), "sample", "controls whether an export excludes clips with repeated frames"),
     Effect(
         ("character.own_panel",),
         "measurement",
-        "decides whether other panels count",
+        "controls whether faces in other panels of a split screen count",
         _collect_statistics_from("census"),
     ),
     Effect(
-        ("character.rejoin",), "measurement", "decides which faces are one person", _collect_statistics_from("census")
+        ("character.rejoin",),
+        "measurement",
+        "controls which faces are tracked as one person",
+        _collect_statistics_from("census"),
     ),
     Effect(
         ("quality.repeat_fps",),
         "measurement",
-        "decides at which rate repeated frames are counted",
+        "controls at which rate repeated frames are counted",
         stale=frozenset({STATISTICS["repeated_share"].name}),
     ),
     Effect(
         ("character.max_gap",),
         "measurement",
-        "decides how long the face may be lost before a stretch ends",
+        "controls how long the face may be lost before its track is split",
         stale=_collect_statistics_from("window", "track_run_s", "shot_run_s", "single_run_s", "windows"),
         only=statistic("found_share") < 1,
     ),
     Effect(
         ("character.min_found_share",),
         "measurement",
-        "decides which windows exist where the face was lost",
+        "controls which windows exist where the face was lost",
         stale=_collect_statistics_from("window", "windows"),
         only=statistic("found_share") < 1,
     ),
     Effect(
         ("window.frames", "window.min_frames", "window.min_take_frames"),
         "measurement",
-        "decides which windows exist; as a limit for durations, it is applied again",
+        "controls which windows exist, and is also the threshold for durations",
         stale=_collect_statistics_from("window", "windows"),
     ),
     Effect(
         ("window.avoid_extremes",),
         "measurement",
-        "decides whether there are windows between extreme moments",
+        "controls whether windows are also placed between moments of extreme pose",
         stale=_collect_statistics_from("window"),
     ),
     Effect(
         ("window.stride",),
         "measurement",
-        "decides which windows exist in stretches of more than 49 frames",
+        "controls which windows exist in spans of more than 49 frames",
         stale=_collect_statistics_from("window", "windows"),
         only=statistic("single_run_s") * statistic("analysis_fps") > FRAMES - 1,
     ),
     Effect(
         ("export.frames", "export.fps"),
         "measurement",
-        "decides how long windows are",
+        "controls how long windows are",
         _collect_statistics_from("window"),
     ),
-    Effect(("history",), "measurement", "decides which fixes apply", _collect_statistics_from("census")),
-    Effect(("listing",), "sample", "decides which files are footage"),
-    Effect(("beside",), "sample", "decides whether files beside a video give its caption, licence and address"),
-    Effect(("export.even_steps",), "sample", "decides whether frames of exported clips are interpolated"),
-    Effect(("export.video",), "sample", "decides how exported clips are compressed"),
+    Effect(("history",), "measurement", "controls which fixes apply", _collect_statistics_from("census")),
+    Effect(("listing",), "sample", "controls which files count as footage"),
+    Effect(("beside",), "sample", "controls whether sidecar files provide a video's caption, licence and URL"),
+    Effect(("export.even_steps",), "sample", "controls whether frames of exported clips are interpolated"),
+    Effect(("export.video",), "sample", "controls how exported clips are compressed"),
     Effect(
         ("export.sizes", "export.small_size", "export.framing", "export.seconds"),
         "measurement",
-        "decides where windows and their crops are",
+        "controls where windows and their crops are",
         stale=_collect_statistics_from("window"),
     ),
-    Effect(("video.piece_s", "video.piece_frames"), "sample", "decides which clips a long source becomes"),
-    Effect(("copies",), "sample", "decides whether exports and training leave out worse copies"),
-    Effect(("people.photos",), "measurement", "decides who is followed", frozenset({"photo_distance"})),
+    Effect(("video.piece_s", "video.piece_frames"), "sample", "controls how a long video is split into segments"),
+    Effect(("copies",), "sample", "controls whether exports and training exclude lower-quality duplicates"),
+    Effect(("people.photos",), "measurement", "controls who is tracked", frozenset({"photo_distance"})),
     Effect(
         ("people.find", "people.model"),
         "measurement",
-        "decides whether and how faces are embedded, to sort them into people and to notice a change of person",
+        "controls whether and how faces are embedded, to cluster them by identity and to detect a change of person",
         frozenset({"identity_similarity"}),
     ),
-    Effect(("people",), "sample", "decides whether and how faces are sorted into people"),
-    Effect(("window.longer_s",), "sample", "decides what an export may cut from the sources"),
+    Effect(("people",), "sample", "controls whether and how faces are clustered by identity"),
+    Effect(("window.longer_s",), "sample", "controls how long exported clips may be"),
     Effect(
         ("window.tile", "character.each"),
         "measurement",
-        "decides who and what is judged",
+        "controls which people and which windows are tested",
         _collect_statistics_from("census"),
     ),
     Effect(
         ("window.most", "window.per_minute"),
         "sample",
-        "decides how many samples a clip becomes, not whether it is kept",
+        "controls how many samples are made from a video, but not whether it is kept",
     ),
     Effect(
         (
@@ -378,13 +379,13 @@ EFFECTS: tuple[Effect, ...] = (
             "character.silhouettes",
         ),
         "measurement",
-        "decides how the frame is cropped",
+        "controls how the frame is cropped",
         stale=_CROP_STATISTICS,
     ),
     Effect(
         ("crop.max_upscale",),
         "measurement",
-        "is a limit, and decides how far the crop zooms in; clips at the old limit or beyond the new one may change",
+        "is a threshold, and also limits how far the crop zooms in; crops at the old limit or beyond the new one may change",
         stale=_CROP_STATISTICS,
         # The crop's height, HEIGHT / upscale, is a multiple of 4 px. If the limit has set it, it is less than 4 px
         # above the smallest height that the limit allows. The minimum acts as "or": the comparison also holds if there
@@ -395,7 +396,7 @@ EFFECTS: tuple[Effect, ...] = (
     Effect(
         ("character.min_face_window_share",),
         "measurement",
-        "is a limit; where every second is taken, it also decides how wide a crop may be",
+        "is a threshold; with window.tile or character.each, it also limits how wide a crop may be",
         stale=_CROP_STATISTICS,
         # `other_in_crop` is measured only when all usable footage is taken. Otherwise the sum is NaN, and the
         # comparison does not hold.
@@ -404,14 +405,14 @@ EFFECTS: tuple[Effect, ...] = (
     Effect(
         ("crop.max_pad_share",),
         "measurement",
-        "is a limit; where a still image or reflection of a face is kept out of the crop, it also decides where the crop is",
+        "is a threshold; if the crop must avoid a poster or a reflection of a face, it also affects the crop's position",
         stale=_CROP_STATISTICS,
         only=_NUM_AVOIDED_FACES > 0,
     ),
     Effect(
         ("landmarks.backend", "crop.yuv", "sample_video", "flow", "face"),
         "sample",
-        "changes the samples, not which clips are kept; the samples would have to be made again",
+        "changes the contents of samples, which would have to be rebuilt, but not which footage is kept",
     ),
 )
 """The effects of Faceloom's own settings. The first entry that covers a setting applies, so the order matters."""
@@ -439,9 +440,7 @@ def effect_of(path: str, config: CurationConfig | None = None) -> Effect:
     for effect in (*_iter_added_measure_effects(config), *EFFECTS):
         if effect.covers(path):
             return effect
-    raise LookupError(
-        f"faceloom.curation.rules.effects does not say what the setting {path} does to decisions already made"
-    )
+    raise LookupError(f"faceloom.curation.rules.effects does not say what the setting {path} does to recorded results")
 
 
 def changes(before: CurationConfig, now: CurationConfig) -> tuple[Change, ...]:

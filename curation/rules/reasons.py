@@ -15,7 +15,7 @@ def name_rule(rule: str, config: CurationConfig | None = None) -> str:
 
 
 def in_words(rule: str, value: float, threshold: float, config: CurationConfig | None = None) -> str:
-    """Return the rejection message of a rule: ``too_short, 2.367, 2.667`` gives ``lasts 2.4 s (minimum 2.7 s)``.
+    """Return the rejection message of a rule, such as ``the video lasts 2.4 s (minimum 2.7 s)``.
 
     Args:
         config: Needed for the rules of measures that were added to it.

@@ -97,7 +97,7 @@ def _check_setting(rule_name: str, node: Setting | Choice) -> None:
     if isinstance(node, Choice):
         if {word for word, _ in node.options} != set(allowed_values):
             raise ValueError(
-                f"rule {rule_name}: {node.path} is one of {', '.join(map(str, allowed_values))}; give an option for each"
+                f"rule {rule_name}: {node.path} is one of {', '.join(map(str, allowed_values))}; provide an option for each"
             )
     elif not isinstance(default, int | float | None):
         raise ValueError(f"rule {rule_name} reads {node.path}, which is not a number")
@@ -194,7 +194,7 @@ RULES: tuple[Rule, ...] = (
         statistic("duplicate"),
         constant(0),
         at_most=True,
-        told=RuleDisplay("copy of another file", "an earlier clip has the same bytes"),
+        told=RuleDisplay("duplicate file", "the file is byte-identical to an earlier video"),
     ),
     Rule(
         "photo",
@@ -202,7 +202,9 @@ RULES: tuple[Rule, ...] = (
         statistic("photo"),
         constant(0),
         at_most=True,
-        told=RuleDisplay("a photo, only for stills", "is a photo, which can give a still but no clip"),
+        told=RuleDisplay(
+            "photo (used only for stills)", "the file is a photo, so it can become a still but not a sample"
+        ),
     ),
     Rule(
         "audio_only",
@@ -210,7 +212,7 @@ RULES: tuple[Rule, ...] = (
         statistic("audio_only"),
         constant(0),
         at_most=True,
-        told=RuleDisplay("audio file without pictures", "is an audio file, without pictures"),
+        told=RuleDisplay("audio-only file", "the file has audio but no video"),
     ),
     Rule(
         "damaged",
@@ -219,7 +221,7 @@ RULES: tuple[Rule, ...] = (
         constant(0),
         at_most=True,
         told=RuleDisplay(
-            "damaged or missing in the file", "the file is damaged or cut off here; download or copy it again"
+            "damaged or missing frames", "the file is damaged or truncated here; download or copy it again"
         ),
     ),
     Rule(
@@ -228,7 +230,9 @@ RULES: tuple[Rule, ...] = (
         statistic("stereo_3d"),
         constant(0),
         at_most=True,
-        told=RuleDisplay("3D video", "is tagged as 3D, with two views; save one of them at its true size"),
+        told=RuleDisplay(
+            "3D video", "the video is tagged as stereoscopic 3D; save one of its two views at its true size"
+        ),
     ),
     Rule(
         "slow_motion",
@@ -236,7 +240,7 @@ RULES: tuple[Rule, ...] = (
         statistic("slowed_by"),
         constant(1),
         at_most=True,
-        told=RuleDisplay("slow motion", "is tagged as slow motion, slowed down {} times"),
+        told=RuleDisplay("slow motion", "the video is tagged as slow motion, slowed down {} times"),
     ),
     Rule(
         "time_lapse",
@@ -244,14 +248,14 @@ RULES: tuple[Rule, ...] = (
         statistic("sped_up_by"),
         constant(1),
         at_most=True,
-        told=RuleDisplay("time-lapse", "is tagged as a time-lapse, sped up {} times"),
+        told=RuleDisplay("time-lapse", "the video is tagged as a time-lapse, sped up {} times"),
     ),
     Rule(
         "too_short",
         "probe",
         statistic("duration_s"),
         _MIN_RUN_S,
-        told=RuleDisplay("clip too short", "lasts {}", "s", at_zero="has only one frame"),
+        told=RuleDisplay("video too short", "the video lasts {}", "s", at_zero="the video has only one frame"),
     ),
     Rule(
         "too_few_frames",
@@ -259,7 +263,9 @@ RULES: tuple[Rule, ...] = (
         statistic("repeated_share"),
         setting("video.max_repeated_share"),
         at_most=True,
-        told=RuleDisplay("frame rate too low", "the source is too slow: {} of the frames are repeats", "%"),
+        told=RuleDisplay(
+            "frame rate too low", "the video's frame rate is too low, so {} of the frames are repeats", "%"
+        ),
     ),
     Rule(
         "crowd",
@@ -267,7 +273,7 @@ RULES: tuple[Rule, ...] = (
         statistic("people"),
         setting("character.max_people"),
         at_most=True,
-        told=RuleDisplay("too many people", "shows {} people at once"),
+        told=RuleDisplay("too many people", "the shot shows {} people at once"),
     ),
     Rule(
         "sideways",
@@ -275,9 +281,7 @@ RULES: tuple[Rule, ...] = (
         statistic("sideways"),
         constant(0),
         at_most=True,
-        told=RuleDisplay(
-            "on its side or upside down", "the face lies on its side or is upside down; turn the video upright"
-        ),
+        told=RuleDisplay("sideways or upside down", "the face is sideways or upside down; rotate the video"),
     ),
     Rule(
         "swapped_colours",
@@ -294,7 +298,9 @@ RULES: tuple[Rule, ...] = (
         "census",
         statistic("face_run_s"),
         _MIN_RUN_S,
-        told=RuleDisplay("no face", "the face is gone after {}", "s", RuleCurve.NO_FACE, at_zero="no face is found"),
+        told=RuleDisplay(
+            "no face", "a face is visible for only {}", "s", RuleCurve.NO_FACE, at_zero="no face was detected"
+        ),
     ),
     Rule(
         "second_face",
@@ -302,7 +308,7 @@ RULES: tuple[Rule, ...] = (
         _make_contested_fraction(_MIN_RUN_S),
         setting("character.max_contested_share"),
         at_most=True,
-        told=RuleDisplay("a second face", "shows a second face in {} of the frames", "%", RuleCurve.SECOND_FACE),
+        told=RuleDisplay("second face", "a second face appears in {} of the frames", "%", RuleCurve.SECOND_FACE),
     ),
     Rule(
         "inset",
@@ -311,7 +317,7 @@ RULES: tuple[Rule, ...] = (
         setting("inset.max_support"),
         at_most=True,
         told=RuleDisplay(
-            "face in an inset picture", "the face is in an inset picture, with {} of its faintest edge visible", "%"
+            "face in a picture-in-picture inset", "the face is in an inset whose faintest edge is {} visible", "%"
         ),
     ),
     Rule(
@@ -340,7 +346,7 @@ RULES: tuple[Rule, ...] = (
         statistic("face_frame_share"),
         setting("character.max_face_frame_share"),
         at_most=True,
-        told=RuleDisplay("face too close", "the face fills {} of the picture's height", "%", RuleCurve.FACE_SHARE),
+        told=RuleDisplay("face too close", "the face fills {} of the frame's height", "%", RuleCurve.FACE_SHARE),
     ),
     Rule(
         NOT_IN_PHOTOS,
@@ -349,7 +355,7 @@ RULES: tuple[Rule, ...] = (
         setting("people.max_photo_distance"),
         at_most=True,
         told=RuleDisplay(
-            "not the person in the photos", "is somebody else: the distance from the nearest photo of --person is {}"
+            "not the person in the photos", "the face's distance from the most similar --person photo is {}"
         ),
     ),
     Rule(
@@ -359,10 +365,10 @@ RULES: tuple[Rule, ...] = (
         _MIN_RUN_S,
         told=RuleDisplay(
             "face turned away, hidden or gone",
-            "the face can be followed for {}",
+            "the face is tracked for only {}",
             "s",
             RuleCurve.LOST,
-            at_zero="the face cannot be followed",
+            at_zero="the face could not be tracked",
         ),
     ),
     Rule(
@@ -372,10 +378,10 @@ RULES: tuple[Rule, ...] = (
         _MIN_RUN_S,
         told=RuleDisplay(
             "shot too short",
-            "the face can be followed for {} without a cut",
+            "the face is tracked for only {} without a cut",
             "s",
             RuleCurve.LOST_OR_CUT,
-            at_zero="the face cannot be followed without a cut",
+            at_zero="the face could not be tracked between cuts",
         ),
     ),
     Rule(
@@ -385,10 +391,10 @@ RULES: tuple[Rule, ...] = (
         _MIN_RUN_S,
         told=RuleDisplay(
             "not alone for long enough",
-            "the face is alone in the picture for {} without a cut",
+            "the person is alone in the frame for only {} without a cut",
             "s",
             RuleCurve.UNUSABLE,
-            at_zero="the face is not alone in the picture",
+            at_zero="the person is never alone in the frame",
         ),
     ),
     Rule(
@@ -396,7 +402,9 @@ RULES: tuple[Rule, ...] = (
         "track",
         statistic("windows"),
         constant(1),
-        told=RuleDisplay("face lost too often", "the face is lost too often for any window", curve=RuleCurve.UNUSABLE),
+        told=RuleDisplay(
+            "face lost too often", "the face is lost too often to make a sample", curve=RuleCurve.UNUSABLE
+        ),
     ),
     Rule(
         "face_outside",
@@ -405,8 +413,8 @@ RULES: tuple[Rule, ...] = (
         setting("crop.max_outside_share"),
         at_most=True,
         told=RuleDisplay(
-            "face partly out of the picture",
-            "part of the face is outside the picture in {} of the frames",
+            "face partly out of frame",
+            "part of the face is outside the image in {} of the frames",
             "%",
             RuleCurve.OUTSIDE,
         ),
@@ -437,7 +445,7 @@ RULES: tuple[Rule, ...] = (
         statistic("other_in_crop"),
         constant(0),
         at_most=True,
-        told=RuleDisplay("another person in every crop", "no crop leaves out the other people"),
+        told=RuleDisplay("another person in every crop", "every possible crop shows another person"),
     ),
     Rule(
         "other_body",
@@ -453,7 +461,7 @@ RULES: tuple[Rule, ...] = (
         statistic("frozen_share"),
         setting("quality.max_frozen_share"),
         at_most=True,
-        told=RuleDisplay("still picture", "the picture does not change in {} of the frames", "%", RuleCurve.CHANGE),
+        told=RuleDisplay("static image", "the image does not change in {} of the frames", "%", RuleCurve.CHANGE),
     ),
     Rule(
         "held",
@@ -461,7 +469,7 @@ RULES: tuple[Rule, ...] = (
         statistic("held_s"),
         setting("quality.max_held_s"),
         at_most=True,
-        told=RuleDisplay("picture freezes", "the picture freezes for {}", "s"),
+        told=RuleDisplay("video freezes", "the video freezes for {}", "s"),
     ),
     Rule(
         "replayed",
@@ -469,7 +477,7 @@ RULES: tuple[Rule, ...] = (
         statistic("replayed_share"),
         constant(0),
         at_most=True,
-        told=RuleDisplay("loop or boomerang", "frames come again, as in a loop or a boomerang"),
+        told=RuleDisplay("loop or boomerang", "earlier frames are replayed, as in a loop or a boomerang"),
     ),
     # The rules on light precede the one on sharpness, because low contrast also lowers the sharpness.
     Rule(
@@ -485,7 +493,7 @@ RULES: tuple[Rule, ...] = (
         "window",
         statistic("contrast"),
         setting("quality.min_contrast"),
-        told=RuleDisplay("too little contrast", "the picture is washed out: its contrast is {}", "%"),
+        told=RuleDisplay("too little contrast", "the image is washed out: its contrast is {}", "%"),
     ),
     Rule(
         "colour_jump",
@@ -493,7 +501,7 @@ RULES: tuple[Rule, ...] = (
         statistic("colour_jump"),
         setting("quality.max_colour_jump"),
         at_most=True,
-        told=RuleDisplay("jump of colour", "the colour of the skin jumps by {}", "%"),
+        told=RuleDisplay("sudden colour change", "the skin colour suddenly changes by {}", "%"),
     ),
     Rule(
         "blurred",
@@ -517,7 +525,7 @@ RULES: tuple[Rule, ...] = (
         setting("overlays.max_share"),
         at_most=True,
         told=RuleDisplay(
-            "caption or logo in every crop", "no crop leaves out the captions, logos or watermarks, which cover {}", "%"
+            "subtitle or logo in every crop", "subtitles, logos or watermarks cover {} of even the best crop", "%"
         ),
     ),
     Rule(
@@ -526,7 +534,7 @@ RULES: tuple[Rule, ...] = (
         statistic("headroom"),
         setting("crop.min_headroom"),
         told=RuleDisplay(
-            "head cut off", "the head is cut off: the room above the forehead is {} of the face's height", "%"
+            "head cut off", "the head is cut off: the space above the forehead is {} of the face's height", "%"
         ),
     ),
     Rule(
@@ -535,9 +543,7 @@ RULES: tuple[Rule, ...] = (
         statistic("off_centre"),
         setting("crop.max_off_centre"),
         at_most=True,
-        told=RuleDisplay(
-            "person at the edge", "the person is at the edge of every crop, {} of its width from the middle", "%"
-        ),
+        told=RuleDisplay("person off-centre", "even in the best crop, the face is off-centre by {} of the width", "%"),
     ),
     Rule(
         "identity",
@@ -560,7 +566,7 @@ RULES: tuple[Rule, ...] = (
         "window",
         statistic("identity_similarity"),
         setting("identity_check.min_similarity"),
-        told=RuleDisplay("face does not look the same throughout", "the face's similarity to itself drops to {}"),
+        told=RuleDisplay("face identity changes", "the face's similarity to the rest of the shot drops to {}"),
     ),
     Rule(
         "yaw",
@@ -609,7 +615,7 @@ RULES: tuple[Rule, ...] = (
         POSE_LIMIT,
         at_most=True,
         told=RuleDisplay(
-            "head turned and tilted", "the head's angles reach {} of their default limits", "%", RuleCurve.POSE
+            "head turned and tilted", "the head's angles reach {} of their default thresholds", "%", RuleCurve.POSE
         ),
     ),
     Rule(
@@ -648,7 +654,7 @@ RULES: tuple[Rule, ...] = (
         statistic("upscale"),
         setting("crop.max_upscale"),
         at_most=True,
-        told=RuleDisplay("resolution too low", "a clean crop would be enlarged {} times"),
+        told=RuleDisplay("resolution too low", "the crop would have to be upscaled {} times"),
     ),
     Rule(
         "padding",

@@ -9,26 +9,31 @@ from faceloom.config import load
 from faceloom.curation.config import CurationConfig, added_measures
 from faceloom.curation.measure._loading.code import BUILTIN_MEASURES
 from faceloom.curation.measure.base import Measure
+from faceloom.curation.rules._descriptions import DESCRIPTIONS, describe_statistic
+from faceloom.curation.rules._telling import reword_reason
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import RULES, Rule
 
 _OF_RULES = """\
-Rules are checked in this order, and the first that fails is the reason in the ledger.
-A rule is skipped if its statistic was not measured, as for `hand` in a build, or if its threshold is off.
-The last two columns have the default thresholds; [`--for` changes some](settings.md#what---for-sets).
-The scope says what the statistic describes: the file (`probe`), the `census`, the tracked face (`track`) or one `window`.
+A rule is a filter that compares a statistic with a threshold.
+Filters are checked in this order, and the first one that fails is recorded in the ledger (the table of results).
+A filter is skipped if its threshold is off, or if its statistic was not measured, such as `hand` in a build.
+The last two columns show the default thresholds; [`--for` changes some](settings.md#what---for-sets).
+The scope is the step that computes the statistic: reading the file (`probe`), face detection (`census`), \
+face tracking (`track`), or testing one candidate span of frames (`window`).
 [Filtering](../guides/filtering.md) shows how to change thresholds, and [how curation works](../design/curation.md) \
-explains the tests behind them."""
+explains how the statistics are measured."""
 _OF_STATISTICS = """\
-Each is a column of the [ledger](format.md#ledger).
-p95 is the 95th percentile over the frames of a window.
+Each statistic is a column of the [ledger](format.md#ledger).
+p95 is the 95th percentile over the frames of a window, and the unit `share` is a fraction from 0 to 1.
 Angles follow R = Ry(yaw)·Rx(pitch)·Rz(roll): positive yaw points the nose to the image's right, positive pitch looks \
 down, and positive roll is counter-clockwise in the image.
-Noise is how far the statistic moves on a [still face](../../bench/README.md#benchnoise_floor)."""
+The last column shows how much noise alone changes the statistic on a \
+[motionless face](../../bench/README.md#benchnoise_floor)."""
 _OF_MEASURES = """\
-These exist only if their [measure](../guides/measures.md) is added.
-A build adds `backlight`, `company`, `cover`, `picture` and `speaker`. Their rules come last."""
+These exist only if their [measure](../guides/measures.md), a scoring plug-in, is added.
+A build adds `backlight`, `company`, `cover`, `picture` and `speaker`. Their filters are checked last."""
 
 
 def page() -> Iterator[str]:
@@ -39,7 +44,13 @@ def page() -> Iterator[str]:
     yield table(headings, (_rule(rule, configs) for rule in RULES))
     yield from ("## Statistics", _OF_STATISTICS)
     rows = (
-        (f"`{each.name}`", each.scope, each.unit, text(each.meaning), "" if each.noise is None else f"{each.noise:g}")
+        (
+            f"`{each.name}`",
+            each.scope,
+            each.unit,
+            text(describe_statistic(each, None)),
+            "" if each.noise is None else f"{each.noise:g}",
+        )
         for each in STATISTICS.values()
     )
     yield table(("statistic", "scope", "unit", "meaning", "noise"), rows)
@@ -62,8 +73,11 @@ def _of_measures(measures: Iterable[tuple[str, Measure]]) -> Iterator[str]:
         for limit in measure.limits:
             sign = "≤" if limit.at_most else "≥"
             condition = f"`{name}_{limit.statistic}` {sign} `measures.{name}.{limit.setting}`"
-            rules.append((f"`{name}_{limit.rule}`", text((limit.says or "").replace("{}", "…")), condition))
+            rules.append((f"`{name}_{limit.rule}`", text(reword_reason(limit.says).replace("{}", "…")), condition))
         described = {**measure.statistics, **{key: ("text", meaning) for key, meaning in measure.text_columns.items()}}
-        columns += [(f"`{name}_{key}`", unit, text(meaning)) for key, (unit, meaning) in described.items()]
+        columns += [
+            (f"`{name}_{key}`", unit, text(DESCRIPTIONS.get(f"{name}_{key}", meaning)))
+            for key, (unit, meaning) in described.items()
+        ]
     yield table(("rule", "reason if it fails", "passes if"), rules)
     yield table(("column", "unit", "meaning"), columns)

@@ -67,14 +67,14 @@ def render_short_explanation(
         pluralize(len(kept_stretches), "sample")
         + f", {num_for_training} for training" * (num_for_training < len(kept_stretches))
         if kept_stretches
-        else "no sample"
+        else "no samples"
     )
     yield Text(f"{_name_source(dataset, clip['dataset'], clip['source_key'])}: {sample_summary}", style="bold")
 
     if outcome["outcome"] == "failed":
         yield Text(f"failed in {outcome['stage']}: {outcome['error']}: {outcome['message']}")
     if outcome["outcome"] == "unknown":
-        yield Text("It breaks no rule under these settings, but must be curated again.")
+        yield Text("The video passes the filters with these settings, but must be processed again.")
 
     # The line above says all about a failed clip, unless it has several stretches.
     if outcome["outcome"] != "failed" or len(story.stretches) > 1:
@@ -86,7 +86,7 @@ def render_short_explanation(
         if clip["clip_id"] not in {stretch["sample"] for stretch in kept_stretches}
         else None
     ):
-        yield Text(f"left out of exports and training: {left_out_reason}")
+        yield Text(f"excluded from exports and training: {left_out_reason}")
 
     # Advise on the rejections. Watermarks share the rule `overlay` with captions and logos, but have their own setting,
     # so their stretches are set apart.
@@ -109,8 +109,10 @@ def render_short_explanation(
                 bool(watermarked_stretches),
             ),
         )
-        yield Text(f"pictures: {format_command('inspect', dataset, *escape_positional(clip_name))}")
-    yield Text("every rule and statistic: add --all")
+        yield Text(
+            f"To see the rejected frames, run: {format_command('inspect', dataset, *escape_positional(clip_name))}"
+        )
+    yield Text("To see every filter and statistic, add --all.")
 
 
 def _render_stretches(story: Story, config: CurationConfig, clip_name: str) -> Iterator[RenderableType]:
@@ -133,7 +135,7 @@ def _render_stretches(story: Story, config: CurationConfig, clip_name: str) -> I
     for stretch in filter(listed_stretches.__contains__, story.stretches):
         # Label a stretch with its person's name if there is one. With several lanes, fall back on the person's id, and
         # then on the lane's number.
-        lane_label = f"lane {stretch['lane']}" if has_several_lanes and stretch["lane"] is not None else None
+        lane_label = f"face {stretch['lane']}" if has_several_lanes and stretch["lane"] is not None else None
         person_label = stretch.get("person_name") or (lane_label and stretch.get("person")) or lane_label
 
         # `estimated` marks a sample whose position in its clip is a guess.
@@ -148,7 +150,7 @@ def _render_stretches(story: Story, config: CurationConfig, clip_name: str) -> I
         )
     yield table
     if num_omitted := len(story.stretches) - len(listed_stretches):
-        yield Text(f"  and {pluralize(num_omitted, 'shorter stretch', 'shorter stretches')}")
+        yield Text(f"  and {pluralize(num_omitted, 'shorter time span')}")
 
 
 def _describe_stretch(stretch: _Stretch, story: Story, config: CurationConfig) -> str:
@@ -166,8 +168,10 @@ def _describe_stretch(stretch: _Stretch, story: Story, config: CurationConfig) -
     cut_note = ", cut by a reviewer" * bool(story.clip.get(CUT_COLUMN) and sample == story.clip["clip_id"])
     left_out_reason = story.left_out.get(sample)
     if export_note := story.export.get(sample):
-        return f"kept as {sample}{cut_note}" + f"; {left_out_reason}" * bool(left_out_reason) + f"; {export_note}"
-    return f"kept as {sample}{cut_note}" + f"; left out of exports and training: {left_out_reason}" * bool(
+        return (
+            f"kept as sample {sample}{cut_note}" + f"; {left_out_reason}" * bool(left_out_reason) + f"; {export_note}"
+        )
+    return f"kept as sample {sample}{cut_note}" + f"; excluded from exports and training: {left_out_reason}" * bool(
         left_out_reason
     )
 
@@ -202,7 +206,7 @@ def _iter_advice(
     loosest_values = dict(sorted(changes, key=lambda change: abs(change[1] - (read_setting(config, change[0]) or 0))))
     arguments += (argument for path, value in loosest_values.items() for argument in ("--set", f"{path}={value:g}"))
     if arguments:
-        yield f"Another rule may still reject it. To try: {format_command('what-if', dataset, *arguments)}"
+        yield f"Another filter may still reject it. To find out, run: {format_command('what-if', dataset, *arguments)}"
 
 
 def _suggest_setting(rule: Rule, rejected_values: Sequence[float], config: CurationConfig) -> tuple[str, float] | str:
@@ -223,11 +227,11 @@ def _suggest_setting(rule: Rule, rejected_values: Sequence[float], config: Curat
     # For a rule on the minimum length, the values are durations in seconds. Suggest the frames of the longest one.
     if "window.min_frames" in setting_paths:
         if max(rejected_values) < (_MIN_EXPORT_CLIP_S if config.export.frames else _MIN_SAMPLE_S):
-            return "no setting helps"
+            return "no setting would keep this footage"
 
         # `export.frames` lists the lengths of the clips for another trainer, and the option `--frames` sets it.
         if config.export.frames:
-            return "a shorter --frames, or --frames auto"
+            return "use a smaller --frames, or --frames auto"
         setting_paths = ["window.min_frames"]
 
         # A duration runs from the first frame to the last, hence the extra frame. The 1e-6 absorbs rounding errors.
@@ -247,7 +251,7 @@ def _suggest_setting(rule: Rule, rejected_values: Sequence[float], config: Curat
                 for rejected_value in rejected_values
             ):
                 return path, value
-    return f"loosen {', '.join(setting_paths)}" if len(setting_paths) > 1 else "no setting helps"
+    return f"loosen {', '.join(setting_paths)}" if len(setting_paths) > 1 else "no setting would keep this footage"
 
 
 def _describe_disabling_limit(rule: Rule, limit: float, config: CurationConfig) -> str:
@@ -259,12 +263,12 @@ def _describe_disabling_limit(rule: Rule, limit: float, config: CurationConfig) 
 
     # The unit `share` is a fraction from 0 to 1, so nothing exceeds a maximum of 1 or falls below a minimum of 0.
     if units == {"share"} and limit == (1 if rule.at_most else 0):
-        return " (this switches the rule off)"
+        return " (this turns the filter off)"
 
     # A duration within a window cannot exceed the length of that window.
     if units == {"s"} and rule.at_most and rule.scope == "window":
         if limit * config.video.fps >= config.window.frames:
-            return " (a whole window, so this switches the rule off)"
+            return " (this is the length of a whole sample, so it turns the filter off)"
         if limit * config.video.fps >= config.window.min_frames:
-            return " (this switches the rule off for windows up to that length)"
+            return " (this turns the filter off for samples up to that length)"
     return ""

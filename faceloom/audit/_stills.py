@@ -59,10 +59,12 @@ def describe_still_attempts(dataset: Path, attempts: Sequence[StillRow]) -> Iter
         if row["outcome"] == "kept":
             outcome_text = row.get("left_out") or f"kept, {row['width']}×{row['height']}"
             outcome_text += (
-                f" (by a reviewer, although {row['reason']})" if row["rule"] and not row.get("left_out") else ""
+                f" (a reviewer overruled the filter: {row['reason']})"
+                if row["rule"] and not row.get("left_out")
+                else ""
             )
         elif row["outcome"] == UNUSED_OUTCOME:
-            outcome_text = "was not tried, because others came first; raise --stills"
+            outcome_text = "not tested, because enough other stills were found first; increase --stills to get more"
         yield f"still {row['still_id']} of {source_names.format_row(row)}{time_text}: {outcome_text}"
         if len(attempts) == 1:
             details = {"file": row["file"] and dataset / STILLS_FOLDER / row["file"]}

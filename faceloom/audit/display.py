@@ -27,6 +27,7 @@ from faceloom.audit.moves import Move, Verdict
 from faceloom.audit.what_if import Label, WhatIf
 from faceloom.curation._time.words import describe_rejection, describe_stretch_outcome, format_video_time
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.rules._descriptions import describe_statistic
 from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.statistics import statistics_under
 from faceloom.host._plural import pluralize
@@ -80,14 +81,14 @@ def what_if_tables(result: WhatIf) -> Iterator[RenderableType]:
         change = affected.change
         notes = [change.effect.why]
         if change.effect.kind == "measurement":
-            notes.append(f"up to {pluralize(result.count(affected.rows), 'clip')} must be measured again")
+            notes.append(f"up to {pluralize(result.count(affected.rows), 'video')} must be measured again")
         changes_table.add_row(change.setting, _format_cell(change.before), _format_cell(change.now), "; ".join(notes))
     if result.affected:
         yield changes_table
 
     old_funnel = result.funnel(result.before)
     new_funnel = result.funnel(result.now)
-    funnel_table = Table(title="clips", title_justify="left")
+    funnel_table = Table(title="videos", title_justify="left")
     for column in ("outcome", "rule"):
         funnel_table.add_column(column)
     for column in ("before", "after", "change"):
@@ -106,10 +107,10 @@ def what_if_tables(result: WhatIf) -> Iterator[RenderableType]:
 
     moves = result.moves()
     if moves:
-        moved_table = Table(title="clips whose outcome changes", title_justify="left")
+        moved_table = Table(title="videos whose outcome changes", title_justify="left")
         for column in ("before", "after"):
             moved_table.add_column(column)
-        moved_table.add_column("clips", justify="right")
+        moved_table.add_column("videos", justify="right")
         for (old_label, new_label), num_clips in list(moves.items())[:_MAX_MOVE_GROUPS]:
             moved_table.add_row(_format_label(old_label), _format_label(new_label), str(num_clips))
         if len(moves) > _MAX_MOVE_GROUPS:
@@ -129,8 +130,8 @@ def moves_table(moves: Sequence[Move], clips: int, config: CurationConfig | None
         clips: The total number of moves. The title mentions it if not all are listed.
     """
     title_suffix = f", the first {len(moves)} of {clips}" if len(moves) < clips else ""
-    table = Table(title=f"clips that move{title_suffix}", title_justify="left")
-    for column in ("source", "clip", "before", "after"):
+    table = Table(title=f"videos with a new outcome{title_suffix}", title_justify="left")
+    for column in ("video", "id", "before", "after"):
         table.add_column(column, overflow="fold")
     for move in moves:
         source = source_text(move.source, move.start_s, move.end_s)
@@ -156,12 +157,12 @@ def story_tables(story: Story, config: CurationConfig | None = None) -> Iterator
     """Yield the tables of ``explain --all``: the clip, its stretches, every rule's verdict, its measurements and its
     cost.
     """
-    yield _make_key_value_table("clip", _iter_clip_facts(story, config))
+    yield _make_key_value_table("overview", _iter_clip_facts(story, config))
     if len(story.stretches) > 1:
         yield _make_stretches_table(story, config)
 
     rules_table = Table(
-        title="rules, for this row's own window only" if len(story.stretches) > 1 else "rules", title_justify="left"
+        title="filters, for the window of this id only" if len(story.stretches) > 1 else "filters", title_justify="left"
     )
     for column in ("rule", "scope", "verdict"):
         rules_table.add_column(column)
@@ -186,14 +187,14 @@ def story_tables(story: Story, config: CurationConfig | None = None) -> Iterator
     yield rules_table
 
     if story.statistics:
-        statistics_table = Table(title="measured", title_justify="left")
+        statistics_table = Table(title="statistics", title_justify="left")
         statistics_table.add_column("statistic")
         statistics_table.add_column("value", justify="right")
         statistics_table.add_column("unit")
         statistics_table.add_column("meaning", overflow="fold")
         for name, value in story.statistics.items():
             statistic = statistics_under(config)[name]
-            statistics_table.add_row(name, _format_cell(value), statistic.unit, statistic.meaning)
+            statistics_table.add_row(name, _format_cell(value), statistic.unit, describe_statistic(statistic, config))
         yield statistics_table
 
     # These are the texts that scoring plug-ins have returned.
@@ -201,13 +202,13 @@ def story_tables(story: Story, config: CurationConfig | None = None) -> Iterator
         yield _make_key_value_table("text", story.texts)
     if story.wall_s:
         cost = {stage: f"{wall:.3f} s, {story.cpu_s[stage]:.3f} s of CPU" for stage, wall in story.wall_s.items()}
-        yield _make_key_value_table("cost", cost)
+        yield _make_key_value_table("processing time", cost)
 
 
 def _make_stretches_table(story: Story, config: CurationConfig | None) -> Table:
     """Return a table of the clip's stretches. The stretch of the explained sample is bold."""
-    table = Table(title="stretches", title_justify="left")
-    for column in ("from", "to", "lane"):
+    table = Table(title="time spans", title_justify="left")
+    for column in ("from", "to", "face"):
         table.add_column(column, justify="right", no_wrap=True)
 
     # Stretches have this column only once the dataset's people have been identified.
@@ -219,7 +220,7 @@ def _make_stretches_table(story: Story, config: CurationConfig | None) -> Table:
             stretch["sample"],
             describe_stretch_outcome(stretch, config) if stretch["outcome"] != "kept" else None,
         ]
-        details.append("its place in the clip is a guess" if stretch["estimated"] else None)
+        details.append("its position in the video is estimated" if stretch["estimated"] else None)
         table.add_row(
             format_video_time(stretch["t0_s"]),
             format_video_time(stretch["t1_s"]),
@@ -236,8 +237,8 @@ def _iter_clip_facts(story: Story, config: CurationConfig | None) -> Iterator[tu
     """Yield ``(label, text)`` rows on a clip's source, its outcome, where it is stored, and what produced it."""
     clip = story.clip
     outcome = story.outcome
-    yield "clip", clip["clip_id"]
-    yield "source", f"{clip['source_key']} of {clip['dataset']}"
+    yield "id", clip["clip_id"]
+    yield "video", f"{clip['source_key']} of {clip['dataset']}"
     yield "file", clip["path"]
     yield "span", span(clip)
     if clip.get("person"):
@@ -263,7 +264,7 @@ def _iter_clip_facts(story: Story, config: CurationConfig | None) -> Iterator[tu
             f"threshold {_format_cell(outcome['threshold'])}"
         ),
         "failed": f" in {outcome['stage']}: {outcome['error']}: {outcome['message']}",
-        "unknown": ": breaks no rule under these settings, but has no sample; it must be curated again",
+        "unknown": ": passes the filters with these settings, but has no sample yet; it must be processed again",
     }
     yield "outcome", outcome["outcome"] + outcome_details.get(outcome["outcome"], "")
 
@@ -271,21 +272,21 @@ def _iter_clip_facts(story: Story, config: CurationConfig | None) -> Iterator[tu
     if any(rule_check.rule == outcome["rule"] for rule_check in story.rules) and outcome["value"] is not None:
         yield "reason", describe_rejection({**clip, **outcome, "stretches": story.stretches}, config)
     if cut_id := clip.get(CUT_COLUMN):
-        yield "cut by", f"a reviewer, so no rule applies (decision {cut_id})"
+        yield "cut by", f"a reviewer, so no filter applies (decision {cut_id})"
     if revision := clip.get("revision"):
-        yield "revision", f"{revision}: it was decided again, and its earlier rows no longer count"
+        yield "revision", f"{revision}: the video was processed again, which replaced its earlier results"
 
     # `story.export` has a note for a sample that only the build's export lacks, or that only it has. Such a note then
     # speaks for the export, on its own row.
     if left_out_reason := story.left_out.get(clip["clip_id"]):
-        yield "left out", f"of {'exports and ' * (clip['clip_id'] not in story.export)}training: {left_out_reason}"
+        yield "excluded", f"from {'exports and ' * (clip['clip_id'] not in story.export)}training: {left_out_reason}"
     if export_note := story.export.get(clip["clip_id"]):
         yield "export", export_note
     other_window_reasons = Counter(
         left_out_reason for name, left_out_reason in story.left_out.items() if name != clip["clip_id"]
     )
     for left_out_reason, num_windows in sorted(other_window_reasons.items()):
-        yield "other windows", f"{num_windows} left out: {left_out_reason}"
+        yield "other samples", f"{num_windows} excluded: {left_out_reason}"
 
     yield "ledger", f"{LEDGER_FOLDER}/{part_name(story.part)}.parquet"
 
@@ -332,15 +333,15 @@ def _iter_uncertainty_notes(result: WhatIf) -> Iterator[str]:
     num_unmeasured = result.count(result.not_measured)
     if num_would_be_kept:
         yield (
-            f"unknown: {pluralize(num_would_be_kept, 'clip passes', 'clips pass')} every rule and would be kept, "
-            "once curated again"
+            f"unknown: {pluralize(num_would_be_kept, 'video passes', 'videos pass')} every filter and would be kept "
+            "after being processed again"
         )
     if num_unmeasured:
-        yield f"unknown: {pluralize(num_unmeasured, 'clip was', 'clips were')} not fully measured, with no rule failed so far"
+        yield f"unknown: {pluralize(num_unmeasured, 'video was', 'videos were')} not fully measured, and failed no filter"
     num_with_other_windows = result.count(result.other_window)
     if num_with_other_windows:
-        subject = pluralize(num_with_other_windows, "rejected clip has", "rejected clips have")
-        yield f"{subject} other windows, which the ledger does not record and which may pass"
+        subject = pluralize(num_with_other_windows, "rejected video has", "rejected videos have")
+        yield f"{subject} other candidate windows that may pass, but whose statistics were not stored"
 
 
 def _funnel_to_json(funnel: dict[Label, int]) -> dict[str, Any]:

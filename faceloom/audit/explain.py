@@ -23,6 +23,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from faceloom.curation._stretches import LEFTOVER_REASON
 from faceloom.curation._time.people import add_person_columns
 from faceloom.curation._time.reading import get_window_frames, list_clips_without_span, read_part_sample_spans
 from faceloom.curation._time.table import COLUMNS, build_stretch_table
@@ -129,7 +130,7 @@ class Story:
     """The texts that measures (scoring plug-ins) have returned, by column."""
     stretches: tuple[Mapping[str, Any], ...] = ()
     """The outcome of every second of the manifest clip, for each person. The optional key ``cuts_s`` has the times of
-    cuts.
+    cuts, and ``jump_cuts_s`` says which of them are jump cuts.
     """
     left_out: Mapping[str, str] = field(default_factory=dict)
     """The reason why exports and training leave out this row or one of the clip's other windows, by clip id."""
@@ -281,16 +282,14 @@ def _find_single_row(
     matches = [row for row in matches if row["clip_id"] not in replaced_ids] or matches
     if not matches:
         raise UserError(
-            f"{dataset} has no decided clip with the id or source key {clip_name}; to list its clips, run: "
+            f"{dataset} has no processed video or sample with the id or name {clip_name}; to list them, run: "
             f"faceloom status {quote_path(dataset)} --clips"
         )
     if len(sources := sorted({f"{row['dataset']}/{row['source_key']}" for row in matches})) > 1:
-        raise UserError(f"{clip_name} may mean {len(sources)} videos in {dataset}; give one of {', '.join(sources)}")
+        raise UserError(f"{clip_name} matches {len(sources)} videos in {dataset}; pass one of {', '.join(sources)}")
     if len(matches) > 1:
         spans = ", ".join(f"{row['clip_id']} ({span(row)})" for row in matches)
-        raise UserError(
-            f"{clip_name} is the source of {len(matches)} clips in {dataset}; choose one by its id: {spans}"
-        )
+        raise UserError(f"{clip_name} has {len(matches)} segments in {dataset}; pass the id of one of them: {spans}")
     return matches[0], matches[0]["part"]
 
 
@@ -316,7 +315,7 @@ def _read_rows(dataset: Path, file: str, column: str, clip_id: str) -> list[dict
             rows = parquet_file.read(use_threads=False)
     except (pa.ArrowException, OSError) as error:
         raise UserError(
-            f"{dataset / file} cannot be read ({error}); see what is damaged: faceloom verify {quote_path(dataset)}"
+            f"{dataset / file} cannot be read ({error}); to find all damage, run: faceloom verify {quote_path(dataset)}"
         ) from None
     return list(rows.filter(pc.equal(rows[column], clip_id)).to_pylist())
 
@@ -366,7 +365,7 @@ def _locate_sample(dataset: Path, part: int, clip_id: str) -> list[Lies]:
 def _list_stretches(
     dataset: Path, config: CurationConfig, window_frames: int, clip_rows: pa.Table, part: int
 ) -> list[dict[str, Any]]:
-    """Return the stretches of a manifest clip, with their people and, for short shots, the times of the cuts.
+    """Return the stretches of a manifest clip, with their people and the cuts that made footage too short.
 
     Args:
         window_frames: The number of frames of a full-length window.
@@ -380,7 +379,7 @@ def _list_stretches(
     )
     table = add_person_columns(dataset, table, rows)
     stretches = table.drop_columns(["dataset", "source_key", "seconds", "person_seconds"]).to_pylist()
-    if any(stretch["rule"] == SHORT_SHOT_RULE for stretch in stretches):
+    if any(stretch["rule"] in (SHORT_SHOT_RULE, LEFTOVER_REASON) for stretch in stretches):
         from faceloom.audit._cuts import add_cut_times  # This is slow to import.
 
         stretches = add_cut_times(dataset, config, stretches, clip_rows.to_pylist())

@@ -113,6 +113,7 @@ class Seen:
     chart: Picture | None = None
     frames: tuple[tuple[Picture, str], ...] = ()
     _cuts_s: Sequence[tuple[float, float]] = ()
+    _jump_cuts_s: Sequence[float] = ()
     """The start and end time of each cut. If there are any, ``frames`` holds pairs from before and after a cut."""
 
 
@@ -216,7 +217,7 @@ def draw_rejected(row: Mapping[str, Any], seen: Seen, config: CurationConfig | N
     """
     reason = in_words(row["rule"], row["value"], row["threshold"], config) if find_rule(row["rule"], config) else ""
     reason = describe_stretch_outcome(row, config) if "face" in row else reason  # Only a stretch has `face`.
-    reason = describe_cuts(seen._cuts_s, row["threshold"]) if seen._cuts_s else reason
+    reason = describe_cuts(seen._cuts_s, row["threshold"], seen._jump_cuts_s) if seen._cuts_s else reason
     statistics = {name: row[name] for name in STATISTICS if row.get(name) is not None}
 
     # Lay out the sheet: three lines of text, the chart, the rows of thumbnails, and the statistics.
@@ -349,19 +350,19 @@ def _draw_cut_frames(cuts: Sequence[ShotBoundary], pipeline: ClipPipeline) -> Se
     frames: list[tuple[Picture, str]] = []
     for cut in cuts[:_MAX_CUTS_SHOWN]:
         sides = {"before": cut.before, "after": cut.after}
-
-        # A cut starts and ends at the same time.
-        kind = "cut" if len({*cut.span_s}) == 1 else "transition"
         images = pipeline.get_reader(cut.part.probed).frames(cut.part.sampling.indices[[*sides.values()]])
         for (side, frame_index), image in zip(sides.items(), images, strict=True):
             frames.append(
                 (
                     _annotate_thumbnail(image, frame_index, SHORT_SHOT_RULE, Trace()),
-                    f"{cut.frame_time_s(frame_index):.2f} s, {side} the {kind}",
+                    f"{cut.frame_time_s(frame_index):.2f} s, {side} the {cut.kind}",
                 )
             )
     truncation_note = f" of the first {_MAX_CUTS_SHOWN}; `explain --json` has all times" * (len(cuts) > _MAX_CUTS_SHOWN)
-    return Seen(f"a frame from each side{truncation_note}", None, tuple(frames), [cut.span_s for cut in cuts])
+    jump_cuts_s = [cut.span_s[0] for cut in cuts if cut.kind == "jump cut"]
+    return Seen(
+        f"a frame from each side{truncation_note}", None, tuple(frames), [cut.span_s for cut in cuts], jump_cuts_s
+    )
 
 
 def _draw_evidence(rule: str, rule_evidence: Evidence, trace: Trace, reader: FrameReader, time_origin_s: float) -> Seen:

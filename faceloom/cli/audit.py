@@ -51,7 +51,7 @@ commands = typer.Typer()
 group = typer.Typer(
     name="audit",
     cls=_AuditGroup,
-    help="Show why clips were kept or dropped, and what other thresholds would do.",
+    help="Show why footage was kept or rejected, and what other thresholds would change.",
     epilog="Example: faceloom audit talks --out audit.html",
     no_args_is_help=True,
 )
@@ -65,21 +65,27 @@ def audit_page(
     dataset: DatasetFolder,
     out: Annotated[Path, typer.Option("--out", metavar="FILE", parser=local_path, help="HTML file to write.")],
     review: Annotated[
-        int, typer.Option(min=0, metavar="N", help="Show at least N clips to review, half of them kept ones.")
+        int,
+        typer.Option(
+            min=0,
+            metavar="N",
+            help="Show at least N videos to label as good or bad, half of them kept and half rejected.",
+        ),
     ] = 0,
     frames_of: Annotated[
         list[str] | None,
         typer.Option(
             "--frames-of",
-            metavar="CLIP",
-            help="Give every stretch of this clip id, source key or dataset/key a frame in its timeline; can be repeated.",
+            metavar="VIDEO",
+            help="Show a frame for every time span in this video's timeline. "
+            "Pass its name, dataset/name or id. Can be repeated.",
         ),
     ] = None,
 ) -> None:
-    """Write an HTML page that shows why clips were kept, rejected or failed, and what other thresholds would do.
+    """Write an HTML page that shows why footage was kept or rejected, and what other thresholds would change.
 
-    The page is a single file and needs neither network nor server. It previews rejected clips whose sources still exist.
-    Kept clips are shown from the export of the build, if there is one.
+    The page is a single file that works offline. It shows frames of rejected footage if the source videos still exist.
+    If the build has an export, kept footage is shown from the exported clips.
     """
     from faceloom.audit.page.page import write_page
     from faceloom.building._finishing.audit_page import find_build_export, list_rebuild_commands
@@ -97,14 +103,14 @@ def audit_page(
             _second_cuts=lambda count: list_rebuild_commands(dataset, count),
         )
     typer.echo(
-        f"{out}: {pluralize(page.rows, 'row', grouped=True)}, {pluralize(page.previews, 'preview')}, "
+        f"{out}: {pluralize(page.rows, 'ledger row', grouped=True)}, {pluralize(page.previews, 'preview')}, "
         f"{page.bytes / 1e6:.1f} MB"
     )
 
     # The page of a large ledger embeds only a random sample of the rows. `packed` is the size of that sample.
     if page.sampled:
         typer.echo(
-            f"the page estimates from a sample of {page.packed:,} rows; for exact counts, run: "
+            f"the page's counts are estimated from {page.packed:,} random rows; for exact counts, run: "
             f"faceloom what-if {quote_path(dataset)}"
         )
 
@@ -117,41 +123,51 @@ def calibrate(
     statistic: Annotated[
         list[str] | None,
         typer.Option(
-            "--statistic", metavar="NAME", help="Statistic to show; can be repeated. Default: each that rejects clips."
+            "--statistic",
+            metavar="NAME",
+            help="Statistic to show. Can be repeated. By default, all statistics whose filters reject footage are shown.",
         ),
     ] = None,
     quantile: Annotated[
         float | None,
         typer.Option(
-            help="Propose thresholds by quantile: minimums reject this share of the clips, maximums a tenth of it."
+            help="Propose thresholds by quantile: each minimum rejects this fraction of the videos, "
+            "and each maximum a tenth of this fraction."
         ),
     ] = None,
     labels: Annotated[
         Path | None,
-        typer.Option("--labels", metavar="FILE", parser=local_path, help="Reviews, as the audit page saves them."),
+        typer.Option(
+            "--labels",
+            metavar="FILE",
+            parser=local_path,
+            help="File of good and bad labels, as saved by the audit page.",
+        ),
     ] = None,
     sync: Annotated[
         bool,
-        typer.Option("--sync", help="Instead, fit the comparison of lips and audio to the samples, without labels."),
+        typer.Option("--sync", help="Fit the lip-sync model to this dataset's samples instead. This needs no labels."),
     ] = False,
     out: Annotated[
         Path | None,
-        typer.Option("--out", metavar="FILE", parser=local_path, help="File for --sync to write: sync_fit.json."),
+        typer.Option(
+            "--out", metavar="FILE", parser=local_path, help="Output file for --sync. Default: sync_fit.json."
+        ),
     ] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Show percentiles of statistics, rejected clips included, and propose thresholds where there is a reason.
+    """Show percentiles of the filters' statistics, including rejected footage, and propose better thresholds.
 
-    From the marks made with `faceloom review`, and those of --labels, say how often each rule was right, and propose the
-    thresholds that classify more of those clips correctly.
+    If footage was marked in `faceloom review`, or if you pass --labels, this also reports how often each filter agreed
+    with those labels, and proposes thresholds that agree more often.
     """
     if sync:
         if statistic or quantile is not None or labels is not None or as_json:
-            raise UserError("--sync can only be combined with --out; leave the other options out")
+            raise UserError("--sync can only be combined with --out; remove the other options")
         _calibrate_sync(dataset, out or Path("sync_fit.json"))
         return
     if out is not None:
-        raise UserError("--out is the file that --sync writes; add --sync, or leave it out")
+        raise UserError("--out names the file that --sync writes; add --sync, or remove --out")
     from faceloom.audit.calibrate import calibrate as calibrate_dataset
     from faceloom.audit.calibrate_display import _format_brief_calibration, calibration_json, calibration_lines
 
@@ -175,13 +191,13 @@ def _calibrate_sync(dataset: Path, out: Path) -> None:
         sync_fit = calibrate_sync(dataset, out, status.update)
     typer.echo(f"{out}: fitted to {pluralize(sync_fit.talks, 'sample')} with {sync_fit.speech_s:.0f} s of speech")
     if sync_fit.speech_s < ENOUGH_S:
-        typer.echo(f"note: {ENOUGH_S:.0f} s of speech or more make a better fit")
+        typer.echo(f"note: the fit is more reliable with at least {ENOUGH_S:.0f} s of speech")
 
     # `found` is the cross-validated fraction of artificial audio delays that the new fit recovers. `found_before` is
     # that fraction for the built-in fit, on the same samples.
     typer.echo(
-        f"It finds {sync_fit.found:.0%} of known delays to within 80 ms in held-out samples; "
-        f"Faceloom's own fit finds {sync_fit.found_before:.0%}."
+        f"On held-out samples, it recovers {sync_fit.found:.0%} of artificial audio delays to within 80 ms; "
+        f"the built-in fit recovers {sync_fit.found_before:.0%}."
     )
     typer.echo(f"Use it with: faceloom curate --set sound.sync_fit={quote_path(out.absolute())}")
 
@@ -194,15 +210,18 @@ def what_if(
     source: ConfigSource = None,
     overrides: Overrides = None,
     limit: Annotated[
-        int, typer.Option(min=0, metavar="N", help="How many of the samples or clips that change are listed.")
+        int, typer.Option(min=0, metavar="N", help="Maximum number of changed samples or videos to list.")
     ] = 20,
     out: Annotated[
         Path | None,
-        typer.Option("--out", metavar="FILE", parser=local_path, help="CSV file for all clips whose outcome changes."),
+        typer.Option(
+            "--out", metavar="FILE", parser=local_path, help="Write all videos whose outcome changes to this CSV file."
+        ),
     ] = None,
     as_json: AsJson = False,
     target: Annotated[
-        str | None, typer.Option("--for", metavar="TRAINER[:MODEL]", help="Select clips for this trainer instead.")
+        str | None,
+        typer.Option("--for", metavar="TRAINER[:MODEL]", help="Select the samples as if building for this trainer."),
     ] = None,
     frames: Frames = None,
     size: SizeOption = None,
@@ -210,17 +229,26 @@ def what_if(
     samples: Annotated[
         Path | None,
         typer.Option(
-            "--samples", metavar="FILE", parser=local_path, help="CSV file for all samples, before and after."
+            "--samples",
+            metavar="FILE",
+            parser=local_path,
+            help="Write all samples, before and after the change, to this CSV file.",
         ),
     ] = None,
     hours: Annotated[
-        float, typer.Option(min=0.01, metavar="H", help="Footage to select again. For more, the result is an estimate.")
+        float,
+        typer.Option(
+            min=0.01,
+            metavar="H",
+            help="Hours of footage to evaluate. For a larger dataset, the result is extrapolated.",
+        ),
     ] = 2.0,
 ) -> None:
-    """Show what other settings would give. Reads no video.
+    """Predict which samples other settings would produce, without decoding any video.
 
-    For a build, it selects the samples again from the stored analysis. Otherwise it applies the thresholds to the ledger.
-    Starts from the dataset's own configuration, or from the one given with --config, and applies --set to it.
+    For a build, the samples are selected again from the stored analysis (shots, faces and landmarks). For other
+    datasets, the new thresholds are applied to the statistics in the ledger, the table of per-video results.
+    The settings are the dataset's own, or those of --config, with the changes from --set.
     """
     from faceloom.audit._what_if_report import make_what_if_report
     from faceloom.audit.display import moves_table, what_if_as_json, what_if_tables
@@ -238,14 +266,16 @@ def what_if(
         for note in describe_ineffective_settings(reconfigured(old_config, None, overrides or ()), old_config):
             typer.echo(note, err=True)
     if not record.complete:
-        typer.echo(f"note: {dataset} is not finished; this covers the clips decided so far", err=True)
+        typer.echo(f"note: {dataset} is not finished; the result covers only the videos processed so far", err=True)
 
     # There are two ways to answer. `rebuild` selects samples again from the stored analysis. `ledger_report` applies
     # the thresholds to the ledger, which cannot predict another trainer, length or crop.
     changes_export = any((target, frames, size, framing))
     rebuild = None
     if changes_export and out is not None:
-        raise UserError("--out lists clips under other thresholds; with another trainer, length or crop, use --samples")
+        raise UserError(
+            "--out only works for changed thresholds; with --for, --frames, --size or --framing, use --samples instead"
+        )
     if changes_export or samples or list_analysed_parts(dataset):
         from faceloom.building._recipe import BuildRecipe
         from faceloom.building._reporting.what_if import predict_rebuild
@@ -287,21 +317,27 @@ def what_if(
             moves = ledger_report.list_printed_moves()
             text_console().print(moves_table(moves, num_changed_clips, ledger_report.result.config), highlight=False)
     if out is not None:
-        typer.echo(f"{out}: {pluralize(num_changed_clips, 'clip')}", err=as_json)
+        typer.echo(f"{out}: {pluralize(num_changed_clips, 'video')}", err=as_json)
 
 
 @commands.command("explain", epilog="Example: faceloom explain talks woman.mp4")
 def explain(
     dataset: DatasetFolder,
     clip: Annotated[
-        str, typer.Argument(metavar="CLIP", help="Id of a clip or still, a source key, dataset/key, or a video's path.")
+        str,
+        typer.Argument(
+            metavar="VIDEO", help="A video's name, dataset/name or path, or the id of a video, sample or still."
+        ),
     ],
     as_json: AsJson = False,
     everything: Annotated[
-        bool, typer.Option("--all", help="Show every rule and statistic, the cost, and where the sample is.")
+        bool,
+        typer.Option(
+            "--all", help="Show every filter and statistic, the processing time, and where the sample is stored."
+        ),
     ] = False,
 ) -> None:
-    """Say what became of each second of a video, by which rule, and which setting would keep it."""
+    """Show which parts of a video were kept or rejected, why, and which settings would keep more."""
     from faceloom.audit._answer import render_short_explanation
     from faceloom.audit._stills import describe_still_attempts, find_still_attempts
     from faceloom.audit.display import story_as_json, story_tables
@@ -340,22 +376,26 @@ def explain(
 )
 def audit_sql(
     dataset: DatasetFolder,
-    query: Annotated[str, typer.Argument(metavar="QUERY", help="One SELECT, in DuckDB's SQL.")],
+    query: Annotated[str, typer.Argument(metavar="QUERY", help="A single SELECT statement in DuckDB SQL.")],
     manifest: Annotated[
         Path | None,
         typer.Option(
-            "--manifest", metavar="FILE", parser=location, help="The dataset's manifest, for the view `manifest`."
+            "--manifest",
+            metavar="FILE",
+            parser=location,
+            help="The dataset's manifest file, which the `manifest` view needs.",
         ),
     ] = None,
     as_json: AsJson = False,
     as_csv: Annotated[bool, typer.Option("--csv", help="Print CSV.")] = False,
 ) -> None:
-    """Query the ledger, the shards' index and the telemetry with SQL.
+    """Query a dataset's results, sample index and timings with SQL.
 
-    A query can read nothing else, and writes nothing.
-    Views: ledger, outcomes (the ledger without replaced rows), stretches (what became of each second),
-    samples (one row per field of a sample), copies, people (one row per lane), telemetry, manifest.
-    `DESCRIBE ledger` lists its columns.
+    Queries are read-only, and can access only these views: ledger (results and statistics, with one row per video and
+    per further sample), outcomes (the ledger without replaced rows), stretches (the outcome of each time span),
+    samples (one row per field of a sample), copies (duplicate footage), people (one row per face track),
+    telemetry (timings) and manifest (the input list). To list the columns of a view, run a query such as
+    `DESCRIBE ledger`.
     """
     from faceloom.audit.sql import ask
 
@@ -386,9 +426,10 @@ def audit_apply(
     source: ConfigSource = None,
     overrides: Overrides = None,
 ) -> None:
-    """Write a dataset of what other thresholds keep, and list the clips that must be curated again.
+    """Apply other thresholds to a dataset, and write the samples that still pass to a new one.
 
-    NEW has the samples that are still kept, with their layers, and a ledger with the new decisions. DATASET is not changed.
+    NEW gets those samples with their layers, and the updated results. Videos that must be processed again are listed in
+    a manifest. DATASET is not changed.
     """
     from faceloom.audit.apply import apply
 
@@ -397,7 +438,7 @@ def audit_apply(
 
     # `made` summarises the new dataset. Incomplete layers and measures are not copied to it.
     for layer_name in applied.made.left_out:
-        typer.echo(f"left out layer {layer_name}, which is not complete", err=True)
+        typer.echo(f"layer {layer_name} was not copied, because it is incomplete", err=True)
     console.print(
         f"{out}: {pluralize(applied.made.samples, 'sample')} in {pluralize(applied.made.shards, 'shard')}; "
         f"layers: {', '.join(applied.made.layers)}",
@@ -406,7 +447,8 @@ def audit_apply(
     recuration = applied.recompute
     if recuration is not None:
         console.print(
-            f"{recuration.manifest}: {pluralize(recuration.clips, 'clip')} to curate again; run:\n{recuration.command}",
+            f"{recuration.manifest}: {pluralize(recuration.clips, 'video')} must be processed again; "
+            f"run:\n{recuration.command}",
             soft_wrap=True,
         )
 
@@ -414,22 +456,31 @@ def audit_apply(
 @commands.command("inspect", epilog="Example: faceloom inspect talks woman.mp4 --out sheets")
 def inspect(
     dataset: DatasetFolder,
-    clip: Annotated[str | None, typer.Argument(help="Clip id, source key or path. Default: every kept clip.")] = None,
-    rejected: Annotated[bool, typer.Option("--rejected", help="Draw the rejected clips and stretches.")] = False,
+    clip: Annotated[
+        str | None,
+        typer.Argument(
+            metavar="[VIDEO]", help="A video's name or path, or the id of a video or sample. Default: all samples."
+        ),
+    ] = None,
+    rejected: Annotated[
+        bool, typer.Option("--rejected", help="Draw the rejected footage instead of the samples.")
+    ] = False,
     rule: Annotated[
         list[str] | None,
-        typer.Option("--rule", metavar="NAME", help="Draw what this rule rejected; can be repeated."),
+        typer.Option(
+            "--rule", metavar="NAME", help="Draw the footage that this filter rejected, such as yaw. Can be repeated."
+        ),
     ] = None,
     limit: Annotated[int | None, typer.Option(min=1, metavar="N", help="Draw only the first N rejections.")] = None,
-    by_id: Annotated[bool, typer.Option("--by-id", help="Name the files by clip id instead of by source.")] = False,
+    by_id: Annotated[bool, typer.Option("--by-id", help="Name the files by id instead of by source video.")] = False,
     out: Annotated[
         Path, typer.Option("--out", metavar="DIR", parser=local_path, help="Folder for the PNG files.")
     ] = Path("contact-sheets"),
 ) -> None:
-    """Draw what a kept clip's sample holds, or the evidence for a rejection.
+    """Draw contact sheets that show the contents of a sample, or why footage was rejected.
 
-    Each clip becomes an image named after its source. A rejected clip is decided again from its source, which takes as
-    long as it took the first time.
+    Each sheet is a PNG file that is named after its source video. To draw a rejection, the video is analysed again,
+    which takes as long as it did the first time.
     """
     from faceloom.audit.inspect import inspect as draw
     from faceloom.curation.config import recorded_config
@@ -439,7 +490,7 @@ def inspect(
     rule_names = [known_rule.name for known_rule in rules_under(recorded_config(DatasetRecord.load(dataset).config))]
     for name in rule or ():
         if name not in rule_names:
-            raise UserError(f"--rule {name}: there is no such rule; choose one of {', '.join(rule_names)}")
+            raise UserError(f"--rule {name}: there is no filter with this name; choose one of {', '.join(rule_names)}")
 
     # The fourth argument chooses what to draw: None for kept clips, an empty list for what any rule rejected, or the
     # names of rules. The last one names the files after their sources instead of their clip ids.

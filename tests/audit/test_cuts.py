@@ -10,7 +10,8 @@ from faceloom.audit import rejected_sheet
 from faceloom.audit._cuts import look_up_cut_times
 from faceloom.audit.explain import explain
 from faceloom.audit.page.page import write_page
-from faceloom.curation import run, workers
+from faceloom.curation import run as curation_run
+from faceloom.curation import workers
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._pipeline.judged import CuratedSource
 from faceloom.curation._time.words import describe_stretch_outcome
@@ -33,15 +34,19 @@ def edited(talk, task_file, tmp_path_factory):  # noqa: F811
     blue[np.arange(talk.shape[1]) % 120 < 60, :, 1:] = 120, 220
     mixed = [(stripes * (1 - at / FPS) + blue * (at / FPS)).astype(np.uint8) for at in range(FPS)]
     frames = [*talk[:45], *talk[75:120], *[stripes] * FPS, *mixed, *[blue] * FPS]
-    folder = tmp_path_factory.mktemp("edited")
+    return curate_frames(frames, tmp_path_factory.mktemp("edited"))
+
+
+def curate_frames(frames, folder):
+    """Returns the clip of a video with these frames, and a dataset with its ledger and analysis."""
     clip, root = Clip("set", "a.mp4", str(videos.write(folder / "a.mp4", frames, rate=FPS))), folder / "dataset"
     work = workers.FaceWork(CONFIG)
-    ((decision, _),) = work.decide(clip)
+    first, *others = (decision for decision, _ in work.decide(clip))
     root.mkdir()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(run.ray, "get", lambda value: value)
-        decisions = [replace(decision, _analysis=work._analysis)]
-        run.write_block._function(str(root), 0, decisions, [], "run", CONFIG.storage)
+        patch.setattr(curation_run.ray, "get", lambda value: value)
+        decisions = [replace(first, _analysis=work._analysis), *others]
+        curation_run.write_block._function(str(root), 0, decisions, [], "run", CONFIG.storage)
     record_of(1, config=CONFIG.model_dump(mode="json"), shards=(read_layer_file(root, 0),)).save(root)
     return clip, root
 
@@ -51,8 +56,10 @@ def test_explain_and_the_summary_give_the_time_of_each_cut(edited, tmp_path):
     person, rest = explain(root, "a.mp4").stretches
     assert np.ravel(person["cuts_s"]) == pytest.approx([1.5, 1.5, 3, 3], abs=0.09)
     assert np.ravel(rest["cuts_s"]) == pytest.approx([3, 3, 4, 5], abs=0.26)
-    assert describe_stretch_outcome(person, CONFIG) == "2 cuts, at 0:01.5 and 0:03.0; a sample needs a shot of 2.0 s"
-    assert describe_stretch_outcome(rest, CONFIG).startswith("1 cut and 1 transition, at 0:03.0 and 0:0")
+    assert describe_stretch_outcome(person, CONFIG) == (
+        "a jump cut at 0:01.5 and a cut at 0:03.0; a sample needs a shot of 2.0 s"
+    )
+    assert describe_stretch_outcome(rest, CONFIG).startswith("a cut at 0:03.0 and a transition from 0:0")
     bare = {name: value for name, value in person.items() if name != "cuts_s"} | {"clip_id": clip.clip_id}
     assert look_up_cut_times(root, CONFIG, bare)["cuts_s"] == person["cuts_s"]
     shutil.copytree(root, tmp_path / "bare", ignore=shutil.ignore_patterns("analysis"))
@@ -61,10 +68,23 @@ def test_explain_and_the_summary_give_the_time_of_each_cut(edited, tmp_path):
     )
 
 
+def test_a_jump_cut_that_leaves_time_over_is_named(talk, task_file, tmp_path, run, monkeypatch):  # noqa: F811
+    """The 2.8 s before the jump cut hold one sample of 2.1 s, and so do the 2.2 s after it."""
+    _, root = curate_frames([*talk[:84], *talk[:66]], tmp_path)
+    stretches = explain(root, "a.mp4").stretches
+    leftovers = [stretch for stretch in stretches if stretch["rule"] == "leftover"]
+    assert {stretch["rule"] for stretch in stretches} == {None, "leftover"}
+    assert [stretch["jump_cuts_s"] for stretch in leftovers] == [[pytest.approx(2.8, abs=0.09)]] * len(leftovers)
+    assert "a jump cut at 0:02.8" in " ".join(run("explain", root, "a.mp4")[1].split())
+    monkeypatch.setattr("faceloom.audit.page._sources.apart", lambda work, items, *_: ["no frames"] * len(items))
+    write_page(root, tmp_path / "audit.html")
+    assert "a jump cut at 0:02.8" in (tmp_path / "audit.html").read_text()
+
+
 def test_the_timeline_gives_them_too(edited, tmp_path, monkeypatch):
     monkeypatch.setattr("faceloom.audit.page._sources.apart", lambda work, items, *_: ["no frames"] * len(items))
     write_page(edited[1], tmp_path / "audit.html")
-    assert "2 cuts, at 0:01.5 and 0:03.0" in (tmp_path / "audit.html").read_text()
+    assert "a jump cut at 0:01.5 and a cut at 0:03.0" in (tmp_path / "audit.html").read_text()
 
 
 def test_the_sheet_has_a_frame_from_each_side(edited, task_file, monkeypatch):
@@ -75,7 +95,7 @@ def test_the_sheet_has_a_frame_from_each_side(edited, task_file, monkeypatch):
         rejected_sheet._RejectedSheetRequest(row, CuratedSource(clip), [None], [])
     )
     assert [caption.split(", ")[1] for _, caption in seen.frames] == [
-        f"{side} the {kind}" for kind in ("cut", "cut", "transition") for side in ("before", "after")
+        f"{side} the {kind}" for kind in ("jump cut", "cut", "transition") for side in ("before", "after")
     ]
     colours = np.array([picture.mean(axis=(0, 1)) for picture, _ in seen.frames])
     assert (colours[:3].min(axis=1) > 80).all()  # the man

@@ -116,7 +116,7 @@ def test_a_source_of_several_clips_is_asked_for_by_id(tmp_path: Path) -> None:
     first = decided(0)
     second = replace(decided(0), clip=replace(first.clip, t0_s=4.0, t1_s=9.5))
     write_whole_dataset(tmp_path / "dataset", [[first, second]])
-    with pytest.raises(UserError, match=rf"2 clips .*{first.clip.clip_id} \(0 s to the end\), .*\(4 s to 9.5 s\)"):
+    with pytest.raises(UserError, match=rf"2 segments .*{first.clip.clip_id} \(0 s to the end\), .*\(4 s to 9.5 s\)"):
         explain(tmp_path / "dataset", "0.mp4")
     assert explain(tmp_path / "dataset", second.clip.clip_id).clip["t0_s"] == 4.0
 
@@ -140,7 +140,7 @@ def test_a_clip_is_told_with_its_other_windows(dataset: Path) -> None:
 
 
 def test_an_unknown_clip_and_a_damaged_ledger_are_named(dataset: Path) -> None:
-    with pytest.raises(UserError, match=r"no decided clip with the id or source key nobody\.mp4"):
+    with pytest.raises(UserError, match=r"no processed video .* nobody\.mp4"):
         explain(dataset, "nobody.mp4")
     path = ledger_path(dataset, 1)
     path.write_bytes(path.read_bytes()[:100])
@@ -171,12 +171,12 @@ def test_a_video_is_found_by_its_path_but_not_its_namesake(
     clip = replace(decided(0).clip, source_key=key, path=str(tmp_path / "footage/a.mp4"))
     write_whole_dataset(tmp_path / "dataset", [[replace(decided(0), clip=clip), decided(1)]])
     assert explain("dataset", "footage/a.mp4").clip["source_key"] == key
-    with pytest.raises(UserError, match="no decided clip"):
+    with pytest.raises(UserError, match="no processed video"):
         explain("dataset", "other/a.mp4")
 
 
 def test_the_suggested_command_is_one_line_and_runs(dataset: Path, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "30")
-    words = shlex.split(run("explain", dataset, "4.mp4")[1].partition("To try: faceloom")[2].splitlines()[0])
+    words = shlex.split(run("explain", dataset, "4.mp4")[1].partition("To find out, run: faceloom")[2].splitlines()[0])
     assert words == ["what-if", str(dataset), "--set", "motion.max_yaw_deg=60"]
     assert run(*words)[0] == 0

@@ -113,7 +113,7 @@ def test_the_index_follows_revisions_and_takedowns_and_may_be_damaged(tmp_path):
     take([root], Request(sources=("other.mp4",)))
     (index,) = root.glob("catalogue/ledger-index-*")
     assert [bool(each) for each in pq.read_table(index)["hashes"].to_pylist()] == [True, True, False, True, True]
-    with pytest.raises(UserError, match="no decided clip"):
+    with pytest.raises(UserError, match="no processed video"):
         explain(root, "other.mp4")
     index.write_bytes(b"damaged")
     damaged = explain(root, "talk.mp4")

@@ -17,7 +17,7 @@ import pyarrow as pa
 from faceloom.audit.page._lines import assign_lines_by_person
 from faceloom.audit.page.packing import pack_json
 from faceloom.curation._time.account import TimeBreakdown
-from faceloom.curation._time.words import CUT_TIMES_KEY, describe_stretch_outcome
+from faceloom.curation._time.words import describe_stretch_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.runtime._tasks import map_tasks
 
@@ -45,8 +45,8 @@ class TimelineSource:
     """Maps a stretch's index within this source to its thumbnail's time and its index in the page's list of images. The
     time is None for a thumbnail that was taken from a sample.
     """
-    cuts_s: dict[int, list[tuple[float, float]]] = field(default_factory=dict)
-    """Maps a stretch's index within this source to the times of its shot cuts."""
+    cuts: dict[int, dict[str, Any]] = field(default_factory=dict)
+    """Maps a stretch's index within this source to the additional keys that describe its cuts."""
 
 
 @dataclass
@@ -165,9 +165,7 @@ def _pack_source(
                 *(round(row["t0_s"], 3), round(row["t1_s"], 3), line, row["lane"], cause),
                 review_note
                 if row["outcome"] == "kept"
-                else describe_stretch_outcome(
-                    {**row, CUT_TIMES_KEY: source.cuts_s[index]} if index in source.cuts_s else row, config
-                ),
+                else describe_stretch_outcome({**row, **source.cuts.get(index, {})}, config),
                 *(clip_indices.setdefault(row["clip_id"], len(clip_indices)), row["sample"], int(row["estimated"])),
                 row["face"] and [round(1000 * coordinate) for coordinate in row["face"]],
                 *(time_s, picture_index),

@@ -22,7 +22,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.audit._cuts import add_cut_times
+from faceloom.audit._cuts import REASONS_WITH_CUTS, add_cut_times
 from faceloom.audit.page._budget import DecodeBudget, FrameRequest
 from faceloom.audit.page._fields import SampleFieldReader
 from faceloom.audit.page._gallery import read_sample_thumbnail
@@ -57,7 +57,7 @@ from faceloom.curation._time.table import (
     source_names,
     source_numbers,
 )
-from faceloom.curation._time.words import CUT_TIMES_KEY, SHORT_SHOT_RULE, label_outcome
+from faceloom.curation._time.words import CUT_TIMES_KEY, JUMP_CUT_TIMES_KEY, label_outcome
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
@@ -84,10 +84,12 @@ _TOP_SOURCES_PER_RULE = 8
 """For each cause, this many sources with the most time get a timeline. They fill one page of ``assets/timelines.js``."""
 _PRIORITY_BONUS_S = 1e9
 """A bonus that ranks a source ahead of others. It exceeds the lost time of any source."""
-_CUT_LOOKUP_FOOTAGE_S = 900.0
-"""The times of shot cuts are looked up in the stored analysis for about this much footage, starting with the first
-source.
+_CUT_LOOKUP_FOOTAGE_S = 1800.0
+"""For each reason that a cut may explain, cuts are looked up in the stored analysis for about this much footage,
+starting with the first source. That takes about one CPU second per 300 s of footage.
 """
+_MAX_CUT_LOOKUP_CLIPS = 100
+"""The corresponding limit on the number of clips."""
 _READ_TIME_LIMIT_S = 30.0
 """How long thumbnails may be read from one source."""
 _NAMED_READ_TIME_LIMIT_S = 1800.0
@@ -225,8 +227,8 @@ class TimelineSourceSampler:
         """
         if self._unmatched:
             raise UserError(
-                f"--frames-of {self._unmatched[0]}: {dataset} has no decided clip with this id or source key; to list its "
-                f"clips, run: faceloom status {quote_path(dataset)} --clips"
+                f"--frames-of {self._unmatched[0]}: {dataset} has no processed video with this id or name; to list its "
+                f"videos, run: faceloom status {quote_path(dataset)} --clips"
             )
         rows = concat_ledger_rows(map(self._filter_selected_rows, self._buffered_rows))
         self._buffered_rows.clear()
@@ -393,35 +395,43 @@ def _merge_thumbnails(
 def _add_cut_times_to_sources(
     dataset: Path, config: CurationConfig, sources: Sequence[TimelineSource], table: pa.Table, ledger: pa.Table
 ) -> None:
-    """Set ``cuts_s`` on the sources, for the stretches that were rejected because their shots are too short.
+    """Set ``cuts`` on the sources, for the stretches that cuts have made too short for a sample.
 
-    The times come from the stored analysis. To bound the cost, only the first few clips with such stretches are read.
+    The cuts come from the stored analysis. To bound the cost, only the first few clips with such stretches are read.
 
     Args:
         table: The stretches of the sources.
         ledger: The ledger rows from which ``table`` was made.
     """
-    # Take the clips with such stretches in order, until they reach the limit on clips or on footage.
-    short_shot_rows = np.flatnonzero(pc.equal(table["rule"], SHORT_SHOT_RULE).fill_null(False).to_numpy())
-    clip_ids = table["clip_id"].take(short_shot_rows).unique()
-    rows = conform_ledger_columns(ledger).select(["clip_id", "duration_s"])
-    clip_rows = pc.index_in(clip_ids, rows["clip_id"].combine_chunks()).drop_null()[:PICTURED_SOURCES]
-    lengths_s = rows["duration_s"].take(clip_rows).fill_null(0).to_numpy()
-    chosen_clips = ledger.take(clip_rows.filter(np.cumsum(lengths_s) - lengths_s < _CUT_LOOKUP_FOOTAGE_S))
-    short_shot_rows = short_shot_rows[
-        pc.is_in(table["clip_id"].take(short_shot_rows), chosen_clips["clip_id"]).to_numpy()
-    ]
+    # Each reason has its own limit, so that the many clips with leftover time do not displace those with short shots.
+    clip_rows = {
+        row
+        for reason in REASONS_WITH_CUTS
+        for row in _take_first_clips(
+            ledger, table["clip_id"].filter(pc.equal(table["rule"], reason)).unique(), _CUT_LOOKUP_FOOTAGE_S
+        )[:_MAX_CUT_LOOKUP_CLIPS]
+    }
+    chosen_clips = ledger.take(np.array(sorted(clip_rows), np.int64))
+    stretch_rows = np.flatnonzero(pc.is_in(table["clip_id"], chosen_clips["clip_id"]).to_numpy())
 
     # Look up the cuts, and store them by each stretch's index within its source.
     clips = ({**row, "part": row[PART_COLUMN]} for row in chosen_clips.to_pylist())
-    stretches_with_cuts = zip(
-        short_shot_rows.tolist(),
-        add_cut_times(dataset, config, table.take(short_shot_rows).to_pylist(), clips),
-        strict=True,
-    )
-    cuts_by_row = {row: stretch[CUT_TIMES_KEY] for row, stretch in stretches_with_cuts if CUT_TIMES_KEY in stretch}
+    stretches = add_cut_times(dataset, config, table.take(stretch_rows).to_pylist(), clips)
+    cuts_by_row = {
+        row: {key: stretch[key] for key in (CUT_TIMES_KEY, JUMP_CUT_TIMES_KEY) if key in stretch}
+        for row, stretch in zip(stretch_rows.tolist(), stretches, strict=True)
+        if CUT_TIMES_KEY in stretch
+    }
     for source in sources if cuts_by_row else ():
-        source.cuts_s = {row - source.rows.start: cuts_by_row[row] for row in source.rows if row in cuts_by_row}
+        source.cuts = {row - source.rows.start: cuts_by_row[row] for row in source.rows if row in cuts_by_row}
+
+
+def _take_first_clips(ledger: pa.Table, clip_ids: pa.Array, max_footage_s: float) -> list[int]:
+    """Return the ledger's row numbers for the first of ``clip_ids``, up to the one that reaches a limit on their footage."""
+    rows = conform_ledger_columns(ledger).select(["clip_id", "duration_s"])
+    clip_rows = pc.index_in(clip_ids, rows["clip_id"].combine_chunks()).drop_null()
+    lengths_s = rows["duration_s"].take(clip_rows).fill_null(0).to_numpy()
+    return list(clip_rows.filter(np.cumsum(lengths_s) - lengths_s < max_footage_s).to_pylist())
 
 
 def _describe_totals(

@@ -132,9 +132,9 @@ def test_a_reason_leads_to_its_slider_and_its_stretches_by_keyboard(visit, page)
     visit.open(page)
     visit.page.get_by_role("button", name="Adjust: head turned to the side").press("Enter")
     assert 100 < visit.page.locator(f"{YAW} input[type=range]:focus").bounding_box()["y"] < 900
-    visit.page.get_by_role("button", name="Show 1 source: still picture").press("Enter")
+    visit.page.get_by_role("button", name="Show 1 source: static image").press("Enter")
     visit.wait_for("document.activeElement.textContent === 'Timelines'")
-    assert visit.page.locator(".viewer h3").inner_text().startswith("still picture")
+    assert visit.page.locator(".viewer h3").inner_text().startswith("static image")
     assert 0 < visit.page.locator(".viewer").bounding_box()["y"] < 300
 
 

@@ -59,7 +59,7 @@ def cell(visit: Visit, name: str) -> int:
 
 def expected_funnel(result: WhatIf) -> dict[str, tuple[int, int]]:
     before, now = result.funnel(result.before), result.funnel(result.now)
-    names = {("failed", ""): "failed", ("unknown", ""): "to be curated again", ("kept", ""): "kept"}
+    names = {("failed", ""): "failed", ("unknown", ""): "needs reprocessing", ("kept", ""): "kept"}
     labels = [("rejected", rule.name) for rule in RULES] + list(names)
     return {names.get(label, label[1]): (before.get(label, 0), now.get(label, 0)) for label in labels}
 
@@ -295,7 +295,7 @@ def test_a_ledger_that_was_decided_again_has_clips_of_which_nothing_is_known(
     write_page(root, tmp_path / "audit.html")
     visit.open(tmp_path / "audit.html")
     assert_agrees(visit, what_if_of(root))
-    assert expected_funnel(what_if_of(root))["to be curated again"][0] > 0
+    assert expected_funnel(what_if_of(root))["needs reprocessing"][0] > 0
     visit.open(tmp_path / "audit.html", "motion.max_pitch_deg=5")
     assert_agrees(visit, what_if_of(root, overrides=["motion.max_pitch_deg=5"]))
 

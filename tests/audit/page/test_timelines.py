@@ -73,7 +73,7 @@ def shown_s(page):
 def test_a_click_or_a_key_shows_the_frame_the_person_and_the_reason(visit, dataset):
     page = opened(visit, dataset)
     assert page.locator(".colours button").all_inner_texts() == [
-        *("kept", "head turned to the side", "still picture", "no face", "too short for another sample"),
+        *("kept", "head turned to the side", "static image", "no face", "too short for another sample"),
         "failed: EmptyFileError",
     ]
     assert page.locator(".figure strong, .reasons .lost strong").all_inner_texts() == [
@@ -110,7 +110,7 @@ def test_a_click_or_a_key_shows_the_frame_the_person_and_the_reason(visit, datas
 
     page.get_by_label("count each person").check()
     assert "34.0 s" in page.locator(".reasons li", has_text="head turned").inner_text()
-    page.locator(".colours button", has_text="still picture").click()
+    page.locator(".colours button", has_text="static image").click()
     visit.wait_for("document.querySelectorAll('.timeline').length === 1")
     assert page.locator(".viewer .gone").inner_text() == "No frame: the source file no longer exists."
 
@@ -126,7 +126,7 @@ def test_a_stretch_without_a_frame_has_the_command_that_shows_it(visit, dataset,
     assert shown_s(page) == pytest.approx(39, abs=0.6)
     code, _, error = run("audit", dataset, "--frames-of", "nothing.mp4", "--out", "frames.html")
     assert code
-    assert "no decided clip with this id or source key" in error
+    assert "no processed video" in error
 
 
 @pytest.mark.parametrize("left", [0, 1, 2])
@@ -182,7 +182,7 @@ def test_sources_and_datasets_that_lose_most_come_first_also_if_the_page_has_few
     assert [row.split("\t")[:2] for row in page.locator(".datasets tbody tr").all_inner_texts()] == [
         *(["set0", "0.52 h"], ["set3", "0.51 h"], ["2 other datasets", "0.99 h"])
     ]
-    page.locator(".colours button", has_text="still picture").click()
+    page.locator(".colours button", has_text="static image").click()
     visit.wait_for("document.querySelector('.timeline .source').textContent === 'rare.mp4'")
 
 
