@@ -119,14 +119,14 @@ def test_a_limit_can_be_raised(tmp_path: Path) -> None:
     raised = plan(tmp_path, clips("abcde"), limit=4)
     assert to_do(raised) == {2: "d"}
     carry_out(raised, [], end=False)
-    with pytest.raises(UserError, match=r"has or will have 4 clips, but --limit leaves 3"):
+    with pytest.raises(UserError, match=r"has or will have 4 videos, but --limit .* 3"):
         plan(tmp_path, clips("abcde"), limit=2)
     assert to_do(plan(tmp_path, clips("abcde"))) == {2: "de"}
 
 
 def test_the_manifest_of_other_footage_is_refused(tmp_path: Path) -> None:
     carry_out(plan(tmp_path, clips("ab")))
-    with pytest.raises(UserError, match=r"has 2 clips, and .*manifest\.parquet lists none of them"):
+    with pytest.raises(UserError, match=r"has 2 videos, and .*manifest\.parquet lists none of them"):
         plan(tmp_path, clips("xyz"))
 
 

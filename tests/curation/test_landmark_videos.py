@@ -177,13 +177,13 @@ def test_a_style_is_drawn_as_asked(dataset: Path, tmp_path: Path) -> None:
     [
         ({"reference": "3"}, "--reference 3 cannot be used with --mode self"),
         ({"mode": "cross"}, "needs --reference"),
-        ({"mode": "cross", "reference": "nobody"}, "no clip with the id or source key nobody"),
+        ({"mode": "cross", "reference": "nobody"}, "no video or sample with the id or source key nobody"),
         ({"mode": "relative", "reference": "twin.mp4"}, f"0 to {OWN_FRAMES - 1}"),
         ({"mode": "relative", "reference": str(OWN_FRAMES)}, f"0 to {OWN_FRAMES - 1}"),
         ({"mode": "relative", "reference": "-1"}, f"0 to {OWN_FRAMES - 1}"),
         ({"style": "a1_4d"}, "no drawing style 'a1_4d'; choose one of a1_3d"),
-        ({"clip": "still.mp4"}, "rejected by rule motion"),
-        ({"clip": "long.mp4"}, f"several kept clips.*{SPANS[0].clip_id}, {SPANS[1].clip_id}"),
+        ({"clip": "still.mp4"}, "rejected by the filter motion"),
+        ({"clip": "long.mp4"}, f"several samples.*{SPANS[0].clip_id}, {SPANS[1].clip_id}"),
         ({"out": Path("/nowhere/at/all.mp4")}, "no such folder"),
     ],
 )
@@ -218,7 +218,7 @@ def test_a_portrait_moves_as_the_driver_does_from_the_driver_s_first_frame_on(
     assert probe(str(out)).fps == pytest.approx(12)
     assert np.abs(frames[5].astype(int) - cv2.resize(man[65], (586, 480), interpolation=cv2.INTER_CUBIC)).mean() < 4
     assert np.abs(still[5].astype(int) - still[0]).max() < 24
-    assert f"finding the face in {OWN_FRAMES} frames of {driving}" in lines[0]
+    assert f"tracking the face in {OWN_FRAMES} frames of {driving}" in lines[0]
     # In the padded picture the face lies at the same px as in the frame.
     first = seen.points[0, NOSE_TIP, :2] * SOURCE_WH * (480 / 264)
     nose = nose_of(drawn)
@@ -272,8 +272,12 @@ def test_files_of_no_use_are_named_with_the_remedy(man: np.ndarray, portrait: Pa
         (tmp_path / "text.png", driving, r"text.png cannot be read as an image.*convert"),
         (tmp_path / "empty.png", driving, r"empty.png cannot be read as an image"),
         (no_face(tmp_path / "wall.png"), driving, r"wall.png: no face found.* --portrait"),
-        (portrait, tmp_path / "absent.mp4", r"absent.mp4 does not exist; give another file with --driving"),
-        (portrait, tmp_path / "text.mp4", r"text.mp4 has no readable movie table.*; give another file with --driving"),
+        (portrait, tmp_path / "absent.mp4", r"absent.mp4 does not exist; pass another file with --driving"),
+        (
+            portrait,
+            tmp_path / "text.mp4",
+            r"text.mp4 is truncated or is not a video.*; pass another file with --driving",
+        ),
         (portrait, faceless, r"faceless.mp4: no face found.* --driving"),
     ]
     for image, video, message in cases:

@@ -55,17 +55,17 @@ def test_a_window_that_is_a_clip_of_the_manifest_gives_way_to_it() -> None:
     [
         (
             "WorkerDied",
-            "was lost twice on this clip, the last time because its process died; if its node ran out of memory",
+            "was lost twice on this video, the last time because its process died; if its node ran out of memory",
         ),
         (
             "DeadlineExceeded",
-            "was lost twice on this clip, the last time because it exceeded its time limit; raise run.flow.deadline_s",
+            "was lost twice on this video, the last time because it exceeded its time limit; raise run.flow.deadline_s",
         ),
         (
             "MemoryLimitError",
-            "was lost twice on this clip, the last time because it exceeded its memory limit; raise run.flow.memory_mib",
+            "was lost twice on this video, the last time because it exceeded its memory limit; raise run.flow.memory_mib",
         ),
-        ("OSError", "was lost twice on this clip, the last time because of OSError; fix the machine"),
+        ("OSError", "was lost twice on this video, the last time because of OSError; fix the problem on the machine"),
     ],
 )
 def test_a_window_that_is_given_up_has_failed_with_cause_and_remedy_and_keeps_what_was_measured(

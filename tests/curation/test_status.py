@@ -49,7 +49,7 @@ def leave(dataset: Path, holder: Holder) -> None:
 
 def test_without_a_driver_it_tells_what_is_committed_and_how_to_go_on(dataset: Path) -> None:
     first, job, blocks = status_of(dataset).lines()
-    assert first.endswith("2 of 6 clips decided, 1 sample; stopped")
+    assert first.endswith("2 of 6 videos processed, 1 sample; stopped")
     assert job == "build or curate: stopped; the same command resumes it"
     assert blocks == "blocks: 1 of 3 committed"
 
@@ -63,10 +63,10 @@ def test_a_driver_at_work_is_told_with_its_pace_its_oldest_clip_and_its_blocks(d
     assert "1 sample; running" in lines
     assert "running: faceloom curate on" in lines
     assert "last seen 0 s ago" in lines
-    assert "4 of 6 clips decided, including those of open blocks" in lines
+    assert "4 of 6 videos processed, including those in uncommitted blocks" in lines
     assert "12 videos/min, 10 s left" in lines
     assert "slowest: c.mp4, 1 min 15 s so far" in lines
-    assert "0 blocks committed by this run, 2 open" in lines
+    assert "0 blocks committed by this run, 2 in progress" in lines
     told = status.as_json()
     assert told["blocks"] == {"all": 3, "committed": 1}
     (driver,) = told["drivers"]
@@ -84,8 +84,8 @@ def test_a_killed_driver_is_gone_at_once_on_its_machine_and_was_last_seen_at(dat
     status = status_of(dataset)
     lines = status.lines()
     assert lines[0].endswith("; stopped")
-    assert lines[3].startswith("its driver is gone: faceloom curate on ")
-    assert lines[3].endswith("last seen 3 min 5 s ago; the same command resumes it")
+    assert lines[3].startswith("its driver is no longer running: faceloom curate on ")
+    assert lines[3].endswith("last seen 3 min 5 s ago; run the same command again to resume")
     assert "left" not in "\n".join(lines), "nothing is under way any more"
     assert status.as_json()["drivers"][0]["at_work"] is False
 
@@ -129,7 +129,7 @@ def test_a_lease_that_is_none_is_passed_over(dataset: Path, text: str) -> None:
 def test_the_command_shows_it_and_the_outcomes(dataset: Path, run: Run) -> None:
     leave(dataset, replace(Holder.this_process("curate"), started=1, host="[bold]node", state=at()))
     _, shown, _ = run("status", dataset)
-    assert "its driver is gone: faceloom curate on [bold]node" in shown
+    assert "its driver is no longer running: faceloom curate on [bold]node" in shown
     assert "motion" in shown
 
 
@@ -150,7 +150,7 @@ def test_photos_are_not_counted_as_rejected_clips(dataset: Path, run: Run) -> No
     assert [each["because"] for each in told["outcomes"]] == ["", "motion"]
     assert (told["decided"], sum(each["photos"] for each in told["photos"])) == (4, 2)
     shown = run("status", dataset, "--clips")[1]
-    assert "4 of 6 clips and photos decided" in shown
+    assert "4 of 6 videos and photos processed" in shown
     assert "photos: 1 rejected (no_face), 1 read for stills" in shown
     assert not re.search(r"rejected\W+photo", shown)
 

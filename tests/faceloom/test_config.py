@@ -99,7 +99,7 @@ def test_an_unknown_key_in_an_override_names_the_override():
 
 
 def test_a_key_that_begins_with_the_part_of_a_file_is_told_where_keys_begin():
-    assert "curate: no such key; keys do not begin with curate here" in message_of(None, ["curate.video.fps=3"])
+    assert "curate: no such key; remove the prefix curate" in message_of(None, ["curate.video.fps=3"])
 
 
 def test_a_bad_value_is_shown_with_its_key_and_every_bad_key_is_listed(yaml_file):
@@ -284,5 +284,5 @@ def test_the_overrides_of_a_whole_file_are_told_apart_by_their_parts():
     assert sorted_["train"] == ["stages.base.steps=9", "dtype=fp32"]
     assert sorted_["curate"] == ["crop.mode=wide"]
     assert sorted_["encode"] == []
-    with pytest.raises(UserError, match="begins with one of curate, encode"):
+    with pytest.raises(UserError, match="begin with one of curate, encode"):
         config.by_part(["crop.mode=wide"])

@@ -127,5 +127,5 @@ def test_a_new_setting_is_listed_and_compared_like_any_other(later):
 def test_what_was_begun_before_a_revision_was_raised_is_refused(tmp_path, monkeypatch):
     curation(CurationConfig(), tmp_path).save(tmp_path)
     monkeypatch.setattr("faceloom.revisions.FLOW", "2")
-    with pytest.raises(UserError, match=r"made by \(revision, weights\)\.flow"):
+    with pytest.raises(UserError, match=r"\(code revision, weights\)\.flow"):
         curation(CurationConfig(), tmp_path)

@@ -60,7 +60,9 @@ def test_a_fit_needs_no_labels_and_bears_a_talk_that_is_out_of_sync(tmp_path: Pa
 def test_a_file_that_is_no_fit_is_refused_by_name(tmp_path: Path, change: dict[str, object]) -> None:
     file = tmp_path / "fit.json"
     file.write_text(json.dumps(json.loads(LipSync.read().to_json("")) | change), "utf-8")
-    with pytest.raises(UserError, match=r"sound\.sync_fit: .*fit\.json is not a fit from `faceloom calibrate --sync`"):
+    with pytest.raises(
+        UserError, match=r"sound\.sync_fit: .*fit\.json is not a model from `faceloom calibrate --sync`"
+    ):
         LipSync.read(str(file))
     with pytest.raises(UserError, match="No such file"):
         LipSync.read(str(tmp_path / "absent.json"))

@@ -157,10 +157,10 @@ def test_the_square_follows_the_face_but_not_a_single_slip() -> None:
 @pytest.mark.parametrize(
     ("stored", "reason"),
     [
-        ({}, "it has no netcnnlip.0.weight with [96, 3, 5, 7, 7] finite numbers"),
-        ({"netcnnlip.0.weight": torch.full((96, 3, 5, 7, 7), torch.nan)}, "it has no netcnnlip.0.weight"),
+        ({}, "tensor netcnnlip.0.weight of shape [96, 3, 5, 7, 7]"),
+        ({"netcnnlip.0.weight": torch.full((96, 3, 5, 7, 7), torch.nan)}, "no finite tensor netcnnlip.0.weight"),
         ({"netcnnlip.0.weight": torch.ones(96, 3, 5, 7, 7), "netcnnlip.0.bias": torch.ones(64)}, "netcnnlip.0.bias"),
-        ([torch.ones(3)], "it has no netcnnlip.0.weight"),
+        ([torch.ones(3)], "no finite tensor netcnnlip.0.weight"),
         (nn.Linear(1, 1), "Weights only load failed"),  # it would run code from the file
     ],
 )
@@ -169,4 +169,4 @@ def test_a_file_without_its_weights_is_refused_with_the_reason(tmp_path: Path, s
     torch.save(stored, path)
     with pytest.raises(UserError, match=re.escape(reason)) as refused:
         SyncNet(path)
-    assert str(refused.value).startswith(f"sound.syncnet: {path} does not hold SyncNet's weights")
+    assert str(refused.value).startswith(f"sound.syncnet: {path} does not contain SyncNet's weights")

@@ -340,7 +340,7 @@ def test_the_papers_model_is_described_while_absent_and_a_worker_must_have_its_w
     monkeypatch.setattr("huggingface_hub.constants.HF_HUB_CACHE", str(tmp_path))
     snapshots = tmp_path / "models--google--siglip-so400m-patch14-384" / "snapshots"
     folder = shutil.copytree(tiny_siglip, snapshots / hub.recorded(config.siglip_model).revision)
-    with pytest.raises(UserError, match="holds other weights"):
+    with pytest.raises(UserError, match=r"weights in .* differ"):
         identity.face_encoder(config)
 
     # Another revision that the user has downloaded keeps its own fingerprint.
@@ -348,5 +348,5 @@ def test_the_papers_model_is_described_while_absent_and_a_worker_must_have_its_w
     (snapshots.parent / "refs").mkdir()
     (snapshots.parent / "refs" / "main").write_text("1234")
     assert identity.describe_encoder(config).fingerprint == identity.face_encoder(config).fingerprint != of_610a4ae
-    with pytest.raises(UserError, match="holds other weights"):
+    with pytest.raises(UserError, match=r"weights in .* differ"):
         identity.face_encoder(config, of_610a4ae)

@@ -165,5 +165,5 @@ def test_matroska_files_that_were_joined_are_refused_and_not_interleaved(tmp_pat
     one = piece(tmp_path / "one.mkv", [disc(SMALL)] * 30, clock_s=0)
     assert len(probe(str(tmp_path / "one.mkv")).pts_s) == 30
     (tmp_path / "two.mkv").write_bytes(one + one)
-    with pytest.raises(UnreadableVideoError, match="its clock starts again"):
+    with pytest.raises(UnreadableVideoError, match="timestamps restart"):
         probe(str(tmp_path / "two.mkv"))

@@ -210,8 +210,8 @@ REFUSED = [
     ('#EXT-X-KEY:METHOD=AES-128,URI="key"\n' + list_segments("a.ts"), "is encrypted"),
     ('#EXT-X-MAP:URI="gone.mp4"\n' + list_segments("a.ts"), "EXT-X-MAP"),
     (list_segments(*["a.ts"] * 101), "repeats a segment"),
-    (list_segments("gone.ts"), "no segment"),
-    (HEAD + "#EXTINF:nan,\na.ts", "in place of a number"),
+    (list_segments("gone.ts"), "refers to no segment"),
+    (HEAD + "#EXTINF:nan,\na.ts", "a number is expected"),
     (HEAD + "#EXTINF:999999,\na.ts", "longer than"),
 ]
 

@@ -208,7 +208,7 @@ def test_a_size_that_only_the_aspect_makes_absurd_is_refused(tmp_path):
 def test_a_table_of_more_frames_than_any_footage_has_is_refused(tmp_path, monkeypatch):
     path = write(tmp_path / "x.mp4", FRAMES)
     monkeypatch.setattr(video, "MAX_FRAMES", len(FRAMES) - 1)
-    with pytest.raises(OversizedVideoError, match="claims more than 29 frames"):
+    with pytest.raises(OversizedVideoError, match="more than 29 frames"):
         probe(str(path))
 
 

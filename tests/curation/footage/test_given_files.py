@@ -156,5 +156,5 @@ def test_what_is_no_picture_is_named_with_the_remedy(tmp_path, monkeypatch):
 def test_a_picture_that_is_only_too_large_is_not_called_damaged(tmp_path, monkeypatch):
     path = write(tmp_path / "huge.png", Image.fromarray(PICTURE))
     monkeypatch.setattr(Image, "MAX_IMAGE_PIXELS", 1000)  # Pillow itself refuses twice as many
-    with pytest.raises(UserError, match=r"huge.png is too large: at most 128 million pixels are read; shrink it"):
+    with pytest.raises(UserError, match=r"huge.png is too large.*128 million pixels.*downscale"):
         read_image(path)

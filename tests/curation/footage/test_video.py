@@ -86,19 +86,19 @@ def test_a_file_or_folder_without_permission_is_named(tmp_path: Path) -> None:
 
 def test_zero_bytes(tmp_path: Path) -> None:
     (tmp_path / "x.mp4").touch()
-    with pytest.raises(EmptyFileError, match=r"x\.mp4 has zero bytes"):
+    with pytest.raises(EmptyFileError, match=r"x\.mp4 is empty"):
         probe(str(tmp_path / "x.mp4"))
 
 
 @pytest.mark.parametrize("share", [0.02, 0.3, 0.6, 0.9])
 def test_an_mp4_cut_short_is_truncated_where_its_table_comes_last(tmp_path: Path, share: float) -> None:
-    with pytest.raises(TruncatedVideoError, match="cut short"):
+    with pytest.raises(TruncatedVideoError, match="truncated"):
         probe(str(cut_at(write(tmp_path / "x.mp4", FRAMES), share)))
 
 
 @pytest.mark.parametrize("share", [0.2, 0.4, 0.6, 0.9])
 def test_an_mp4_cut_short_is_truncated_where_its_table_comes_first(tmp_path: Path, share: float) -> None:
-    with pytest.raises(TruncatedVideoError, match="cut short"):
+    with pytest.raises(TruncatedVideoError, match="truncated"):
         probe(str(cut_at(write(tmp_path / "x.mp4", FRAMES, container_options=FASTSTART), share)))
 
 
@@ -106,7 +106,7 @@ def test_an_mp4_cut_short_is_truncated_where_its_table_comes_first(tmp_path: Pat
 def test_an_avi_cut_short_is_truncated(tmp_path: Path, share: float) -> None:
     """Its table counts frames that the recorder dropped, so that counting packets is not enough."""
     path = write(tmp_path / "x.avi", FRAMES, codec="mjpeg", pixel_format="yuvj420p")
-    with pytest.raises(TruncatedVideoError, match="cut short"):
+    with pytest.raises(TruncatedVideoError, match="truncated"):
         probe(str(cut_at(path, share)))
 
 
@@ -243,7 +243,7 @@ def test_a_trimmed_video_is_whole_unless_a_shown_frame_is_missing(tmp_path: Path
     path = trimmed(tmp_path, skipped=30)  # two of four groups of pictures are not needed
     assert numbers(probe(str(path)), list(range(10))) == list(range(30, 40))
     path.write_bytes(path.read_bytes()[:-1])
-    with pytest.raises(TruncatedVideoError, match="cut short"):
+    with pytest.raises(TruncatedVideoError, match="truncated"):
         probe(str(path))
 
 

@@ -95,7 +95,7 @@ def test_a_clip_listed_twice_is_refused_by_name(tmp_path: Path) -> None:
 
 
 def test_no_clips_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(UserError, match="no clips"):
+    with pytest.raises(UserError, match="no videos"):
         write_manifest([], tmp_path / "m.parquet")
 
 
@@ -119,13 +119,13 @@ def test_a_list_of_clips_is_answered_with_the_command_that_makes_a_manifest_of_i
 def test_a_manifest_without_a_column_names_it(tmp_path: Path) -> None:
     write_manifest(clips(2), tmp_path / "m.parquet")
     pq.write_table(pq.read_table(tmp_path / "m.parquet").drop_columns(["path", "t1_s"]), tmp_path / "m.parquet")
-    with pytest.raises(UserError, match="lacks the columns path; "):
+    with pytest.raises(UserError, match="missing the columns path; "):
         open_manifest(tmp_path / "m.parquet")
 
 
 def test_an_empty_manifest_is_refused(tmp_path: Path) -> None:
     pq.write_table(pa.Table.from_pylist([], SCHEMA), tmp_path / "m.parquet")
-    with pytest.raises(UserError, match="holds no clips"):
+    with pytest.raises(UserError, match="lists no videos"):
         open_manifest(tmp_path / "m.parquet")
 
 
@@ -175,9 +175,9 @@ def test_a_manifest_needs_only_dataset_key_and_path(tmp_path: Path) -> None:
         ("t0_s", ["1", "soon"], r"row 2, column t0_s: 'soon' is not a number"),
         ("t1_s", [1.0, float("inf")], r"row 2, column t1_s: inf is not a time"),
         ("path", ["/a.mp4", None], r"row 2, column path is empty"),
-        ("person_id", [["x"], None], r"row 1, column person_id: \['x'\] is not a text"),
+        ("person_id", [["x"], None], r"row 1, column person_id: \['x'\] is not text"),
         ("single_shot", ["yes", None], r"row 1, column single_shot: 'yes' is neither true nor false"),
-        ("source_key", ["0001.mp4", "0001.mp4"], r"1 clip is listed more than once \(0001\.mp4\)"),
+        ("source_key", ["0001.mp4", "0001.mp4"], r"1 video is listed more than once \(0001\.mp4\)"),
     ],
 )
 def test_what_cannot_be_read_is_told_when_the_manifest_is_opened(
@@ -240,6 +240,6 @@ def test_what_is_wrong_with_a_manifest_behind_a_url_names_the_url(s3: Endpoint, 
 
 def test_a_manifest_whose_paths_hold_a_secret_is_refused_without_telling_it(tmp_path: Path) -> None:
     write_manifest([Clip("d", "a.mp4", "https://h/a.mp4?X-Amz-Signature=hunter2")], tmp_path / "m.parquet")
-    with pytest.raises(UserError, match=r"path of a\.mp4 holds .* signature") as refused:
+    with pytest.raises(UserError, match=r"path of a\.mp4 contains .* signature") as refused:
         open_manifest(tmp_path / "m.parquet")
     assert "hunter2" not in str(refused.value)

@@ -138,7 +138,7 @@ def test_nothing_to_list_says_what_was_found_and_what_was_expected(root: Path, t
     put(root, "a.wav", "b.wav")
     (root / os.fsdecode(b"caf\xe9.mp4")).write_bytes(b"x")
     with pytest.raises(
-        UserError, match=r"no video below .*found: 2 \.wav.*caf\\xe9\.mp4: its path is not UTF-8.*end in"
+        UserError, match=r"no video below .*found: 2 \.wav.*caf\\xe9\.mp4: its path is not UTF-8.*extension"
     ):
         ingest(FOLDER, root, tmp_path / "m.parquet", exclusions=tmp_path / "out.csv")
     assert not (tmp_path / "m.parquet").exists()
@@ -182,7 +182,7 @@ def test_every_dataset_has_a_name_of_its_own_and_an_adapter(tmp_path: Path) -> N
     assert len({dataset.name for dataset in DATASETS}) == len(DATASETS)
     for dataset in DATASETS:
         if dataset.name != "demo":
-            with pytest.raises(UserError, match=r"does not exist; give --(root|table)"):
+            with pytest.raises(UserError, match=r"does not exist; .*--(root|table)"):
                 list(dataset.entries(tmp_path / "nowhere"))
 
 
@@ -192,9 +192,9 @@ def test_the_command_prints_the_account(root: Path, tmp_path: Path, run: Run) ->
     (root / os.fsdecode(b"caf\xe9.mp4")).write_bytes(b"x")
     code, out, err = run("ingest", "folder", "--root", root, "--out", tmp_path / "m.parquet")
     assert code == 0
-    assert f"{tmp_path}/m.parquet: 2 clips, 1 of them identical to an earlier one" in out
-    assert "ignored, because their names are not those of videos: 1 .txt" in out
-    assert r"left out: caf\xe9.mp4: its path is not UTF-8" in err
+    assert f"{tmp_path}/m.parquet: 2 videos, 1 of them identical to an earlier one" in out
+    assert "video file extension: 1 .txt" in out
+    assert r"skipped: caf\xe9.mp4: its path is not UTF-8" in err
 
 
 def test_the_command_gives_the_account_to_programs(root: Path, tmp_path: Path, run: Run) -> None:

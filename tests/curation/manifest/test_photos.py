@@ -29,7 +29,7 @@ def test_photos_are_told_from_other_images(tmp_path, request, form):
     assert listed.rows.keys() == {*VIDEOS, *PHOTOS, "take"}
     assert listed.column("audio_path").keys() == {"1.mp4"}
     assert listed.captions == {"x/b.Avif": "x/b.txt"}
-    assert "6 in all: taken for a thumbnail" in listed.told
+    assert "6 in all: it looks like a thumbnail" in listed.told
     assert "a.NEF: RAW photos are not read" in listed.told
     assert "IMG_" not in listed.told
     assert "people.png" not in listed.told

@@ -43,7 +43,7 @@ def test_hidden_videos_are_named_and_a_folder_named_like_one_is_entered(root, tm
     footage = write(root, {given: files} if given else files) / given
     found = Listed(footage, tmp_path, NEW)
     assert (found.read(), found.captions) == ({"a.mp4": "a", "talk.mp4/1.mp4": "c"}, {"a.mp4": "new"})
-    assert ".trashed-b.mp4, x/.old/a.mp4: hidden" in found.told
+    assert ".trashed-b.mp4, x/.old/a.mp4: it is hidden" in found.told
     assert ".trashed-b.mp4" in Listed(footage, tmp_path, BEGUN).rows
 
 
@@ -52,7 +52,7 @@ def test_a_link_shows_a_hidden_folder_and_what_hides_beside_a_packed_folder_is_n
     (root / "shown").symlink_to(".store")
     found = Listed(root, tmp_path, NEW)
     assert [*found.rows] == ["shown/a.mp4", "t/b.mp4"]
-    assert "c.mp4: hidden" in found.told
+    assert "c.mp4: it is hidden" in found.told
 
 
 @pytest.mark.parametrize("given", ["", "a.tar"])

@@ -126,7 +126,7 @@ def test_an_archive_is_its_folder(listed, name, top):
         assert read_stamps(found.column("path").values()).tolist() == [*found.stamps.values()]
     both = listed({})
     assert both.column("clip_id") == below.column("clip_id")
-    assert "7 in all: it is also there unpacked" in both.told
+    assert "7 in all: the same file also exists unpacked" in both.told
 
 
 def test_shards_may_repeat_names_and_bad_ones_are_named(listed):
@@ -149,7 +149,7 @@ def test_a_namesake_of_the_same_size_is_no_copy(listed, name):
     packed = loose | {"b.mp4": "x", "h/1.ts": "x", "take/0007.png": "xxx", "c.mp4": "x"}
     found = listed({name: packed, "p/c.mp4": "c", **loose})
     assert [key for key, path in found.column("path").items() if "!" in path] == ["p/b.mp4", "p/h/t.m3u8", "p/take"]
-    assert f"{name}!/c.mp4: a different file has its place" in found.told
+    assert f"{name}!/c.mp4: a different file has the same path" in found.told
 
 
 def test_a_caption_that_was_not_unpacked_is_used_or_named(listed):
@@ -176,7 +176,7 @@ def test_a_begun_build_lists_as_before_and_says_how_to_get_more(listed):
     files = {"p.zip": {"a.mp4": ""}, "bare": MP4, "t.m3u8": PLAYLIST, "0.ts": "0", "captions/0.txt": "a man"}
     found = listed(files, listing=PLAIN_LISTING)
     assert ([*found.rows], found.captions) == (["0.ts"], {})
-    assert "1 archive, 1 playlist, 1 video without a suffix; add --set listing.all_shapes=true" in found.told
+    assert "1 archive, 1 playlist, 1 video without a file extension; add --set listing.all_shapes=true" in found.told
 
 
 def test_ingest_opens_archives_if_asked_or_if_there_is_nothing_else(tmp_path, run):
@@ -185,7 +185,7 @@ def test_ingest_opens_archives_if_asked_or_if_there_is_nothing_else(tmp_path, ru
     assert [ingest(*each, out).clips for each in ((FOLDER, root), (RAVDESS, root), (LIST, root / "l.csv"))] == [1, 1, 1]
     write(root, {"b.mp4": "b", **FRAMES})
     assert ingest(FOLDER, root, out).clips == 1
-    assert "3 clips" in run("ingest", "folder", "--root", root, "--out", out, "--all-shapes", "--frames-fps", "25")[1]
+    assert "3 videos" in run("ingest", "folder", "--root", root, "--out", out, "--all-shapes", "--frames-fps", "25")[1]
 
 
 @pytest.mark.parametrize("form", ["mp4", "mov", "matroska", "avi", "mpegts", "mpeg", "asf"])
@@ -228,8 +228,8 @@ def test_rows_find_their_members_and_nothing_is_guessed(listed):
     }
     found = listed(files, "data/train/l.csv")
     assert (found.read(), found.captions) == (wanted, {"a.mp4": "a man"})
-    assert "'same.mp4': fits several files" in found.told
-    assert "52 in all: is in no folder or archive" in found.told
+    assert "'same.mp4': matches several files" in found.told
+    assert "52 in all: was not found in any folder or archive" in found.told
 
 
 def test_rows_may_name_ids_members_audio_and_frames(listed):

@@ -133,10 +133,10 @@ def test_numbers_of_any_type_count_and_none_means_not_judged():
     [
         ({"statistics": {}, "limits": ()}, "has no statistics"),
         ({"statistics": {"value": "a level"}}, r'\("unit", "meaning"\)'),
-        ({"statistics": {"Value": ("", "")}}, "the name 'Value' must be"),
+        ({"statistics": {"Value": ("", "")}}, "the name 'Value' must consist"),
         ({"limits": [Limit("high", "valeu", at_most="most")]}, "'valeu', which is not one of its statistics"),
-        ({"limits": [Limit("high", "value", at_most="mots")]}, "needs a setting that is a number: mots"),
-        ({"limits": Level.limits * 2}, "a name of its own"),
+        ({"limits": [Limit("high", "value", at_most="mots")]}, "needs a numeric setting.*mots"),
+        ({"limits": Level.limits * 2}, "a unique name"),
         ({"name": "text", "statistics": {"share": ("", "")}, "limits": ()}, "a second column text_share"),
         ({"name": "no", "limits": [Limit("face", "value", at_most="most")]}, "a second rule no_face"),
         ({"limits": [Limit(f"r{i}", "value", at_most="most") for i in range(65)]}, "at most 64"),
@@ -152,7 +152,7 @@ def test_a_class_that_contradicts_itself_or_the_ledger_is_refused(manifest, tmp_
     [
         ("measures.level.mots=1", "measures.level.mots: no such key; the nearest is most"),
         ("measures.level.most=high", "measures.level.most: Input should be a valid number"),
-        ("measures.levle.most=1", r"the measure levle, which is not given \(given: level\)"),
+        ("measures.levle.most=1", r"the measure levle, which is not loaded \(loaded: level\)"),
     ],
 )
 def test_a_wrong_setting_is_refused(setting, message):
@@ -201,7 +201,7 @@ def test_only_a_change_of_code_or_weights_refuses_a_resume(manifest, tmp_path, m
         planned(text, b"22")
     with pytest.raises(UserError, match="its weights differ from the driver's"):
         own_measures(first.config)[0].open("cpu")
-    with pytest.raises(UserError, match="was begun with the measure brightness"):
+    with pytest.raises(UserError, match="was started with the measure brightness"):
         prepare(added(), manifest, out)
 
 

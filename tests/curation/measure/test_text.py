@@ -136,7 +136,7 @@ def test_a_limit_asks_for_the_networks_as_the_switch_does() -> None:
 
 def test_an_opencv_that_cannot_read_is_refused_with_the_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cv2, "__version__", "4.13.0")
-    with pytest.raises(UserError, match=r"text\.look needs OpenCV 5, and this is 4\.13\.0; run `pip install"):
+    with pytest.raises(UserError, match=r"text\.look needs OpenCV 5.*4\.13\.0.*; run `pip install"):
         refuse_old_opencv("text.look")
     monkeypatch.setattr(cv2, "__version__", "5.0.0-dev")
     refuse_old_opencv("text.look")

@@ -220,5 +220,5 @@ def test_a_wrong_model_or_language_is_refused_before_any_work(tmp_path):
     (tmp_path / "model.safetensors").write_text("cut off")
     assert "of the type bert" in refusal()
     (tmp_path / "config.json").write_text('{"model_type": "whisper"}')
-    assert "does not know 'Portuguese'; choose one of: pt" in refusal(language="Portuguese")
+    assert "does not support 'Portuguese'; choose one of: pt" in refusal(language="Portuguese")
     assert "model.safetensors is damaged" in refusal()

@@ -119,11 +119,11 @@ def test_a_run_with_the_papers_model_is_planned_without_the_download():
 @pytest.mark.parametrize(
     ("setting", "message"),
     [
-        ("phrases.Hat=a hat", "the name 'Hat' must be of a-z"),
-        ("phrases.drawn=a hat", "the name drawn is taken"),
+        ("phrases.Hat=a hat", "the name 'Hat' must consist of a-z"),
+        ("phrases.drawn=a hat", "the name drawn is reserved"),
         ("phrases.hat=' '", "phrases.hat.text"),
         ("phrases.hat={text: a hat, most: 1}", "phrases.hat.most: no such key"),
-        ("phrases.hat=" + "a " * 12, "has 13 tokens, but SigLIP reads 12"),
+        ("phrases.hat=" + "a " * 12, "has 13 tokens.*at most 12"),
         ("model=.", "no config.json"),
     ],
 )

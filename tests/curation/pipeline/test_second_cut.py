@@ -165,7 +165,7 @@ def test_without_a_checksum_in_the_ledger_the_analysis_tells_another_file(first,
     with source.open() as probed:
         assert len(probed.pts_s) == 72
     file.write_bytes(file.read_bytes() + bytes(8))
-    with pytest.raises(VideoError, match="it has other bytes"), source.open():
+    with pytest.raises(VideoError, match="checksum differs"), source.open():
         pass
 
 

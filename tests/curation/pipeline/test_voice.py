@@ -159,7 +159,7 @@ def test_an_audio_file_that_does_not_fit_is_refused(tmp_path, voice):
     video = probe(write(tmp_path / "a.mkv"))
     (tmp_path / "text.wav").write_text("no audio")
     for file, why in {
-        write(tmp_path / "a.flac", [voice[: 3 * RATE]], frames=None): "lasts 3.0 s, and the video 4.5 s",
+        write(tmp_path / "a.flac", [voice[: 3 * RATE]], frames=None): "lasts 3.0 s, but the video lasts 4.5 s",
         write(tmp_path / "b.mkv", [voice]): "is a video itself",
         str(tmp_path / "text.wav"): "cannot be read",
         str(tmp_path / "gone.wav"): "does not exist",
@@ -204,7 +204,7 @@ def test_a_worker_measures_and_keeps_the_voice_and_names_what_it_cannot_use(tmp_
     (tmp_path / "ledger").mkdir()
     write_fragment(tmp_path, 0, [kept, mute, alone], "run")
     unused, raised = describe_audio_issues(tmp_path)
-    assert f"b was read without its audio file: {short} lasts 1.0 s, and the video 4.5 s" in unused
+    assert f"b was read without its audio file: {short} lasts 1.0 s, but the video lasts 4.5 s" in unused
     assert f"most in a ({hearing.gain_db:.0f} dB)" in raised
 
 

@@ -29,7 +29,7 @@ def test_a_number_that_leaves_no_doubt_is_the_same_wherever_it_stands(text: str,
 
 def test_one_comma_before_three_digits_is_read_only_where_it_is_the_decimal_sign() -> None:
     assert number("1,500", comma_is_decimal=True) == 1.5
-    with pytest.raises(ValueError, match="can mean a fraction or thousands"):
+    with pytest.raises(ValueError, match="decimal comma or a thousands separator"):
         number("1,500", comma_is_decimal=False)
 
 
@@ -92,7 +92,7 @@ def test_a_path_is_that_of_the_file_that_exists(tmp_path: Path, monkeypatch: pyt
 
 def test_a_url_is_a_path_only_where_remote_files_can_be_read(tmp_path: Path) -> None:
     assert str(file_path("s3://bucket/a.mp4", tmp_path)) == "s3://bucket/a.mp4"
-    with pytest.raises(ValueError, match="is a URL; copy the file"):
+    with pytest.raises(ValueError, match="is a URL; download"):
         local_file("s3://bucket/a.mp4", tmp_path)
 
 

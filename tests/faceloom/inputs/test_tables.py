@@ -60,7 +60,7 @@ BYTES: dict[str, tuple[Callable[[str], bytes], str]] = {
     "blank lines at the end": (lambda text: f"{text}\n\n \n".encode(), ""),
     "blank lines above": (lambda text: f"\n\n{text}".encode(), ""),
     "blank lines between": (lambda text: text.replace("\n", "\n\n").encode(), ""),
-    "cut off in UTF-16": (lambda text: text.encode("utf-16")[:-1], "damaged or cut off"),
+    "cut off in UTF-16": (lambda text: text.encode("utf-16")[:-1], "damaged or truncated"),
     "empty": (lambda _text: b"", "no header with path"),
 }
 
@@ -90,7 +90,7 @@ VALUES: dict[str, tuple[int, str, str]] = {
     "a drive": (0, "C:\\Zoë one.mp4", "line 2, column path: .* is a Windows path"),
     "a share": (0, "\\\\nas\\Zoë one.mp4", "line 2, column path: .* is a Windows path"),
     "an unknown protocol": (0, "gopher://Zoë one.mp4", "line 2, column path: .* no file system is known"),
-    "an error": (0, "#REF!", "line 2, column path: .* error of the spreadsheet"),
+    "an error": (0, "#REF!", "line 2, column path: .* spreadsheet error"),
     "a control character": (0, "Zoë\x07 one.mp4", "line 2, column path: .* control character"),
     "a zero more": (1, "1.50", ""),
     "an exponent": (1, "1.5E+00", ""),
@@ -180,7 +180,7 @@ OWN_TO_JSON: dict[str, tuple[str, str]] = {
     "an array that is cut off": (f"[{PLAIN}", "line 2: not valid JSON"),
     "a comma after each line": (PLAIN.replace("}\n", "},\n"), "line 1: not a JSON object"),
     "cut off": (PLAIN[:-9], "line 2: not a JSON object"),
-    "a list as a path": (PLAIN.replace('"Zoë one.mp4"', '["Zoë one.mp4"]'), "line 1, column path: .* is not a text"),
+    "a list as a path": (PLAIN.replace('"Zoë one.mp4"', '["Zoë one.mp4"]'), "line 1, column path: .* is not text"),
     "half a character": (PLAIN.replace("ë", "\\ud800"), "line 1, column path: .* control character"),
 }
 
@@ -258,7 +258,7 @@ def test_columns_that_the_command_does_not_know_keep_their_headings(tmp_path: Pa
 
 def test_a_number_that_can_mean_two_things_is_refused_where_a_comma_separates_thousands(tmp_path: Path) -> None:
     (tmp_path / "t.csv").write_text('path,start\na.mp4,"1,500"\n')
-    with pytest.raises(UserError, match="line 2, column start: '1,500' can mean a fraction or thousands"):
+    with pytest.raises(UserError, match=r"line 2, column start: '1,500' is ambiguous.*thousands"):
         read(tmp_path / "t.csv")
     (tmp_path / "t.csv").write_text("path;start\na.mp4;1,500\n")
     assert read(tmp_path / "t.csv")[0][1] == 1.5
@@ -267,7 +267,7 @@ def test_a_number_that_can_mean_two_things_is_refused_where_a_comma_separates_th
 def test_other_files_are_told_from_tables(tmp_path: Path) -> None:
     for data, told in [
         (b"PK\3\4rest", "workbook.*save the sheet as"),
-        (b"\xff\xd8\xff\xe0JFIF", "not a text in UTF-8"),
+        (b"\xff\xd8\xff\xe0JFIF", "not UTF-8 text"),
     ]:
         (tmp_path / "t").write_bytes(data)
         with pytest.raises(UserError, match=told):
@@ -284,7 +284,7 @@ def test_a_table_that_is_held_in_memory_has_a_limit(tmp_path: Path, monkeypatch:
         Table(path, COLUMNS, ["path"], "--table", held=True)
     assert len(list(Table(path, COLUMNS, ["path"], "--table"))) == 3
     os.truncate(path, (tables.MOST_MIB + 1) << 20)
-    with pytest.raises(UserError, match="65 MiB, and a table may have 64"):
+    with pytest.raises(UserError, match=r"65 MiB, .* 64 MiB"):
         Table(path, COLUMNS, ["path"], "--table", held=True)
 
 

@@ -92,10 +92,10 @@ def test_times_are_read_in_the_unit_that_the_heading_says(
             "does not exist; paths are relative to the folder of the list",
         ),
         ("a.mp4,1,nine,x", "mine.csv:3 end 'nine'", "is not a number"),
-        ("a.mp4,5,2,x", "mine.csv:3 end '2'", "is not after the start of the clip (5 s)"),
+        ("a.mp4,5,2,x", "mine.csv:3 end '2'", "is not after the start of the segment (5 s)"),
         ("a.mp4,-1,2,x", "mine.csv:3 start '-1'", "is before the beginning of the video"),
-        (",1,2,x", "mine.csv:3 path", "is empty; name the file"),
-        ("a.mp4,1,#REF!,x", "mine.csv:3 end '#REF!'", "is an error of the spreadsheet; fix the formula"),
+        (",1,2,x", "mine.csv:3 path", "is empty; enter the video's path"),
+        ("a.mp4,1,#REF!,x", "mine.csv:3 end '#REF!'", "is a spreadsheet error; fix the formula"),
         ("b.mp4,0,1,y", "mine.csv:3 b.mp4", "a row with the same file and time span as an earlier one"),
     ],
 )
@@ -110,12 +110,12 @@ def test_a_row_that_cannot_be_read_is_left_out_by_line_and_column(
 @pytest.mark.parametrize(
     ("text", "told"),
     [
-        ("path,start_frame\na.mp4,3\n", "column 'start_frame' counts frames; add a column fps"),
+        ("path,start_frame\na.mp4,3\n", "column 'start_frame' contains frame numbers; add a column fps"),
         ("path,note,note\na.mp4,3,4\n", "several columns have the same heading"),
         ("file,video\na.mp4,a.mp4\n", "'file' and 'video' could both be path"),
-        ("path;start;end\na.mp4;1.500;1.532,5\n", "line 2 has a decimal comma, so a number in line 2 can mean"),
-        ("path;start\na.mp4;1.500\na.mp4;2,5\n", "line 3 has a decimal comma, so a number in line 2 can mean"),
-        ("path,strat\na.mp4,3\n", "'strat' is not known, but looks like 'start'"),
+        ("path;start;end\na.mp4;1.500;1.532,5\n", "line 2 has a decimal comma, .* in line 2 could be"),
+        ("path;start\na.mp4;1.500\na.mp4;2,5\n", "line 3 has a decimal comma, .* in line 2 could be"),
+        ("path,strat\na.mp4,3\n", "'strat' .* looks like 'start'"),
     ],
 )
 def test_columns_that_are_not_clear_are_refused(folder: Path, text: str, told: str) -> None:
@@ -151,15 +151,15 @@ def test_the_command_makes_a_manifest_of_a_list(folder: Path, run: Run) -> None:
     code, out, err = run("ingest", "list", "--table", folder / "mine.csv", "--out", folder / "m.parquet")
     assert code == 0
     assert out.splitlines() == [
-        f"{folder}/m.parquet: 2 clips, 0 of them identical to an earlier one",
+        f"{folder}/m.parquet: 2 videos, 0 of them identical to an earlier one",
         f"next: faceloom build {folder}/m.parquet --out m-build",
     ]
     assert "note: mine.csv: path from 'video', start from 'start'" in err
-    assert "left out: mine.csv:4 video 'gone.mp4': does not exist; paths are relative" in err
+    assert "skipped: mine.csv:4 video 'gone.mp4': does not exist; paths are relative" in err
     (clips,) = open_manifest(folder / "m.parquet").blocks(8)
     assert [(clip.t0_s, clip.t1_s, clip.person_id) for clip in clips] == [(1, 9, "anna"), (12, 20, "bea")]
     (folder / "mine.csv").write_text("video\ngone.mp4\n")
     code, _, err = run("ingest", "list", "--table", folder / "mine.csv", "--out", folder / "m.parquet")
     assert code == 2
-    assert "no clip in" in err
+    assert "no video in" in err
     assert "gone.mp4" in err

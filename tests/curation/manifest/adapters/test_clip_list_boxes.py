@@ -91,7 +91,7 @@ def test_shares_are_nested_as_in_celebv_hq_whose_own_clips_are_already_cropped(t
 @pytest.mark.parametrize(
     ("header", "row", "said", "meant"),
     [
-        ("bbox", "100 50 200 150", "do not tell their order", (100, 50, 200, 150)),
+        ("bbox", "100 50 200 150", "is ambiguous", (100, 50, 200, 150)),
         ("x,y,w,h", "10,20,30,40", "may be percent", (10, 20, 40, 60)),
         ("x0,y0,x1,y1", "900,200,1500,900", "beyond its video of 640×360 px", (900, 200, 1500, 900)),
         ("face_xyxy,crop_xyxy", "9 9 99 199,0 0 320 360", "could each be the box", (9, 9, 99, 199)),
@@ -111,7 +111,7 @@ def test_a_doubtful_box_stays_a_label_and_the_note_has_the_option_that_reads_it(
         ("300,0,-100,200", "right must be more"),
         ("0,0,,200", "four numbers"),
         ("0,0,inf,200", "four numbers"),
-        ("0.4,0.3,640,360", "mixes shares"),
+        ("0.4,0.3,640,360", "mixes fractions"),
         ("10,10,0.5,0.5", "too small"),
         ("-90,0,50,50", "outside"),
     ],
@@ -126,7 +126,7 @@ def test_other_columns_are_a_box_only_if_the_user_says_so(table):
     given = ["a=box_left", "b=box_top", "c=box_width", "d=box_height"]
     assert read(table, "a,b,c,d", "320,20,320,340", columns=given) == ([RIGHT], [], "")
     assert read(table, "logo_x,logo_y,logo_w,logo_h", "320,20,320,340") == ([None], [], "")
-    with pytest.raises(UserError, match="not one box"):
+    with pytest.raises(UserError, match="do not describe one box"):
         read(table, "a,b,c,d", "320,20,320,340", columns=given[:3])
     with pytest.raises(UserError, match="box_xywh"):
         read(table, "a", "100 50 200 150", columns=["a=box"])

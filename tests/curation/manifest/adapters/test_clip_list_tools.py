@@ -136,7 +136,7 @@ def test_ids_that_find_their_files_stay_the_keys(folder):
 def test_paths_may_begin_in_the_parent_folder(folder, name):
     (clip,), _, said = read(folder / name / "l.json", [{"path": "part/d.mp4"}])
     assert (clip.source_key, clip.path) == ("part/d.mp4", f"{folder}/part/d.mp4")
-    assert "fits two" not in said
+    assert "matches two" not in said
 
 
 @pytest.mark.usefixtures("s3")
@@ -159,7 +159,7 @@ def test_two_files_that_fit_are_named(folder, twin):
 def test_a_namesake_above_does_not_replace_a_deleted_video(folder):
     clips, _, said = read(folder / "part/l.json", [{"path": "a.mp4"}, {"path": "d.mp4"}])
     assert [clip.source_key for clip in clips] == ["d.mp4"]
-    assert f"{folder}/a.mp4 is not taken for a.mp4" in said
+    assert f"{folder}/a.mp4 is not used for a.mp4" in said
 
 
 @pytest.mark.parametrize(("cut", "span"), [([50, 150], (2, 6)), ([2, 6], (2, 6))])
@@ -207,5 +207,5 @@ def test_a_document_that_exhausts_the_memory_is_named(folder, monkeypatch):
 
     (folder / "l.json").write_text('[{"path": "a.mp4"}]')
     monkeypatch.setattr(json, "loads", exhaust)
-    with pytest.raises(UserError, match=r"l\.json has 0 MiB, and memory ran out.*one JSON object per line"):
+    with pytest.raises(UserError, match=r"out of memory .*l\.json \(0 MiB\).*one JSON object per line"):
         list(entries(folder / "l.json"))

@@ -99,12 +99,12 @@ def test_a_workbook_of_other_columns_or_bytes_is_named_and_the_splits_are_used(t
         assert any(f"its columns are '{', '.join(header)}'" in notice for notice in listing.notices)
         assert listing.keys == ["00001"]
     (tmp_path / "Annotation" / "annotation.xlsx").write_bytes(b"not a zip file")
-    assert any("cannot be read to its end" in notice for notice in list_dfew(tmp_path).notices)
+    assert any("cannot be read completely" in notice for notice in list_dfew(tmp_path).notices)
 
 
 def test_only_the_small_clips_are_no_dataset(tmp_path: Path) -> None:
     make(tmp_path, split("train", 1, {1: 1}))
-    with pytest.raises(UserError, match=r"clips of 224 px and no originals.*unpack the archives of Clip/original"):
+    with pytest.raises(UserError, match=r"only the 224 px videos.*unpack the archives of Clip/original"):
         list_dfew(make(tmp_path, ["Clip/clip_224x224/00001/1.jpg"]))
 
 

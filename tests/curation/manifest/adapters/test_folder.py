@@ -179,10 +179,10 @@ def test_of_names_that_differ_only_in_their_unicode_form_the_first_is_listed(tmp
 
 
 def test_root_must_be_a_folder(tmp_path, put):
-    with pytest.raises(UserError, match="does not exist; give --root"):
+    with pytest.raises(UserError, match=r"does not exist; .*--root"):
         list_folder(tmp_path / "nope")
     put("a.wav")
-    with pytest.raises(UserError, match="is not a folder; give --root"):
+    with pytest.raises(UserError, match=r"is not a folder; .*--root"):
         list_folder(tmp_path / "a.wav")
 
 

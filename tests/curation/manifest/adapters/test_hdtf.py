@@ -84,7 +84,7 @@ def test_universome_numbers_the_clips_as_the_authors_do(tmp_path: Path) -> None:
     listing = list_hdtf(tree(tmp_path, *files, **tables))
     assert sorted(listing.keys) == ["RD_Radio11_0", "RD_Radio11_1", "RD_Radio6_0"]
     assert label(listing, "crop_xwyh") == [[412, 599, 0, 599], None, None]
-    assert "has fewer clips" in listing.left_out["RD_Radio6_001.mp4"]
+    assert "fewer segments" in listing.left_out["RD_Radio6_001.mp4"]
 
 
 def test_the_table_of_spans_is_enough(tmp_path: Path) -> None:
@@ -141,19 +141,19 @@ def test_of_a_whole_and_a_cut_video_the_whole_is_listed(tmp_path: Path) -> None:
     listing = list_hdtf(tree(tmp_path, "_videos_raw/RD_Radio11.mp4", "RD_Radio11_000.mp4", "RD_Radio11_001.mp4"))
     assert spans(listing) == {("RD_Radio11", 30.0): 60.0, ("RD_Radio11", 90.0): 150.0}
     assert {name: reason.split(";")[0] for name, reason in listing.left_out.items() if name.endswith(".mp4")} == {
-        "RD_Radio11_000.mp4": "cut from a video that is on disk as a whole",
-        "RD_Radio11_001.mp4": "cut from a video that is on disk as a whole",
+        "RD_Radio11_000.mp4": "the whole video is also on disk, so this segment is taken from there, uncropped",
+        "RD_Radio11_001.mp4": "the whole video is also on disk, so this segment is taken from there, uncropped",
     }
 
 
 def test_rows_without_a_video_and_videos_without_times_are_named(tmp_path: Path) -> None:
     listing = list_hdtf(tree(tmp_path, "Radio11_0.mp4"))
     assert listing.left_out == {
-        "HDTF_dataset/RD_annotion_time.txt:1 Radio11_1 01:30-02:30": "a clip whose video is not on disk",
-        "HDTF_dataset/RD_annotion_time.txt:2 Radio6_0 00:00-00:10": "a clip whose video is not on disk",
-        "HDTF_dataset/RD_annotion_time.txt:2 Radio6_1 00:20-00:40": "a clip whose video is not on disk",
+        "HDTF_dataset/RD_annotion_time.txt:1 Radio11_1 01:30-02:30": "a segment whose video is not on disk",
+        "HDTF_dataset/RD_annotion_time.txt:2 Radio6_0 00:00-00:10": "a segment whose video is not on disk",
+        "HDTF_dataset/RD_annotion_time.txt:2 Radio6_1 00:20-00:40": "a segment whose video is not on disk",
         "HDTF_dataset/RD_video_url.txt:3 Radio24": "a video without time spans",
-        "HDTF_dataset/WDA_annotion_time.txt:1 CatherineCortezMasto_0 10:00-10:30": "a clip whose video is not on disk",
+        "HDTF_dataset/WDA_annotion_time.txt:1 CatherineCortezMasto_0 10:00-10:30": "a segment whose video is not on disk",
     }
 
 
@@ -236,9 +236,7 @@ def test_a_name_of_two_subsets_is_told_apart_by_its_folder(tmp_path: Path) -> No
 def test_two_files_of_one_clip_are_listed_once(tmp_path: Path) -> None:
     listing = list_hdtf(tree(tmp_path, "Radio11_0.mp4", "RD/Radio11_0.mp4", "RD_Radio11_000.mp4"))
     assert [clip.path for clip in listing.clips] == [str(tmp_path / "RD/Radio11_0.mp4")]
-    assert {
-        name for name, reason in listing.left_out.items() if "has the name of the same video or clip" in reason
-    } == {
+    assert {name for name, reason in listing.left_out.items() if "the same video or segment" in reason} == {
         "Radio11_0.mp4",
         "RD_Radio11_000.mp4",
     }

@@ -137,7 +137,7 @@ def test_videos_elsewhere_are_named(tmp_path: Path) -> None:
     odd = ["1/sequences/FREE/images/cam_1.mp4", "001/sequences/FREE/cam_1.mp4", *videos("001", "FREE", "x"), "a.mp4"]
     listing = list_nersemble(make(tmp_path, odd))
     assert set(listing.left_out) == set(odd)
-    assert all("give --root the folder of the participants" in reason for reason in listing.left_out.values())
+    assert all("the folder of the participants to --root" in reason for reason in listing.left_out.values())
 
 
 def test_the_table_of_sequences_names_what_is_not_on_disk_and_is_not_available(tmp_path: Path) -> None:
@@ -152,7 +152,7 @@ def test_the_table_of_sequences_names_what_is_not_on_disk_and_is_not_available(t
         "metadata_sequences.csv:3 002 HAIR",
         "metadata_sequences.csv:3 002 EMO-1-shout+laugh",
     }
-    assert {name for name, reason in listing.left_out.items() if "does not have its sequence" in reason} == {
+    assert {name for name, reason in listing.left_out.items() if "does not list its sequence" in reason} == {
         *videos("001", "EMO-1-shout+laugh", FRONTAL, "1")
     }
     assert not listing.notices

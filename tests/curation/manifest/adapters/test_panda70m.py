@@ -88,7 +88,7 @@ def test_clips_are_matched_to_rows_by_their_numbers(tmp_path: Path) -> None:
         "caption": "A man, who says 'no' 1",
         "matching_score": 0.5,
     }
-    assert listing.left_out["train.csv:104 v102 clip 0"] == "a clip without a file on disk"
+    assert listing.left_out["train.csv:104 v102 segment 0"] == "a segment without a file on disk"
     assert list(listing.left_out.values()).count("a row without a file on disk") == 101
 
 
@@ -111,7 +111,7 @@ def test_an_older_table_lists_all_clips_and_says_what_it_lacks(tmp_path: Path) -
     make(tmp_path, clip_files((0, 0)))
     listing = list_panda(make(tmp_path, table(row("v0", 1), columns=COLUMNS[:5])))
     assert [clip.single_shot for clip in listing.clips] == [None]
-    assert any("lacks desirable_filtering" in notice for notice in listing.notices)
+    assert any("no column desirable_filtering" in notice for notice in listing.notices)
 
 
 @pytest.mark.parametrize(
@@ -168,7 +168,7 @@ def test_files_without_a_row_or_in_other_places_are_named(tmp_path: Path) -> Non
     assert listing.keys == ["0000000_00000"]
     assert listing.left_out == {
         file(5, 0): "the CSV file has no row with its number",
-        file(0, 7): "its row of the CSV file has fewer clips",
+        file(0, 7): "its row of the CSV file has fewer segments",
         "00000/0000100_00000.mp4": "is not at SSSSS/SSSSSVV_CCCCC.mp4",
         "0000000_00000.mp4": "is not at SSSSS/SSSSSVV_CCCCC.mp4",
         "00000/trailer.mp4": "is not at SSSSS/SSSSSVV_CCCCC.mp4",
@@ -198,7 +198,7 @@ def test_clips_that_nothing_ties_to_their_row_are_left_out(tmp_path: Path, conte
     listing = list_panda(make(tmp_path, table(row("v0", 1), row("v1", 2))))
     assert listing.keys == ["0000001_00000", "0000001_00001"]  # the second clip of the row has its address
     assert set(listing.left_out) == {"train.csv:2 v0", file(0, 0)}
-    assert "no .json file beside the clips" in listing.left_out[file(0, 0)]
+    assert "no .json file" in listing.left_out[file(0, 0)]
 
 
 def test_what_macos_puts_beside_the_files_does_no_harm(tmp_path: Path) -> None:
@@ -212,7 +212,7 @@ def test_what_macos_puts_beside_the_files_does_no_harm(tmp_path: Path) -> None:
 @pytest.mark.parametrize("tables", [[], ["a.csv", "b.csv"]])
 def test_the_table_has_to_be_the_only_one(tmp_path: Path, tables: list[str]) -> None:
     found = ", ".join(tables) or "none"
-    with pytest.raises(UserError, match=rf"has to hold one CSV file.*\(found: {found}\)"):
+    with pytest.raises(UserError, match=rf"exactly one CSV file.*\(found: {found}\)"):
         list_panda(make(tmp_path, [*tables, file(0, 0)]))
 
 
@@ -274,7 +274,7 @@ def test_every_clip_of_every_row_and_every_file_is_listed_or_left_out(
         elif not here or states == "unreadable":
             rows_left_out.add(f"{where} v{number}")
         else:
-            rows_left_out |= {f"{where} v{number} clip {clip}" for clip in set(range(len(states))) - here}
+            rows_left_out |= {f"{where} v{number} segment {clip}" for clip in set(range(len(states))) - here}
             wanted |= {file(number, clip) for clip in here if clip < len(states) and states[clip] == "desirable"}
     assert of_clips == wanted
     assert {name for name in listing.left_out if name.startswith("train.csv")} == rows_left_out

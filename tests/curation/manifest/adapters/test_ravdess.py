@@ -66,7 +66,7 @@ def test_of_a_take_with_and_without_sound_the_one_with_it_is_listed(tmp_path: Pa
         ("Actor_01/01-01-01-02-01-01-01.mp4", "no strong neutral"),
         ("Actor_01/01-02-07-01-01-01-01.mp4", "no sung disgust"),
         ("Actor_02/01-01-02-01-01-01-01.mp4", "disagree about the actor"),
-        ("Actor_01/03-01-02-01-01-01-01.mp4", "sound only"),
+        ("Actor_01/03-01-02-01-01-01-01.mp4", "audio only"),
         ("Actor_25/01-01-02-01-01-01-25.mp4", "is not MM-VV-EE-II-SS-RR-AA.mp4"),
         ("Actor_01/01-01-02-01-01-01-01 (1).mp4", "is not MM-VV-EE-II-SS-RR-AA.mp4"),
         ("Actor_01/01-01-02-01-01-01-٠١.mp4", "is not MM-VV-EE-II-SS-RR-AA.mp4"),
