@@ -71,8 +71,8 @@ def _load_base_model(checkpoint: Found) -> PortraitModel:
     latent_grid = (transformer_config.get("sample_height", 60), transformer_config.get("sample_width", 90))
 
     # Training's model builder is reused, with the checkpoint as its initial weights. ``preview`` selects the small CPU
-    # model of ``--config preview``, which has another structure.
-    scratch_config = ScratchConfig(preview=checkpoint.trained_on.is_preview)
+    # model of ``--config preview``, which has another structure, and ``warp`` the demo's variant of it.
+    scratch_config = ScratchConfig(preview=checkpoint.trained_on.is_preview, warp=checkpoint.trained_on.is_warp)
     model_config = ModelConfig(init=str(checkpoint.folder), guider=str(checkpoint.guider), scratch=scratch_config)
     try:
         return build_model(
@@ -115,13 +115,13 @@ def load_image_encoder(found: Found) -> Any:
         encoder = load_siglip(found.siglip)
     except UserError as error:
         raise UserError(
-            f"the face encoder cannot be loaded: {reason(error)}; get it with: hf download {SIGLIP} --local-dir "
+            f"the face encoder cannot be loaded: {reason(error)}; download it with: hf download {SIGLIP} --local-dir "
             f"{found.folder / SIGLIP.rpartition('/')[2]}\nor set load.siglip_model to its folder"
         ) from None
     token_shape = ((encoder.config.image_size // encoder.config.patch_size) ** 2, encoder.config.hidden_size)
     if token_shape != (FACE_TOKENS, FACE_DIM):
         raise UserError(
-            f"{found.siglip} makes {token_shape[0]} face tokens of {token_shape[1]} values, but the model needs "
+            f"{found.siglip} produces {token_shape[0]} face tokens of {token_shape[1]} values, but the model needs "
             f"{FACE_TOKENS} of {FACE_DIM}; use {SIGLIP}"
         )
     return encoder.requires_grad_(False)

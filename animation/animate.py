@@ -31,6 +31,7 @@ from faceloom.errors import UserError
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import refuse_foreign
+from faceloom.training._stand_ins.preview import get_preview_note
 
 Report = Callable[[str, int, int], None]
 """A progress callback. It receives the name of the task, the number of finished units and the total number of units."""
@@ -205,11 +206,13 @@ def prepare(
         notes += describe_start_pose(pair.driving, driving.record, portrait.record, fps, reader)
     if num_faceless_frames:
         notes.append(
-            f"{pair.driving} shows no face in {num_faceless_frames} of {len(driving)} frames, in gaps too long to fill; "
-            "the portrait holds still there"
+            f"{pair.driving} shows no face in {num_faceless_frames} of {len(driving)} frames, in gaps that are too long "
+            "to interpolate; the portrait holds still during these gaps"
         )
     if config.fps is not None and config.fps > fps:
-        notes.append(f"the model makes {fps} frames per second; the frames in between are interpolated by optical flow")
+        notes.append(
+            f"the model generates {fps} frames per second; the frames in between are interpolated by optical flow"
+        )
     has_audio, audio_note = find_sound(driving)
     if audio_note:
         notes.append(audio_note)
@@ -270,6 +273,7 @@ def _generate_and_write(prepared: Prepared, model: Animator, config: AnimateConf
         sound=prepared.sound,
         portrait=portrait.picture if portrait.stitched else portrait.canvas,
         side_by_side=pair.side_by_side,
+        _model_note=get_preview_note(_has_trait(model, "is_warp")) if _has_trait(model, "is_preview") else None,
     )
 
     height, width = (portrait.picture if portrait.stitched else portrait.canvas).shape[:2]

@@ -25,52 +25,56 @@ class LoadConfig(Section):
     device: Device = "auto"
     """``auto`` uses a GPU if torch finds one."""
     offload: Literal["auto", "blocks"] | bool = "auto"
-    """Keep only the active network in GPU memory, and the others in main memory. ``blocks`` keeps only the active
-    transformer block there, which needs the least memory and is slowest. ``auto`` decides by the GPU's free memory."""
+    """Keep only the component that is running (such as the transformer or the VAE) in GPU memory, and the others in main
+    memory. ``blocks`` keeps only the running transformer block on the GPU, which needs the least memory and is slowest.
+    ``auto`` chooses according to the free GPU memory."""
     tiling: Literal["auto"] | bool = "auto"
-    """Let the VAE work on overlapping tiles, which saves memory. ``auto`` decides by the GPU's free memory, and is off on the
-    CPU."""
+    """Run the VAE on overlapping tiles, which saves memory. ``auto`` chooses according to the free GPU memory, and does not
+    tile on the CPU."""
     siglip_model: str | None = None
-    """Folder or id of the SigLIP that made the model's face tokens, if that is not found by itself."""
+    """Folder or Hugging Face id of the SigLIP model that computed the face tokens in training. Set it if that model is not
+    found automatically."""
     adapter: str | None = Field(None, min_length=1, exclude_if=lambda adapter: adapter is None)
-    """Folder or URL of an adapter that was trained on the checkpoint, from ``faceloom export --layout adapter``."""
+    """Folder or URL of a LoRA adapter that was trained on the checkpoint, written by
+    ``faceloom export --layout adapter``."""
     dtype: Literal["auto", "fp32"] = Field("auto", exclude_if=lambda dtype: dtype == "auto")
     """Precision of the transformer on a GPU. ``auto`` is bf16, or fp16 below compute capability 8.0, as on a T4 or V100.
     ``fp32`` takes twice the memory, and is for a model that overflows in fp16."""
 
 
 class AnimateConfig(Section):
-    """Settings of ``faceloom animate`` and ``faceloom app``, given with ``--config`` and ``--set``."""
+    """Settings of ``faceloom animate`` and ``faceloom app``. Pass them with ``--config`` and ``--set``."""
 
     part: ClassVar[str] = "animate"
 
     steps: int = Field(10, ge=1)
-    """Denoising steps."""
+    """Number of denoising steps."""
     guidance: float = Field(3.0, ge=0)
     """Classifier-free guidance scale for the face; 1 turns it off."""
     seed: int = Field(0, ge=0, lt=2**63)
-    """Seed of the noise."""
+    """Random seed for the noise."""
     fps: int | None = Field(None, ge=1, le=60)
-    """Frames per second. By default, the rate that the checkpoint was trained at. For a higher one, frames are
-    interpolated."""
+    """Frame rate of the result. The default is the rate that the checkpoint was trained at. For a higher rate, the extra
+    frames are interpolated."""
     overlap: int = Field(8, ge=0)
-    """Minimum number of frames that neighbouring windows share, up to 21."""
+    """A long video is generated in chunks of 49 frames. This is the minimum number of frames that neighbouring chunks
+    share, up to 21."""
     seams: Seams = Field("faded", exclude_if=lambda seams: seams == "faded")
-    """How the windows of a long video are joined. ``faded``: their shared frames are cross-faded. ``release``: as in
-    SkyReels-A1's own inference, without its frame interpolation."""
+    """How the chunks of a long video are joined. ``faded``: their shared frames are cross-faded. ``release``: as in
+    SkyReels-A1's own inference code, but without its frame interpolation."""
     motion: Motion = "relative"
-    """``relative``: put the expression and head rotation of the driving video on the portrait; for a model trained in the
-    landmark mode ``self`` or ``first``, also the head's changes of place and size. ``self``: use the landmarks of
-    the driving video as they are."""
+    """``relative``: transfer the expression and head rotation of the driving video to the portrait. For a model trained
+    in the landmark mode ``self`` or ``first``, changes in the head's position and size are transferred too. ``self``: use
+    the landmarks of the driving video unchanged."""
     inertia: float | None = Field(None, ge=0, lt=1, exclude_if=lambda inertia: inertia is None)
-    """Smoothing of the head's rotation, with SMIRK's landmarks: the share that each frame takes from the one before. By
-    default, 0.3 for SkyReels-A1's release, as in its own inference, and 0 for other checkpoints and for adapters
-    trained in the landmark mode ``first``."""
+    """Smoothing of the head's rotation when the landmark backend is ``smirk``: the fraction that each frame takes from
+    the previous one. The default is 0.3 for the published SkyReels-A1 weights, as in their own inference code. It is 0 for
+    other checkpoints, and for adapters trained in the landmark mode ``first``."""
     landmarks: BackendName | None = None
-    """``mediapipe`` or ``smirk``. By default, the backend that the checkpoint was trained with."""
+    """The landmark backend, ``mediapipe`` or ``smirk``. The default is the one that the checkpoint was trained with."""
     portrait: PortraitConfig = PortraitConfig()
     video: SampleVideoConfig = SampleVideoConfig()
     load: LoadConfig = LoadConfig()
     batch: WorkersConfig = WorkersConfig()
-    """The workers of ``--batch``."""
+    """The Ray workers that ``--batch`` uses."""
     app: AppConfig = AppConfig()

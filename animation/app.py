@@ -10,13 +10,14 @@ import re
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
 from faceloom.animation.animate_config import AnimateConfig
 from faceloom.animation.app_gate import Gate
 from faceloom.animation.app_work import AnimateAsk, Maker, Preview, PreviewAsk, Previewer
-from faceloom.animation.checkpoint import find_checkpoint
+from faceloom.animation.checkpoint import Found, find_checkpoint
 from faceloom.animation.upload_process import Apart
 from faceloom.config import values
 from faceloom.errors import UserError
@@ -56,6 +57,25 @@ class Studio:
         """End the preview process and the animation process."""
         self._previewer.close()
         self._maker.close()
+
+    @cached_property
+    def _model_info(self) -> Found | None:
+        """The description of the checkpoint, or None if it cannot be read, which :meth:`animate` then reports."""
+        try:
+            return find_checkpoint(self._checkpoint, self._config.load.siglip_model, self._config.load.adapter)
+        except UserError:
+            return None
+
+    @property
+    def _is_diffusion_model(self) -> bool:
+        """Whether the model uses the steps, the guidance and the seed. The small CPU models ignore all three."""
+        return self._model_info is None or not self._model_info.trained_on.is_preview
+
+    @property
+    def _model_note(self) -> str:
+        """The warning about a toy model as a Markdown paragraph, or an empty string for a full-size model."""
+        note = self._model_info and self._model_info._note
+        return f"\n\n**Note:** {note}." if note else ""
 
     def preview(self, kind: Any, upload: dict[str, Any] | None, stitch: str) -> tuple[str | None, str, bool]:
         """Find the face in an uploaded file, and make a preview image of it.
@@ -115,16 +135,12 @@ class Studio:
             raise UserError(_adapt_message_for_page(str(error), uploads)) from None
 
         notes = "".join(f" Note: {_adapt_message_for_page(note, uploads)}." for note in animation.notes)
+        seed_text = f" with seed {animation.seed}" if self._is_diffusion_model else ""
         summary = (
             f"{animation.frames} frames, {animation.duration_s:.1f} s at {animation.fps} fps, "
             f"{animation.width}×{animation.height} px, {'with' if animation.sound else 'without'} audio; "
-            f"made in {duration(animation.took_s)} with seed {animation.seed}.{notes}"
+            f"generated in {duration(animation.took_s)}{seed_text}.{notes}{self._model_note}"
         )
-
-        # A toy model is too small to draw good faces, and ``described`` is the warning that says so.
-        checkpoint = find_checkpoint(self._checkpoint, config.load.siglip_model, config.load.adapter)
-        if checkpoint.is_toy:
-            summary += f"\n\n**Note:** {checkpoint.described}."
         return str(animation.side_by_side), str(animation.out), summary
 
     def _make_config(self, *, stitch: str, **settings: Any) -> AnimateConfig:
@@ -157,7 +173,7 @@ def page(studio: Studio, config: AnimateConfig) -> Any:
     ) as blocks:
         gr.Markdown(
             "# Faceloom\nUpload a portrait and a driving video. The portrait will move like the person in the "
-            f"video. Limits: {limits.max_mb} MB per file, {limits.max_seconds:g} s per video."
+            f"video. Limits: {limits.max_mb} MB per file, {limits.max_seconds:g} s per video.{studio._model_note}"
         )
         usable_states = {"portrait": gr.State(False), "driving": gr.State(False)}
         inputs: dict[str, Any] = {}
@@ -180,7 +196,8 @@ def page(studio: Studio, config: AnimateConfig) -> Any:
                     sorted({*STEPS, config.steps}),
                     value=config.steps,
                     label="Steps",
-                    info="More steps take longer",
+                    info="Number of denoising steps. More steps take longer.",
+                    visible=studio._is_diffusion_model,
                 )
                 guidance = gr.Slider(
                     min(1.0, config.guidance),
@@ -188,14 +205,23 @@ def page(studio: Studio, config: AnimateConfig) -> Any:
                     config.guidance,
                     step=0.5,
                     label="Guidance",
-                    info="Guidance scale for the face",
+                    info="Classifier-free guidance scale for the face. 1 turns it off.",
+                    visible=studio._is_diffusion_model,
                 )
-                seed = gr.Number(config.seed, precision=0, minimum=0, maximum=2**31 - 1, label="Seed")
+                seed = gr.Number(
+                    config.seed,
+                    precision=0,
+                    minimum=0,
+                    maximum=2**31 - 1,
+                    label="Seed",
+                    visible=studio._is_diffusion_model,
+                )
                 stitch = gr.Radio(
                     ["auto", "always", "never"],
                     value=config.portrait.stitch,
                     label="Animate a crop around the face",
-                    info="auto: only if the face is small. never: the result is the model's 720×480 frame",
+                    info="The crop is blended back into your image. With auto, this is done if the face is small or "
+                    "would be cut off. With never, the result is the model's own 720×480 frame.",
                 )
         with gr.Row():
             for kind, label in (("portrait", "Face in the portrait"), ("driving", "Face in the driving video")):
@@ -296,7 +322,7 @@ def serving(checkpoint: str, config: AnimateConfig, host: str, port: int) -> Ite
             from starlette.middleware import Middleware
         except ImportError:
             raise UserError(
-                "the app needs Gradio, which is not installed; get it with: pip install 'gradio>=6.17.3'"
+                "the app needs Gradio, which is not installed; install it with: pip install 'gradio>=6.17.3'"
             ) from None
 
         results_folder = scratch.folder / "made"

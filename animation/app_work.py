@@ -94,10 +94,10 @@ class Previewer:
     def _preview_portrait(self, request: PreviewAsk) -> tuple[NDArray[np.uint8], str]:
         """Return the annotated preview image of a portrait, and a description for the user."""
         portrait = read_portrait(request.path, self._reader, request.config.portrait)
-        sentences = [f"Face found, {portrait.box.height:.0f} px tall in {size_of(portrait.picture)}."]
+        sentences = [f"Face found, {portrait.box.height:.0f} px tall in an image of {size_of(portrait.picture)}."]
         if portrait.stitched:
-            sentences.append("The part in the yellow frame is animated and blended back into the image.")
-        sentences += [note.replace(f"{request.path} ", "The picture ") + "." for note in portrait.notes]
+            sentences.append("The area in the yellow box is animated and blended back into the image.")
+        sentences += [note.replace(f"{request.path} ", "The image ") + "." for note in portrait.notes]
         return marked(portrait.picture, portrait.record, _get_animated_region(portrait)), " ".join(sentences)
 
     def _preview_driving_video(self, request: PreviewAsk) -> tuple[NDArray[np.uint8], str]:
@@ -155,7 +155,7 @@ def check_limits(kind: Literal["portrait", "driving"], path: Path, config: Anima
     limits = config.app
     size_mb = path.stat().st_size / 1e6
     if size_mb > limits.max_mb:
-        raise UserError(f"{path} has {size_mb:.0f} MB, more than the limit of {limits.max_mb} MB")
+        raise UserError(f"{path} is {size_mb:.0f} MB in size, which exceeds the limit of {limits.max_mb} MB")
     if kind == "portrait":
         width, height = image_size(path)
     else:
@@ -165,11 +165,13 @@ def check_limits(kind: Literal["portrait", "driving"], path: Path, config: Anima
         height = video_info.height
         if video_info.duration_s > limits.max_seconds:
             raise UserError(
-                f"{path} lasts {video_info.duration_s:.0f} s, more than the limit of {limits.max_seconds:g} s; trim it"
+                f"{path} is {video_info.duration_s:.0f} s long, which exceeds the limit of {limits.max_seconds:g} s; "
+                "trim it"
             )
     if width * height > limits.max_megapixels * 1e6:
         raise UserError(
-            f"{path} has {width}x{height} px, more than the limit of {limits.max_megapixels:g} million; scale it down"
+            f"{path} is {width}x{height} px, which exceeds the limit of {limits.max_megapixels:g} megapixels; "
+            "scale it down"
         )
 
 

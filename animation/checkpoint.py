@@ -29,7 +29,7 @@ from faceloom.landmarks.backend import BackendName
 from faceloom.shards._reading.local_copy import local_model
 from faceloom.shards.schema import FPS
 from faceloom.storage.location import AnyPath, location
-from faceloom.training._stand_ins.preview import PREVIEW_NOTE
+from faceloom.training._stand_ins.preview import get_preview_note
 from faceloom.training.batches._towers import (
     TowerIdentity,
     describe_towers,
@@ -83,7 +83,9 @@ class TrainedOn:
     ignores_bars: bool = False
     """Whether black bars had no weight in the loss, so that the model may draw anything there."""
     is_preview: bool = False
-    """Whether this is the small CPU model that ``--config preview`` trains."""
+    """Whether this is the small CPU model that ``--config preview`` trains, or its variant, the warp model."""
+    is_warp: bool = False
+    """Whether this is the demo's warp model, whose lips move by a geometric warp."""
 
     @property
     def travels(self) -> bool:
@@ -172,10 +174,10 @@ class Found:
         true.
         """
         if self.trained_on.is_preview:
-            return PREVIEW_NOTE
+            return get_preview_note(self.trained_on.is_warp)
         return (
-            f"this is a toy model with {self.parameters:,} parameters, while SkyReels-A1 has five billion; its videos "
-            "show that the steps work together, not how good a trained model is"
+            f"this is a toy model with {self.parameters:,} parameters, while SkyReels-A1 has five billion. Its videos "
+            "show that the pipeline runs, and do not indicate the quality of the full-size model"
         )
 
 
@@ -200,10 +202,10 @@ def find_checkpoint(
     num_parameters = _check_transformer(folder, is_export=record_path.is_file())
     guider = next((folder / name for name in ("pose_guider", "guider") if (folder / name / CONFIG).is_file()), None)
     if guider is None:
-        raise UserError(f"{folder} lacks the landmark guider (pose_guider/ or guider/); {REMEDY}")
+        raise UserError(f"{folder} is missing the landmark guider (pose_guider/ or guider/); {REMEDY}")
     vae = folder / "vae" if trained_on.codec == "vae" else None
     if vae is not None and not (vae / CONFIG).is_file():
-        raise UserError(f"{folder} lacks vae/, which decodes latents to frames; {REMEDY}")
+        raise UserError(f"{folder} is missing vae/, which decodes latents to frames; {REMEDY}")
 
     scheduler_config = read_json(_require_file(folder, "scheduler/scheduler_config.json", "the noise schedule"))
 
@@ -271,7 +273,7 @@ def _choose_siglip(checkpoint: Found, requested_model: str | None) -> str:
         tower = _identify_requested_siglip(requested_model)
         if is_tower_among(tower, trained_towers):
             return requested_model
-        problem = f"load.siglip_model is another SigLIP, {tower}"
+        problem = f"load.siglip_model is a different SigLIP model, {tower}"
     else:
         candidates: list[Path | str] = [
             *bundled_folders,
@@ -281,11 +283,11 @@ def _choose_siglip(checkpoint: Found, requested_model: str | None) -> str:
         for candidate in candidates:
             if is_tower_among(probe_tower(candidate), trained_towers):
                 return str(candidate)
-        problem = "these weights are not there, and the default SigLIP has others"
+        problem = "those weights were not found, and the default SigLIP model has different ones"
     raise UserError(
         f"{checkpoint.adapter or checkpoint.folder} was trained on face tokens of {describe_towers(trained_towers)}, "
         f"but {problem}; set load.siglip_model (for `evaluate`: animate.load.siglip_model) to the folder or id of the "
-        "right one"
+        "model used in training"
     )
 
 
@@ -304,7 +306,7 @@ def _attach_adapter(checkpoint: Found, adapter: str | Path) -> Found:
     folder = Path(local_model(str(adapter)))
     if not _is_adapter(folder):
         raise UserError(
-            f"{adapter} is not an adapter of Faceloom; give a folder that `faceloom export --layout adapter` wrote"
+            f"{adapter} is not a Faceloom adapter; pass a folder written by `faceloom export --layout adapter`"
         )
     base_format = checkpoint.trained_on
     adapter_format = _read_input_format(folder / EXPORT_RECORD)
@@ -343,19 +345,20 @@ def _resolve_checkpoint_folder(checkpoint: str | Path) -> Path:
         )
     if _is_adapter(path):
         raise UserError(
-            f"{path} is an adapter; give it as --adapter, and the model that it was trained on as --checkpoint"
+            f"{path} is an adapter; pass it as --adapter, and the model that it was trained on as --checkpoint"
         )
     transformer_folder = find_part(str(checkpoint), "transformer")
     if transformer_folder is not None:
         return transformer_folder.parent
     if path.is_dir():
         raise UserError(
-            f"{path} is not an animation model: it lacks transformer/{CONFIG}; give a folder that `faceloom export` "
-            "wrote, or the SkyReels-A1 release"
+            f"{path} is not an animation model: it has no transformer/{CONFIG}; pass a folder written by "
+            "`faceloom export`, or the published SkyReels-A1 weights"
         )
     raise UserError(
-        f"{checkpoint} is neither a folder nor a model in the local Hugging Face cache; give a folder that `faceloom "
-        "export` wrote, or get the release with: hf download Skywork/SkyReels-A1 --exclude 'text_encoder/*' --local-dir DIR"
+        f"{checkpoint} is neither a folder nor a model in the local Hugging Face cache; pass a folder written by "
+        "`faceloom export`, or download SkyReels-A1 with: "
+        "hf download Skywork/SkyReels-A1 --exclude 'text_encoder/*' --local-dir DIR"
     )
 
 
@@ -364,8 +367,8 @@ def _read_input_format(path: Path) -> TrainedOn:
     record = read_json(path)
     if not {"config", "drawings", "fps"} <= record.keys():
         raise UserError(
-            f"{path} does not say how the landmarks were drawn, because an earlier Faceloom wrote it; export the "
-            "checkpoint again"
+            f"{path} does not say how the landmarks were drawn, because an earlier version of Faceloom wrote it; "
+            "export the checkpoint again"
         )
     try:
         config = TrainConfig.model_validate(record["config"])
@@ -389,10 +392,11 @@ def _read_input_format(path: Path) -> TrainedOn:
             robust_pupils=is_like_release,
             ignores_bars=config.weight.variant == "landmarks",
             is_preview=config.model.scratch.preview,
+            is_warp=config.model.scratch.warp,
         )
     except (ValidationError, KeyError, TypeError, ValueError) as error:
         raise UserError(
-            f"{path} is from another version of Faceloom: {reason(error)}; export the checkpoint again with this one"
+            f"{path} is from another version of Faceloom: {reason(error)}; export the checkpoint again with this version"
         ) from None
 
 
@@ -410,7 +414,7 @@ def _check_transformer(folder: Path, *, is_export: bool) -> int:
     num_input_channels = shapes.get("patch_embed.proj.weight", (0, 0))[1]
     if not is_export and num_input_channels == 2 * CHANNELS:
         raise UserError(
-            f"{folder} is a plain CogVideoX, which takes neither landmarks nor faces; train it with `faceloom train`, "
+            f"{folder} is a plain CogVideoX, which has no inputs for landmarks or faces; train it with `faceloom train`, "
             "then export the result and use that"
         )
 
@@ -425,7 +429,7 @@ def _check_transformer(folder: Path, *, is_export: bool) -> int:
 def _require_file(folder: Path, file: str, description: str) -> Path:
     """Return the path of a file in the checkpoint, or raise :class:`UserError` if it is missing."""
     if not (folder / file).is_file():
-        raise UserError(f"{folder} lacks {file} ({description}); {REMEDY}")
+        raise UserError(f"{folder} is missing {file} ({description}); {REMEDY}")
     return folder / file
 
 

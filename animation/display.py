@@ -93,7 +93,7 @@ def as_dict(made: Animation, checkpoint: str, digest: str) -> dict[str, Any]:
 
 def as_line(made: Animation) -> str:
     """Describe a finished video in one line of text."""
-    audio_text = "with the driving video's audio" if made.sound else "silent"
+    audio_text = "with the driving video's audio" if made.sound else "without audio"
     size_text = f"{made.width}x{made.height} px" + (", blended back into the portrait" if made.stitched else "")
     return (
         f"{made.out}: {made.frames} frames, {made.duration_s:.2f} s at {made.fps} fps, {size_text}, {audio_text}; seed "
@@ -113,4 +113,4 @@ def outcome_lines(rows: Sequence[Mapping[str, Any]], folder: AnyPath) -> Iterato
     yield f"{folder}: {len(rows) - len(failed_rows)} animated, {len(failed_rows)} failed; results: {folder / TABLE}"
     yield from failure_lines(failed_rows, "name")
     if failed_rows:
-        yield "run the same command again to retry them"
+        yield "run the same command again to retry the failed pairs"

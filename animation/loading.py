@@ -102,4 +102,4 @@ def check_device(config: LoadConfig) -> None:
     """Raise :class:`UserError` if this machine lacks the GPU that ``config`` requires."""
     device = torch_device(config.device, "device")
     if config.offload not in ("auto", False) and device.type == "cpu":
-        raise UserError("offloading saves GPU memory, but this model would run on the CPU; leave out --offload")
+        raise UserError("offloading saves GPU memory, but this model would run on the CPU; remove --offload")

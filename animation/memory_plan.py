@@ -104,11 +104,11 @@ class MemoryPlan:
         if self.free is None or (self.cpu and self.needed <= self.free):
             return ""
         if self.cpu:
-            return f"this machine has {gib(self.free)} of memory, so the system may stop this command: {self.remedy}"
+            return f"this machine has {gib(self.free)} of memory, so the system may kill this command: {self.remedy}"
         offload_texts = {
             False: "the whole model stays on the GPU",
-            True: "only the active network is on the GPU",
-            "blocks": "only the active transformer block is on the GPU",
+            True: "only the running component is kept on the GPU",
+            "blocks": "only the running transformer block is kept on the GPU",
         }
         choice_text = offload_texts[self.offload] + (", and frames are decoded in tiles" if self.tiling else "")
         if self.dtype == "fp16":
@@ -125,7 +125,7 @@ class MemoryPlan:
         ]
         if not smaller_plans:
             device_text = "this machine" if self.cpu else "the GPU"
-            return f"the model needs {gib(self.needed)}, and no setting needs less: end other programs on {device_text}"
+            return f"the model needs {gib(self.needed)}, and no setting reduces that; close other programs on {device_text}"
 
         # Offer the first and the last of the smaller plans: the one that would be tried first, and the last resort.
         # They may be the same.

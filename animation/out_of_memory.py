@@ -45,5 +45,5 @@ def telling_remedy(plan: MemoryPlan | None) -> Iterator[None]:
             plan_applies = plan is not None and plan.cpu
         else:
             raise
-        remedy = plan.remedy if plan and plan_applies else "end other programs, or use smaller files"
+        remedy = plan.remedy if plan and plan_applies else "close other programs, or use smaller files"
         raise OutOfMemoryError(f"{device_text} ran out of memory; {remedy}") from error

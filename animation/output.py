@@ -14,6 +14,7 @@ from faceloom.curation.footage.mp4 import Mp4Writer
 from faceloom.curation.footage.sample_video import SampleVideoConfig, sound_blocks
 from faceloom.curation.landmark_videos import scaled
 from faceloom.errors import UserError
+from faceloom.shards.video import _GENERATED_COMMENT
 from faceloom.storage._whole_files import replacement
 from faceloom.storage.location import AnyPath, location
 
@@ -27,10 +28,12 @@ def write_videos(
     sound: bool,
     portrait: Picture,
     side_by_side: AnyPath | None = None,
+    _model_note: str | None = None,
 ) -> None:
     """Write the generated frames to ``out`` as H.264 in MP4, with the pixel format yuv420p.
 
-    If generating or encoding a frame fails, no file is created or changed.
+    The ``comment`` tag of each file says that the video is generated. If generating or encoding a frame fails, no
+    file is created or changed.
 
     Args:
         frames: One frame for each sampled frame of the driving video, uint8 RGB ``[H, W, 3]`` with even sides. They are
@@ -39,19 +42,21 @@ def write_videos(
         portrait: The image to show in the side-by-side video.
         side_by_side: The path of a second video that shows the portrait, the driving video and the result, each 480 px
             high.
+        _model_note: A remark about the model, to append to the comment.
 
     Raises:
         UserError: If a file cannot be written.
     """
     out = location(out)
     side_by_side = None if side_by_side is None else location(side_by_side)
+    comment = f"{_GENERATED_COMMENT} Note: {_model_note}." if _model_note else _GENERATED_COMMENT
     with ExitStack() as stack:
-        result_writer = stack.enter_context(_open_video_writer(out, driving, sound, config))
+        result_writer = stack.enter_context(_open_video_writer(out, driving, sound, config, comment))
         if side_by_side is None:
             for frame in frames:
                 result_writer.add(frame)
             return
-        comparison_writer = stack.enter_context(_open_video_writer(side_by_side, driving, sound, config))
+        comparison_writer = stack.enter_context(_open_video_writer(side_by_side, driving, sound, config, comment))
         scaled_portrait = scaled(portrait)
         for frame, driving_frame in zip(frames, driving.frames(), strict=True):
             result_writer.add(frame)
@@ -70,7 +75,7 @@ def find_sound(driving: DrivingVideo) -> tuple[bool, str | None]:
             has_audio = True
     except (av.FFmpegError, ValueError) as error:
         reason = (error.strerror if isinstance(error, av.FFmpegError) else None) or error
-        return False, f"the audio of {driving.path} cannot be decoded ({reason}); the result is silent"
+        return False, f"the audio of {driving.path} cannot be decoded ({reason}); the result has no audio"
     return has_audio, None
 
 
@@ -87,7 +92,7 @@ def _iter_audio_blocks(driving: DrivingVideo) -> Iterator[NDArray[np.float32]]:
 
 @contextmanager
 def _open_video_writer(
-    path: Path, driving: DrivingVideo, with_audio: bool, config: SampleVideoConfig
+    path: Path, driving: DrivingVideo, with_audio: bool, config: SampleVideoConfig, comment: str
 ) -> Iterator[Mp4Writer]:
     """Yield a writer for an MP4 file at the driving video's frame rate. The file replaces ``path`` only on success."""
     audio_blocks = _iter_audio_blocks(driving) if with_audio else iter(())
@@ -95,7 +100,13 @@ def _open_video_writer(
         with (
             replacement(path) as stream,
             Mp4Writer(
-                stream.name, driving.fps, audio_blocks, crf=config.crf, preset=config.preset, faststart=True
+                stream.name,
+                driving.fps,
+                audio_blocks,
+                crf=config.crf,
+                preset=config.preset,
+                faststart=True,
+                _comment=comment,
             ) as writer,
         ):
             yield writer

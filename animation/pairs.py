@@ -65,7 +65,7 @@ def read_pairs(table: AnyPath, seed: int, say: Callable[[str], None] = lambda _n
     # path is noticed. ``others`` lists the headings that are not among the known columns.
     input_table = tables.Table(table, _COLUMN_ALIASES, COLUMNS, "--batch", held=True, full=True)
     if input_table.others:
-        say(f"{table}: not used: {', '.join(input_table.others)}")
+        say(f"{table}: these columns are ignored: {', '.join(input_table.others)}")
     folder = table.absolute().parent
     requests = [_parse_row(row, folder, seed) for row in input_table]
     if not requests:
@@ -85,8 +85,7 @@ def refuse_absent(rows: Sequence[Row], table: AnyPath) -> None:
             return
     missing_path = next(path for path in (rows[0].portrait, rows[0].driving) if not os.path.exists(path))  # noqa: PTH110
     raise UserError(
-        f"{table}: no pair has both its files, for example {missing_path} does not exist; paths are relative to the "
-        "table's folder"
+        f"{table}: every pair has a missing file, such as {missing_path}; paths are relative to the table's folder"
     )
 
 
@@ -94,7 +93,7 @@ def _parse_row(row: tables.Row, folder: Path, default_seed: int) -> Asked:
     """Parse one row of the table, and resolve its paths against ``folder``."""
     portrait, driving = (row.read(column, lambda text: local_file(text, folder)) for column in COLUMNS)
     if portrait is None or driving is None:
-        raise row.bad("portrait" if portrait is None else "driving", "is empty; name the file")
+        raise row.bad("portrait" if portrait is None else "driving", "is empty; enter the path of the file")
     row_seed = row.read("seed", _parse_seed)
     return Asked(row, row.text("name"), portrait, driving, default_seed if row_seed is None else row_seed)
 

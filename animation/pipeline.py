@@ -38,7 +38,7 @@ from faceloom.host._torch_defaults import use_torch_defaults
 from faceloom.host.device import Device, repeatable_inference, torch_device
 from faceloom.shards.schema import FACE_SIZE, LATENT_FRAMES
 from faceloom.training._stand_ins.preview.animating import animate_portrait
-from faceloom.training._stand_ins.preview.model import PreviewModel
+from faceloom.training._stand_ins.preview.warp import assemble_preview
 from faceloom.training.config import Layout
 from faceloom.training.diffusion.sampling import load_scheduler, sample
 from faceloom.training.encoding.decoding import whole_frames
@@ -208,9 +208,9 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         Each window is computed when its frames are needed. On one machine and with the same number of threads, the same
         arguments give bit-identical frames, whatever the caller's autocast, TF32 and default dtype.
 
-        The small CPU model of ``--config preview`` has no windows and no denoising. It uses only ``canvas``, the
-        drawings and ``on_step``, which then counts frames. It raises :class:`UserError` if the portrait is in profile,
-        or if its drawing lacks an eye or the nose.
+        The small CPU models (``--config preview`` and the demo's warp model) have no windows and no denoising. They use
+        only ``canvas``, the drawings and ``on_step``, which then counts frames. They raise :class:`UserError` if the
+        portrait is in profile, or if its drawing lacks an eye or the nose.
 
         Args:
             canvas: The portrait in the model's frame of :attr:`height` × :attr:`width` px, uint8 ``[H, W, 3]``.
@@ -241,7 +241,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         if not 0 <= overlap <= MOST_OVERLAP:
             raise UserError(f"overlap must be from 0 to {MOST_OVERLAP} frames, not {overlap}")
         if self.trained_on.is_preview:
-            preview_model = PreviewModel(self.transformer, self.face_projector, self.guider)
+            preview_model = assemble_preview(self.transformer, self.face_projector, self.guider)
             return animate_portrait(preview_model, canvas, reference_drawing, drawings, on_step)
         window_plan = windows(len(drawings), self.layout, overlap, _is_sample)
         return self._generate_frames(
@@ -370,9 +370,9 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         """
         frame_shape = (self.height, self.width, 3)
         if not len(drawings):
-            raise UserError("there are no drawings; give at least one")
+            raise UserError("there are no drawings; pass at least one")
         if self.layout == "ref1+48" and reference_drawing is None:
-            raise UserError("this model also needs a drawing of the portrait's own landmarks; give reference_drawing")
+            raise UserError("this model also needs a drawing of the portrait's own landmarks; pass reference_drawing")
         for name, image, expected_shape in (
             ("canvas", canvas, frame_shape),
             ("face", face, (FACE_SIZE, FACE_SIZE, 3)),
@@ -392,8 +392,8 @@ def _check_finite(values: Tensor, source: str) -> None:
     if not values.isfinite().all():
         fp32_advice = "; on this GPU, first try --set load.dtype=fp32" if is_old_gpu(values.device) else ""
         raise UserError(
-            f"the {source} computed NaN or infinity, so there is no video; its weights are damaged or its numbers "
-            f"overflow: download it again, or export an earlier checkpoint{fp32_advice}"
+            f"the {source} computed NaN or infinity, so no video was generated; its weights are damaged or its "
+            f"activations overflow: download it again, or export an earlier checkpoint{fp32_advice}"
         )
 
 

@@ -55,7 +55,7 @@ Stitch = Literal["auto", "always", "never"]
 
 
 class PortraitConfig(Section):
-    """How a portrait is framed."""
+    """How the portrait is cropped for the model."""
 
     stitch: Stitch = "auto"
     """``never``: the model sees the image as SkyReels-A1's inference frames it, with a centre crop or black side bars,
@@ -63,14 +63,15 @@ class PortraitConfig(Section):
     the image. ``auto``: like ``always`` if the face would be small or cut off with ``never``; otherwise the model sees
     the image's whole height."""
     stitch_below: float = Field(0.25, gt=0, le=1)
-    """Face height over frame height below which ``auto`` acts like ``always``; training frames have 0.25 to 0.55."""
+    """``auto`` acts like ``always`` if the face's height is less than this fraction of the frame's height. In training
+    frames, the fraction is 0.25 to 0.55."""
     window_share: float = Field(0.4, gt=0, le=0.65)
-    """Height of the face as a share of the height of the crop around it, before ``keep_look`` enlarges that."""
+    """Height of the face as a fraction of the height of the crop around it, before ``keep_look`` enlarges the crop."""
     min_face_px: float = Field(32.0, gt=0)
     """Minimum height of the face in the image, in px."""
     keep_look: bool = Field(True, exclude_if=lambda wanted: not wanted)
-    """Whether ``auto`` keeps the image's shape, a crop is a third larger to clear the hair, and colours are matched along
-    its seam. A batch that has begun keeps its choice."""
+    """Preserve the look of the image: ``auto`` keeps its aspect ratio, a crop is enlarged by a third to include the hair,
+    and colours are matched along the crop's border. A batch that has already started keeps its original value."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -165,15 +166,15 @@ def read_portrait(path: AnyPath, reader: FaceReader, config: PortraitConfig) -> 
     face_px = face_height_px(record)
     if face_px < config.min_face_px:
         raise UserError(
-            f"{path}: the face is {face_px:.0f} px high, but at least {config.min_face_px:g} px are needed; give a "
-            "larger picture with --portrait"
+            f"{path}: the face is {face_px:.0f} px high, but at least {config.min_face_px:g} px are needed; pass a "
+            "larger image with --portrait"
         )
 
     window, is_stitched = _choose_crop(record, face_px, config)
     if not is_stitched and window.part_inside(_get_clipped_face_box(record)) < 1:
         raise UserError(
             f"{path}: part of the face is outside the centre crop that the model sees; use --stitch auto, or crop the "
-            "picture to 3:2 around the face"
+            "image to 3:2 around the face"
         )
     return Portrait(image, record, window, is_stitched, tuple(notes), config.keep_look)
 

@@ -108,8 +108,8 @@ def _disambiguate_names(pairs: Sequence[Asked]) -> list[str]:
         first_line = first_lines.setdefault((pair.portrait, pair.driving, pair.seed), pair.row.line)
         if first_line != pair.row.line:
             raise UserError(
-                f"{pair.row.table.path}, line {pair.row.line}: the same pair with the same seed is in line "
-                f"{first_line}; remove one"
+                f"{pair.row.table.path}, line {pair.row.line}: the same pair with the same seed is already in line "
+                f"{first_line}; remove one of the two lines"
             )
     portrait_labels = _label_files({pair.portrait for pair in pairs})
     driving_labels = _label_files({pair.driving for pair in pairs})

@@ -120,7 +120,8 @@ def read_results(folder: AnyPath, run: Mapping[str, str]) -> dict[str, dict[str,
     if stored_run != dict(run):
         changes = "\n".join(f"  {change}" for change in differences(stored_run, dict(run)))
         raise UserError(
-            f"the videos in {folder} were made differently; choose another --out, or undo the change:\n{changes}"
+            f"the videos in {folder} were generated with a different model or different settings; choose another "
+            f"--out, or undo these changes:\n{changes}"
         )
     return {row["name"]: row for row in table.to_pylist()}
 

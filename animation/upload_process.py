@@ -74,7 +74,7 @@ class Apart(Generic[AskT, AnswerT]):
                     elif kind == "refused":
                         raise UserError(payload)
                     else:
-                        logger.error("work on an upload failed:\n%s", payload)
+                        logger.error("processing an upload failed:\n%s", payload)
                         raise UserError(
                             "an internal error occurred, which your files did not cause; see the server's log"
                         )
@@ -83,11 +83,11 @@ class Apart(Generic[AskT, AnswerT]):
                 self.close()
                 if was_killed:
                     raise UserError(
-                        "the system stopped this work, probably because memory ran out; try again later, or smaller files"
+                        "the system killed this job, probably because memory ran out; try again later, or use smaller "
+                        "files"
                     ) from None
                 raise UserError(
-                    "a file crashed the program that reads it and is probably damaged; save it again with another "
-                    "program"
+                    "a file crashed the decoder and is probably damaged; save it again with another program"
                 ) from None
             except UserError:
                 raise
@@ -134,7 +134,7 @@ def _serve_requests(
         except UserError as error:
             reply = "refused", str(error)
         except MemoryError:
-            reply = "refused", "this machine ran out of memory; try again later, or smaller files"
+            reply = "refused", "this machine ran out of memory; try again later, or use smaller files"
         except Exception:
             reply = "failed", traceback.format_exc()
         with suppress(BrokenPipeError):

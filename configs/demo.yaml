@@ -1,28 +1,30 @@
-# For `faceloom demo`, which runs on two CPU cores without a GPU or a model hub. Other settings have their defaults.
+# Settings that run on two CPU cores, without a GPU or a model hub. All other settings have their defaults.
+# `faceloom demo` uses the sections `encode` and `train`, with fewer steps, to test the training stages.
 curate:
-  # The footage shows one man at 176 x 144, far less than real footage should have. He tilts his head by up to 32 degrees.
+  # These values suit the demo's video of a man at 176 x 144 px, a far lower resolution than real footage should have.
+  # He tilts his head by up to 32 degrees.
   character:
     min_face_px: 40              # default 64; his face is 57 px high
   motion:
     max_roll_deg: 35             # default 30
   crop:
-    max_upscale: 5.0             # default 1.333; a close-up of 96 lines is enlarged to 480
+    max_upscale: 5.0             # default 1.333; a crop that is 96 px high is enlarged to 480 px
   window:
-    most: 1                      # default 4; one sample per clip
-  # A quarter of 720 px is about the resolution of the footage.
-  # The flow correlates by 0.98 with that at a third of the size, and takes two thirds of the time.
+    most: 1                      # default 4; one sample per video
+  # Optical flow is computed at a quarter of 720 px, which is about the resolution of the footage. Compared with a scale of
+  # one third, the result has a correlation of 0.98 and takes two thirds of the time.
   flow:
     scale: 0.25                  # default 1.0
     iterations: 4                # default 12
     device: cpu
   run:
-    block_clips: 4               # default: 8 or more; gives a few shards to look at
+    block_clips: 4               # default: 8 or more; small blocks produce several shards to inspect
 encode:
   codec: &codec
-    codec: pixels                # default; a stand-in for CogVideoX's VAE that makes thumbnail videos without a network
+    codec: pixels                # default; a stand-in for CogVideoX's VAE that stores thumbnail videos and needs no weights
 train:
   # This model is small enough for two cores and is not SkyReels-A1. It is a transformer of two layers that starts from random
-  # weights. It sees thumbnails of 18 x 12 px of one man, and gets pixels instead of face tokens.
+  # weights. It sees thumbnails of 18 x 12 px of one man, and raw pixels instead of SigLIP's face tokens.
   dtype: fp32
   model:
     init: scratch
@@ -33,7 +35,7 @@ train:
     face_tokens: patches
     shrink: 5
   reference:
-    dropout: 0.1                 # default 0.05; without the reference, the model has to use the landmarks
+    dropout: 0.1                 # default 0.05; dropping the reference image forces the model to use the landmarks
   batch: {size: 1, micro: 1}
   optimizer:
     weight_decay: 0.0
@@ -49,7 +51,7 @@ train:
     videos: 1
     video_steps: 5
   stages:
-    # This stage replaces the pretraining of CogVideoX-5B. It already uses landmarks, because there are minutes, not weeks.
+    # This stage replaces the pretraining of CogVideoX-5B. It already uses landmarks, because it must finish in minutes.
     - name: base
       steps: 4500
       lr: 2.0e-3
@@ -64,7 +66,7 @@ train:
       lr: 5.0e-4
       decay_share: 1.0
       trainable: ['transformer\.patch_embed\.proj\.']
-    # This stage learns little: there is only one man, so his face tells the model no more than a constant would.
+    # This stage learns little: there is only one man, so the face tokens carry no information.
     - name: identity
       steps: 60
       lr: 1.0e-4

@@ -1,5 +1,8 @@
-# A model that learns in minutes on a CPU how lips and eyes move. A rule moves the head. It shows whether a dataset teaches
-# something, and says nothing about the quality of the large model.
+# The preview is a small model that learns how lips and eyes move, in minutes on a CPU. A fixed 2D warp moves the head.
+# It checks whether a dataset teaches lip motion, and does not indicate the quality of the full-size model.
+#
+# `faceloom demo` adds `model.scratch.warp: true`, which moves the lips by a geometric warp and learns only its strength.
+# That variant follows the landmarks just as well after training on delayed ones, so it cannot check a dataset.
 curate:
   flow: {model: none}
   face: {encoder: none}

@@ -167,6 +167,6 @@ def _describe_outcome(row: Mapping[str, object], samples: Sequence[Mapping[str, 
     """
     if row["outcome"] == "kept":
         lanes = [sample.get("lane") for sample in samples if row["clip_id"] in (sample["clip_id"], sample["of_clip"])]
-        people_text = f" of {len({*lanes})} people, each in a lane of their own" if len({*lanes}) > 1 else ""
+        people_text = f" of {len({*lanes})} different people" if len({*lanes}) > 1 else ""
         return f"kept      {pluralize(len(lanes), 'sample')}{people_text}"
     return f"{row['outcome']:10}{why_not_kept(row)}"

@@ -19,7 +19,7 @@ def loss_line(run: AnyPath) -> str:
     reports = [report for report in _read_metrics(run) if "loss" in report]
     losses = [report["loss"] for report in reports if report["stage"] == reports[0]["stage"]]
     return (
-        f"trained for {reports[-1]['step']} steps on these samples; in the first stage, "
+        f"To test the training stages, a toy model was trained for {reports[-1]['step']} steps; in the first stage, "
         f"the loss went from {losses[0]:.2f} to {losses[-1]:.2f}"
     )
 

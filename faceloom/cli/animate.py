@@ -29,12 +29,18 @@ commands = typer.Typer()
 
 Checkpoint = Annotated[
     str,
-    typer.Option(metavar="DIR", help="Folder or URL of what `faceloom export` wrote, or of the SkyReels-A1 release."),
+    typer.Option(
+        metavar="DIR",
+        help="Folder or URL of the model: one written by `faceloom export`, or the published SkyReels-A1 weights. "
+        "A training checkpoint must be exported first.",
+    ),
 ]
 AdapterOption = Annotated[
     str | None,
     typer.Option(
-        metavar="DIR", help="Folder or URL of an adapter for the checkpoint, from `faceloom export --layout adapter`."
+        metavar="DIR",
+        help="Folder or URL of a LoRA adapter that was trained on this model, written by "
+        "`faceloom export --layout adapter`.",
     ),
 ]
 
@@ -48,7 +54,9 @@ def animate(
     checkpoint: Checkpoint,
     out: Annotated[
         Path,
-        typer.Option("--out", metavar="FILE", parser=local_path, help="MP4 file to write; with --batch, a folder."),
+        typer.Option(
+            "--out", metavar="FILE", parser=local_path, help="MP4 file to write. With --batch, the output folder."
+        ),
     ],
     portrait: Annotated[
         Path | None, typer.Option(metavar="IMAGE", parser=local_path, help="Image of the face to animate.")
@@ -56,7 +64,7 @@ def animate(
     driving: Annotated[
         Path | None,
         typer.Option(
-            metavar="VIDEO", parser=local_path, help="Video of one person. The portrait gets its motion and audio."
+            metavar="VIDEO", parser=local_path, help="Video of one person, which supplies the motion and the audio."
         ),
     ] = None,
     batch: Annotated[
@@ -64,7 +72,8 @@ def animate(
         typer.Option(
             metavar="PAIRS.csv",
             parser=local_path,
-            help="Table of many pairs to animate on Ray. Columns: portrait and driving, and optionally name and seed.",
+            help="Animate many portraits in parallel on Ray. Pass a table with the columns portrait and driving, and "
+            "optionally name and seed.",
         ),
     ] = None,
     side_by_side: Annotated[
@@ -73,47 +82,50 @@ def animate(
             "--side-by-side",
             metavar="FILE",
             parser=local_path,
-            help="Also write a video that shows portrait, driving video and result.",
+            help="Also write a video that shows the portrait, the driving video and the result side by side.",
         ),
     ] = None,
     steps: Annotated[
-        int | None, typer.Option(min=1, help="Denoising steps; more steps take longer. Default: 10.")
+        int | None, typer.Option(min=1, help="Number of denoising steps. More steps take longer. Default: 10.")
     ] = None,
     guidance: Annotated[
-        float | None, typer.Option(min=0, help="Guidance scale for the face; 1 turns it off. Default: 3.")
+        float | None,
+        typer.Option(min=0, help="Classifier-free guidance scale for the face; 1 turns it off. Default: 3."),
     ] = None,
-    seed: Annotated[int | None, typer.Option(min=0, help="Seed of the noise. Default: 0.")] = None,
+    seed: Annotated[int | None, typer.Option(min=0, help="Random seed for the noise. Default: 0.")] = None,
     fps: Annotated[
         int | None,
         typer.Option(
             min=1,
-            help="Frames per second. Default: the rate the checkpoint was trained at; for a higher one, frames are "
-            "interpolated.",
+            help="Frame rate of the result. Default: the rate that the model was trained at. For a higher rate, the "
+            "extra frames are interpolated.",
         ),
     ] = None,
     stitch: Annotated[
         Literal["auto", "always", "never"] | None,
         typer.Option(
-            help="Animate a window around the face and put it back into the image. auto does so if the face is small, "
-            "and keeps the image's shape. never gives the model's 720x480 frame."
+            help="Whether to animate only a crop around the face and blend it back into the image. `auto`, the "
+            "default, does so if the face is small or would be cut off, and keeps the image's aspect ratio. With "
+            "`never`, the result is the model's own 720x480 frame."
         ),
     ] = None,
     device: Annotated[
         Literal["auto", "cpu", "cuda"] | None,
-        typer.Option(help="Where the model runs. Default: auto, a GPU if there is one."),
+        typer.Option(help="Where the model runs. Default: auto, which uses a GPU if there is one."),
     ] = None,
     offload: Annotated[
         bool | None,
         typer.Option(
             "--offload/--no-offload",
-            help="Keep only the active network in GPU memory. Default: if GPU memory is short.",
+            help="Keep only the running component of the model in GPU memory. By default, this is enabled if GPU "
+            "memory is short.",
         ),
     ] = None,
     tiling: Annotated[
         bool | None,
         typer.Option(
             "--tiling/--no-tiling",
-            help="Let the VAE work on tiles, which saves memory. Default: if GPU memory is short.",
+            help="Run the VAE on tiles, which saves memory. By default, this is enabled if GPU memory is short.",
         ),
     ] = None,
     source: ConfigSource = None,
@@ -123,7 +135,10 @@ def animate(
     as_json: AsJson = False,
     adapter: AdapterOption = None,
 ) -> None:
-    """Animate a portrait with the motion of a driving video. With --batch, animate many pairs; exit 1 if one fails."""
+    """Animate a portrait with the motion of a driving video.
+
+    The video's metadata marks it as generated. With --batch, the exit code is 1 if any pair fails.
+    """
     from faceloom.animation.animate_config import AnimateConfig
 
     # The options are shortcuts for settings. They are applied after `--set`, so they take precedence over it.
@@ -142,7 +157,7 @@ def animate(
         from faceloom.evaluation._held_out.inputs import FOLDER, TABLE
 
         if portrait or driving or side_by_side:
-            raise UserError("--batch takes its pairs from a table; leave out --portrait, --driving and --side-by-side")
+            raise UserError("--batch reads its inputs from the table; remove --portrait, --driving and --side-by-side")
         _animate_batch(checkpoint, batch, out, settings, address, log_file, as_json)
         # A table at this path comes from `faceloom evaluate --held-out`, so the next step is to score the results.
         if not as_json and batch.parts[-2:] == (FOLDER, TABLE):
@@ -169,6 +184,10 @@ def animate(
     # With --json, standard output must hold only the JSON, so text goes to standard error.
     console = text_console(stderr=as_json)
     _warn_if_tiling_unused(console, model_info, settings)
+    if model_info.trained_on.is_preview and (steps, guidance, seed) != (None, None, None):
+        console.print(
+            "note: --steps, --guidance and --seed have no effect: this model does not denoise", soft_wrap=True
+        )
 
     # The driving video's landmarks come from the backend that the model was trained with, unless the settings name
     # another. `extra_models` are the folders in which SkyReels-A1's release may keep the FLAME and SMIRK face models.
@@ -200,9 +219,11 @@ def animate(
         console.print(as_line(animation), highlight=False, soft_wrap=True)
         if model_info.is_toy:
             console.print(f"note: {model_info.described}", highlight=False, soft_wrap=True)
-        file_options = ("--results", out, "--references", portrait, "--driving", driving)
-        scores_folder = find_free_name(f"{out.with_suffix('')}-scores")
-        typer.echo(f"next: {format_command('evaluate', *file_options, '--out', scores_folder)}")
+        # The warp model's lips follow the landmarks by construction, so its good scores would mislead.
+        if not model_info.trained_on.is_warp:
+            file_options = ("--results", out, "--references", portrait, "--driving", driving)
+            scores_folder = find_free_name(f"{out.with_suffix('')}-scores")
+            typer.echo(f"next: {format_command('evaluate', *file_options, '--out', scores_folder)}")
 
 
 def _animate_batch(
@@ -260,7 +281,7 @@ def _animate_batch(
             results = BatchRunner(plan, num_workers, report_progress).run()
     else:
         subject_text = f"the pair of {table} has" if len(pairs) == 1 else f"all {len(pairs)} pairs of {table} have"
-        console.print(f"nothing to do: {subject_text} been animated in {out}", soft_wrap=True)
+        console.print(f"nothing to do: {subject_text} already been animated in {out}", soft_wrap=True)
     if as_json:
         print_json([{**row, **_get_toy_model_fields(model_info)} for row in results])
     else:
@@ -293,14 +314,15 @@ def _warn_if_tiling_unused(console: "Console", model_info: "Found", settings: "A
 def serve_app(
     checkpoint: Checkpoint,
     host: Annotated[
-        str, typer.Option(help="Address to listen on. With 0.0.0.0, other machines can connect.")
+        str,
+        typer.Option(help="Address to listen on. With 0.0.0.0, other machines can connect. The app has no password."),
     ] = "127.0.0.1",
     port: Annotated[int, typer.Option(min=1, max=65535, help="Port to listen on.")] = 7860,
     source: ConfigSource = None,
     overrides: Overrides = None,
     adapter: AdapterOption = None,
 ) -> None:
-    """Serve a web page to animate uploaded portraits with uploaded driving videos, until Ctrl-C."""
+    """Start a web app that animates an uploaded portrait with an uploaded driving video. Stop it with Ctrl-C."""
     import time
     from contextlib import suppress
 

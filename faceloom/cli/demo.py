@@ -1,19 +1,21 @@
-"""``faceloom demo``: run the whole pipeline on a few real clips, from footage to an animated portrait.
+"""``faceloom demo``: run the whole pipeline on a few real videos, from footage to an animated portrait.
 
 The demo builds, verifies and encodes a dataset, and then trains twice. The first run takes a few steps in each of the
-paper's stages, only to show that they work. The second trains the *preview*, a small model that learns on a CPU how
-lips and eyes move. The preview then animates a portrait of an astronaut with the motion of a *driving video*.
+paper's stages, only to show that they work. The second trains the *warp model*, which then animates a portrait of
+an astronaut with the motion of a *driving video*. That model is a variant of the *preview* (``--config preview``). Its
+lips move by a geometric warp whose strength alone is learned, because two people are too few to learn a mouth from.
 
 Running the demo again resumes it. A dataset, run or model that cannot be reused is renamed rather than deleted.
 """
 
+import io
 import os
 import shutil
 import sys
-from contextlib import suppress
+from contextlib import redirect_stdout, suppress
 from itertools import count
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 from rich.console import Console
@@ -22,7 +24,6 @@ from faceloom import config
 from faceloom.cli.answers import text_console
 from faceloom.cli.build import build
 from faceloom.cli.dataset import verify
-from faceloom.cli.evaluate import _score
 from faceloom.cli.runs import _encode
 from faceloom.cli.train import train
 from faceloom.curation.manifest.adapters.table import DEMO
@@ -30,7 +31,7 @@ from faceloom.errors import CheckFailed, UserError
 from faceloom.host._advice import hide_advice
 from faceloom.host._commands import format_command, quote_path
 from faceloom.storage._whole_files import write_atomic
-from faceloom.training._stand_ins.preview import PREVIEW_NOTE
+from faceloom.training._stand_ins.preview import get_preview_note
 
 if TYPE_CHECKING:
     from faceloom.animation.animate_config import AnimateConfig
@@ -44,8 +45,13 @@ DEMO_BUILD_OVERRIDES = [*_SMALL_FACE_OVERRIDES, "run.block_clips=4", "flow.model
 
 _STEPS_BY_STAGE = {"base": 60, "motion": 10, "identity": 10, "joint": 2}
 """The number of training steps in each stage of the config ``demo``. They only show that the paper's stages run."""
-_PREVIEW_STEPS = 400
-"""The number of training steps of the preview. With ``--long``, it takes all steps of its config instead."""
+_WARP_STEPS = 200
+"""The number of training steps of the warp model. With ``--long``, it takes all steps of its config instead."""
+_LEARNED_PREVIEW_NOTE = (
+    "the demo's two people are too few to learn a mouth from, so expect artefacts. A demo in a new --out folder uses a "
+    "geometric warp instead"
+)
+"""The note for a demo that trains the learned preview, as one that an earlier version started does."""
 _DRIVING_NAME = "man_in_car.mp4"
 """The file name of the driving video, which is the demo's only video in which somebody talks."""
 _PORTRAIT_NAME = "astronaut.png"
@@ -63,12 +69,22 @@ def demo(
         typer.Option(
             "--set",
             metavar="PART.A.B=C",
-            help="Override a setting of PART: curate, encode, train (the paper's stages), preview (its training) or animate.",
+            help="Override a setting. PART is the part of the demo that it applies to: curate, encode, train (the test of "
+            "the training stages), preview (the training of the model that animates the portrait) or animate.",
         ),
     ] = None,
-    long: Annotated[bool, typer.Option("--long", help="Train the preview longer, and score its video.")] = False,
+    long: Annotated[
+        bool,
+        typer.Option(
+            "--long", help="Train the animating model for longer, and save an evaluation report of its video."
+        ),
+    ] = False,
 ) -> None:
-    """Build a dataset of a few real clips, train on it, and animate a portrait. Takes minutes; downloads SigLIP (3.5 GB)."""
+    """Build a small dataset from real videos, train on it, and animate a portrait.
+
+    This takes a few minutes on a CPU, and downloads SigLIP (3.5 GB). The portrait's lips are moved by a geometric warp
+    of which only the strength is learned, so the animation is not evidence of learning.
+    """
     from faceloom.animation.animate_config import AnimateConfig
     from faceloom.audit.inspect import inspect
     from faceloom.curation.config import CurationConfig
@@ -83,25 +99,24 @@ def demo(
     overrides_by_part = config.by_part(
         [override for override in overrides or () if not override.startswith("preview.")]
     )
-    preview_overrides = [] if long else [f"stages.joint.steps={_PREVIEW_STEPS}"]
-    preview_overrides += [
+    warp_overrides = ["model.scratch.warp=true", *([] if long else [f"stages.joint.steps={_WARP_STEPS}"])]
+    preview_overrides = [
         override.removeprefix("preview.") for override in overrides or () if override.startswith("preview.")
     ]
     # Each command loads its own settings. Loading all of them here reports misspelt keys before the first one starts.
     config.load(CurationConfig, "demo", overrides_by_part["curate"])
     encode_config = config.load(EncodeConfig, "demo", overrides_by_part["encode"])
     config.load(TrainConfig, "demo", overrides_by_part["train"])
-    config.load(TrainConfig, "preview", preview_overrides)
+    config.load(TrainConfig, "preview", [*warp_overrides, *preview_overrides])
     animate_config = config.load(AnimateConfig, "preview", overrides_by_part["animate"])
     console = text_console()
     dataset = out / "dataset"
     run = out / "run"
     encoder = _fetch_face_encoder(overrides_by_part["curate"], console)
-    small_faces_note = (
-        f"note: the demo's videos are small, so it builds with --set {' --set '.join(_SMALL_FACE_OVERRIDES)}"
-    )
+    small_face_options = " ".join(f"--set {override}" for override in _SMALL_FACE_OVERRIDES)
+    small_faces_note = f"note: the demo's videos have a low resolution, so it builds with {small_face_options}"
     console.print(small_faces_note, highlight=False, soft_wrap=True)
-    console.print("note: cut_short.mp4 is broken on purpose, so one clip will fail", highlight=False, soft_wrap=True)
+    console.print("note: cut_short.mp4 is broken on purpose, so one video will fail", highlight=False, soft_wrap=True)
     # A build's settings extend the config `quick`. Naming that config keeps the flow on the CPU on any machine.
     curate_overrides = [*DEMO_BUILD_OVERRIDES, *overrides_by_part["curate"], f"face.encoder={encoder}"]
     _make_dataset(out, "quick", curate_overrides, overrides_by_part["encode"], console)
@@ -109,6 +124,7 @@ def demo(
     contact_sheets = out / "contact-sheets"
     list(inspect(dataset, contact_sheets))  # The generator writes the sheets only as it is consumed.
     landmark_video, retargeted_video = landmark_videos(dataset, out / "videos", out / "landmarks")
+    console.print("testing the training stages with a toy model", highlight=False)
     _train(
         dataset, run, "demo", [*_choose_steps(run), f"data.face_tokens={encoder}", *overrides_by_part["train"]], console
     )
@@ -117,42 +133,50 @@ def demo(
     # `deciding` holds the settings that determine the latents.
     preview_folder = out / ("preview-long" if long else "preview") if fits_preview(encode_config.deciding) else None
     if preview_folder:
-        console.print("training the preview", highlight=False)
-        _train(dataset, preview_folder / "run", "preview", preview_overrides, console)
+        console.print("training the model that animates the portrait", highlight=False)
+        preview_run = preview_folder / "run"
+        new_overrides = [*warp_overrides, *preview_overrides]
+        resume_overrides = [*_keep_model(preview_run), *preview_overrides]
+        _train(dataset, preview_run, "preview", new_overrides, console, resume_overrides)
         _animate_astronaut(preview_folder, out / "videos", animate_config, console)
     else:
-        console.print("note: the preview cannot train on these latents, so nothing is animated", soft_wrap=True)
+        note = "note: the warp model cannot train on latents with these encode settings, so nothing is animated"
+        console.print(note, soft_wrap=True)
 
     console.print()
     for line in outcome_lines(ClipTable(dataset).read().to_pylist()):
         console.print(line, highlight=False, soft_wrap=True)
-    console.print(f"\n{loss_line(run)}\n\nopen:", highlight=False, soft_wrap=True)
+    console.print(f"\n{loss_line(run)}\n\nFiles to open:", highlight=False, soft_wrap=True)
     descriptions_by_path = {
-        audit_page: "why each clip was kept or dropped",
+        audit_page: "why each video was kept or rejected",
         contact_sheets: "what each sample contains: frames, landmarks, flow, face",
         landmark_video: "the woman's landmarks next to her frames",
-        retargeted_video: "her motion, drawn in the shape of an astronaut's face",
+        retargeted_video: "her motion, transferred to the landmarks of an astronaut's face",
     }
     if preview_folder:
         descriptions_by_path[preview_folder / _SIDE_BY_SIDE_NAME] = (
-            "the astronaut, whom the model has never seen, talks like the man"
+            "a photo of the astronaut, animated with the man's motion"
+        )
+    if preview_folder and long:
+        descriptions_by_path[_evaluate_astronaut(preview_folder, out / "videos")] = (
+            "measurements of this one video, whose driving video is in the training data"
         )
     width = max(len(str(path)) for path in descriptions_by_path)
     for path, description in descriptions_by_path.items():
         console.print(f"  {path!s:{width}}  {description}", highlight=False, soft_wrap=True)
-    if preview_folder and long:
-        _score_astronaut(preview_folder, out / "videos")
-    elif preview_folder:
-        typer.echo(f"note: {PREVIEW_NOTE}")
-    _print_next_steps(out, preview_folder, long)
+    if preview_folder:
+        is_warp = _is_warp_run(preview_folder / "run")
+        typer.echo(f"note: {get_preview_note(is_warp)}")
+        if not is_warp:
+            typer.echo(f"note: {_LEARNED_PREVIEW_NOTE}")
+    _print_next_steps(out, preview_folder)
 
 
-def _print_next_steps(out: Path, preview_folder: Path | None, is_long: bool) -> None:
+def _print_next_steps(out: Path, preview_folder: Path | None) -> None:
     """Print the commands to try after the demo.
 
     Args:
         preview_folder: The folder of the preview model's run and export, or None if it was not trained.
-        is_long: Whether the demo ran with ``--long``.
     """
     from faceloom.managing._next_steps import suggest_animating
 
@@ -160,26 +184,41 @@ def _print_next_steps(out: Path, preview_folder: Path | None, is_long: bool) -> 
     activate_script = Path(sys.prefix, "bin/activate")
     # The virtual environment is not active, as under `make demo`.
     if not shutil.which("faceloom") and activate_script.is_file():
-        typer.echo(f"to get the command:  source {quote_path(os.path.relpath(activate_script))}")
-    typer.echo(f"to watch the clips:  {format_command('review', out)}")
-    if preview_folder and not is_long:
-        typer.echo(f"to see scores:       {format_command('demo', '--long', '--out', out)}")
+        typer.echo(f"To put faceloom on your PATH: source {quote_path(os.path.relpath(activate_script))}")
+    typer.echo(f"To watch the samples:         {format_command('review', out)}")
     if preview_folder:
-        typer.echo(
-            f"with your own photo: {suggest_animating(preview_folder / 'model', driving=out / 'videos' / _DRIVING_NAME)}"
-        )
+        animate_command = suggest_animating(preview_folder / "model", driving=out / "videos" / _DRIVING_NAME)
+        typer.echo(f"To animate your own photo:    {animate_command}")
 
 
 def _choose_steps(run: Path) -> list[str]:
     """Return the overrides that set the number of steps of each stage. A run that has begun keeps its recorded numbers."""
+    recorded_steps = {stage["name"]: stage["steps"] for stage in _read_recorded_config(run).get("stages", ())}
+    return [f"stages.{name}.steps={recorded_steps.get(name, steps)}" for name, steps in _STEPS_BY_STAGE.items()]
+
+
+def _keep_model(run: Path) -> list[str]:
+    """Return the overrides of the config ``preview`` with which a started run keeps its model and its number of steps.
+
+    This lets the demo of an earlier version resume, which trained the learned preview.
+    """
+    stages = _read_recorded_config(run).get("stages", ())
+    steps_overrides = [f"stages.{stage['name']}.steps={stage['steps']}" for stage in stages]
+    return [f"model.scratch.warp={_is_warp_run(run)}", *steps_overrides]
+
+
+def _is_warp_run(run: Path) -> bool:
+    """Return whether a training run has recorded that it trains the warp model."""
+    return bool(_read_recorded_config(run).get("model", {}).get("scratch", {}).get("warp"))
+
+
+def _read_recorded_config(run: Path) -> dict[str, Any]:
+    """Return the configuration with which a training run started, or an empty dictionary if there is no such run."""
     from faceloom.training._steering.known import find_run_record
 
-    recorded_steps = {}
     with suppress(UserError):  # `_train` moves a damaged run out of the way later.
-        recorded_steps = {
-            stage["name"]: stage["steps"] for stage in find_run_record(run).get("config", {}).get("stages", ())
-        }
-    return [f"stages.{name}.steps={recorded_steps.get(name, steps)}" for name, steps in _STEPS_BY_STAGE.items()]
+        return dict(find_run_record(run).get("config", {}))
+    return {}
 
 
 def _fetch_face_encoder(overrides: list[str], console: Console) -> str:
@@ -203,7 +242,7 @@ def _fetch_face_encoder(overrides: list[str], console: Console) -> str:
 
 
 def _animate_astronaut(folder: Path, videos: Path, settings: "AnimateConfig", console: Console) -> None:
-    """Export the preview model and animate the astronaut with it. Each step is skipped if its output is up to date.
+    """Export the trained model and animate the astronaut with it. Each step is skipped if its output is up to date.
 
     Args:
         folder: Holds the training run in ``run``, and receives the model and the resulting videos.
@@ -240,14 +279,21 @@ def _animate_astronaut(folder: Path, videos: Path, settings: "AnimateConfig", co
             animate(prepared_pair, load_pipeline(model, settings.load), settings)
 
 
-def _score_astronaut(folder: Path, videos: Path) -> None:
-    """Score the animated astronaut in ``folder`` against its inputs in ``videos``, and print the scores."""
+def _evaluate_astronaut(folder: Path, videos: Path) -> Path:
+    """Evaluate the animated astronaut in ``folder`` against its inputs in ``videos``, and return the report's page.
+
+    The scores are not printed, because they would look like evidence of learning. The page shows the model's note.
+    """
+    from faceloom.cli.evaluate import _score
     from faceloom.evaluation.config import EvaluateConfig
+    from faceloom.evaluation.page import PAGE_FILE
     from faceloom.evaluation.pairs import Pair
 
-    typer.echo("\nscores of this one video; the portrait is new, but the man's motion was trained on:")
     pair = Pair("astronaut", folder / _RESULT_NAME, videos / _PORTRAIT_NAME, videos / _DRIVING_NAME, None)
-    _score([pair], ["v2"], EvaluateConfig(), folder / "scores", PREVIEW_NOTE)
+    model_note = get_preview_note(_is_warp_run(folder / "run"))
+    with redirect_stdout(io.StringIO()):
+        _score([pair], ["v2"], EvaluateConfig(), folder / "scores", model_note)
+    return folder / "scores" / PAGE_FILE
 
 
 @hide_advice()
@@ -312,15 +358,23 @@ def can_resume_demo(
 
 
 @hide_advice()
-def _train(data: Path, run: Path, source: str, overrides: list[str], console: Console) -> None:
+def _train(
+    data: Path,
+    run: Path,
+    source: str,
+    overrides: list[str],
+    console: Console,
+    resume_overrides: list[str] | None = None,
+) -> None:
     """Start or resume the training run in the folder ``run``. If it cannot be resumed, rename the folder and start again.
 
     Args:
         source: The ``--config`` of the run.
+        resume_overrides: The overrides for resuming, if they differ from those for a new run.
     """
     if run.exists():
         try:
-            train(data=[data], out=run, source=source, overrides=overrides, resume=True)
+            train(data=[data], out=run, source=source, overrides=resume_overrides or overrides, resume=True)
         except (UserError, CheckFailed):
             _set_aside(run, console)
         else:
@@ -336,6 +390,4 @@ def _set_aside(folder: Path, console: Console) -> None:
     candidates = (folder.with_name(f"{folder.name}.{number}") for number in count(1))
     new_path = next(candidate for candidate in candidates if not candidate.exists())
     folder.rename(new_path)
-    console.print(
-        f"{folder} cannot be used again, so the demo makes a new one; the old one is now {new_path}", soft_wrap=True
-    )
+    console.print(f"{folder} cannot be reused, so it was renamed to {new_path} and is created again", soft_wrap=True)

@@ -119,7 +119,8 @@ def test_what_is_held_is_told(man, pair, reader, tmp_path):
     driving = videos.write(tmp_path / "gaps.mp4", shots, rate=12)
     prepared = prepare(replace(pair, driving=driving), Inverting(), reader, QUICK)
     assert prepared.notes == (
-        f"{driving} shows no face in 6 of 9 frames, in gaps too long to fill; the portrait holds still there",
+        f"{driving} shows no face in 6 of 9 frames, in gaps that are too long to interpolate; "
+        "the portrait holds still during these gaps",
     )
 
 
@@ -131,7 +132,7 @@ def test_running_out_of_memory_is_told_with_a_remedy(pair, reader, tmp_path, err
             yield
 
     pair = replace(pair, out=tmp_path / "out.mp4")
-    with pytest.raises(UserError, match="ran out of memory; end other programs"):
+    with pytest.raises(UserError, match="ran out of memory; close other programs"):
         animate(prepare(pair, Full(), reader, QUICK), Full(), QUICK)
     assert not pair.out.exists()
 

@@ -72,7 +72,7 @@ def test_the_page_is_served_although_a_proxy_is_set(tmp_path, monkeypatch):
 
 def test_without_gradio_the_command_that_gets_it_is_named(tmp_path, monkeypatch):
     monkeypatch.setitem(sys.modules, "gradio", None)
-    told = "get it with: pip install 'gradio>=6.17.3'$"
+    told = "pip install 'gradio>=6.17.3'$"
     with pytest.raises(UserError, match=told), serving(str(tmp_path), CONFIG, "127.0.0.1", 7860):
         pass
 
@@ -136,7 +136,7 @@ def test_from_an_upload_by_a_preview_to_a_video_that_plays(
         page.click("#portrait button[aria-label='Remove Image']")
         page.wait_for_selector("#portrait input[type=file]", state="attached")
         upload(page, "portrait", files / "man.png")
-        says(page, "portrait-told", "Face found, 56 px tall in 176×144 px.")
+        says(page, "portrait-told", "Face found, 56 px tall in an image of 176×144 px.")
         wait_for(page, "document.querySelector('#portrait-seen img')?.naturalWidth === 640")
         wait_for(page, "!document.querySelector('#animate').disabled")
 
@@ -187,7 +187,7 @@ def test_a_preview_marks_face_and_window_in_a_picture_of_some_size(previewer, ma
     found = previewer(PreviewAsk("portrait", write_image(tmp_path / "body.png", wall), CONFIG), lambda *_: None)
     picture = np.asarray(Image.open(found.picture)).astype(int)
     assert picture.shape == (640, 444, 3)
-    assert "The part in the yellow frame is animated" in found.told
+    assert "yellow box" in found.told
     green = (np.abs(picture - (60, 220, 110)).max(axis=-1) < 50).sum()
     yellow = (np.abs(picture - (255, 200, 40)).max(axis=-1) < 50).sum()
     assert green > 300
@@ -214,10 +214,10 @@ def test_uploads_beyond_the_limits_are_refused_before_they_are_decoded(man, tmp_
     heavy = tmp_path / "heavy.png"
     heavy.write_bytes(bytes(2_000_000))
     for kind, path, message in [
-        ("driving", long, r"long.mp4 lasts 2 s, more than the limit of 1 s"),
-        ("driving", large, r"large.mp4 has 176x144 px, more than the limit of 0.02 million"),
-        ("portrait", picture, r"large.png has 176x144 px, more than the limit of 0.02 million"),
-        ("portrait", heavy, r"heavy.png has 2 MB, more than the limit of 1 MB"),
+        ("driving", long, r"long.mp4 is 2 s .* limit of 1 s"),
+        ("driving", large, r"large.mp4 is 176x144 px.* limit of 0.02 megapixels"),
+        ("portrait", picture, r"large.png is 176x144 px.* limit of 0.02 megapixels"),
+        ("portrait", heavy, r"heavy.png is 2 MB .* limit of 1 MB"),
     ]:
         with pytest.raises(UserError, match=message):
             check_limits(kind, path, tight)
@@ -243,7 +243,8 @@ def test_settings_that_the_page_does_not_offer_are_refused(tmp_path):
 def test_the_page_begins_with_what_was_configured(tmp_path):
     config = AnimateConfig(steps=40, guidance=9.0)
     blocks = build_page(Studio("model", config, tmp_path), config).blocks.values()
-    assert {"Steps": 40, "Guidance": 9.0}.items() <= {b.label: b.value for b in blocks if hasattr(b, "label")}.items()
+    shown = {block.label: block.value for block in blocks if hasattr(block, "label") and block.visible}
+    assert {"Steps": 40, "Guidance": 9.0, "Seed": 0}.items() <= shown.items()
 
 
 def _raising(error):

@@ -68,13 +68,13 @@ def test_a_pipeline_in_the_hubs_cache_is_found_by_its_name(release, tmp_path, mo
     [
         (
             "pose_guider",
-            r"lacks the landmark guider \(pose_guider/ or guider/\); export it again with `faceloom export`",
+            r"missing the landmark guider \(pose_guider/ or guider/\); export it again with `faceloom export`",
         ),
-        ("vae", r"lacks vae/, which decodes latents to frames"),
-        ("scheduler", r"lacks scheduler/scheduler_config.json \(the noise schedule\)"),
+        ("vae", r"missing vae/, which decodes latents to frames"),
+        ("scheduler", r"missing scheduler/scheduler_config.json \(the noise schedule\)"),
         (
             "transformer",
-            r"is not an animation model: it lacks transformer/config.json; give a folder that `faceloom export`",
+            r"is not an animation model: .*transformer/config.json; .*`faceloom export`",
         ),
     ],
 )
@@ -86,7 +86,7 @@ def test_a_part_that_is_missing_is_named(release, tmp_path, part, reason):
 
 def test_an_export_without_its_projector_is_refused(export, tmp_path):
     copy = shutil.copytree(export, tmp_path / "copy", ignore=shutil.ignore_patterns("face_projector"))
-    with pytest.raises(UserError, match=r"lacks face_projector/config.json \(the projector of face tokens\)"):
+    with pytest.raises(UserError, match=r"missing face_projector/config.json \(the projector of face tokens\)"):
         find_checkpoint(copy)
 
 
@@ -107,7 +107,7 @@ def test_a_run_and_its_checkpoints_are_answered_with_the_command_that_exports_th
 
 def test_cogvideox_is_told_from_the_release(tmp_path):
     base = save_base(tmp_path / "base")
-    with pytest.raises(UserError, match="is a plain CogVideoX, which takes neither landmarks nor faces; train it"):
+    with pytest.raises(UserError, match=r"is a plain CogVideoX, .*`faceloom train`"):
         find_checkpoint(base)
 
 

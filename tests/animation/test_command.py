@@ -95,7 +95,7 @@ def test_one_command_makes_the_video_and_tells_a_program_what_it_made(checkpoint
     ("arguments", "message"),
     [
         (("--portrait", "a.png"), "needs --portrait IMAGE and --driving VIDEO, or --batch"),
-        (("--batch", "t.csv", "--portrait", "a.png"), "--batch takes its pairs from a table"),
+        (("--batch", "t.csv", "--portrait", "a.png"), "remove --portrait, --driving and --side-by-side"),
         (("--portrait", "a.png", "--driving", "b.mp4", "--fps", 99), "fps: "),
         (("--portrait", "a.png", "--driving", "b.mp4", "--offload", "--device", "cpu"), "offloading saves GPU memory"),
         (("--portrait", "a.png", "--driving", "b.mp4", "--steps", 1001), "steps must be from 1 to 1000, not 1001"),
@@ -187,7 +187,7 @@ def test_a_batch_animates_what_it_can_and_goes_on_where_it_was(checkpoint, files
     assert "nothing to do: all 2 pairs" in told
     code, _, error = run(*command, "--guidance", 2)
     assert code == 2
-    assert "were made differently; choose another --out" in error
+    assert "different settings; choose another --out" in error
 
 
 @pytest.mark.slow

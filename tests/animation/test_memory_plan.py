@@ -99,7 +99,7 @@ def test_no_more_is_saved_than_the_free_memory_asks_for(free_gib, offload, tilin
 def test_a_machine_with_too_little_memory_is_told_before_the_system_stops_the_command():
     assert MemoryPlan(False, False, cpu=True, free=64 * GIB).told == ""
     assert MemoryPlan(False, False, cpu=True, free=32 * GIB).told == (
-        "this machine has 32.0 GiB of memory, so the system may stop this command: the model needs 53.2 GiB; set "
+        "this machine has 32.0 GiB of memory, so the system may kill this command: the model needs 53.2 GiB; set "
         "load.tiling=true (36.2 GiB)"
     )
 
@@ -155,7 +155,7 @@ def test_the_remedy_names_settings_that_need_less_and_how_much():
         "load.offload=blocks and load.tiling=true (10.0 GiB)",
         MemoryPlan(
             "blocks", True
-        ): "the GPU ran out of memory; the model needs 10.0 GiB, and no setting needs less: end "
+        ): "the GPU ran out of memory; the model needs 10.0 GiB, and no setting reduces that; close "
         "other programs on the GPU",
     }
     for plan, message in expected.items():

@@ -50,7 +50,10 @@ def test_name_and_seed_may_be_given_row_by_row_in_any_order_of_columns(tmp_path)
         ("portrait,driving,name\na,b,../x\n", "line 2, column name: '../x' cannot be used as a file name"),
         ("portrait,driving,name\na,b,.x\n", "line 2, column name: '.x' cannot be used as a file name"),
         ("portrait,driving,name\na,b,x\nc,d,X\n", "line 3, column name: 'X' is already used in line 2"),
-        ("portrait,driving\na.png,t.mp4\na.png,t.mp4\n", "line 3: the same pair with the same seed is in line 2"),
+        (
+            "portrait,driving\na.png,t.mp4\na.png,t.mp4\n",
+            "line 3: the same pair with the same seed is already in line 2",
+        ),
         ("portrait,driving,seed\na,b,-1\n", "line 2, column seed: '-1' is not a whole number"),
         ("portrait,driving,seed\na,b,1.23457E+11\n", "line 2, column seed: .* rounded by a spreadsheet"),
         ("portrait,driving,seed\na,b,9223372036854775808\n", "line 2, column seed: .* from 0 to 9223372036854775807"),
@@ -103,14 +106,14 @@ def test_a_long_name_is_shortened_and_stays_its_own(tmp_path):
 def test_columns_that_are_not_used_are_told(tmp_path):
     notes = []
     read_pairs(table(tmp_path, ",portrait,driving,remarks\n0,a.jpg,t.mp4,nice\n"), 0, notes.append)
-    assert notes == [f"{tmp_path}/pairs.csv: not used: remarks"]
+    assert notes == [f"{tmp_path}/pairs.csv: these columns are ignored: remarks"]
 
 
 def test_a_table_of_which_no_pair_exists_is_refused(tmp_path):
     path = table(tmp_path, "portrait,driving\na.png,t.mp4\nb.png,t.mp4\n")
     rows = read_pairs(path, 0)
     (tmp_path / "a.png").touch()
-    with pytest.raises(UserError, match=r"no pair has both its files, for example .*/t\.mp4 does not exist"):
+    with pytest.raises(UserError, match=r"every pair has a missing file, such as .*/t\.mp4"):
         refuse_absent(rows, path)
     (tmp_path / "t.mp4").touch()
     refuse_absent(rows, path)

@@ -271,7 +271,7 @@ def test_pictures_that_do_not_fit_are_refused_before_anything_is_computed(pipeli
         ),
         "face": (np.zeros((512, 512, 3), np.float32), "face must be uint8"),
         "drawings": (np.zeros((0, 32, 48, 3), np.uint8), "there are no drawings"),
-        "reference_drawing": (None, "give reference_drawing"),
+        "reference_drawing": (None, "pass reference_drawing"),
         "steps": (1001, "steps must be from 1 to 1000, not 1001; most videos need no more than 50"),
         "overlap": (40, "overlap must be from 0 to 21 frames"),
     }

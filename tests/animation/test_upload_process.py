@@ -39,7 +39,7 @@ def test_a_file_that_kills_its_reader_harms_nobody_else(apart):
 def test_running_out_of_memory_is_not_blamed_on_a_damaged_file(apart):
     with pytest.raises(UserError, match="probably because memory ran out"):
         apart.ask("grow")
-    with pytest.raises(UserError, match="ran out of memory; try again later, or smaller files"):
+    with pytest.raises(UserError, match="ran out of memory; try again later, or use smaller files"):
         apart.ask("fill")
 
 

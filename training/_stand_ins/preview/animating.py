@@ -49,7 +49,7 @@ def animate_portrait(
     )
     if portrait_face is None or last_face is None:
         raise UserError(
-            "the preview needs both eyes and the nose of the portrait; give a picture that shows them from the front"
+            "this model needs to see both eyes and the nose of the portrait; use an image taken from the front"
         )
     portrait = _fill_bars(canvas)
 

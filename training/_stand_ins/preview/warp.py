@@ -28,8 +28,12 @@ from faceloom.training._stand_ins.preview.model import (
 )
 from faceloom.training._stand_ins.preview.views import VIEW_SIZE, DrawnFace
 
-_EYE_FLOW_SCALE = torch.tensor([0.3, 1])[:, None, None] * make_soft_box_mask(0, 28, 2, 45)
-"""The factors that confine the networks' flow to the eyes and brows, and damp its sideways part."""
+_EYE_MASK = make_soft_box_mask(0, 28, 2, 45)
+"""The weights that confine the networks' flow to the eyes and brows."""
+_EYE_SMOOTHING_PX = 7
+"""The width over which that flow is averaged, so that lids and brows move as a whole instead of rippling."""
+_MAX_EYE_RISE_PX = 0.5
+"""The largest distance by which lids and brows move up. More would stretch the iris, whereas closing an eye hides it."""
 _GAIN_SCALE = 4
 """The gains are stored divided by this, so that about 100 steps at the preview's learning rate bring them to 1."""
 _ANIMATED_ROWS = 80
@@ -75,9 +79,14 @@ class WarpModel(PreviewModel):
         return _GAIN_SCALE * self.guider.get_parameter("lip_gains").float()
 
     def _predict_eye_changes(self, landmarks: Tensor, portrait: Tensor) -> Tensor:
-        """Predict the preview's changes ``[B, T, 4, *VIEW_SIZE]``, and keep only the flow around the eyes."""
-        flow = self._predict_changes(landmarks, portrait)[:, :, :2] * _EYE_FLOW_SCALE.to(landmarks.device)
-        return torch.cat([flow, torch.zeros_like(flow)], dim=2)
+        """Predict the preview's changes ``[B, T, 4, *VIEW_SIZE]``, and keep only the vertical flow around the eyes."""
+        flow_y = self._predict_changes(landmarks, portrait)[:, :, 1]
+        flow_y = functional.avg_pool2d(flow_y, (1, _EYE_SMOOTHING_PX), stride=1, padding=(0, _EYE_SMOOTHING_PX // 2))
+
+        # The flow points to a pixel's source, so a positive value moves the face up.
+        flow_y = torch.where(flow_y > 0, _MAX_EYE_RISE_PX * torch.tanh(flow_y / _MAX_EYE_RISE_PX), flow_y)
+        zeros = torch.zeros_like(flow_y)
+        return torch.stack([zeros, flow_y * _EYE_MASK.to(flow_y.device), zeros, zeros], dim=2)
 
 
 def assemble_preview(transformer: Any, face: nn.Module, guider: nn.Module) -> PreviewModel:
