@@ -170,7 +170,7 @@ def escaping(tmp_path, monkeypatch) -> Path:
 def test_a_contact_sheet_is_never_written_outside_its_folder(escaping, tmp_path, monkeypatch):
     monkeypatch.setattr(inspect, "draw_sheet", lambda _sample: np.zeros((8, 8, 3), np.uint8))
     before = {path for path in tmp_path.rglob("*") if path.is_file()}
-    with pytest.raises(UserError, match="does not have that id"):
+    with pytest.raises(UserError, match="has a different id"):
         inspect.write_contact_sheets(escaping, tmp_path / "a" / "b" / "sheets")
     assert {path for path in tmp_path.rglob("*") if path.is_file()} == before
 
@@ -288,7 +288,7 @@ def test_a_workbook_that_unpacks_to_more_than_any_has_is_not_unpacked(tmp_path, 
         patch.setattr("openpyxl.load_workbook", lambda *_, **__: pytest.fail("it is unpacked"))
         (told,) = dfew._read_workbook(path, {})
     assert isinstance(told, Notice)
-    assert "is not used: unpacked it has 2 MiB" in told.text
+    assert "is not used: it unpacks to 2 MiB" in told.text
 
 
 def test_a_workbook_whose_entities_multiply_is_not_expanded(tmp_path):

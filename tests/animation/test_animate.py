@@ -143,7 +143,7 @@ def test_a_result_never_takes_the_place_of_what_it_is_made_from(pair, reader, tm
             prepare(replace(pair, **change), Inverting(), reader, QUICK)
     with pytest.raises(UserError, match=r"are the same file, .*; choose another --side-by-side"):
         prepare(replace(pair, side_by_side=pair.out), Inverting(), reader, QUICK)
-    with pytest.raises(UserError, match="no such folder; name a file in an existing folder with --side-by-side"):
+    with pytest.raises(UserError, match="no such folder; pass a file in an existing folder with --side-by-side"):
         prepare(replace(pair, side_by_side=tmp_path / "absent/x.mp4"), Inverting(), reader, QUICK)
 
 

@@ -225,7 +225,7 @@ def test_uploads_beyond_the_limits_are_refused_before_they_are_decoded(man, tmp_
 
 def test_errors_on_the_page_name_uploads_as_they_were_called_and_no_options_of_the_command(tmp_path):
     studio = Studio("model", CONFIG, tmp_path)
-    told = f"{tmp_path / 'x1'} does not exist; give another file with --driving"
+    told = f"{tmp_path / 'x1'} does not exist; pass another file with --driving"
     studio._previewer = SimpleNamespace(ask=_raising(UserError(told)))
     shown, text, fine = studio.preview("driving", {"path": str(tmp_path / "x1"), "orig_name": "talk.mp4"}, "auto")
     assert (shown, text, fine) == (None, "talk.mp4 does not exist", False)

@@ -100,7 +100,7 @@ def test_one_command_makes_the_video_and_tells_a_program_what_it_made(checkpoint
         (("--portrait", "a.png", "--driving", "b.mp4", "--offload", "--device", "cpu"), "offloading saves GPU memory"),
         (("--portrait", "a.png", "--driving", "b.mp4", "--steps", 1001), "steps must be from 1 to 1000, not 1001"),
         (("--portrait", "absent.png", "--driving", "b.mp4"), r"cannot read .*absent.png"),
-        (("--portrait", "a.png", "--driving", "b.mp4", "--out", "."), "it is a folder; name a file in it with --out"),
+        (("--portrait", "a.png", "--driving", "b.mp4", "--out", "."), "it is a folder; pass a file name with --out"),
     ],
 )
 def test_wrong_use_is_told_with_the_remedy(checkpoint, run, tmp_path, arguments, message):
@@ -134,7 +134,7 @@ def test_a_wrong_file_is_told_before_the_model_is_loaded(checkpoint, files, run,
     (tmp_path / "notes.txt").write_text("no video")
     for portrait, driving, message in (
         (files / "wall.png", files / "talk.mp4", r"wall.png: no face found"),
-        (files / "man.png", tmp_path / "notes.txt", r"notes.txt .*; give another file with --driving"),
+        (files / "man.png", tmp_path / "notes.txt", r"notes.txt .*; pass another file with --driving"),
         (files / "man.png", files / "talk.mp4", r"error: loading"),
     ):
         pair = ("--portrait", portrait, "--driving", driving, "--out", tmp_path / "x.mp4")

@@ -111,7 +111,7 @@ def test_a_driver_without_a_face_is_named(folder, reader):
     path = videos.write(folder / "faceless.mp4", [np.full((144, 176, 3), 128, np.uint8)] * 4, rate=12)
     with pytest.raises(UserError, match=r"faceless.mp4: no face found.*--driving"):
         read_driving_video(path, 12, reader)
-    with pytest.raises(UserError, match=r"absent.mp4 does not exist; give another file with --driving"):
+    with pytest.raises(UserError, match=r"absent.mp4 does not exist; pass another file with --driving"):
         read_driving_video(folder / "absent.mp4", 12, reader)
 
 

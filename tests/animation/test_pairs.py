@@ -35,8 +35,8 @@ def test_name_and_seed_may_be_given_row_by_row_in_any_order_of_columns(tmp_path)
     [
         ("", "has no header with portrait, driving"),
         ("portrait,driving\n", "has no pairs"),
-        ("portrait,video\na,b\n", "has no header with portrait, driving .*'portrait,video'.* if you want name, seed"),
-        ("portrait,driving,naem\na,b,c\n", "column 'naem' is not known, but looks like 'name'"),
+        ("portrait,video\na,b\n", "has no header with portrait, driving .*'portrait,video'.* optionally name, seed"),
+        ("portrait,driving,naem\na,b,c\n", "column 'naem' is not recognised, but looks like 'name'"),
         ("portrait,driving\na.png\n", "line 2: the row has 1 cells, and the header has 2"),
         (
             "portrait,driving,name,seed\na, b.png,t.mp4\n",
@@ -46,7 +46,7 @@ def test_name_and_seed_may_be_given_row_by_row_in_any_order_of_columns(tmp_path)
         ("portrait,driving\na, b.png,t.mp4\n", "line 2: the row has 3 cells, and the header has 2; put quotes around"),
         ("portrait,driving\n,t.mp4\n", "line 2, column portrait is empty"),
         ("portrait,driving\nC:\\a.png,t.mp4\n", "line 2, column portrait: .* is a Windows path"),
-        ("portrait,driving\na.png,s3://b/t.mp4\n", "line 2, column driving: .* is a URL; copy the file"),
+        ("portrait,driving\na.png,s3://b/t.mp4\n", "line 2, column driving: .* is a URL; download"),
         ("portrait,driving,name\na,b,../x\n", "line 2, column name: '../x' cannot be used as a file name"),
         ("portrait,driving,name\na,b,.x\n", "line 2, column name: '.x' cannot be used as a file name"),
         ("portrait,driving,name\na,b,x\nc,d,X\n", "line 3, column name: 'X' is already used in line 2"),

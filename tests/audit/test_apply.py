@@ -80,7 +80,7 @@ def test_what_has_no_pixels_is_listed_with_the_command_that_makes_them(dataset: 
     assert [clip.source_key for block in manifest.blocks(8) for clip in block] == ["4.mp4"]
     assert load(CurationConfig, options["--config"]) == recorded_config(DatasetRecord.load(new).config)
     assert not Path(options["--out"]).exists()
-    with pytest.raises(UserError, match="never became a sample: curate it again"):
+    with pytest.raises(UserError, match="no sample was ever made from it: curate it again"):
         kept_sample(new, "4.mp4")
 
 

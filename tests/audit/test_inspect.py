@@ -157,9 +157,9 @@ def test_a_clip_goes_by_its_id_or_its_source_key(dataset, tmp_path, name):
 @pytest.mark.parametrize(
     ("name", "reason"),
     [
-        ("still.mp4", r"rejected by rule motion \(0.25, threshold 1\)"),
+        ("still.mp4", r"rejected by the filter motion \(0.25, threshold 1\)"),
         (BROKEN.clip_id, r"failed in probe \(EmptyFileError: it has zero bytes\)"),
-        ("nobody", "no clip with the id or source key nobody"),
+        ("nobody", "no video or sample with the id or source key nobody"),
     ],
 )
 def test_a_clip_without_a_sample_says_why(dataset, tmp_path, name, reason):

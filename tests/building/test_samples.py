@@ -186,7 +186,7 @@ def test_a_bad_answer_fails_one_sample_and_the_next_gets_its_own_tokens(tmp_path
     )
     (first, nothing), (_, fields), *_ = made
     assert nothing is None
-    assert "returned the shape [512], not [729, 1152]" in first.outcome.message
+    assert "shape [512], but [729, 1152] is expected" in first.outcome.message
     assert (decode_field("face_tokens.npy", fields["face_tokens.npy"]) == 1).all()
 
 

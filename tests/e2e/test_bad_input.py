@@ -122,7 +122,7 @@ def test_every_source_has_exactly_one_row(run: Run) -> None:
     names = [row["source_key"] for row in run.rows]
     expected = {GOOD, COPY, UNICODE, "one frame.mp4", *BAD, *UNUSUAL, *(["forbidden.mp4"] if os.geteuid() else [])}
     assert sorted(names) == sorted(expected)
-    assert f"{len(names)} clips, 1 of them" in run.listed
+    assert f"{len(names)} videos, 1 of them" in run.listed
 
 
 @pytest.mark.parametrize("name", BAD)

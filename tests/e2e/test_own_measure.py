@@ -104,7 +104,7 @@ def test_text_is_stored_and_stays_text(built, rows, run, visit, tmp_path):
 def test_a_build_does_not_go_on_without_it(built, run):
     code, _, err = run("build", built[0].parent / "footage", "--out", built[0])
     assert code == 2
-    assert "the measure brightness, which is not given; add --measure" in err
+    assert "the measure brightness, which is not loaded; add --measure" in err
 
 
 def test_it_has_a_chart_in_a_browser(built, visit):

@@ -96,8 +96,8 @@ def test_a_changed_source_and_a_damaged_analysis_are_analysed_again(old, tmp_pat
     (build / "dataset/analysis/census/part-00000.parquet").unlink()
     again = ("--out", tmp_path / "new", *CHEAP, *sets("character.min_face_px=500"), "--reuse", build)
     said = faceloom("build", footage, *again).stdout
-    assert "0 of 2 clips" in said
-    assert "analysed 1 clip again: the source has changed" in said
+    assert "0 of 2 videos" in said
+    assert "analysed 1 video again: the video file has changed" in said
     assert "census/part-00000.parquet is missing" in said
 
 

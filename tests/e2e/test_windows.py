@@ -60,10 +60,10 @@ def test_the_samples_of_a_long_source_share_at_most_half_of_their_frames(dataset
 
 def test_a_dataset_with_several_samples_a_clip_is_whole_and_is_read(dataset: Path, tmp_path: Path) -> None:
     assert verify(dataset) == []
-    assert "2 of 2 clips decided, 3 samples; complete" in faceloom("status", dataset).stdout
+    assert "2 of 2 videos processed, 3 samples; complete" in faceloom("status", dataset).stdout
     assert DatasetRecord.load(dataset).manifest.clips == 2
     samples = ShardedDataset(dataset, ["flow.npy", "meta.json"])
     assert len({samples[i]["meta.json"]["clip_id"] for i in range(len(samples))}) == 3
     repack(dataset, tmp_path / "further", 256, where="of_clip IS NOT NULL")
     assert verify(tmp_path / "further") == []
-    assert "2 of 2 clips decided, 2 samples" in faceloom("status", tmp_path / "further").stdout
+    assert "2 of 2 videos processed, 2 samples" in faceloom("status", tmp_path / "further").stdout

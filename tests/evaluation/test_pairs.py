@@ -80,7 +80,7 @@ def test_a_table_that_says_too_little_is_refused(tmp_path: Path, text: str, comp
     table.write_text(text)
     with pytest.raises(UserError, match=complaint):
         from_table(table)
-    with pytest.raises(UserError, match=r"cannot read .*none.csv: No such file or directory; give another table"):
+    with pytest.raises(UserError, match=r"cannot read .*none.csv: No such file or directory; pass another table"):
         from_table(tmp_path / "none.csv")
     table.write_bytes(b"\xff\xfe")
     with pytest.raises(UserError, match="no header with name"):

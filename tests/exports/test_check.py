@@ -83,7 +83,7 @@ def test_a_folder_in_order_passes_and_a_missing_video_is_named(tmp_path, mine, t
     assert [row.faults for row in rows] == [(), ()]
     (tmp_path / "a.mp4").write_bytes((tmp_path / "a.mp4").read_bytes()[:500])
     found = faults(tmp_path, trainer)
-    assert all("cut short" in told for told in found.values())
+    assert all("truncated" in told for told in found.values())
     assert next(iter(found)) in ("row 1, a.mp4", "a.mp4")
 
 

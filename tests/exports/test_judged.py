@@ -116,7 +116,7 @@ def test_a_file_that_is_overwritten_after_the_check_leaves_no_clip(tmp_path, mon
     dataset, reader = judge(tmp_path, as_file(tmp_path, FRAMES)), takes.FrameReader
     monkeypatch.setattr(takes, "FrameReader", lambda probed: as_file(tmp_path, FRAMES[::-1]) and reader(probed))
     (row,), _ = export(dataset, tmp_path / "out", frames=5)
-    assert "has changed while it was read" in row["message"]
+    assert "changed while it was being read" in row["message"]
     assert not list((tmp_path / "out").rglob("*.mp4"))
 
 
@@ -152,4 +152,4 @@ def test_a_dataset_without_checksums_compares_the_source_with_its_sample(tmp_pat
     clip = Clip("set", "talk", as_file(tmp_path, list(map(change, range(125)))))
     dataset = dataset_of(tmp_path, clips=[clip], arrays={"video.mp4": sample_video()})
     (row,), _ = export(dataset, tmp_path / "out", frames=5)
-    assert row["outcome"] == "exported" if is_same else "it has other pictures" in row["message"]
+    assert row["outcome"] == "exported" if is_same else "its frames differ" in row["message"]

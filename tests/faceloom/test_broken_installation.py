@@ -58,7 +58,7 @@ def test_doctor_says_what_it_could_not_try(run, broken, tmp_path):
         ((av, "open", open_only_to_write), f"cannot read a video with av {av.__version__} (TypeError: {REMOVED})"),
         ((av, "open", None), "cannot write a video with av"),
         ((self_test, "decode_video", lambda data, real=self_test.decode_video: real(data)[..., ::-1]), "differ"),
-        ((FaceMesh, "fit", lambda *_: None), "cannot run the face network with ai-edge-litert"),
+        ((FaceMesh, "fit", lambda *_: None), "cannot run the face landmark model with ai-edge-litert"),
     ],
     ids=["reading", "writing", "colours", "faces"],
 )

@@ -266,7 +266,7 @@ def test_a_manifest_is_made_of_what_lies_behind_a_url_and_written_there(run, s3)
     code, out, _ = run("ingest", "folder", "--root", "s3://footage/talks", "--out", "s3://footage/m.parquet")
     assert (code, out.splitlines()[0]) == (
         0,
-        "s3://footage/m.parquet: 1 clip, 0 of them identical to an earlier one",
+        "s3://footage/m.parquet: 1 video, 0 of them identical to an earlier one",
     )
     assert "m.parquet" in s3.objects()
 

@@ -81,7 +81,7 @@ def test_footage_that_is_gone_is_named_and_its_loss_can_be_accepted(grown, lost,
         grown.put(1, 3)
     remove(grown, lost)
     before = lasting(grown.out)
-    with pytest.raises(UserError, match=r"its repair lacks 1\.mp4 \(.*--forget shards"):
+    with pytest.raises(UserError, match=r"cannot be repaired without 1\.mp4 \(.*--forget shards"):
         grown.build()
     assert lasting(grown.out) == before
     assert grown.run("verify", "--forget", "shards")[0] == 0

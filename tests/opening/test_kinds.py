@@ -182,7 +182,7 @@ def test_a_build_says_what_it_did_not_take_over_and_how_its_tars_differ(made, ru
     left = re.findall(r"reviewed/dataset/(\S+) is not taken over; `faceloom (\w+)`", said)
     assert dict(left) == {"layers/latents": "encode", "relations.parquet": "copies", "measures/scores": "measure"}
     assert re.search(r"training uses 1 of 4 samples .* plain tars .* repack again --scope training", said)
-    assert "Training gets 1 of 4 samples" in Path("again/dataset/README.md").read_text()
+    assert "Training uses 1 of 4 samples" in Path("again/dataset/README.md").read_text()
     assert "keeps everybody" not in said
     assert (
         "keeps everybody"

@@ -71,7 +71,7 @@ def test_all_readers_of_a_real_build_agree(talks, run, load):  # noqa: F811
         server.decide("caption", "clip", clip, text="他 talks")
         assert [card["caption"] for card in server.cards() if card["id"] == clip] == ["他 talks"]
         server.stop()
-    assert "Training gets 1 of 4 samples" in (talks / "dataset/README.md").read_text()
+    assert "Training uses 1 of 4 samples" in (talks / "dataset/README.md").read_text()
     done(run("export-clips", talks, "--for", "musubi", "--out", "clips"))
     assert {path.stem: path.read_text() for path in Path("clips/videos").glob("*.txt")} == {clip: "zxq, 他 talks"}
     assert trained_on(talks / "dataset") == [clip]

@@ -127,7 +127,7 @@ def test_its_silhouettes_are_found_under_their_keys(task_file):
 def test_another_cut_takes_its_silhouettes_and_confirms_its_watermark(run, answers, task_file):
     again = Path("again/dataset")
 
-    assert "reused the analysis of 2 of 2 clips" in done(run(*SCREENED, "--out", "again", "--reuse", "screened"))
+    assert "reused the analysis of 2 of 2 videos" in done(run(*SCREENED, "--out", "again", "--reuse", "screened"))
 
     assert read_verdicts(again) == answers["verdicts"]
     for table in TABLES:

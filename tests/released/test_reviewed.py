@@ -99,7 +99,7 @@ def test_it_resumes_before_its_copies_and_its_command_repairs_prompts_captions_a
 def test_another_cut_takes_its_analysis_decisions_and_takedown(run):
     said = done(run(*REVIEWED, "--out", "again", "--reuse", BUILT, "--person", "first"))
 
-    assert "reused the analysis of 4 of 4 clips" in said
+    assert "reused the analysis of 4 of 4 videos" in said
     query = "SELECT source_key, person, left_out FROM ledger ORDER BY 1"
     assert ask(Path("again/dataset"), query) == ask(DATASET, query)
     assert prompts(Path("again")) == ["zxq, a man in a car"]

@@ -359,7 +359,7 @@ def test_a_source_that_cannot_be_shown_says_why_and_a_sample_stands_in_for_a_por
     assert "ends at 5.0 s" in make("video", MediaItem(0, clip_id, 6.0, 7.0))
     lane, other = MediaItem(0, clip_id, 0.0, 5.0, FACE), MediaItem(0, clip_id, 0.0, 5.0, (0.7, 0.2, 0.9, 0.6))
     source.write_bytes(source.read_bytes()[:2000])
-    assert "cut short" in make("still", lane)
+    assert "truncated" in make("still", lane)
     source.unlink()
     assert make("video", lane) == make("portrait", other) == f"its source {source} no longer exists"
     assert np.abs(picture(make("portrait", lane)) - GREEN).max() < 4

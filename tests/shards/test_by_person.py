@@ -129,7 +129,7 @@ def test_repack_takes_the_lanes_of_its_samples_along_and_apply_all_lanes(panel, 
     assert ask(tmp_path / "some", query).rows == (("bo",), ("cy",))
     assert ask(tmp_path / "frontal", "SELECT person FROM people WHERE track IS NULL").rows == (("bo",), ("dee",))
     card = (tmp_path / "some/README.md").read_text()
-    assert "tells 2 people apart" in card
+    assert "found 2 people" in card
     assert "in 67% of the samples" in card
 
 
@@ -138,7 +138,7 @@ def test_the_card_counts_the_people_that_were_found_and_names_none(tmp_path):
     root = embedded_dataset(tmp_path / "set", video("show.mp4", *lanes))
     ids = find_people(root)["person"].to_pylist()
     card = (root / "README.md").read_text()
-    assert "tells 2 people apart" in card
+    assert "found 2 people" in card
     assert "in 75% of the samples" in card
     assert not [person for person in ids if person in card]
 

@@ -105,8 +105,8 @@ def test_people_read_sources_licences_rules_and_counts_and_names_stay_text(tmp_p
 def test_a_card_that_was_edited_stays(dataset, tmp_path, run):
     root = shutil.copytree(dataset, tmp_path / "dataset")
     assert run("card", root)[0] == 0
-    mine = (root / "README.md").read_text().replace("Portrait video clips", "Our talks")
+    mine = (root / "README.md").read_text().replace("Portrait video dataset", "Our talks")
     (root / "README.md").write_text(mine)
     code, _, error = run("card", root)
     assert (code, (root / "README.md").read_text()) == (2, mine)
-    assert "move it away" in error
+    assert "move it elsewhere" in error

@@ -190,7 +190,7 @@ def test_explain_the_card_and_verify_tell_of_the_review(show):
     (reason,) = explain(show, "anna.mp4").left_out.values()
     assert reason == f"was dropped in review (the person at {person.time}; the clip at {clip.time})"
     update_card(show)
-    assert "Training gets 4 of 8 samples (4 dropped in review)" in (show / "README.md").read_text()
+    assert "Training uses 4 of 8 samples (4 dropped in review)" in (show / "README.md").read_text()
     assert verify(show) == []
     with (show / DECISIONS_NAME).open("a") as file:
         file.write("drop them all\n")

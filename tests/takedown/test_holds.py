@@ -53,7 +53,7 @@ def test_a_run_that_was_planned_before_the_takedown_does_not_start(tmp_path):
     additions.carry_out(additions.plan(tmp_path, additions.clips("ab")), end=False)
     planned = additions.plan(tmp_path, additions.clips("ab"))
     take([planned.out], Request(sources=("a",)))
-    with pytest.raises(UserError, match="since this run was planned"):
+    with pytest.raises(UserError, match="after this run was planned"):
         Runner(planned, PoolSizes(1, 1), print).run()
 
 

@@ -139,7 +139,7 @@ def test_without_the_landmarker_a_preview_says_how_to_get_it(of_sources: dict[st
 @pytest.mark.parametrize(
     ("name", "says"),
     [
-        ("text", "movie table"),
+        ("text", "MP4 index"),
         ("empty", "zero bytes"),
         ("absent", "no longer exists"),
         ("outside", "outside the video"),

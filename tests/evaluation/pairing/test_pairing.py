@@ -150,7 +150,7 @@ def test_the_command_decides_each_pair_and_goes_on_where_it_ended(
     rows = pq.read_table(out).to_pylist()
     assert [row["outcome"] for row in rows] == ["kept", "failed", "rejected"]
     assert (rows[0]["video"], rows[0]["driving"]) == (str(tmp_path / "his.mp4"), str(tmp_path / "hers.mp4"))
-    assert "it is cut short" in rows[1]["message"]
+    assert "is truncated" in rows[1]["message"]
     assert rows[2]["message"] == "the faces look the same, by 1.00 (maximum 0.87)"
     boxes = np.reshape(rows[0]["video_boxes"], (-1, 4))
     assert len(boxes) == 7

@@ -125,7 +125,7 @@ def test_every_form_of_the_table_stores_the_same_bytes(scored, tmp_path, form):
         ("clip_id,a\ntalk.mp4,1", "'talk.mp4' is not a clip or video"),
         ("clip_id,a\n,1", "clip_id is empty"),
         ("clip_id,a\n{0},1\n{1},high\n{2},3", "line 3, column a: 'high' is not a number; .* --text 'a'"),
-        ('clip_id,a\n{0},"1,500"', "a fraction or thousands"),
+        ('clip_id,a\n{0},"1,500"', "thousands separator"),
         ("clip_id;a\n{0};1.500\n{1};0,5", "a fraction or thousands"),
         ("clip_id,a\n{0},true\n{1},maybe", "'maybe' is neither true nor false"),
         ("clip_id,Outcome,caption\n{0},a,b", "'Outcome' is a column of the ledger, 'caption' is .* --column"),

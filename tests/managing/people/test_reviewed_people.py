@@ -61,7 +61,7 @@ def test_each_decision_changes_only_its_people_and_undo_restores_them(review):
     with lease_for_decisions(review.root, "review"):
         merged = decide(review.merge, BEN, ANNA)
     assert merged == dict.fromkeys([ANNA, BEN, *IN_SHOW], before[BEN]) | {CLEO: before[CLEO]}
-    assert "tells 2 people apart" in (review.root / "README.md").read_text()
+    assert "found 2 people" in (review.root / "README.md").read_text()
     split = decide(review.split, *IN_SHOW[1:])
     new = split[IN_SHOW[1]]
     assert split == merged | dict.fromkeys(IN_SHOW[1:], (new[0], None))
