@@ -37,6 +37,14 @@ def test_a_run_that_stands_still_has_no_time_left_to_tell() -> None:
     assert describe(progress.state())[0] == "0 videos/s"
 
 
+def test_the_display_names_the_items_and_outcomes_but_json_keeps_its_keys() -> None:
+    state = json.loads(json.dumps(under_way(_noun="sample", outcomes=Counter({"left out": 3})).state()))
+    rate, outcomes = describe(state)[:2]
+    assert rate.startswith("2 samples/s")
+    assert outcomes == "3 excluded"
+    assert (state["clips"], state["outcomes"]) == (1000, {"left out": 3})
+
+
 def test_a_block_that_is_done_anew_does_not_make_the_pace_negative() -> None:
     pace = Pace()
     pace.note(50, 0.0)
