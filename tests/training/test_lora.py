@@ -286,9 +286,9 @@ def test_resuming_and_merging_refuse_a_base_that_has_changed(job, base, tmp_path
 
 
 def test_adapters_and_models_are_not_taken_for_each_other(alone, base, job, tmp_path):
-    with pytest.raises(UserError, match="is an adapter; give it as --adapter"):
+    with pytest.raises(UserError, match="is an adapter; pass it as --adapter"):
         find_checkpoint(alone / "adapter")
-    with pytest.raises(UserError, match="merged is not an adapter"):
+    with pytest.raises(UserError, match="merged is not a Faceloom adapter"):
         find_checkpoint(base, adapter=alone / "merged")
     train(job(tmp_path / "run", "lora.rank=0", "stages.lora.trainable=[transformer.proj_out]", "stages.lora.steps=1"))
     with pytest.raises(UserError, match="holds no adapter"):

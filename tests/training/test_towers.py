@@ -167,7 +167,9 @@ def test_the_model_animates_with_the_tower_of_its_data(made):
     assert torch.equal(ours, of_a)
     assert find_checkpoint(made / "model", str(made / "copy")).siglip == str(made / "copy")
     for other in (made / "b", SIGLIP):
-        with pytest.raises(UserError, match=f"tokens of {made}/a .*load.siglip_model is another SigLIP, {other} "):
+        with pytest.raises(
+            UserError, match=f"tokens of {made}/a .*load.siglip_model is a different SigLIP model, {other} "
+        ):
             find_checkpoint(made / "model", str(other))
 
 
@@ -185,7 +187,7 @@ def test_a_record_chooses_no_download_and_no_other_weights(made, tmp_path, monke
     towers = [{"fingerprint": fingerprint_of(made / "a"), "model": named.format(made=made)}]
     model = edited(made / "model", tmp_path / "model", siglip=towers)
     shutil.copytree(made / "b", model / "siglip-a-wrong-one")
-    with pytest.raises(UserError, match=r"these weights are not there.*set load\.siglip_model"):
+    with pytest.raises(UserError, match=r"weights were not found.*set load\.siglip_model"):
         find_checkpoint(model)
     shutil.copytree(made / "a", model / "siglip-right")
     assert find_checkpoint(model).siglip == str(model / "siglip-right")
