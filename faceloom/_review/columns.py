@@ -17,6 +17,7 @@ import pyarrow.compute as pc
 from faceloom._arrow.nulls import null_where
 from faceloom._review.clips import ReviewClips
 from faceloom._review.matches import SearchRanker
+from faceloom.curation.rules._descriptions import describe_statistic
 from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.statistics import statistics_under
 from faceloom.curation.rules.table import find_rule
@@ -80,7 +81,9 @@ class ReviewColumns:
             {
                 "name": name,
                 "label": _COMMON_COLUMN_LABELS.get(name),
-                "meaning": f"{statistics[name].meaning} ({statistics[name].unit})" if name in statistics else None,
+                "meaning": f"{describe_statistic(statistics[name], self._clips.config)} ({statistics[name].unit})"
+                if name in statistics
+                else None,
             }
             for name in dict.fromkeys([*_COMMON_COLUMN_LABELS, *sorted(self.kinds)])
             if name in self.kinds

@@ -141,7 +141,7 @@ def test_a_second_cut_is_compared_on_the_videos_of_both_builds(tmp_path):
     assert list(describe_comparison(compare_builds(new, old), "old", [])) == [
         "changed since old:",
         "      motion.max_yaw_deg: 45 before, 70 after",
-        "      samples: 2 (8.0 s) before, 4 (15.0 s) after: 3 new, 1 gone, in the 1 video that both builds have",
+        "      samples: 2 (8.0 s) before, 4 (15.0 s) after: 3 added, 1 removed, in the 1 video that both builds have",
         "      only in old: 1 video with 1 sample (3.0 s)",
         "      only in this build: 1 video with 0 samples (0.0 s)",
     ]

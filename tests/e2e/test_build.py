@@ -118,7 +118,7 @@ def test_added_footage_reaches_dataset_and_export_and_the_rest_stays(built):
     assert "in 4 samples" in told
     assert "not used: starts.txt: no video" in told  # and nothing in the output
     assert "not used: 1 other file (1 .py)" in told
-    assert "too_short.mp4: lasts 1 s (minimum 5 s)" in told
+    assert "too_short.mp4: the video lasts 1 s (minimum 5 s)" in told
     assert "(TruncatedVideoError) in 1 video" in told
     assert {path: path.stat().st_mtime_ns for path in before} == before
     lengths = []

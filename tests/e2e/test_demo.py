@@ -183,7 +183,7 @@ def test_each_chart_has_the_seconds_of_the_first_screen_and_of_sql(demo: Path, v
         if " --reuse " not in command:
             code, out, _ = run(*shlex.split(command)[1:])
             assert code == 0, command
-            assert " 0 new, 0 gone" not in out or "no sample changes" in out or "open: " in out, out
+            assert " 0 added, 0 removed" not in out or "no sample changes" in out or "pending: " in out, out
 
 
 def test_the_charts_have_what_the_build_has_tried(ended: Demo, visit: Visit) -> None:
@@ -238,7 +238,7 @@ def test_explain_is_short_and_all_places_tell_each_rule_alike(demo, run, visit, 
 
 
 def test_only_covered_frames_are_marked_and_a_limit_of_a_whole_window_is_called_off(demo, run, tmp_path) -> None:
-    assert "switches the rule off" in run("explain", demo, "woman.mp4")[1]
+    assert "turns the filter off" in run("explain", demo, "woman.mp4")[1]
     with patch.object(rejected_sheet, "draw_rejected", wraps=rejected_sheet.draw_rejected) as drawn:
         assert run("inspect", demo, "woman.mp4", "--rule", "cover_on_face", "--out", tmp_path)[0] == 0
     assert {caption.endswith("!") for _, caption in drawn.call_args_list[0].args[1].frames} == {True, False}

@@ -96,7 +96,7 @@ def test_an_upright_clip_of_the_papers_dataset_is_exported_without_its_bars(pape
 def test_a_crop_that_would_be_enlarged_too_much_is_left_out_with_the_rule(paper, tmp_path):
     (row,), _ = export(paper, tmp_path / "out", "musubi", 5, size="720x1280")
     assert row["outcome"] == "left out"
-    assert row["message"].startswith("upscale: a clean crop would be enlarged")
+    assert row["message"].startswith("upscale: the crop would have to be upscaled")
 
 
 def test_a_poster_that_the_sample_left_out_stays_out_of_the_new_crop(man, tmp_path):

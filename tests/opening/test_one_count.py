@@ -80,7 +80,7 @@ def test_all_five_agree_on_what_training_gets(dataset, tmp_path, run, monkeypatc
 
     told = [run("explain", dataset, name)[1] for name in VIDEOS]
     assert sum(int(re.search(r"(\d+) (samples?|for training)\n", each)[1]) for each in told) == len(training)
-    assert dict(re.findall(r"kept as (\w+).*; (\w+ in the export.*\S)", "".join(told))) == marks
+    assert dict(re.findall(r"kept as sample (\w+).*; (\w+ in the export.*\S)", "".join(told))) == marks
 
 
 @pytest.mark.e2e
@@ -107,5 +107,5 @@ def test_a_video_with_a_glimpse_of_a_face_has_one_reason(tmp_path, run, monkeypa
         str(list_cards(ReviewState(root, None), view="rejected")),
         *(run("explain", root, "rabbit.mp4", *more)[1] for more in ([], ["--all"])),
     ):
-        assert "no face is found" in told
-        assert "is gone after" not in told
+        assert "no face was detected" in told
+        assert "is visible for only" not in told
