@@ -50,7 +50,7 @@ class Conflict(UserError):
     """
 
     def __init__(self, now: str) -> None:
-        super().__init__(f"the caption was changed elsewhere, to “{now}”; save again to replace it with yours")
+        super().__init__(f"the caption was changed elsewhere to “{now}”; save again to replace it with yours")
         self.now = now
 
 
@@ -115,7 +115,7 @@ def save_decisions(state: ReviewState, request_id: str, make_decisions: Callable
             for index, decision in enumerate(make_decisions())
         ]
         if not batch:
-            raise UserError("there is no clip or still to change")
+            raise UserError("there is no sample or still to change")
         state.add(*batch)
     return _describe_batch(state, batch)
 
@@ -188,7 +188,9 @@ def _find_shot_places(state: ReviewState, row: int, request: DecisionRequest) ->
     # Here, ``restored`` has the samples of a video that was overwritten, which count again after having been replaced.
     # They share only the source's name with the other samples, so a time span would not identify their footage.
     if request.target in state.clips.replaced.restored:
-        raise UserError("the video of this clip was overwritten; keep or drop its clips one by one")
+        raise UserError(
+            "the video of this sample was overwritten, so its shot is unknown; keep or drop its samples one by one"
+        )
 
     # ``verdicts.drops`` maps the row of each dropped sample to the decisions that drop it.
     dropped_places = [place for drop in state.verdicts.drops.get(row, ()) if drop.of == "shot" for place in drop.places]
@@ -207,7 +209,7 @@ def _make_still_fields(state: ReviewState, request: DecisionRequest) -> dict[str
     # A rejected photo has no still of its own, so the decision names the candidate still of its tallest eligible face.
     if still["status"] == "rejected":
         if request.action != "keep":
-            raise UserError("this photo gave no still")
+            raise UserError("no still was made from this photo")
         still = state.stills.find_face(still)
     current_caption = still["caption"] or ""
     if (
@@ -230,10 +232,11 @@ def _drop_others(state: ReviewState, kept_person_row: int) -> Iterator[ReviewDec
     people = state.people
     other_rows = [row for row in range(len(people.ids)) if row != kept_person_row]
     if not other_rows:
-        raise UserError("the dataset shows nobody else")
+        raise UserError("there is nobody else in the dataset")
     if len(other_rows) > _MAX_OTHER_PEOPLE:
         raise UserError(
-            f"there are over {_MAX_OTHER_PEOPLE:,} others; give build --person {people.ids[kept_person_row]} instead"
+            f"there are more than {_MAX_OTHER_PEOPLE:,} other people to drop; run faceloom build with --person "
+            f"{people.ids[kept_person_row]} instead"
         )
     for row in other_rows:
         yield ReviewDecision(
@@ -252,7 +255,7 @@ def _make_person_fields(state: ReviewState, request: DecisionRequest) -> dict[st
     if request.action == "merge":
         other_row = people.find_row(request.other)
         if other_row == row:
-            raise UserError("choose another person to merge with")
+            raise UserError("select another person to merge with")
         # The merged person gets the name and id of the first. So prefer a person with a name, and then the one who is
         # seen for longer.
         first, second = sorted(
@@ -270,9 +273,9 @@ def _make_person_fields(state: ReviewState, request: DecisionRequest) -> dict[st
         leaving_lanes = lanes.filter(is_leaving)
         staying_lanes = lanes.filter(~is_leaving)
         if not len(leaving_lanes) or len(leaving_lanes) != len(set(request.lanes)):
-            raise UserError("choose faces of this person to split off")
+            raise UserError("select the faces of this person that you want to split off")
         if not len(staying_lanes):
-            raise UserError("this person has no other face, so there is nothing to split")
+            raise UserError("at least one face must stay with this person, so these faces cannot be split off")
         return {
             "places": [get_face_span(lane) for lane in leaving_lanes.to_pylist()],
             "others": choose_anchor_spans(staying_lanes),
@@ -295,7 +298,7 @@ def _find_batch_to_undo(state: ReviewState, decision_id: str) -> list[ReviewDeci
 
 
 def _describe_batch(state: ReviewState, batch: list[ReviewDecision]) -> str:
-    """Return the message that tells the reviewer what a batch of decisions did, such as "dropped 3 clips"."""
+    """Return the message that tells the reviewer what a batch of decisions did, such as "dropped 3 samples"."""
     first_decision = batch[0]
     if first_decision.undoes:
         message = (
@@ -314,7 +317,7 @@ def _describe_batch(state: ReviewState, batch: list[ReviewDecision]) -> str:
     if first_decision.of == "person":
         return f"kept only one person, and dropped {pluralize(len(batch) - 1, 'other')}"
     verb = {"drop": "dropped", "keep": "kept"}.get(first_decision.action, "changed the captions of")
-    return f"{verb} {pluralize(len(batch), str(first_decision.of))}"
+    return f"{verb} {pluralize(len(batch), _name_subject(first_decision))}"
 
 
 def _describe_decision(state: ReviewState, decision: ReviewDecision) -> str:
@@ -323,10 +326,10 @@ def _describe_decision(state: ReviewState, decision: ReviewDecision) -> str:
     source = state.source_names.format_row({"dataset": place.dataset, "source_key": place.source})
     location = f"{source} at {format_video_time(place.t0_s)}" if place.t0_s is not None else source
     if decision.action == "cut":
-        return f"cut a clip from {source}, {' to '.join(map(format_video_time, place.span_s))}"
+        return f"cut a sample from {source}, {' to '.join(map(format_video_time, place.span_s))}"
     if decision.of == "stretch":
-        no_clip_note = f"; it gives no clip, because {decision.text}" if decision.text else ""
-        return f"marked {location} as {'rightly' if decision.action == 'drop' else 'wrongly'} rejected{no_clip_note}"
+        no_clip_note = f"; no sample can be made from it, because {decision.text}" if decision.text else ""
+        return f"marked {location} as {'correctly' if decision.action == 'drop' else 'wrongly'} rejected{no_clip_note}"
     verbs = {
         "drop": "dropped",
         "keep": "kept" if decision.of in ("clip", "still") else "restored",
@@ -335,4 +338,9 @@ def _describe_decision(state: ReviewState, decision: ReviewDecision) -> str:
         "merge": "merged another person with",
         "split": "split off",
     }
-    return f"{verbs[decision.action]} the {decision.of} in {location}"
+    return f"{verbs[decision.action]} the {_name_subject(decision)} in {location}"
+
+
+def _name_subject(decision: ReviewDecision) -> str:
+    """Return the noun for what a decision is about. Stored decisions call a sample a ``clip``."""
+    return "sample" if decision.of == "clip" else str(decision.of)

@@ -93,7 +93,7 @@ def apply_batch_request(state: ReviewState, batch: BatchDecisionRequest, listing
                 row: new_caption for row, (_, new_caption) in _compute_caption_changes(state, batch, rows).items()
             }
             if len(rows := list(new_captions)) != batch.expected:
-                raise UserError("captions were changed elsewhere since they were counted; try it again")
+                raise UserError("some captions were changed elsewhere after the preview; try again")
         _check_batch_size(len(rows))
         scope: Scope = "still" if batch.query.view == "stills" else "clip"
         for row, place in zip(rows, _find_places(state, scope, rows), strict=True):
@@ -109,7 +109,7 @@ def _get_selected_rows(state: ReviewState, batch: BatchDecisionRequest, listing_
         UserError: If the listing shows neither clips nor stills, or is unknown or out of date.
     """
     if batch.query.view not in ("clips", "stills"):
-        raise UserError("only clips and stills can be decided together")
+        raise UserError("only samples and stills can be changed in bulk")
     if listing_rows is None or batch.edition != state.edition or max(batch.positions or [-1]) >= len(listing_rows):
         raise UserError("the dataset has changed; reload the page")
 
@@ -166,4 +166,4 @@ def _compute_caption_changes(
 def _check_batch_size(num_changes: int) -> None:
     """Raise :class:`UserError` if a request would make more than :data:`MAX_BATCH_DECISIONS` changes."""
     if num_changes > MAX_BATCH_DECISIONS:
-        raise UserError(f"at most {MAX_BATCH_DECISIONS:,} can be changed at once; narrow the filters")
+        raise UserError(f"at most {MAX_BATCH_DECISIONS:,} items can be changed at once; narrow the filters")

@@ -25,7 +25,7 @@ def describe_unexported_decisions(state: ReviewState) -> str | None:
     if not (counts_text := " and ".join(pluralize(count, noun) for noun, count in counts.items() if count)):
         return None
     command = format_command("review", state.dataset.parent, "--update-export")
-    return f"the export lacks your decisions about {counts_text}; run: {command}"
+    return f"your review decisions about {counts_text} have not been applied to the export yet; run: {command}"
 
 
 def describe_stale_export(export: Path) -> str | None:

@@ -66,7 +66,7 @@ class ReviewClips:
         """Return the row number of the sample with this id. Raise :class:`UserError` if there is no such sample."""
         row: int = pc.index(self.samples["clip_id"], clip_id).as_py()
         if row < 0:
-            raise UserError("this clip is no longer in the dataset; reload the page")
+            raise UserError("this sample is no longer in the dataset; reload the page")
         return row
 
     def align_columns(self, rows: pa.Table) -> list[pa.Array]:

@@ -31,14 +31,14 @@ _MAX_CACHED_COLUMNS = MAX_CONDITIONS + 2
 """Enough for a query's conditions, the condition that is still being typed, and the sort column."""
 _COMMON_COLUMN_LABELS = {
     "face_height_px": "face height (px)",
-    "face_crop_share": "face size in the clip (0 to 1)",
+    "face_crop_share": "face size in the crop (0 to 1)",
     "picture_clear_px": "clear detail (px)",
     "sharpness": "sharpness",
     "picture_light": "brightness (0 to 255)",
-    "yaw_p95_deg": "turn to the side (°)",
+    "yaw_p95_deg": "head yaw (°)",
     "head_range_deg": "head movement (°)",
-    "expression_strength": "strength of expression",
-    "expression_activity": "change of expression (0 to 1)",
+    "expression_strength": "expression strength",
+    "expression_activity": "expression change (0 to 1)",
     "speaker_speaking_s": "speaking time (s)",
 }
 """The labels of the most useful columns, which the page offers first."""
@@ -119,7 +119,7 @@ class ReviewColumns:
         """
         config = self._clips.config
         if (rule := find_rule(name, config)) is None:
-            raise UserError(f"the dataset has no rule {name!r}")
+            raise UserError(f"the dataset has no filter with the rule name {name!r}")
 
         # A rule's ``value`` is an expression over statistics and settings. Its ``threshold`` is evaluated from the
         # settings alone.

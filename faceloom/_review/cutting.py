@@ -168,7 +168,9 @@ class CutTarget:
             start_s, num_frames = self._propose_cut()
             cut = CutRequest(t0_s=start_s, t1_s=start_s + num_frames / self.room.fps)
             if any(min(t1_s, cut.t1_s) - max(t0_s, start_s) > OVERLAP_TOLERANCE_S for t0_s, t1_s in self.others):
-                raise UserError("the shortest clip would replace a neighbour here; press C to cut it anyway")
+                raise UserError(
+                    "even the shortest sample here would replace a neighbouring one; press C to cut it anyway"
+                )
 
         decision = ReviewDecision(
             action="cut",
@@ -244,6 +246,6 @@ def mark_stretch(state: ReviewState, card_id: str, keep: bool) -> Iterator[Revie
             action="keep" if keep else "drop", of="stretch", places=places, rule=stretch["rule"], text=failure_reason
         )
     elif pending_cut and keep:
-        raise UserError("this stretch has a cut already; press C to change it")
+        raise UserError("this time span already has a manual cut; press C to change it")
     if pending_cut and not keep:
         yield ReviewDecision(action="undo", undoes=pending_cut.id)

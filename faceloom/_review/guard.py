@@ -23,7 +23,7 @@ _ADDRESS_PATTERN = re.compile(
     r"(https?)://([a-z0-9_.-]+|\[[0-9a-f:]+])(?::(\d{1,5}))?(/[^?#]*)?", re.IGNORECASE | re.ASCII
 )
 """Matches the URL of a site. The groups are the scheme, the host, the optional port and the optional path."""
-_PROXY_ADVICE = "Behind a proxy, start it with --origin and the address under which your browser reaches it."
+_PROXY_ADVICE = "Behind a proxy, start it with --origin and the URL that you open in your browser."
 _SECURITY_HEADERS = {
     "Cache-Control": "no-store",
     "Content-Security-Policy": "frame-ancestors 'none'",
@@ -53,8 +53,8 @@ class ProxyAddress:
         """
         if not (match := _ADDRESS_PATTERN.fullmatch(address.strip())):
             raise UserError(
-                "--origin needs one address, such as https://example.org or https://example.org/proxy/8780, "
-                "with a host name in ASCII, and without a wildcard, a password, ? or #"
+                "--origin must be a single URL, such as https://example.org or https://example.org/proxy/8780, with "
+                "an ASCII host name, and without a wildcard, a password, ? or #"
             )
         scheme = match[1].lower()
         host_name = match[2].lower()
@@ -97,24 +97,27 @@ def _find_refusal_reason(request: web.Request, token: str, proxy: ProxyAddress |
     host = request.headers.get("Host", "")
     host_name = _parse_host_name(host)
     if host_name not in _LOCAL_HOST_NAMES and not (proxy and proxy.may_send(host_name)):
-        return f"faceloom review does not answer at {host!a}. From another machine, use an ssh tunnel. {_PROXY_ADVICE}"
+        return (
+            f"faceloom review does not accept requests for the host {host!a}. From another machine, use an ssh "
+            f"tunnel. {_PROXY_ADVICE}"
+        )
 
     # Some proxies remove their prefix from the path, and others do not.
     path = request.path.removeprefix(f"{proxy.prefix}/") if proxy else request.path
     sent_token = path.removeprefix("/").partition("/")[0]
     if not secrets.compare_digest(sent_token.encode(errors="replace"), token.encode()):
-        return "Open the whole address that faceloom review has printed. It changes with every start."
+        return "Open the full URL that faceloom review printed. It changes each time the command starts."
 
     # Allow a request without an origin, one from the proxy's origin, and one from the local address that it was sent
     # to.
     origin = request.headers.get("Origin")
     if origin not in (None, proxy and proxy.origin, f"http://{host}" if host_name in _LOCAL_HOST_NAMES else None):
-        return f"faceloom review answers only its own page, not one at {origin!a}. {_PROXY_ADVICE}"
+        return f"faceloom review accepts requests only from its own page, not from {origin!a}. {_PROXY_ADVICE}"
 
     # Another site may link to the page, but may not fetch or embed anything.
     is_link = request.method == "GET" and request.headers.get("Sec-Fetch-Dest") == "document"
     if request.headers.get("Sec-Fetch-Site", "none") not in ("none", "same-origin") and not is_link:
-        return "faceloom review answers only its own page."
+        return "faceloom review accepts requests only from its own page."
     return None
 
 

@@ -280,7 +280,9 @@ def _evaluate_condition(values: pa.Array, condition: Condition) -> Flags:
     try:
         return to_numpy_mask(_COMPARISONS[comparison](values, float(value)))
     except ValueError:
-        raise UserError(f"{column} holds numbers, and {value!r} is none; write it like 0.5") from None
+        raise UserError(
+            f"{column} is a numeric column, but {value!r} is not a number; enter a value such as 0.5"
+        ) from None
 
 
 def _sort_shown_rows(table: pa.Table, key: pa.Array | None, is_shown: Flags, query: ListingQuery) -> RowIndices:

@@ -96,7 +96,7 @@ class ReviewPeople:
         """Return the row of the person with this id. Raise :class:`UserError` if there is no such person."""
         row: int = pc.index(self.ids, person_id).as_py()
         if row < 0:
-            raise UserError(f"there is no person {person_id} any more; reload the page")
+            raise UserError(f"the person {person_id} is no longer in the dataset; reload the page")
         return row
 
     def find_lane_row(self, lane_id: str) -> int:

@@ -59,7 +59,7 @@ class RejectedStretches:
     def get_row(self, row: int) -> dict[str, Any]:
         """Return the stretch with this row number. Raise :class:`UserError` if there is none."""
         if not 0 <= row < len(self.rows):
-            raise UserError("this stretch is no longer in the dataset; reload the page")
+            raise UserError("this time span is no longer in the dataset; reload the page")
         return dict(self.rows.slice(row, 1).to_pylist()[0])
 
     def find(self, name: str) -> dict[str, Any]:

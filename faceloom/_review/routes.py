@@ -170,9 +170,12 @@ class ReviewRoutes:
             if (writer := state.find_writer()) is None and not self._update_lock.locked():
                 state.refresh()
             elif not self._update_lock.locked():
-                notice = f"{writer} is changing the dataset; your decisions are saved, and the page follows when it has ended"
+                notice = (
+                    f"{writer} is changing the dataset; your decisions are saved, and the page will update when "
+                    "it has finished"
+                )
         except (UserError, OSError) as error:
-            notice = f"your decisions are saved, but the page shows the dataset as it was: {error}"
+            notice = f"your decisions are saved, but the page could not load the latest state of the dataset: {error}"
         return cards.make_summary(state) | {"notice": notice, "updating": self._update_lock.locked()}
 
     async def _serve_filter_choices(self, _: web.Request) -> web.Response:
@@ -351,7 +354,9 @@ class ReviewRoutes:
 
             # Report only what follows the command's last ``error:``, and at most the last 2,000 characters of that.
             if self._update_process.returncode:
-                raise UserError(error_output.rpartition("error: ")[2][-2000:] or "the update was stopped; try it again")
+                raise UserError(
+                    error_output.rpartition("error: ")[2][-2000:] or "the update was interrupted; try again"
+                )
             return output
 
 

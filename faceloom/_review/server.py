@@ -60,7 +60,9 @@ def find_dataset_and_export(folder: Path) -> tuple[Path, Path | None]:
         UserError: If the folder is on a web server, or a command is writing to the dataset or its export.
     """
     if str(folder).startswith(("http://", "https://")):
-        raise UserError(f"{folder} is on a web server; review needs a folder, or a storage such as s3://")
+        raise UserError(
+            f"{folder} is on a web server; faceloom review needs a local folder, or object storage such as s3://"
+        )
     folder = find_build(folder)
     is_build = not (folder / RECORD_NAME).exists() and (folder / "dataset").is_dir()
     dataset = (folder / "dataset" if is_build else folder).absolute()
@@ -70,8 +72,8 @@ def find_dataset_and_export(folder: Path) -> tuple[Path, Path | None]:
     export = None if writer else BuildOutputs.from_dataset(dataset).export
     if writer := writer or find_active_writer(dataset, export):
         raise UserError(
-            f"{folder} is still being written by {writer}; review it when that has ended "
-            f"(faceloom status {quote_path(dataset)})"
+            f"{folder} is still being written by {writer}; review it when that has finished (to check, run: faceloom "
+            f"status {quote_path(dataset)})"
         )
     return dataset, export
 
@@ -104,12 +106,12 @@ def serve_review(
     """
     proxy = None if origin is None else ProxyAddress.from_url(origin)
     if host != HOST and proxy is None:
-        raise UserError("--host is for a proxy on another machine; name its address with --origin")
+        raise UserError("--host is only for a proxy on another machine; also pass the proxy's URL with --origin")
     dataset, export = find_dataset_and_export(folder)
     read_only_reason = None
     if not _is_writable(dataset):
         read_only_reason = (
-            f"{dataset} is read-only, so you can look, but not decide; make it writable, or review a copy"
+            f"{dataset} is read-only, so you can browse it but not save decisions; make it writable, or review a copy"
         )
 
     with ExitStack() as exit_stack:
@@ -118,14 +120,12 @@ def serve_review(
 
             # Refuse a second review with advice of its own. ``doing`` names the command that holds the lease.
             if (holder := read_holder(lease.path)) is not None and holder.doing == "review" and holder.alive:
-                raise UserError(
-                    f"{folder} is already served by {holder}; open the address that it has printed, or stop it"
-                )
+                raise UserError(f"{folder} is already served by {holder}; open the URL that it printed, or stop it")
             exit_stack.enter_context(lease)
         listener = exit_stack.enter_context(_listen(host, port))
         if read_only_reason is None:
             if marks:
-                say(f"{pluralize(import_marks(dataset, marks, say), 'mark')} became decisions")
+                say(f"imported {pluralize(import_marks(dataset, marks, say), 'mark')} as review decisions")
         elif marks or spot_check:
             raise UserError(read_only_reason)
         else:
@@ -201,7 +201,7 @@ def _update_card(dataset: Path, say: Callable[[str], None]) -> None:
             update_card(dataset)
         refresh_cards(dataset, BuildOutputs.from_dataset(dataset).export)
     except UserError as error:
-        say(f"note: the card was not updated: {error}")
+        say(f"note: the dataset card was not updated: {error}")
 
 
 def _update_audit_page(dataset: Path, say: Callable[[str], None]) -> None:
@@ -226,10 +226,12 @@ def _listen(host: str, port: int) -> socket.socket:
         return socket.create_server((host, port))
     except OSError as error:
         if host != HOST and error.errno not in (errno.EADDRINUSE, errno.EACCES):
-            raise UserError(f"--host {host} is no IPv4 address of this machine; 0.0.0.0 means all of them") from None
+            raise UserError(
+                f"--host {host} is not an IPv4 address of this machine; pass 0.0.0.0 to listen on all addresses"
+            ) from None
         reason = "another program is using it" if error.errno == errno.EADDRINUSE else os.strerror(error.errno or 0)
         raise UserError(
-            f"cannot listen on port {port}: {reason}; choose another with --port, or any with --port 0"
+            f"cannot listen on port {port}: {reason}; choose another with --port, or pass --port 0 to use any free port"
         ) from None
 
 
@@ -267,15 +269,15 @@ async def _serve(
         await web.SockSite(runner, listener).start()
         port = listener.getsockname()[1]
         if proxy:
-            say(f"Open {proxy}/{token}/ (the proxy must lead to port {port})")
+            say(f"Open {proxy}/{token}/ (the proxy must forward to port {port})")
         else:
             say(f"Open http://{HOST}:{port}/{token}/")
         if "SSH_CONNECTION" in os.environ and not proxy:
             say(f"From your own computer, first run: ssh -N -L {port}:{HOST}:{port} {socket.gethostname()}")
         say(
-            "Every decision is saved at once. Ctrl-C ends the review."
+            "Every decision is saved immediately. Press Ctrl-C to end the review."
             if read_only_reason is None
-            else "Ctrl-C ends the review."
+            else "Press Ctrl-C to end the review."
         )
         await stop_event.wait()
     finally:

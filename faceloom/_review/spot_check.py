@@ -73,7 +73,7 @@ def begin_spot_check(dataset: Path, num_clips: int, say: Callable[[str], None]) 
         if not check.is_finished and (check.draw.asked, check.draw.dataset) == (num_clips, table.record.checksum):
             say(f"Resuming the spot check at {check.position + 1:,} of {len(check.items):,}.")
             return
-    say("Drawing a new spot check.")
+    say("Starting a new spot check.")
     write_decisions(dataset, [*decisions, *sample_spot_check(table, num_clips, np.random.default_rng())])
 
 
@@ -137,7 +137,7 @@ class SpotCheckRoutes:
         elif question.shown_s:  # Draw no face box, since only footage with a face would have one.
             video = await self._media.get_editor_video(MediaItem(question.part, clip_id, *question.shown_s))
         else:
-            raise UserError("the ledger does not say where this lies in its source")
+            raise UserError("the dataset does not record which part of the source video this is")
         return web.FileResponse(video, headers={"Content-Type": "video/mp4"})
 
     async def _handle_check_request(self, request: web.Request) -> web.Response:
@@ -182,25 +182,25 @@ class SpotCheckRoutes:
         """
         check = self._check
         if press.turn != len(self._decisions):
-            return "not saved: the check had moved on, perhaps in another tab"
+            return "not saved: the spot check had already moved on, perhaps in another tab"
 
         if press.action == "drop":
             drops = self._list_drops()
             write_decisions(self._dataset, [*read_decisions(self._dataset), *drops])
             self._load_check()
-            return f"dropped {pluralize(len(drops), 'clip')}; the figure stays as it is"
+            return f"dropped {pluralize(len(drops), 'sample')}; this does not change the result of the spot check"
 
         if press.action == "undo":
             # An undo here takes back only a mark. If the newest line is a drop, the reviewer probably means that
             # instead.
             if check.is_finished and self._decisions[-1].action == "drop":
-                raise UserError("to take the drops back, press U in a review without --spot-check")
+                raise UserError("to undo the drops, run faceloom review without --spot-check and press U")
             if not (mark_ids := [mark_id for item in check.items for mark_id in item.marks]):
                 raise UserError("there is nothing to undo")
             self._append_decision(ReviewDecision(action="undo", undoes=mark_ids[-1]))
             return "undone"
         if check.is_finished:
-            raise UserError("the check is finished")
+            raise UserError("the spot check is finished")
         question_line = check.items[check.position].line
         # The answer gets the question's places in the footage, so that a takedown (the removal of that footage on
         # request) removes both together.
@@ -237,7 +237,11 @@ class SpotCheckRoutes:
         """
         if item.mark is None:
             return ""
-        reviewer_verdict = "you skipped the last one" if item.mark == "skip" else f"you found the last one {item.mark}"
+        reviewer_verdict = (
+            "you skipped the last one"
+            if item.mark == "skip"
+            else f"you rated the last one {'usable' if item.mark == 'fit' else 'unusable'}"
+        )
         curation_verdict = "kept it" if item.is_clip else f"rejected it: {self._get_rule_label(str(item.line.rule))}"
         place = item.line.places[0]
         source_name = self._source_names.format_row({"dataset": place.dataset, "source_key": place.source})

@@ -109,7 +109,8 @@ class ReviewStills:
         """
         if not (faces := [face for face in self._faces if face["clip_id"] == photo["clip_id"]]):
             raise UserError(
-                "a photo can be kept only if a rule has rejected it, and its person is chosen and not dropped"
+                "a photo can be kept only if a filter rejected it, and its person is selected for training and not "
+                "dropped"
             )
         return max(faces, key=lambda row: row["face"][3] - row["face"][1])
 
@@ -232,5 +233,5 @@ def _explain_rejected_photo(photo: StillRow, faces: Sequence[StillRow], attempts
     if not faces[0]["chosen"]:
         return OTHER_PERSON_REASON
     if not attempts:
-        return "was not tried: its person had enough stills, or was dropped"
+        return "not processed, because the person already had enough stills or was dropped"
     return "; ".join(dict.fromkeys(attempt["reason"] for attempt in attempts))

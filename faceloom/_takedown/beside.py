@@ -128,7 +128,7 @@ class BuildOutputs:
         try:
             if self.audit is not None and (changed or self._is_outdated(self.audit)):
                 remove_files([self.audit])
-                yield f"{self.audit}: deleted; `faceloom build` or `faceloom audit` writes it again"
+                yield f"{self.audit}: deleted; run `faceloom build` or `faceloom audit` to write it again"
             if self.sheet is not None and (changed or self._is_outdated(self.sheet)):
                 remove_files([self.sheet])
                 yield f"{self.sheet}: deleted"
@@ -141,7 +141,7 @@ class BuildOutputs:
                     len(batch) for batch in _iter_remaining_batches(manifest, taken_down)
                 ):
                     write_manifest_without(manifest, taken_down, self.manifest)
-                    yield f"{self.manifest}: {pluralize(num_removed, 'clip')} removed"
+                    yield f"{self.manifest}: {pluralize(num_removed, 'entry', 'entries')} removed"
         except OSError as error:
             raise UserError(
                 f"cannot change {error.filename or self.dataset.parent}: {error.strerror}; free some space or fix its "
@@ -162,7 +162,11 @@ class BuildOutputs:
             "stray file": changes.strays,
         }
         if summary := " and ".join(pluralize(count, noun) for noun, count in removed_counts.items() if count):
-            advice = "" if read_record(export).complete else "; run the command that made it again to complete it"
+            advice = (
+                ""
+                if read_record(export).complete
+                else "; the export is incomplete, so run the command that created it again"
+            )
             yield f"{export}: {summary} removed{advice}"
 
         # A clip that is set aside is moved to a separate folder of the export. ``set_aside`` counts the clips that may
@@ -171,7 +175,10 @@ class BuildOutputs:
         if changes.set_aside:
             yield f"{export}: {pluralize(changes.set_aside, 'doubtful clip')} set aside"
         if changes.mending:
-            yield f"{export}: {pluralize(changes.mending, 'clip')} set aside, until the next export brings other references"
+            yield (
+                f"{export}: {pluralize(changes.mending, 'clip')} set aside until the next export replaces the "
+                "removed reference image or voice"
+            )
         yield from ExportChanges(copies=changes.copies).iter_notes(read_record(export).target)
 
     def _is_outdated(self, page: Path) -> bool:

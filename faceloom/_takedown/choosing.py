@@ -235,13 +235,13 @@ class TakedownSelection:
             choices = format_sources(self._ledger.filter(is_named)).unique().to_pylist()
             if len(named_groups) > 1 and len(choices) > 1:
                 raise UserError(
-                    f"--same-person-as {name} may mean several videos; give one or more of {', '.join(choices)}"
+                    f"--same-person-as {name} matches several videos; pass one or more of {', '.join(choices)}"
                 )
             is_match = is_named | pc.is_in(groups, named_groups).to_numpy(zero_copy_only=False)
             # Take whole files, because a track or a piece of a long clip has no group unless it has a sample.
             self._choose_rows(self._expand_to_same_bytes(is_match), "same person")
             if not len(named_groups):
-                missing.append(f"a sample of the clip {name!r}")
+                missing.append(f"a sample of the video {name!r}")
         return missing
 
     def add_relabelled(self, derived: Collection[int]) -> None:
@@ -490,7 +490,7 @@ class TakedownSelection:
             and only_path_has_name.any()
             and len(paths := ledger["path_now"].filter(path_has_name).unique()) > 1
         ):
-            raise UserError(f"--source {name} may mean {paths[0]} or {paths[1]}; give its whole path")
+            raise UserError(f"--source {name} matches both {paths[0]} and {paths[1]}; pass the full path")
 
         # The name may also lead to another file than the one that matches, as after a renaming. Refuse to guess. A
         # rival is a file that now lies at this path. Unless the name is an exact ``DATASET/KEY``, so is a renamed file
@@ -501,7 +501,9 @@ class TakedownSelection:
         rows = rows if rows.any() else np.asarray(only_path_has_name | is_at_path, bool)
         candidate_rows = with_columns(ledger, name=sources).filter((rows | is_rival) & ~ledger["replaced"].to_numpy())
         if len(choices := _list_unambiguous_names(candidate_rows)) > 1:
-            raise UserError(f"--source {name} has stood for several videos; give one or more of {', '.join(choices)}")
+            raise UserError(
+                f"--source {name} has been the name of several videos; pass one or more of {', '.join(choices)}"
+            )
         return rows
 
     @cached_property
@@ -526,7 +528,9 @@ class TakedownSelection:
             *(pc.is_in(column, pa.array(matching_paths, pa.string())) for column in container_columns)
         )
         if len(matching_paths) > 1 and len(present_paths := container_columns[-1].filter(is_inside).unique()) > 1:
-            raise UserError(f"--source {name} may mean {present_paths[0]} or {present_paths[1]}; give its whole path")
+            raise UserError(
+                f"--source {name} matches both {present_paths[0]} and {present_paths[1]}; pass the full path"
+            )
         self._archives |= matching_paths
         return np.asarray(is_inside, bool)
 

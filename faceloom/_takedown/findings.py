@@ -199,7 +199,10 @@ class FoundSource:
     samples: int
 
     def __str__(self) -> str:
-        return f"{self.source} ({self.why}): {pluralize(self.clips, 'clip')}, {pluralize(self.samples, 'sample')}"
+        return (
+            f"{self.source} ({self.why}): {pluralize(self.clips, 'manifest entry', 'manifest entries')}, "
+            f"{pluralize(self.samples, 'sample')}"
+        )
 
 
 @dataclass(frozen=True)

@@ -95,8 +95,8 @@ def refuse_namesakes(ledger: pa.Table, reasons: npt.NDArray[np.object_], origina
         for first, second in combinations(marks_by_root, 2):
             if marks_by_root[first].isdisjoint(marks_by_root[second]):
                 raise UserError(
-                    f"{name} is one video in {originals[first]} and another in {originals[second]}; name only the "
-                    "dataset that you mean, or run the command once for each"
+                    f"{name} refers to different videos in {originals[first]} and in {originals[second]}; pass only "
+                    "the dataset that you mean, or run the command once for each"
                 )
 
 

@@ -545,6 +545,7 @@ def _remove_uncommitted(root: Path) -> None:
         remove_folder(folder)
         if not is_remote(folder) and os.path.lexists(folder):  # It is a link, or has another user's files.
             raise UserError(
-                f"{folder} may hold this footage, but cannot be deleted; delete it and its files, then run this again"
+                f"{folder} may contain this footage, but cannot be deleted; delete it and its files yourself, then "
+                "run the same command again"
             )
     _remove_unfinished_blocks(root)

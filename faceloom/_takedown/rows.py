@@ -53,7 +53,7 @@ def read_ledger(dataset_index: int, survey: TakedownSurvey) -> pa.Table:
             them are trusted, because their fragment is no newer than the record, or a run has added them since.
     """
     root = survey.root
-    remedy = f"see what is damaged: faceloom verify {quote_path(survey.root)}"
+    remedy = f"to see what is damaged, run: faceloom verify {quote_path(survey.root)}"
     unchanged_fragments = read_ledger_parts(root, sorted(survey.unchanged), list(_COLUMNS), remedy)
     # Read the other fragments from their own files, because the catalogue would hide rows that somebody has put back.
     paths = [ledger_path(root, part) for part in sorted(survey.committed - survey.unchanged)]

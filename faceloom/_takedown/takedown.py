@@ -127,8 +127,8 @@ def reserved(roots: Sequence[Path]) -> Iterator[None]:
                 and holder.doing == "review"
             ):
                 raise UserError(
-                    f"{root} is being reviewed ({holder}), and a takedown changes its decisions; end the review with Ctrl-C, "
-                    "which loses nothing, then run the same command again"
+                    f"{root} is being reviewed ({holder}), and a takedown must change the review decisions; stop the "
+                    "review with Ctrl-C (its decisions are already saved), then run the same command again"
                 )
         for root in roots:
             DatasetRecord.load(root)
@@ -155,7 +155,7 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
             an unfinished run may still reach it.
     """
     if len({root.absolute() for root in roots}) < len(roots):
-        raise UserError("a dataset is given twice; name each one once")
+        raise UserError("a dataset was passed twice; pass each one only once")
 
     # Find the receipts that this request repeats.
     records = [DatasetRecord.load(root) for root in roots]
@@ -163,7 +163,7 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     same_request_receipts = _find_repeated_receipts(request, roots, receipts_by_dataset, _derived)
     if not request and not same_request_receipts:
         raise UserError(
-            "nothing was ever taken down from these datasets; say what to remove, for example --source NAME"
+            "these datasets have no earlier takedowns to apply; specify what to remove, for example with --source NAME"
         )
 
     # Read the ledgers, and the keys of what these receipts have taken down.
@@ -539,7 +539,7 @@ def _make_missing_error(
     """Create the error for requested names that match nothing. It suggests similar sources, or else how to list the
     names.
     """
-    problem = f"no clip of {', '.join(str(survey.root) for survey in surveys)} has {' or '.join(missing)}"
+    problem = f"cannot find {' or '.join(missing)} in {', '.join(str(survey.root) for survey in surveys)}"
     if similar_keys := _suggest_source_keys(ledger, request.sources):
         return UserError(
             f"{problem}; did you mean {' or '.join(f'--source {quote_word(key)}' for key in similar_keys)}?"
@@ -553,7 +553,8 @@ def _make_missing_error(
         else ""
     )
     return UserError(
-        f'{problem}; see what there is: faceloom audit sql {quote_path(first_survey.root)} "{query}"{people_advice}'
+        f"{problem}; to list the valid names, run: faceloom audit sql {quote_path(first_survey.root)} "
+        f'"{query}"{people_advice}'
     )
 
 
@@ -684,7 +685,9 @@ def _fill_catalogue(root: Path, table_names: Collection[str]) -> None:
             # instead of on a cluster.
             catalogue_measures(root, lambda store, volumes, _: map(store, volumes))
     except (UserError, OSError) as error:
-        logger.warning("the catalogue of %s was not updated, which only costs time: %s", root, error)
+        logger.warning(
+            "the catalogue (a cache) of %s was not updated, which only makes reading slower: %s", root, error
+        )
 
 
 def _update_card(root: Path) -> None:
@@ -694,7 +697,7 @@ def _update_card(root: Path) -> None:
         if record.complete:
             update_card(root, record)
     except UserError as error:  # Damage in other parts must not stop a takedown.
-        logger.warning("the card of %s was not updated: %s", root, error)
+        logger.warning("the dataset card of %s was not updated: %s", root, error)
 
 
 def _now() -> str:

@@ -28,7 +28,7 @@ _MAX_NAMED_SOURCES = 10
 _UNFINISHED, _PHOTOS = (key_of("footage", name) for name in ("unfinished", "photos"))
 _RULES_WITHOUT_FACES = ("duplicate", "audio_only", "no_face", "photo", TAKEN_DOWN_RULE)
 """If a clip was rejected by one of these rules and has no lane, there is nobody to find in it."""
-_LOOK_ADVICE = "look for them with `faceloom people`"
+_LOOK_ADVICE = "look for the person with `faceloom people`"
 
 
 @dataclass(frozen=True)
@@ -60,8 +60,8 @@ def find_search_gaps(root: Path, remaining_rows: pa.Table, people: pa.Table, *, 
     """
     if not finished:
         yield SearchGap(
-            "the run is not finished, and nothing recognises the person in the footage that it has left; finish it first, or "
-            "look for them afterwards with `faceloom people`",
+            "the build is not finished, and the person will not be recognised in the footage that remains to be "
+            "processed; finish it first, or look for the person afterwards with `faceloom people`",
             frozenset([_UNFINISHED]),
         )
 
@@ -72,16 +72,22 @@ def find_search_gaps(root: Path, remaining_rows: pa.Table, people: pa.Table, *, 
         )
     ):
         tracks_phrase = pluralize(len(get_track_ids(unembedded_samples).unique()), "track")
-        warning = f"the person was not searched for in {tracks_phrase} without an embedding, in {{}}"
-        yield _make_gap(f"{warning}; --source NAME --plan lists the tracks of a source", unembedded_samples, "track")
+        warning = f"the person was not searched for in {tracks_phrase} without a face embedding, in {{}}"
+        yield _make_gap(
+            f"{warning}; to list the tracks of a video, use --source NAME --plan", unembedded_samples, "track"
+        )
 
     if len(
         failed_rows := remaining_rows.filter(
             mask_equal(remaining_rows["outcome"], "failed") & ~remaining_rows["replaced"].to_numpy()
         )
     ):
-        remedy = "fix that and build with --retry-failed first, or add --source NAME"
-        yield _make_gap(f"the person was not searched for in the failed clips of {{}}; {remedy}", failed_rows, "source")
+        remedy = "fix the cause and build with --retry-failed first, or remove the video with --source NAME"
+        yield _make_gap(
+            f"the person was not searched for in the footage of {{}} that failed to process; {remedy}",
+            failed_rows,
+            "source",
+        )
 
     rejected_rows = remaining_rows.filter(
         mask_equal(remaining_rows["outcome"], "rejected") & ~remaining_rows["replaced"].to_numpy()
@@ -91,7 +97,7 @@ def find_search_gaps(root: Path, remaining_rows: pa.Table, people: pa.Table, *, 
         pc.is_in(rejected_rows["rule"], pa.array(_RULES_WITHOUT_FACES)),
     )
     if len(unseen_rows := rejected_rows.filter(~is_seen.to_numpy() | mask_equal(rejected_rows["rule"], "damaged"))):
-        warning = "the person was not searched for in clips of {} that were rejected before any face was compared"
+        warning = "the person was not searched for in the footage of {} that was rejected before any face was compared"
         yield _make_gap(warning, unseen_rows, "source")
 
     # In ``sources.parquet``, a row with ``unread_photos`` names footage whose photos were not read because the build
@@ -133,7 +139,7 @@ def find_alias_gaps(remaining_rows: pa.Table, new_keys: KeptOut, dataset_keys: K
             find_aliased_rows(remaining_rows.filter(mask_kept(remaining_rows)), new_keys), dataset_keys
         )
     ):
-        remedy = "name the person, track or source as this dataset knows it"
+        remedy = "pass the name that the person, track or video has in this dataset"
         yield _make_gap(f"a part of {{}} was taken down under another name; {remedy}", rows, "alias")
 
 
@@ -146,7 +152,7 @@ def _make_gap(warning: str, rows: pa.Table, kind: str) -> SearchGap:
     """
     sources = rows["source_key"].unique().to_pylist()
     more_phrase = (
-        f" and {pluralize(len(sources) - _MAX_NAMED_SOURCES, 'other source')}, which --json lists"
+        f" and {pluralize(len(sources) - _MAX_NAMED_SOURCES, 'other video')}, which --json lists"
         if sources[_MAX_NAMED_SOURCES:]
         else ""
     )

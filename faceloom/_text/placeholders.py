@@ -68,7 +68,9 @@ def split_text_by_video(text: str, videos: int) -> list[str]:
     if num_placeholders == videos:
         return [strip_placeholders(description).strip() for chunk in chunks for description in _split_chunk(chunk)]
     if num_placeholders > 1 or (len(chunks) > 1 and (num_placeholders or len(chunks) != videos)):
-        raise ValueError(f"does not have one placeholder for each of its {videos} videos; give each video its own row")
+        raise ValueError(
+            f"does not have exactly one placeholder for each of its {videos} videos; put each video in its own row"
+        )
     return [
         strip_placeholders(video_text).strip() for video_text in (chunks if len(chunks) == videos else [text] * videos)
     ]

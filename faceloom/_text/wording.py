@@ -15,7 +15,7 @@ _MAX_WORDS = 600
 """The longest accepted caption. The text encoders of video models read only about 512 tokens."""
 _MAX_WORDS_FOR_LONG_VIDEO = 60
 """The longest accepted caption of a long video. A transcript exceeds it, because people say 120 words a minute or more."""
-_REMEDY = "write in it what is seen"
+_REMEDY = "write a description of what the video shows"
 _SUBTITLE_CUE = re.compile(r"\d\s*-->\s*\d|\AWEBVTT")
 _TIMED_LINE = re.compile(r"^\W{0,3}\d{1,2}:\d\d(?!\d)", re.MULTILINE)
 _SPEAKER_LABEL = re.compile(r"^\[?(\w[\w .]{0,24})\]?[:\uff1a]", re.MULTILINE)
@@ -71,9 +71,9 @@ def find_caption_problem(text: str, video_s: float, *, by_form: bool = True) -> 
     if line.startswith("{\\rtf"):
         return "it is formatted text (RTF); save it as plain text"
     if _SUBTITLE_CUE.search(line) or len(_TIMED_LINE.findall(text)) > 1:
-        return f"it has times, like a transcript or a list of chapters; {_REMEDY}"
+        return f"it contains timestamps, like a transcript or a list of chapters; {_REMEDY}"
     if by_form and _is_annotation(text):
-        return f"it has a dataset's annotations, such as numbers or spoken words; {_REMEDY}"
+        return f"it contains a dataset's annotations, such as numbers or spoken words; {_REMEDY}"
 
     # A dialogue has at least three speaker labels, of which one repeats.
     speaker_counts = Counter(
@@ -84,12 +84,12 @@ def find_caption_problem(text: str, video_s: float, *, by_form: bool = True) -> 
     if takes_turns or (not by_form and _has_many_pronouns(unquoted)):
         return f"it reads like a transcript; {_REMEDY}, and put spoken words in quotes"
     if _LINK.search(unquoted):
-        return f"it has a link, like the description of an upload; {_REMEDY}"
+        return f"it contains a link, like the description of an upload; {_REMEDY}"
 
     if video_s >= LONG_VIDEO_S and num_words > _MAX_WORDS_FOR_LONG_VIDEO:
         return (
-            f"it has over {_MAX_WORDS_FOR_LONG_VIDEO} words about a video of {LONG_VIDEO_S} s or more, and a sample "
-            "shows a few seconds; keep only what is true of each"
+            f"it has over {_MAX_WORDS_FOR_LONG_VIDEO} words about a video of {LONG_VIDEO_S} s or more, but each "
+            "sample shows only a few seconds; keep only what is true of every part of the video"
         )
     return f"it has over {_MAX_WORDS} words, too many for a caption; shorten it" if num_words > _MAX_WORDS else None
 

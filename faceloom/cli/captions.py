@@ -87,11 +87,11 @@ def captions(
     from faceloom.managing.captions.run import give_captions
 
     if table is not None and endpoint is not None:
-        raise UserError("--table and --endpoint are two sources; run the command once with each")
+        raise UserError("--table and --endpoint cannot be combined; run the command once with each")
     if table is not None and model is not None:
-        raise UserError("--table and --model are two sources; run the command once with each")
+        raise UserError("--table and --model cannot be combined; run the command once with each")
     if endpoint is not None and model is None:
-        raise UserError("--endpoint needs --model, the name of the model to request")
+        raise UserError("--endpoint requires --model, the name of the model to request")
     if model is None:
         warn_ignored_options({"--max-tokens": max_tokens}, "--model")
     if model is None or endpoint is not None:
@@ -99,7 +99,9 @@ def captions(
     prompt = prompt or sources.PROMPT
     api_key = None
     if key_from is not None and (api_key := os.environ.get(key_from)) is None:
-        raise UserError(f"--key-from {key_from}: there is no such environment variable; set it to the endpoint's key")
+        raise UserError(
+            f"--key-from {key_from}: there is no such environment variable; set it to the endpoint's API key"
+        )
     console = text_console()
     table_match = None
 
@@ -150,7 +152,7 @@ def captions(
         if table_match:
             typer.echo(f"{_format_samples_have(num_changed)} a new caption from the table")
         if num_missing:
-            typer.echo(f"{_format_samples_have(num_missing)} none", err=True)
+            typer.echo(f"{_format_samples_have(num_missing)} no caption", err=True)
 
     # The last notes name the dataset's exports (clips for another trainer) whose prompts lack the current captions.
     for note in (*(f"{table and table.name}: {note}" for note in notes), *describe_old_prompts(dataset)):

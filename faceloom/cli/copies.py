@@ -45,7 +45,7 @@ def copies(
     from faceloom.managing.relations import relate
 
     console = text_console()
-    with console.status("comparing clips"):
+    with console.status("comparing face tracks"):
         relations = relate(datasets, min_similarity)
         # A dataset with `copies.keep=best` also has its own table of best copies, which is brought up to date. The
         # second argument is this command's name, for the dataset's lock file.
@@ -54,21 +54,26 @@ def copies(
     if as_json:
         print_json(vars(relations))
         return
-    typer.echo(f"{pluralize(relations.clips, 'clip', grouped=True)}: {relations.copies:,} are copies of a better one")
     typer.echo(
-        f"{pluralize(relations.groups, 'group', grouped=True)} of people; "
-        f"the largest has {pluralize(relations.largest, 'clip', grouped=True)}"
+        f"{pluralize(relations.clips, 'face track', grouped=True)}: {relations.copies:,} are duplicates of a better one"
+    )
+    typer.echo(
+        f"{pluralize(relations.groups, 'group', grouped=True)} of tracks that may show the same person; the largest "
+        f"has {pluralize(relations.largest, 'track', grouped=True)}"
     )
 
     # `unsigned` counts the clips without a signature, the face hashes and motion by which copies are found.
     # `recognised` counts the clips that have a face embedding.
     if relations.unsigned:
-        uncompared_text = pluralize(relations.unsigned, "clip was", "clips were", grouped=True)
-        typer.echo(f"{uncompared_text} not compared, because an earlier version curated them", err=True)
+        uncompared_text = pluralize(relations.unsigned, "track was", "tracks were", grouped=True)
+        typer.echo(
+            f"{uncompared_text} not compared, because an earlier version of Faceloom stored no fingerprint for them",
+            err=True,
+        )
     if relations.recognised < relations.clips:
         typer.echo(
-            f"{relations.clips - relations.recognised:,} faces were not compared; "
-            "people are told apart by names, sources and copies "
-            "only, unless identity_check.model is set when clips are curated",
+            f"{relations.clips - relations.recognised:,} faces were not compared, so people were grouped only by "
+            "name, source video and duplicate footage; to compare faces, set identity_check.model when you build the "
+            "dataset",
             err=True,
         )

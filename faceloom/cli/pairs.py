@@ -73,5 +73,5 @@ def pairs(
         )
     if outcome_counts["failed"] == len(verdicts):
         raise CheckFailed(
-            f"none of the {len(verdicts)} pairs could be measured; reason for the first: {verdicts[0]['message']}"
+            f"none of the {len(verdicts)} pairs could be measured; the first one failed with: {verdicts[0]['message']}"
         )

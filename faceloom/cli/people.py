@@ -47,12 +47,12 @@ def people(
     from faceloom.shards._selecting.traits import read_traits
     from faceloom.shards.dataset import DatasetRecord
 
-    with text_console(stderr=True).status("sorting faces into people"):
+    with text_console(stderr=True).status("clustering faces by identity"):
         lanes = find_people(dataset)  # One row per lane, with the id of its person.
         record = DatasetRecord.load(dataset)
         if not len(lanes) and not record.config.get("people", {}).get("find"):
             raise UserError(
-                f"{dataset} was made without people.find, so its faces were not compared; build into a new folder "
+                f"{dataset} was built without people.find, so its faces were not compared; build into a new folder "
                 "with --reuse and --set people.find=true"
             )
         replaced_rows = ReplacedRows(dataset, record)
@@ -79,9 +79,9 @@ def people(
         else current_people[:_MAX_LISTED_PEOPLE] + former_people[:_MAX_LISTED_PEOPLE]
     )
     table = Table(box=None, pad_edge=False)
-    for heading in ("person", "name", "min kept", "min seen", "sources", "to be seen in"):
+    for heading in ("person", "name", "minutes kept", "minutes seen", "videos", "appears in"):
         table.add_column(
-            heading, justify="right" if heading.startswith(("min", "sources")) else "left", overflow="fold"
+            heading, justify="right" if heading.startswith(("minutes", "videos")) else "left", overflow="fold"
         )
     table.columns[0].no_wrap = True
     for person in listed_people:
@@ -89,7 +89,7 @@ def people(
     if listed_people:
         console.print(table)
     num_with_samples = sum(person["kept_s"] > 0 for person in current_people)
-    details = f", and {len(former_people):,} more only in replaced footage" if former_people else ""
+    details = f", and {len(former_people):,} more who appear only in replaced footage" if former_people else ""
     if num_unlisted := len(current_people) + len(former_people) - len(listed_people):
         details += f"; --all lists the other {num_unlisted:,}"
     typer.echo(
@@ -114,7 +114,7 @@ def _format_person_row(person: Mapping[str, Any]) -> list[str]:
         # The box is in fractions of the frame. Name the third of the frame's width that holds its centre.
         location_text += ", " + ("left", "middle", "right")[min(2, int(3 * (face_box[0] + face_box[2]) / 2))]
     kept_text = f"{person['kept_s'] / 60:,.2f}" + (
-        " (replaced)" if person["replaced"] else "" if person["chosen"] else " (not chosen)"
+        " (replaced)" if person["replaced"] else "" if person["chosen"] else " (not selected)"
     )
     seen_text = f"{person['seen_s'] / 60:,.2f}"
     sources_text = f"{len(person['sources']):,}"

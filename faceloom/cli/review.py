@@ -77,11 +77,16 @@ def review(
     from faceloom.building._finishing.update import update_export
 
     if spot_check:
-        raise UserError("--spot-check needs the page; leave out --update-export")
+        raise UserError(
+            "--spot-check cannot be combined with --update-export, which serves no page; remove --update-export"
+        )
     if marks:
-        raise UserError("--marks needs the page; leave out --update-export, and press the page's button")
+        raise UserError(
+            '--marks cannot be combined with --update-export; remove --update-export, and press "Update export" '
+            "on the page"
+        )
     dataset, export = server.find_dataset_and_export(folder)
     if export is None:
-        raise UserError(f"{folder} has no export; faceloom build --for and faceloom export-clips make one")
+        raise UserError(f"{folder} has no export; create one with faceloom build --for or faceloom export-clips")
     for line in update_export(dataset, export):
         print_line(line)

@@ -37,23 +37,28 @@ commands = typer.Typer()
 _MAX_LISTED = 20
 """How many sources or tracks a list in the text output shows. ``--json`` lists all of them."""
 _UNRESOLVED_NOUNS = {
-    "derivatives": "unreached folder",
-    "unsearched": "unsearched source",
-    "doubtful": "doubtful track",
-    "unexplained": "unexplained folder",
+    "derivatives": ("folder not cleaned", "folders not cleaned"),
+    "unsearched": ("video not searched", "videos not searched"),
+    "doubtful": ("doubtful track", "doubtful tracks"),
+    "unexplained": ("folder with unexplained files", "folders with unexplained files"),
 }
-"""The singular noun for each kind of problem that :meth:`TakedownPlan.count_unresolved` counts."""
+"""The singular and plural for each kind of problem that :meth:`TakedownPlan.count_unresolved` counts."""
+_RELATIONS = {"second cut": "build that reuses", "origin": "build reused by", "run": "training run on"}
+"""How a derivative relates to its dataset, for those stored kinds whose name does not explain itself."""
 _VOICE_REMINDER = (
-    "the person's voice and words, if the samples that stay in these sources have them; --source removes those too"
+    "the person's voice and transcribed speech, which the remaining samples of these videos may contain; --source "
+    "removes those samples too"
 )
 """What the user must still remove if other samples stay in a source from which a person is removed."""
 _UNREACHABLE_PLACES = (
-    "the footage itself, also inside archives, and other manifests, lists and ledgers of pairs",
+    "the original footage, including files inside archives, and any other manifests, video lists and tables of pairs",
     "other audit pages and contact sheets",
-    "backups, exports that you have copied or moved, and independent builds of the same footage, unless they were named",
-    "the caches of stopped readers, other trainers and Hugging Face datasets",
-    "exports, repacks, second cuts and runs that were made by an older version, or without write access to the dataset",
-    "the indexes of archives on other machines: faceloom-*/archives in their TMPDIR",
+    "backups, exports that you have copied or moved, and independent builds of the same footage, unless you passed "
+    "them to this command",
+    "the caches of stopped data loaders, of other trainers, and of Hugging Face datasets",
+    "exports, repacks, --reuse builds and training runs that were made by an older version, or without write access "
+    "to the dataset",
+    "the archive indexes on other machines, in faceloom-*/archives under their TMPDIR",
 )
 """The places that a takedown does not clean, and that the user is asked to clean by hand."""
 
@@ -168,14 +173,14 @@ def takedown(
         return
     lines += [f"receipt: {root / receipt}" for root, receipt in receipts.items()]
     if not plan and not lines:
-        lines.append("nothing to do: it was taken down before")
+        lines.append("nothing to do: this footage was already taken down")
     lines += [
-        "remove these yourself:",
+        "Faceloom cannot clean the following, so remove these yourself:",
         *(f"  {place}" for place in _list_unreachable_places(takedown_plan.findings.found)),
     ]
     lines += _iter_verdict_lines(takedown_plan, is_dry_run=plan)
     if plan:
-        lines.append("nothing was changed; to remove it, run the same command without --plan")
+        lines.append("nothing was changed; to remove the footage, run the same command without --plan")
     _print_lines(lines)
 
 
@@ -219,10 +224,10 @@ def _list_covered_outputs(takedown_plan: "TakedownPlan", findings: "Found") -> l
 def _iter_dataset_lines(takedown_plan: "TakedownPlan", findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
     """Yield the lines that say what is removed from one dataset: the totals, the sources, the tracks and related files."""
     samples_text = f"{pluralize(findings.samples, 'sample')} in {pluralize(findings.shards, 'shard')}"
-    yield f"{findings.root}: {pluralize(findings.clips, 'clip')}, {samples_text}"
+    yield f"{findings.root}: {pluralize(findings.clips, 'manifest entry', 'manifest entries')}, {samples_text}"
     yield from (f"  {source}" for source in findings.sources[:_MAX_LISTED])
     if len(findings.sources) > _MAX_LISTED:
-        yield f"  and {pluralize(len(findings.sources) - _MAX_LISTED, 'more source')}, which --json lists"
+        yield f"  and {pluralize(len(findings.sources) - _MAX_LISTED, 'more video')}, which --json lists"
     yield from (
         f"  {line}"
         for line in chain(
@@ -231,23 +236,24 @@ def _iter_dataset_lines(takedown_plan: "TakedownPlan", findings: "Found", *, is_
     )
     if findings.analysed:
         yield (
-            f"  also covers the stored analysis of {pluralize(findings.analysed_clips, 'clip')}, "
-            "with everybody else in them"
+            "  also covers the stored analysis of "
+            f"{pluralize(findings.analysed_clips, 'manifest entry', 'manifest entries')}, including that of everybody "
+            "else in them"
         )
     for layer, parts in findings._stray_parts.items():
         yield (
-            f"  also covers {pluralize(len(parts), 'whole shard')} of the layer {layer}, "
-            "whose record is missing, unusable or out of date"
+            f"  also covers {pluralize(len(parts), 'whole shard')} of the layer {layer}, because the layer's record "
+            "is missing, unusable or out of date"
         )
     if findings.decisions:
-        yield f"  also covers {pluralize(findings.decisions, 'decision')} of reviewers"
+        yield f"  also covers {pluralize(findings.decisions, 'review decision')}"
     yield from (f"  also covers {path}" for path in _list_covered_outputs(takedown_plan, findings))
 
 
 def _iter_verdict_lines(takedown_plan: "TakedownPlan", *, is_dry_run: bool) -> Iterator[str]:
     """Yield the closing lines: the affected training runs, what may still hold the footage, and whether anything is left."""
     if takedown_plan.runs:
-        yield "these training runs had some of the samples; their checkpoints keep what they learned:"
+        yield "these training runs used some of the samples, and their checkpoints keep what they learned:"
         yield from dict.fromkeys(f"  {run.path}" for run in takedown_plan.runs)
     if is_dry_run and takedown_plan.videos:
         yield f"also covers {pluralize(len(takedown_plan.videos), 'validation video')}"
@@ -259,25 +265,28 @@ def _iter_verdict_lines(takedown_plan: "TakedownPlan", *, is_dry_run: bool) -> I
         # upstream ones: the builds that a dataset has reused, and what was made from those.
         unnamed_derivatives = [derivative for derivative in takedown_plan.left if not derivative.problem]
         advice = (
-            "; name them too"
+            "; add them to the command"
             if any(derivative.is_upstream for derivative in unnamed_derivatives)
-            else "; name them too, or add --everywhere"
+            else "; add them to the command, or pass --everywhere"
         )
-        yield f"these may still hold it{advice if unnamed_derivatives else ''}:"
+        yield f"these folders may still contain the footage{advice if unnamed_derivatives else ''}:"
         for derivative in takedown_plan.left:
-            origin_text = f"an origin of {derivative.origin}" if derivative.entry.through else derivative.origin
-            yield f"  {derivative.path}: {derivative.problem or f'{derivative.entry.kind} of {origin_text}'}"
+            relation = _RELATIONS.get(derivative.entry.kind, f"{derivative.entry.kind} of")
+            origin_text = f"a build reused by {derivative.origin}" if derivative.entry.through else derivative.origin
+            yield f"  {derivative.path}: {derivative.problem or f'{relation} {origin_text}'}"
     yield from (f"warning: {path}: {problem}" for path, problem in takedown_plan.unexplained.items())
     if "unsearched" in takedown_plan.count_unresolved():
-        yield "if you have looked through what was not searched, and it is not there, add --checked"
+        yield (
+            "check the footage that was not searched yourself; if it shows nothing that must be removed, pass --checked"
+        )
     verb = "would be" if is_dry_run else "is"
     unresolved_text = ", ".join(
-        pluralize(count, _UNRESOLVED_NOUNS[name]) for name, count in takedown_plan.count_unresolved().items()
+        pluralize(count, *_UNRESOLVED_NOUNS[name]) for name, count in takedown_plan.count_unresolved().items()
     )
     yield (
         f"the takedown {verb} incomplete: {unresolved_text}"
         if unresolved_text
-        else f"the takedown {verb} complete for all that is recorded"
+        else f"the takedown {verb} complete for all recorded datasets, exports and runs"
     )
 
 
@@ -293,9 +302,12 @@ def _iter_track_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
     track_counts_by_source = Counter(track.source for track in findings.tracks)
     if findings.other_tracks:
         other_tracks_text = pluralize(findings.other_tracks, "other track stays", "other tracks stay")
-        yield f"{other_tracks_text} in these sources, and may show the same person"
+        yield f"{other_tracks_text} in these videos, and may show the same person"
     elif is_dry_run and max(track_counts_by_source.values(), default=0) > 1:
-        yield "a track is one person in one shot; to remove only some, name them in place of --source"
+        yield (
+            "a track is one person in one shot; to remove only some tracks, pass their --track options instead "
+            "of --source"
+        )
     else:
         return
 
@@ -305,7 +317,7 @@ def _iter_track_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
         details = [track.source[1]] if len(track_counts_by_source) > 1 else []
         details += [track.place, f"{format_video_time(track.spans[0][0])} to {format_video_time(track.spans[-1][1])}"]
         details.append(pluralize(len(track.spans), "sample"))
-        fate_text = "" if not findings.other_tracks else " (goes)" if findings.loses(track) else " (stays)"
+        fate_text = "" if not findings.other_tracks else " (removed)" if findings.loses(track) else " (stays)"
         yield f"  --track {track.name}: {', '.join(filter(None, details))}{fate_text}"
     if len(findings.tracks) > _MAX_LISTED:
         yield f"  and {pluralize(len(findings.tracks) - _MAX_LISTED, 'more track')}, which --json lists"
@@ -321,8 +333,11 @@ def _iter_person_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
     from faceloom.curation._time.words import format_video_time
 
     if lanes := findings.bare_lanes:
-        sources_text = pluralize(len({lane.source for lane in lanes}), "source")
-        yield f"also covers {pluralize(len(lanes), 'lane')} without samples that may show the person, in {sources_text}"
+        sources_text = pluralize(len({lane.source for lane in lanes}), "video")
+        yield (
+            f"also covers {pluralize(len(lanes), 'face track')} without samples that may show the person, in "
+            f"{sources_text}"
+        )
 
     def describe_track(track: "TrackSummary") -> str:
         details = (
@@ -338,14 +353,14 @@ def _iter_person_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
             yield f"  and {pluralize(len(lines) - _MAX_LISTED, 'more track')}, which --json lists"
 
     if unsure_tracks := findings._unsure if is_dry_run else []:
-        tracks_text = pluralize(len(unsure_tracks), "unsure track goes", "unsure tracks go")
-        yield f"{tracks_text}; if one shows somebody else, first split it off in `faceloom review`:"
+        tracks_text = pluralize(len(unsure_tracks), "unsure track would be removed", "unsure tracks would be removed")
+        yield f"{tracks_text}; if one of them shows somebody else, first split it off in `faceloom review`:"
         yield from truncate_list([f"  {describe_track(track)} (unsure)" for track in unsure_tracks])
     if findings.doubts:
         tracks_text = pluralize(len(findings.doubts), "doubtful track stays", "doubtful tracks stay")
         yield (
-            f"{tracks_text}, but out of exports and training; "
-            "restore one in `faceloom review`, or remove it with its option:"
+            f"{tracks_text} in the dataset, excluded from exports and training; restore a track in `faceloom review` "
+            "if it is harmless, or remove it with the option shown:"
         )
         yield from truncate_list(
             [f"  --track {describe_track(doubt.track)} ({doubt.why})" for doubt in findings.doubts]
@@ -359,7 +374,8 @@ def _iter_person_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
 def _list_unreachable_places(all_findings: Sequence["Found"]) -> list[str]:
     """Return descriptions of the places that the user must clean by hand after a takedown from these datasets."""
     old_versions_template = (
-        "if the bucket keeps versions: all old versions under {0} and of the files next to it, including {0}/next"
+        f"if the bucket has versioning enabled: all old object versions under {0} and of the files next to it, "
+        f"including {0}/next"
     )
 
     # `shares_audio` means that samples stay in a file that loses footage, so their audio may have the removed person's

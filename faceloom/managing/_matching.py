@@ -200,8 +200,8 @@ class RowMatcher:
                 continue
             if span_s[0] > (video_s := self._spans.video_s[match.number]) + _TRIMMING_TOLERANCE_S:
                 doubt = (
-                    f"starts at {span_s[0]:g} s, but {self._lookup.show(match.number)} ends at {video_s:.1f} s; give the "
-                    "times in seconds, or rename their columns to mean the whole video"
+                    f"starts at {span_s[0]:g} s, but {self._lookup.show(match.number)} ends at {video_s:.1f} s; write "
+                    "the times in seconds, or rename the time columns to match the whole video"
                 )
                 late_entries[index] = UnmatchedRow(entry.line, match.heading, entry.names[match.heading], doubt)
         return late_entries
@@ -252,20 +252,24 @@ class RowMatcher:
             # Two different names may fit one video by accident, so they are only reported. Any other conflict is an error.
             if match.level is not MatchLevel.VIDEO or name == best_name:
                 cell = (heading, str(values[index])) if heading else (match.heading, name)
-                reason = "differs from that of an earlier row about the same clip, in" if heading else "is also in"
+                reason = (
+                    "differs from the value in an earlier row for the same footage, in" if heading else "is also in"
+                )
                 unused_headings = [group.heading for group in match.unconfirmed if group.heading != match.heading]
                 unused_headings += self._unused_headings
                 advice = _advise_on_conflict(unused_headings if match.level is MatchLevel.VIDEO else [])
                 raise BadCell(self._path, entry.line, *cell, f"{reason} line {best_entry.line}; {advice}")
             video_name = self._lookup.show(match.number)
             is_tie = match.looseness == best_match.looseness
-            hint = f"fits {video_name}, as {best_name!r} in line {best_entry.line} does; keep the right one"
+            hint = (
+                f"matches {video_name}, and so does {best_name!r} in line {best_entry.line}; keep only the correct row"
+            )
             unmatched_rows.append(UnmatchedRow(entry.line, match.heading, name, hint, is_tie))
 
             # The first conflicting entry that is as exact as the best one also makes the best one unusable.
             if is_unambiguous and is_tie:
                 is_unambiguous = False
-                hint = f"fits {video_name}, as the name in line {entry.line} does; keep the right one"
+                hint = f"matches {video_name}, and so does the name in line {entry.line}; keep only the correct row"
                 unmatched_rows.append(
                     UnmatchedRow(best_entry.line, best_match.heading, best_name, hint, is_ambiguous=True)
                 )
@@ -351,9 +355,7 @@ class RowMatcher:
             np.concatenate([clip_entry[is_kept], excerpt_entry[is_kept], video_entry[lookup.video[is_kept]]]), [-1]
         )
         if num_outranked := len(np.setdiff1d(broad_entries, entry_of[is_kept])):
-            notes.append(
-                f"not used: {pluralize(num_outranked, 'row', grouped=True)} whose samples all have rows of their own"
-            )
+            notes.append(f"not used: {format_row_count(num_outranked)} whose samples all have more specific rows")
 
         # A clip shares its id with its first sample. If no further sample has an entry, the user may have meant whole
         # clips.
@@ -362,8 +364,8 @@ class RowMatcher:
             num_unreached := int((sample_entry[clip_row[is_further_sample]] >= 0).sum())
         ):
             notes.append(
-                f"an id means one sample, so no row reaches {pluralize(num_unreached, 'further sample', grouped=True)} "
-                "of these clips; to mean whole clips, call the column of_clip"
+                f"an id refers to a single sample, so {pluralize(num_unreached, 'other sample', grouped=True)} of the "
+                "same videos matched no row; to match all samples of each video, rename the column to of_clip"
             )
         return entry_of, notes
 
@@ -378,20 +380,21 @@ class RowMatcher:
         """
         if self._trimmed_entries:
             yield (
-                f"the times of {_format_row_count(len(self._trimmed_entries))} seem to say where the file was cut from, "
-                f"as in line {self._entries[self._trimmed_entries[0]].line}; such a row reaches its whole video"
+                f"the times of {format_row_count(len(self._trimmed_entries))} seem to refer to a longer video that "
+                f"the file was cut from, as in line {self._entries[self._trimmed_entries[0]].line}; such rows apply "
+                "to the whole file"
             )
         if not entry_by_excerpt:
             return
         if len(unused_entries := np.setdiff1d(list(entry_by_excerpt.values()), excerpt_entry)):
             yield (
-                f"not used: {_format_row_count(len(unused_entries))} whose times have no sample, or only samples that "
-                f"another row fits better, such as line {self._entries[unused_entries[0]].line}"
+                f"not used: {format_row_count(len(unused_entries))} whose time range contains no sample, or only "
+                f"samples that another row matches better, such as line {self._entries[unused_entries[0]].line}"
             )
         if len(grazed_rows := np.flatnonzero(is_grazed & self._is_kept)):
             yield (
-                f"no row reaches {pluralize(len(grazed_rows), 'sample', grouped=True)} that the rows' times cover by less "
-                f"than half, such as {self._lookup.read('clip_id')[grazed_rows[0]].as_py()}"
+                f"{pluralize(len(grazed_rows), 'sample', grouped=True)} matched no row, because the rows' time ranges "
+                f"cover less than half of each, such as {self._lookup.read('clip_id')[grazed_rows[0]].as_py()}"
             )
 
     @cached_property
@@ -404,7 +407,10 @@ class RowMatcher:
     def _describe_unused_columns(self) -> Iterator[str]:
         """Yield a note for each column that might have narrowed a match, but did not."""
         for heading in self._unused_headings:
-            yield f"the column {heading!r} was not used to find the footage; each row reaches all that its name fits"
+            yield (
+                f"the column {heading!r} was not used to find the footage; each row applies to everything that "
+                "matches its name"
+            )
         unconfirmed_by_heading = defaultdict[str, list[tuple[int, GroupCell]]](list)
         for index, match in self._video_matches.items():
             for cell in match.unconfirmed:
@@ -412,8 +418,8 @@ class RowMatcher:
         for heading, unconfirmed in unconfirmed_by_heading.items():
             index, cell = unconfirmed[0]
             yield (
-                f"the {cell.kind} in the column {heading!r} was not used for {_format_row_count(len(unconfirmed))}: "
-                f"line {self._entries[index].line} has {cell.text!r}, and reaches "
+                f"the {cell.kind} in the column {heading!r} was not used for {format_row_count(len(unconfirmed))}: "
+                f"line {self._entries[index].line} has {cell.text!r}, and was matched to "
                 f"{self._lookup.show(self._matches[index].number, with_dataset=True)} by its name alone"
             )
 
@@ -429,8 +435,8 @@ def _advise_on_conflict(unused_headings: Sequence[str]) -> str:
     if not unused_headings:
         return "remove one of them"
     return (
-        f"the column {unused_headings[0]!r} is not used to tell them apart, so if they are about different footage, name "
-        "it by its whole path, by start and end, or by clip_id; otherwise remove one of them"
+        f"the column {unused_headings[0]!r} is not used to distinguish rows, so if they refer to different footage, "
+        "identify it by its full path, by start and end, or by clip_id; otherwise remove one of them"
     )
 
 
@@ -440,14 +446,14 @@ def describe_unmatched_rows(unmatched_rows: Sequence[UnmatchedRow]) -> Iterator[
     for row in unmatched_rows:
         rows_by_kind[row.is_ambiguous, row.is_excluded, bool(row.doubt)].append(row)
     for (is_ambiguous, *_), (example, *other_rows) in sorted(rows_by_kind.items(), reverse=True):
-        kind = "with an ambiguous name" if is_ambiguous else "for nothing in the dataset"
-        row_count_text = pluralize(len(other_rows) + 1, "row", grouped=True)
+        kind = "with an ambiguous name" if is_ambiguous else "without a match in the dataset"
+        row_count_text = format_row_count(len(other_rows) + 1)
         yield (
             f"not used: {row_count_text} {kind}, such as {example.name!r} in line {example.line}"
             f"{example.doubt and ', which '}{example.doubt}"
         )
 
 
-def _format_row_count(count: int) -> str:
+def format_row_count(count: int) -> str:
     """Format a number of rows, such as ``1 row`` or ``3 rows``."""
     return pluralize(count, "row", grouped=True)

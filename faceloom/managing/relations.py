@@ -110,7 +110,7 @@ def relate(roots: Sequence[AnyPath], min_similarity: float = MIN_SIMILARITY) -> 
     """
     datasets = list(map(find_dataset, roots))
     if len({root.absolute() for root in datasets}) < len(datasets):
-        raise UserError("a dataset is given twice; name each one once")
+        raise UserError("a dataset was passed twice; pass each one only once")
     with ExitStack() as leases:
         for root in datasets:
             # Check this first, so that no lease (lock file) is written into a folder that is not a dataset.
@@ -204,12 +204,12 @@ def read_relations(root: AnyPath, record: DatasetRecord) -> pa.Table:
     table = find_relations(root)
     remedy = f"run: faceloom copies {quote_path(root)}"
     if table is None:
-        raise UserError(f"the copies and people in {root} are not known yet; {remedy}")
+        raise UserError(f"{root} has not been searched for duplicates and matching people yet; {remedy}")
 
     # ``base`` is the checksum that the dataset had during the search. It changes when clips are added, removed or
     # relabelled.
     if (table.schema.metadata or {}).get(b"base", b"").decode() != record.checksum:
-        raise UserError(f"{root} has changed since copies were looked for; {remedy}")
+        raise UserError(f"{root} has changed since it was searched for duplicates; {remedy}")
     return table
 
 

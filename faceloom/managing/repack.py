@@ -143,9 +143,9 @@ def repack(
     dataset = find_dataset(dataset)
     out = location(out)
     if scope not in ("not_dropped", "training"):
-        raise UserError(f"--scope {scope}: give not_dropped or training; a repack never has dropped samples")
+        raise UserError(f"--scope {scope}: pass not_dropped or training; a repack never includes dropped samples")
     if hold_out_people is not None and not out.name:
-        raise UserError(f"the held-out people go beside --out, so give a folder below {out}")
+        raise UserError(f"the held-out set is written next to --out, so pass a folder inside {out}")
     selection = parse_sample_quota(max_per_person, max_per_source, take, seed)
     # Link earlier repacks to the dataset now, before an error about an existing `out` makes the user delete one.
     adopt_derivatives(dataset)
@@ -353,7 +353,7 @@ def _select_rows(table: SampleTable, base: StoredLayer, where: str | None, scope
     is_selected &= ~kept_out(base.root).rows(base.rows)
     if not is_selected.any():
         raise UserError(
-            f"none of the {len(base.rows)} kept clips meets: {where}" if where else "the dataset has no kept clips"
+            f"none of the {len(base.rows)} samples matches: {where}" if where else "the dataset has no samples"
         )
     return np.flatnonzero(is_selected)
 
@@ -374,13 +374,16 @@ def _restrict_to_scope(
         return row_indices, ()
     if is_for_training:
         note = str(table.describe_training_subset(clip_ids))
-        refusal = f"{note}; see why: faceloom review {quote_path(base.root)}"
+        refusal = f"{note}; to see why, run: faceloom review {quote_path(base.root)}"
     else:
         left_out = left_out.filter(pc.is_in(left_out["clip_id"], clip_ids))
-        note = f"left out: {describe_barred(left_out)}"
-        refusal = f"all selected samples were dropped in review; restore some: faceloom review {quote_path(base.root)}"
+        note = f"excluded: {describe_barred(left_out)}"
+        refusal = (
+            "all selected samples were dropped in review; to restore some, run: faceloom review "
+            f"{quote_path(base.root)}"
+        )
         if table.sources.replaced.is_replaced(left_out).any():
-            refusal = f"all selected samples are {note}; select others"
+            refusal = f"all selected samples are {note}; select other samples"
     if is_left_out.all():
         raise UserError(refusal)
     return row_indices[~is_left_out], (note,)

@@ -57,14 +57,14 @@ def test_the_sides_are_those_of_a_repack(tmp_path, roles):
 def test_sources_of_one_person_go_with_their_copies_and_keep_their_side(tmp_path):
     _, held, note = split(root := sign(film(tmp_path / "set", 1, 1, 1, 1), [0, 1, 0, 1]), 0.25)
     assert held in ({"0.mp4", "2.mp4"}, {"1.mp4", "3.mp4"})
-    assert "whole sources are held out" in note
+    assert "whole videos are held out" in note
     assert split(film(root, *[1] * 8), 0.25)[1] == held
 
 
 @pytest.mark.parametrize(("samples", "training", "held"), [(10, {0, 4, 8, 12, 16}, {32, 36}), (3, {0}, {8})])
 def test_the_end_of_the_only_video_is_held_out_beyond_a_gap(tmp_path, samples, training, held):
     *sides, note = split(root := film(tmp_path / "set", samples), 0.2, "t0_s")
-    assert (sides, "other light" in note) == ([training, held], True)
+    assert (sides, "lighting" in note) == ([training, held], True)
     *sides, note = split(film(root, samples, 1), 0.2, "t0_s")
     assert (sides[1], "warning" in note) == (held, False)
 

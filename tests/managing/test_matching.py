@@ -102,14 +102,16 @@ def test_a_table_corrects_a_table_and_counts_the_rows_without_effect(dataset, ru
     assert column(dataset, "caption") == ["A woman", "A woman", "Small", "seen"]
     assert "3 samples have a new caption" in told
     for note in (
-        "1 row where the caption of vlm stays; to replace it, add --replace",
+        "1 row where the existing caption from vlm was kept; to replace it, add --replace",
         "1 row for nothing",
         "is a copy",
     ):
         assert note in notes
     assert "1 sample has a new caption" in run("captions", dataset, "--table", path, "--replace")[1]
     decide(dataset, "caption", *ids(OTHER), text="Checked")
-    assert "1 row where a reviewer's caption wins" in run("captions", dataset, "--table", path, "--replace")[2]
+    assert (
+        "1 row where a reviewer's caption takes precedence" in run("captions", dataset, "--table", path, "--replace")[2]
+    )
 
 
 @pytest.mark.parametrize(

@@ -102,14 +102,14 @@ def test_what_nobody_has_looked_for_is_not_taken_for_nothing(tmp_path: Path, run
     assert ask(root, "SELECT copy_of, person_group FROM ledger").rows == ((None, None),) * 2
     assert repack(root, tmp_path / "all", 9, where="copy_of IS NULL").samples == 2
     assert "null until duplicates have been detected; run: faceloom copies" in caplog.text
-    with pytest.raises(UserError, match="not known yet; run: faceloom copies"):
+    with pytest.raises(UserError, match=r"not been searched .*; run: faceloom copies"):
         repack(root, tmp_path / "new", 9, hold_out_people=0.5)
     code, told, error = run("copies", root)
-    assert (code, "2 clips: 0 are copies" in told, "2 faces were not compared" in error) == (0, True, True)
+    assert (code, "2 face tracks: 0 are duplicates" in told, "2 faces were not compared" in error) == (0, True, True)
     DatasetRecord.load(root).model_copy(update={"licences": ("another",)}).save(root)
-    with pytest.raises(UserError, match="has changed since duplicates"):
+    with pytest.raises(UserError, match=r"has changed since .*duplicates"):
         repack(root, tmp_path / "new", 9, hold_out_people=0.5)
-    with pytest.raises(UserError, match="has changed since duplicates"):
+    with pytest.raises(UserError, match=r"has changed since .*duplicates"):
         repack(root, tmp_path / "new", 9, where="copy_of IS NULL")
 
 

@@ -159,7 +159,7 @@ def test_a_layer_that_is_not_complete_is_left_out(source: Path, tmp_path: Path) 
     ("where", "message"),
     [
         ("no_such_column > 1", "no_such_column"),
-        ("clip_id = 'x'", "none of the 6 kept clips"),
+        ("clip_id = 'x'", "none of the 6 samples"),
         ("clip_id >", "clip_id >"),
     ],
 )

@@ -55,7 +55,7 @@ def test_people_in_a_chain_of_lookalikes_are_drawn_and_only_their_neighbours_are
     beside = {f"c{(number + step) % 20}" for number in drawn for step in (-1, 1)} - held
     assert (len(held), len(drawn) >= 2) == (8, True)
     assert {role.person for role in chain + strangers(20)} - training - held == beside
-    assert f"left out of both: {len(beside)} samples" in notes
+    assert f"excluded from both sets: {len(beside)} samples" in notes
 
 
 def test_an_odd_view_does_not_take_a_main_person_out_of_training(tmp_path):
@@ -72,7 +72,7 @@ def test_whoever_may_have_been_trained_on_is_not_held_out(tmp_path):
     _, held, notes = split(root, tmp_path / "second")
     assert (held, "1 person was on both sides" in notes) == ({staying}, True)
     take([root], Request(persons=(staying,)))
-    assert "warning: the earlier split leaves nobody on one side" in split(root, tmp_path / "third")[2]
+    assert "warning: the earlier split would leave one side empty" in split(root, tmp_path / "third")[2]
 
 
 def test_a_dataset_that_cannot_be_written_is_split_all_the_same(tmp_path, monkeypatch):
@@ -80,7 +80,7 @@ def test_a_dataset_that_cannot_be_written_is_split_all_the_same(tmp_path, monkey
         raise PermissionError
 
     monkeypatch.setattr("faceloom.shards._side_tables.sides.write_table", refuse)
-    assert "put the next split beside this one" in split(make(tmp_path / "set", *strangers(4)), tmp_path / "out")[2]
+    assert "the same parent folder" in split(make(tmp_path / "set", *strangers(4)), tmp_path / "out")[2]
 
 
 def test_sides_are_stored_and_found_in_a_bucket(tmp_path, s3):

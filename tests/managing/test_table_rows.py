@@ -85,13 +85,13 @@ def read_captions(root, text):
             "months",
             "video,{}\n/old/feb/videos/001.mp4,a\n/old/feb/videos/003.mp4,b",
             "--a",
-            "another folder than 'jan/003",
+            "different folder from 'jan/003",
         ),
-        ("months", "video,{}\nD:\\feb\\raw2\\003.mp4,a\nD:\\jan\\raw2\\001.mp4,b", "b--", "another folder"),
+        ("months", "video,{}\nD:\\feb\\raw2\\003.mp4,a\nD:\\jan\\raw2\\001.mp4,b", "b--", "different folder"),
         ("months", "folder,video,{}\n/old/feb/videos,001.mp4,a\n/old/feb/videos,003.mp4,b", "--a", "has the folder"),
-        ("january", "video,{}\n/old/jan/videos/001.mp4,a\n/old/feb/videos/003.mp4,b", "a--", "another folder"),
+        ("january", "video,{}\n/old/jan/videos/001.mp4,a\n/old/feb/videos/003.mp4,b", "a--", "different folder"),
         ("january", "dataset,video,{}\njan,001.mp4,a\nfeb,001.mp4,b\nfeb,003.mp4,c", "a--", "2 rows for nothing"),
-        ("parts", "video,{}\n/old/feb/part1/a.mp4,a\n/old/feb/part1/b.mp4,b", "-b", "another folder"),
+        ("parts", "video,{}\n/old/feb/part1/a.mp4,a\n/old/feb/part1/b.mp4,b", "-b", "different folder"),
         ("actors", "actor,video,{}\nActor_02,001.mp4,a\nActor_02,002.mp4,b", "--a", "unlike 'set/Actor_01/002.mp4'"),
         ("actors", "folder,video,{}\nactor 1,001.mp4,a\nActor_03,002.mp4,b", "a--", "has the folder 'Actor_03'"),
         ("named", "speaker,video,{}\nbob,a.mp4,a\nbob,b.mp4,b", "-b", "has the speaker 'bob'"),
@@ -99,7 +99,12 @@ def read_captions(root, text):
         ("panel", "person,video,{}\n,panel.mp4,a\nBob,panel.mp4,b", "ab", ""),
         # Nothing shows that these rows mean other videos.
         ("january", "dataset,video,{}\nHDTF,001.mp4,a", "a--", "column 'dataset' was not used for 1 row: line 2"),
-        ("january", "video,{}\n/mnt/old/001.mp4,a", "a--", "line 2 has '/mnt/old', and reaches 'videos/001.mp4'"),
+        (
+            "january",
+            "video,{}\n/mnt/old/001.mp4,a",
+            "a--",
+            "line 2 has '/mnt/old', and was matched to 'videos/001.mp4'",
+        ),
         ("january", "video,{}\n/data/clips/001.mp4,a\nvideos/003.mp4,b", "ab-", ""),
         ("january", "video,{}\n/old/jan/001.mp4,a\n/mnt/disk/003.mp4,b", "ab-", "was not used for 1 row"),
         ("hosts", "speaker,video,{}\nbob,interview.mp4,a\nbob,speech.mp4,b", "ab", "'speaker' was not used for 1 row"),
@@ -120,8 +125,8 @@ def read_captions(root, text):
         ("disks", "video,{}\n/mnt/disk2/set/b.mp4,b\n/mnt/disk2/set/c.mp4,c", "-bc", "was not used for 1 row: line 2"),
         ("disk_each", "video,{}\n/mnt/disk2/videos/a.mp4,a\nb,b", "-b", "remove '/mnt/disk2/videos/' from the paths"),
         ("disk_each", "folder,video,{}\n/mnt/disk2/videos,a,a\n/mnt/disk2/videos,b,b", "-b", "has the folder"),
-        ("home_each", "video,{}\n/home/feb/a.mp4,a\n/home/feb/b.mp4,b", "-b", "another folder"),
-        ("disk_namesakes", "video,{}\n/disk2/001.mp4,a\n/disk2/002.mp4,b", "--a", "another folder"),
+        ("home_each", "video,{}\n/home/feb/a.mp4,a\n/home/feb/b.mp4,b", "-b", "different folder"),
+        ("disk_namesakes", "video,{}\n/disk2/001.mp4,a\n/disk2/002.mp4,b", "--a", "different folder"),
         ("disk_namesakes", "folder,video,{}\ndisk2,001.mp4,a\ndisk2,002.mp4,b", "--a", "has the folder 'disk2'"),
         ("disk_keys", "folder,video,{}\ndisk2,001.mp4,a\ndisk2,002.mp4,b", "--a", "has the folder 'disk2'"),
         # Other doubts do not hide an excluded row.
@@ -129,23 +134,23 @@ def read_captions(root, text):
         # Times.
         ("long", "video,start,end,{}\nlong,0,4,a", "a-", ""),
         ("long", "video,start,end,{}\nlong,0,4.2,a\nlong,4.2,8.6,b", "ab", ""),
-        ("long", "video,start,end,{}\nlong,0,5,a", "a-", "no row reaches 1 sample"),
+        ("long", "video,start,end,{}\nlong,0,5,a", "a-", "1 sample matched no row"),
         ("long", "video,start,end,{}\nlong,,,a\nlong,4,,b", "ab", ""),
         ("long", "video,start,end,{}\nlong,0,8.6,a\nlong,4,8.3,b", "ab", ""),
-        ("long", "video,start,end,{}\nlong,5,6,a\nlong,8.3,8.6,b", "-a", "1 row whose times have no sample"),
+        ("long", "video,start,end,{}\nlong,5,6,a\nlong,8.3,8.6,b", "-a", "1 row whose time range contains no sample"),
         ("long", "video,start,end,{}\nlong,5,6,a\nlong,20,24,b", "-a", "starts at 20 s, but 'long.mp4' ends at 8.6 s"),
         ("long", "video;Start (ms);End (ms);{}\nlong;4000;8500;a", "-a", ""),
         ("long", "video,begin,duration,{}\nlong,0:04,4.5s,a", "-a", ""),
         ("long", "video,start_frame,end_frame,fps,{}\nlong,100,200,25,a", "-a", ""),
         ("long", "video,timestamp,{}\nlong,0:04-0:08,a", "-a", ""),
         ("long", "video,t0_s,t1_s,{}\ntwin.mp4,4,8,a", "-a", ""),
-        ("long", "video,start,end,{}\nlong,61.2,69.8,a", "aa", "where the file was cut from"),
+        ("long", "video,start,end,{}\nlong,61.2,69.8,a", "aa", "the file was cut from"),
         ("long", "video,start_frame,end_frame,{}\nlong,0,100,a", "aa", "the column 'start_frame' was not used"),
         ("long", "video,start,end,{}\nlong,2024-01-02,2024-01-03,a", "aa", "the column 'start' was not used"),
         ("long", "video,duration,{}\nlong,3,a", "aa", ""),
         # Leading zeros.
         ("january", "video,{}\n1,a\n3.0,b\n10001,c", "abc", ""),
-        ("january", "video,{}\n1.mp4,a\n003,b", "-b-", "has other leading zeros than '001.mp4'"),
+        ("january", "video,{}\n1.mp4,a\n003,b", "-b-", "'001.mp4' in its leading zeros"),
         ("actors", "actor,video,{}\nActor_02,1,a", "--a", ""),
     ],
 )
@@ -185,7 +190,7 @@ def write_two_folders(tmp_path, here, there, separator, *, has_namesake=False):
 def test_a_file_that_has_moved_between_disks_machines_or_homes_keeps_its_row(tmp_path, here, there, separator):
     captions, notes = read_captions(*write_two_folders(tmp_path, here, there, separator))
     assert captions == "ab"
-    assert f"line 3 has {there!r}, and reaches" in notes
+    assert f"line 3 has {there!r}, and was matched to" in notes
 
 
 @pytest.mark.parametrize("separator", ["/", ","])
@@ -225,8 +230,8 @@ def test_a_column_of_splits_called_dataset_is_not_dropped(make):
     ("ledger", "text", "message"),
     [
         ("long", "video,start,end,{}\nlong,0,4,a\nlong,0,4,b", "line 2; remove one of them"),
-        ("long", "video,start_frame,{}\nlong,0,a\nlong,99,b", "'start_frame' is not used to tell them apart"),
-        ("january", "dataset,video,{}\nx,001.mp4,a\ny,001.mp4,b", "'dataset' is not used to tell them apart"),
+        ("long", "video,start_frame,{}\nlong,0,a\nlong,99,b", "'start_frame' is not used to distinguish rows"),
+        ("january", "dataset,video,{}\nx,001.mp4,a\ny,001.mp4,b", "'dataset' is not used to distinguish rows"),
         ("long", "video,start,end,{}\nlong,0,4,a\nlong,5,4,b", "line 3, column end: '4' is before"),
         ("long", "video,start,end,{}\nlong,0,4,a\nlong,4,late,b", "line 3, column end: 'late' is not a number"),
     ],
@@ -286,5 +291,5 @@ def test_an_id_reaches_the_samples_that_have_replaced_it_in_a_cut(tmp_path, head
 
 def test_a_test_list_whose_times_are_frames_is_refused(make):
     root = make("long")
-    with pytest.raises(UserError, match=r"line 2.* starts at 25 s, but 'long\.mp4' ends at 8\.6 s; give the times in"):
+    with pytest.raises(UserError, match=r"line 2.* starts at 25 s, but 'long\.mp4' ends at 8\.6 s; write the times in"):
         join_table(root, table(root, "video,start,end,split\nlong,25,200,test"), columns=["split"])

@@ -59,12 +59,12 @@ def test_clicks_and_keys_select_several_and_one_undo_takes_them_back(tab, server
     tab.page.click("#card-3", modifiers=["Control"])
     tab.page.click("#card-7", modifiers=["Shift"])
     tab.press("Shift+ArrowLeft", "ArrowLeft", "t")
-    assert tab.text("#many h2") == "4 clips selected"
+    assert tab.text("#many h2") == "4 samples selected"
     tab.press("p", "d")  # a key that is about one clip does nothing now
     wanted = {clips[at] for at in (1, 3, 4, 6)}
-    assert (set(read(root)), tab.text("#said")) == (wanted, "Dropped 4 clips")
+    assert (set(read(root)), tab.text("#said")) == (wanted, "Dropped 4 samples")
     tab.press("u")
-    assert (read(root), tab.text("#said")) == ({}, "Undone: dropped 4 clips")
+    assert (read(root), tab.text("#said")) == ({}, "Undone: dropped 4 samples")
     tab.press("Shift+U", "Home", "Shift+ArrowRight", "k")
     assert set(read(root)) == wanted - {clips[1]}
     for left in (wanted, set()):
@@ -115,7 +115,7 @@ def test_plain_text_is_counted_and_then_replaced(tab, server, root):
     assert tab.text("#replaced").endswith("A boy (a.*) and a Man")
     server.decide("caption", "clip", list(before)[1], text="another man")
     tab.click("#replace-all")
-    assert "changed elsewhere since they were counted" in tab.text("#said.wrong")
+    assert "changed elsewhere after the preview" in tab.text("#said.wrong")
 
 
 def test_a_batch_counts_once_and_needs_its_listing(tab, server, root):
@@ -130,7 +130,7 @@ def test_a_batch_counts_once_and_needs_its_listing(tab, server, root):
 
 
 def test_tabs_have_no_numbers_and_a_few_plain_columns_come_first(tab):
-    assert tab.page.inner_text("nav").split() == ["Clips", "People", "Rejected"]
+    assert tab.page.inner_text("nav").split() == ["Samples", "People", "Rejected"]
     tab.page.select_option("[name=sort]", label="face height (px)")
     offered = tab.page.locator("[name=column] option").all_text_contents()
     assert len(offered) < 12
@@ -149,4 +149,4 @@ def test_the_address_of_an_audit_chart_lists_the_clips_nearest_to_its_limit(tab,
     assert server.cards(1, sort="near:roll")[0]["values"] == [["near:roll", nearest]]
     tab.page.evaluate("location.hash = '#sort=near:roll'")
     tab.settle()
-    tab.wait_for("filters.elements.sort.selectedOptions[0].text === 'nearest to the limit of roll'")
+    tab.wait_for("filters.elements.sort.selectedOptions[0].text === 'nearest to the threshold of roll'")

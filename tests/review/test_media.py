@@ -243,7 +243,7 @@ def test_a_link_that_leads_out_of_the_export_is_not_followed(tmp_path, source, m
     link = file if linked == "file" else file.parent
     link.symlink_to(link.rename(tmp_path / "elsewhere"))
     for kind in ("video", "still"):
-        assert "a link that leads out of the export" in make(kind, item)
+        assert "a link that points outside the export" in make(kind, item)
 
 
 def test_only_the_ledger_leads_to_files_and_damage_is_named(tmp_path, source, make):
@@ -256,7 +256,7 @@ def test_only_the_ledger_leads_to_files_and_damage_is_named(tmp_path, source, ma
         MediaItem(1, item.clip_id),
         MediaItem(0, str(source), 0.0, 1.0),
     ):
-        assert "does not have this clip" in make("video", unknown)
+        assert "not in the dataset" in make("video", unknown)
     file.write_bytes(file.read_bytes()[:100])
     assert "cut short" in make("video", item)
     file.unlink()
@@ -361,7 +361,7 @@ def test_a_source_that_cannot_be_shown_says_why_and_a_sample_stands_in_for_a_por
     source.write_bytes(source.read_bytes()[:2000])
     assert "truncated" in make("still", lane)
     source.unlink()
-    assert make("video", lane) == make("portrait", other) == f"its source {source} no longer exists"
+    assert make("video", lane) == make("portrait", other) == f"the source video {source} no longer exists"
     assert np.abs(picture(make("portrait", lane)) - GREEN).max() < 4
 
 

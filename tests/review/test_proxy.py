@@ -50,7 +50,7 @@ def test_the_page_works_at_the_named_origin_and_at_no_other(server, browser, tmp
         # Another name of the same proxy. If that hides it, the page loads, but gets no cards and says why.
         answer = other.goto(server.url.replace("review.", "other."))
         assert answer.status == (200 if host == "$proxy_host" else 403)
-        other.wait_for_selector(r"text=/at 'https:..other.localhost|at 'other.localhost/")
+        other.wait_for_selector(r"text=/not from 'https:..other.localhost|the host 'other.localhost/")
         assert not other.query_selector(".card")
 
         # A page of that origin knows the token, and tries to undo the drop.
@@ -82,12 +82,12 @@ def test_without_the_option_the_page_says_why_it_is_refused(dataset, browser, tm
             nginx(tmp_path, port, f"location / {{ proxy_pass http://{address.netloc}; }}"),
             opened(browser, outer, ignore_https_errors=True) as tab,
         ):
-            assert "answers only its own page" in tab.text("#said")
+            assert "only from its own page" in tab.text("#said")
             assert "--origin" in tab.text("#said")
 
 
 def test_it_listens_elsewhere_only_for_a_proxy(dataset, run):
-    assert "name its address with --origin" in run("review", dataset, "--host", "127.0.0.2")[2]
+    assert "URL with --origin" in run("review", dataset, "--host", "127.0.0.2")[2]
     with served(dataset, "--host", "127.0.0.2", "--origin", "https://review.localhost") as server:
         inner = inner_address(server, "127.0.0.2")
         assert server.request("GET", inner + urlsplit(server.url).path).ok
@@ -99,4 +99,4 @@ def test_an_origin_is_one_address_as_browsers_spell_it(dataset, run):
         "https://hub.example", "/user/a@b"
     )
     for wrong in ("*", "", "hub.example", "https://*.example", "https://a:b@hub.example", "https://hub.example/?a=b"):
-        assert "--origin needs one address" in run("review", dataset, "--origin", wrong)[2]
+        assert "--origin must be a single URL" in run("review", dataset, "--origin", wrong)[2]

@@ -41,7 +41,7 @@ def test_more_like_this_is_grouped_by_source_and_can_be_dropped_down_to_a_place(
         groups = [[clip for clip in best if sources[clip] == own] for own in dict.fromkeys(map(sources.get, best))]
         tab.press("m")
         assert list(tab.shown())[:12] == [clip for group in groups for clip in group][:12]
-        assert tab.text("#card-0 .source").startswith(f"source with {len(groups[0])} clip")
+        assert tab.text("#card-0 .source").startswith(f"video with {len(groups[0])} sample")
         tab.press("n", "n", "ArrowLeft", "l", "d")
         assert sources.keys() - talks.search(like=best[0], limit=None)["clip_id"].to_pylist() == {
             *groups[0],
@@ -86,8 +86,8 @@ def test_conditions_combine_and_each_shows_its_count(browser, server, talks):
         tab.wait_for("active.textContent.includes('turn')")
         assert tab.page.locator("#active > *").all_text_contents() == [
             f"score ≥ 5 ({len(high)}) ×",
-            f"turn to the side (°) ≤ 15 ({len(frontal)}) ×",
-            f"{len(high & frontal)} of {len(every)} clips",
+            f"head yaw (°) ≤ 15 ({len(frontal)}) ×",
+            f"{len(high & frontal)} of {len(every)} samples",
         ]
         assert set() < tab.shown().keys() <= high & frontal < frontal
         tab.click("#active button")

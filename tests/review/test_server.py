@@ -108,7 +108,7 @@ def test_clips_are_filtered_and_sorted_by_any_column(server, samples):
 
 @pytest.mark.parametrize(
     ("query", "said"),
-    [({"sort": 'score" FROM ledger --'}, "has no column"), ({"column": "score", "value": "0,5"}, "write it like 0.5")],
+    [({"sort": 'score" FROM ledger --'}, "has no column"), ({"column": "score", "value": "0,5"}, "such as 0.5")],
 )
 def test_a_wrong_filter_is_explained(server, query, said):
     response = server.request("POST", "cards", json={"listing": "a", "query": query, "start": 0, "count": 1})
@@ -196,7 +196,7 @@ def test_a_read_only_folder_can_be_looked_at(dataset, samples):
     dataset.chmod(0o555)
     try:
         with served(dataset, before=before) as server:
-            assert "is read-only, so you can look, but not decide" in server.printed
+            assert "is read-only, so you can browse" in server.printed
             assert "is read-only" in server.get("summary")["notice"]
             assert "is read-only" in server.decide("drop", "clip", server.cards(1)[0]["id"], 422)["message"]
     finally:

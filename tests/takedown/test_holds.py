@@ -109,7 +109,7 @@ def test_in_a_bucket_it_covers_the_build_and_names_old_versions(root, tmp_path, 
         take([location(url)])
     code, told, _ = run("takedown", url, "--person", "anna")
     assert code == 0
-    assert all(text in told for text in (f"old versions under {url}", f"{url}/next", "contact sheets"))
+    assert all(text in told for text in (f"old object versions under {url}", f"{url}/next", "contact sheets"))
     after = s3.get_folder("built", tmp_path / "after")
     assert pq.read_table(after / "manifest.parquet")["person_id"].to_pylist() == ["bob"]
     assert not (after / "audit.html").exists()

@@ -212,7 +212,7 @@ def test_tracks_without_an_embedding_are_named_and_damage_stops_nothing(tmp_path
     table_path(root, "embeddings", 4).write_bytes(b"PAR1")
     code, told, _ = run("takedown", root, "--person", "anna")
     assert (code, embedded(root) & HERS) == (0, set())
-    assert "not searched for in 2 tracks without an embedding, in carl.mp4, " in told
+    assert "not searched for in 2 tracks without a face embedding, in carl.mp4, " in told
     assert f"or faceloom people {root}" in run("takedown", root, "--person", "pxxxxxx")[2].replace("\n", "")
 
 

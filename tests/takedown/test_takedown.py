@@ -141,7 +141,7 @@ def test_nothing_changes_for_whom_nothing_is_found(one: Path, tmp_path: Path) ->
     take([one, other])
     assert before.items() <= files(other).items()
     assert kept_out(other).has({"dataset": "set", "source_key": "z", "person_id": "anna"})
-    with pytest.raises(UserError, match=r"has the person 'ana'; see what there is: faceloom audit sql"):
+    with pytest.raises(UserError, match=r"cannot find the person 'ana' in .*: faceloom audit sql"):
         find([one, other], Request(persons=("ana",)))
 
 
@@ -167,8 +167,8 @@ def test_a_file_with_the_same_bytes_is_the_same_source(tmp_path: Path) -> None:
     for name in ("a.mp4", "copy.mp4"):
         (found,) = find([root], Request(sources=(name,))).found
         assert [str(source) for source in found.sources] == [
-            "set/a.mp4 (source): 1 clip, 1 sample",
-            "set/copy.mp4 (source): 1 clip, 0 samples",
+            "set/a.mp4 (source): 1 manifest entry, 1 sample",
+            "set/copy.mp4 (source): 1 manifest entry, 0 samples",
         ]
 
 
@@ -181,7 +181,7 @@ def test_a_person_is_found_by_a_face_and_a_copy_by_its_footage(tmp_path: Path) -
     footage = clip(random, person=person(1, 0, 0, 0))
     first = dataset(tmp_path / "first", {0: footage, 2: clip(random, person=person(0, 1, 0, 0))})
     second = dataset(tmp_path / "second", {10: copy(random, footage, 1), 12: clip(random, person=person(0, 1, 0.3, 0))})
-    with pytest.raises(UserError, match="not known yet; run: faceloom copies"):
+    with pytest.raises(UserError, match=r"not been searched .*; run: faceloom copies"):
         find([first, second], Request(same_person=("2.mp4",)))
     relate([first, second])
 
@@ -201,7 +201,7 @@ def test_a_person_is_found_by_a_face_and_a_copy_by_its_footage(tmp_path: Path) -
 
 def test_what_was_taken_down_from_one_dataset_can_be_taken_down_from_others(one: Path, tmp_path: Path) -> None:
     backup = Path(shutil.copytree(one, tmp_path / "backup"))
-    with pytest.raises(UserError, match="nothing was ever taken down"):
+    with pytest.raises(UserError, match="no earlier takedowns"):
         find([one, backup], Request())
     take([one])
     take([one, backup], Request())
@@ -335,8 +335,8 @@ def test_the_command_shows_first_and_changes_nothing_with_plan(one: Path, run: R
     before = files(one)
     code, told, _ = run("takedown", one, "--person", "anna", "--plan")
     assert (code, files(one)) == (0, before)
-    assert "2 clips, 1 sample in 1 shard" in told
-    assert "set/a.mp4 (person): 1 clip, 1 sample" in told
+    assert "2 manifest entries, 1 sample in 1 shard" in told
+    assert "set/a.mp4 (person): 1 manifest entry, 1 sample" in told
     code, told, _ = run("takedown", one, "--person", "anna", "--json")
     (found,) = json.loads(told)
     assert found["samples"] == 1

@@ -1,4 +1,4 @@
-// The view of the clips.
+// The view of the samples. Routes, decisions and addresses call a sample a "clip".
 
 const nameOf = (person) => person.name ?? person.id;
 const shownValue = (value) => (typeof value === "number" ? formatted(value) : String(value ?? "–"));
@@ -20,27 +20,28 @@ function personActions(person, who) {
 
 function personFilter(person) {
   const onclick = () => filters.open({ ...filters.query, person: nameOf(person) }, grid.current.id).then(() => grid.box.focus());
-  return [nameOf(person), " ", h("button", { type: "button", id: "show-person", onclick }, "Show only them")];
+  return [nameOf(person), " ", h("button", { type: "button", id: "show-person", onclick }, "Show only this person")];
 }
 
-const inExport = (card) => (card.behind ? "as before, until you update it" : card.prompt === card.caption ? null : card.prompt);
+const inExport = (card) => (card.behind ? "unchanged until you update the export" : card.prompt === card.caption ? null : card.prompt);
 
 const clipsView = {
-  noun: "clip",
+  noun: "sample",
   cardWidth: 196,
   pictureShape: 0.72,
   textHeight: 99,
-  nothing: "No clip meets these filters.",
-  statuses: { "": "for training, or dropped", new: "not reviewed", kept: "kept", dropped: "dropped", doubtful: "doubtful after a takedown", exported: "in the export", "not exported": "not in the export", "left out": "left out", all: "all" },
-  keys: [["K", "keep or restore the clip, and go on"], ["D", "drop the clip, and go on"], ["S", "drop or restore the shot"],
-    ["P", "drop or restore the person"], ["X", "this face is somebody else"], ["E", "edit the caption; Enter saves, Shift+Enter breaks the line"],
-    ["O", "keep only this person: drop everybody else"], ...KEYS_OF_MANY, ["C, B", "move or crop the clip; take that back"], ["I", "show all columns"],
-    ["F, M", "search the pictures by words; show more like this clip"], ["N", "in a search, go to the next source"], ["L", "select all from the top down to here"]],
+  nothing: "No sample matches these filters.",
+  statuses: { "": "for training or dropped", new: "not reviewed", kept: "kept", dropped: "dropped", doubtful: "doubtful after a takedown", exported: "in the export", "not exported": "not in the export", "left out": "excluded", all: "all" },
+  keys: [["K", "keep or restore the sample, then select the next"], ["D", "drop the sample, then select the next"], ["S", "drop or restore the whole shot"],
+    ["P", "drop or restore the person"], ["X", "split this face off as a different person"], ["E", "edit the caption; Enter saves, Shift+Enter starts a new line"],
+    ["O", "keep only this person, and drop everybody else"], ...KEYS_OF_MANY, ["C, B", "change the time or crop of the sample; undo that change"], ["I", "show all columns"],
+    ["F, M", "search the samples by description; show similar samples"], ["N", "in a search, go to the next video"], ["L", "select all samples from the first to this one"]],
 
   picture: (card) => server.address("clip", card.id, "still"),
   video: (card) => server.address("clip", card.id, "video"),
 
   state(card) {
+    if (card.status === "left out") return "excluded";
     if (card.status !== "dropped") return card.status === "new" ? null : card.status;
     if (card.withheld) return "doubtful";
     const wider = card.dropped_with.filter((scope) => scope !== "clip");
@@ -48,12 +49,12 @@ const clipsView = {
   },
 
   lines(card) {
-    const measured = card.values.map(([name, value]) => `${filters.labelOf(name)} ${shownValue(value)}`).join(", ") || (card.doubt && `nearly: ${card.doubt[0]}`);
+    const measured = card.values.map(([name, value]) => `${filters.labelOf(name)} ${shownValue(value)}`).join(", ") || (card.doubt && `nearly failed: ${card.doubt[0]}`);
     return [
       this.state(card) && badge(this.state(card), { dropped: "drop", kept: "keep" }[card.status]),
       card.difference && h("span", { class: "difference", title: card.difference[1] }, card.difference[0]),
       cutBadge(card),
-      card.group?.before === 0 && h("span", { class: "source" }, `source with ${whole.format(card.group.size)} ${noun(card.group.size, "clip")}`),
+      card.group?.before === 0 && h("span", { class: "source" }, `video with ${whole.format(card.group.size)} ${noun(card.group.size, "sample")}`),
       measured && line(measured, "doubt"),
       line(card.caption, measured && card.words ? "" : "two"),
       card.words && line(`“${card.words}”`, "soft"),
@@ -74,7 +75,7 @@ const clipsView = {
       ...(person ? [...personActions(person, { lane: person.lane }), { key: "x", name: "split", label: "Somebody else", run: split }] : []),
       { key: "m", name: "more", label: "More like this", run: () => filters.change({ like: target, search: "" }) },
       { key: "l", name: "select-down", label: "Select down to here", run: () => many.span(0, grid.selected) },
-      ...(card.group ? [{ key: "n", name: "next-source", label: "Next source", run: () => grid.select(grid.selected - card.group.before + card.group.size) }] : []),
+      ...(card.group ? [{ key: "n", name: "next-source", label: "Next video", run: () => grid.select(grid.selected - card.group.before + card.group.size) }] : []),
     ];
   },
 
@@ -98,11 +99,11 @@ const clipsView = {
       ["Status", [this.state(card), card.withheld ?? card.left_out].filter(Boolean).join(": ") || null],
       ["Export", card.difference?.join(": ") ?? null],
       cutFact(card),
-      ["Near a limit", card.doubt && `${card.doubt[0]} (${card.doubt[1]})`],
-      ["Words", card.words],
-      ["In the export", inExport(card)],
+      ["Nearly failed", card.doubt && `${card.doubt[0]} (${card.doubt[1]})`],
+      ["Transcript", card.words],
+      ["Export prompt", inExport(card)],
       ["Person", card.person && personFilter(card.person)],
-      ["Source", whereText(card)],
+      ["Video", whereText(card)],
       ["Id", card.id],
     ]));
     this.showColumns();

@@ -2,19 +2,19 @@
 
 const ZOOM = 1.04;
 const INTO_S = 0.002; // a seek to the very start of a frame may show the frame before
-const CUT_BADGES = { made: "your cut", waiting: "your cut: after update", undone: "cut undone: after update", refused: "cut refused" };
+const CUT_BADGES = { made: "your cut", waiting: "your cut: pending", undone: "cut undone: pending", refused: "cut refused" };
 
 const cutBadge = ({ cut }) => cut && badge(CUT_BADGES[cut.state], `own ${cut.state}`);
 
 function cutFact({ cut }) {
   const when = server.summary.export ? "when you update the export" : "by the next build";
-  const words = cut && { made: "made, whatever the rules say", waiting: `${cut.note}; made ${when}`, undone: `taken back ${when}`, refused: `refused: ${cut.note}` };
+  const words = cut && { made: "applied, regardless of the filters", waiting: `${cut.note}; will be applied ${when}`, undone: `will be undone ${when}`, refused: `refused: ${cut.note}` };
   return ["Your cut", words?.[cut.state]];
 }
 
 function cutActions(of, card, label) {
   const edit = { key: "c", name: "cut", label, run: () => cutter.open(of, card) };
-  const back = { key: "b", name: "uncut", label: "Take cut back", run: () => server.decide({ action: "undo", target: card.cut.id }) };
+  const back = { key: "b", name: "uncut", label: "Undo cut", run: () => server.decide({ action: "undo", target: card.cut.id }) };
   return card.cut && card.cut.state !== "undone" ? [edit, back] : [edit];
 }
 
@@ -46,7 +46,7 @@ const cutter = {
     const query = new URLSearchParams({ edition: subject.edition, ...(at !== undefined && { at }) });
     const scene = await ask(`${path}/scene?${query}`).catch((error) => error);
     if (subject !== this.subject) return;
-    if (scene instanceof Error) return this.enter("refused", `No clip can be cut: ${scene.message}`);
+    if (scene instanceof Error) return this.enter("refused", `No sample can be cut: ${scene.message}`);
     this.video.onloadeddata = () => this.show(scene, at);
     this.video.onerror = async () => {
       const why = await whyUnplayable(this.video.src);

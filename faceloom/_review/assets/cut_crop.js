@@ -61,7 +61,7 @@ const cutCrop = {
     sizes.forEach((size, at) => byId("cut-sizes").children[at].setAttribute("aria-pressed", Boolean(cut.crop) && size === cut.size));
     byId("cut-auto").setAttribute("aria-pressed", !cut.crop);
     const [[x, y, wide, tall], enlarged] = [crop.map(Math.round), cut.size[0] / crop[2]];
-    byId("cut-crop").textContent = cut.crop ? `${wide}×${tall} px at ${x}, ${y}` : "chosen at the update";
+    byId("cut-crop").textContent = cut.crop ? `${wide}×${tall} px at ${x}, ${y}` : "chosen automatically";
     byId("cut-enlarged").textContent = cut.crop && enlarged >= 1.05 ? `enlarged ${enlarged.toFixed(1)} times` : "";
     byId("cut-enlarged").className = enlarged > 1.5 ? "doubt" : "soft";
   },

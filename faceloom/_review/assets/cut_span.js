@@ -62,7 +62,7 @@ const cutSpan = {
     for (let time = Math.ceil(low / every) * every; time < high - every / 2; time += every) ticks.push(time);
     byId("marks").replaceChildren(
       ...ticks.map((time) => this.lay(h("span", { class: "second" }, clock(time, 0)), time)),
-      ...[[low, room[0]], [room[1], high]].map((span) => this.lay(h("span", { class: "beyond", title: "A clip cannot reach here" }), ...span)),
+      ...[[low, room[0]], [room[1], high]].map((span) => this.lay(h("span", { class: "beyond", title: "The sample cannot extend into this part" }), ...span)),
       ...others.map((span) => this.lay(h("span", { class: "other" }), ...span)),
     );
     byId("cut-earlier").hidden = room[0] > low - 0.1;
@@ -74,7 +74,7 @@ const cutSpan = {
     byId("marks").querySelectorAll(".other").forEach((mark, at) => {
       const [start, end] = cutter.scene.others[at];
       const isLost = mark.classList.toggle("lost", Math.min(end, this.end(cut)) - Math.max(start, cut.start) > TOUCHING_S);
-      mark.textContent = isLost ? "this clip will be removed" : "another clip";
+      mark.textContent = isLost ? "this sample will be removed" : "another sample";
     });
     byId("cut-time").textContent = `${clock(cut.start, 2)} to ${clock(this.end(cut), 2)}`;
     byId("cut-length").textContent = `${cut.frames} frames, ${this.seconds(cut.frames).toFixed(2)} s`;

@@ -60,7 +60,7 @@ const filters = {
     if (searches) say("searching… The first search takes longer.");
     try {
       await grid.show(VIEWS[query.view], query, id);
-      if (searches) say("L selects all from the top down to the chosen clip, and D then drops them.");
+      if (searches) say("Press L to select all samples from the first to the current one, then D to drop them.");
     } catch (error) {
       // The clips that are still shown must not pass for the best matches.
       if (searches && query === this.query && grid.listing?.query.search + grid.listing?.query.like !== searches) await this.change({ search: "", like: "" });
@@ -77,9 +77,9 @@ const filters = {
   // Each filter of the clips that is set: its name among the counts, its text, and the change that removes it.
   active() {
     const { query, query: { conditions, column, comparison, value } } = this;
-    const worded = ([name, sign, text]) => `${this.labelOf(name)} ${{ ">=": "≥", "<=": "≤", "!=": "≠" }[sign] ?? sign} ${text}`;
+    const worded = ([name, sign, text]) => `${this.labelOf(name)} ${{ ">=": "≥", "<=": "≤", "!=": "≠", has: "contains" }[sign] ?? sign} ${text}`;
     return query.view !== "clips" ? [] : [
-      ...["like", "person", "source", "text"].filter((name) => query[name]).map((name) => [name, `${name} ${query[name]}`, { [name]: "" }]),
+      ...["like", "person", "source", "text"].filter((name) => query[name]).map((name) => [name, `${name === "source" ? "video" : name} ${query[name]}`, { [name]: "" }]),
       ...conditions.map((each, at) => [at, worded(each), { conditions: conditions.filter((other) => other !== each) }]),
       ...(column && value ? [[conditions.length, worded([column, comparison, value]), { column: "", value: "" }]] : []),
     ];
@@ -88,9 +88,9 @@ const filters = {
   showActive(counts) {
     this.counts = counts;
     const chips = this.active().map(([name, text, without]) => h("button",
-      { type: "button", title: "The number is for this filter alone. Click to remove it.", onclick: () => this.change(without) },
+      { type: "button", title: "The number counts the samples that match this filter alone. Click to remove the filter.", onclick: () => this.change(without) },
       text, counts && name in counts ? ` (${whole.format(counts[name])})` : "", " ×"));
-    refill(byId("active"), ...chips, counts && h("b", {}, `${whole.format(grid.listing.total)} of ${whole.format(counts.status)} ${noun(counts.status, "clip")}`));
+    refill(byId("active"), ...chips, counts && h("b", {}, `${whole.format(grid.listing.total)} of ${whole.format(counts.status)} ${noun(counts.status, "sample")}`));
   },
 
   keepCondition() {
@@ -116,8 +116,8 @@ const filters = {
     elements.status.replaceChildren(...Object.entries(VIEWS[query.view].statuses).map(([value, text]) => option(value, text)));
     elements.rule.replaceChildren(option("", "any"), ...this.reasons.map(({ rule, label, count }) => option(rule, `${label} (${whole.format(count)})`)));
     elements.column.replaceChildren(option("", "any"), ...this.columnOptions(query.column));
-    elements.sort.replaceChildren(option("doubt", "nearest to a limit"), option("time", "source and time"),
-      ...(query.sort.startsWith("near:") ? [option(query.sort, `nearest to the limit of ${query.sort.slice(5)}`)] : []), ...this.columnOptions(query.sort));
+    elements.sort.replaceChildren(option("doubt", "nearest to a threshold"), option("time", "video and time"),
+      ...(query.sort.startsWith("near:") ? [option(query.sort, `nearest to the threshold of ${query.sort.slice(5)}`)] : []), ...this.columnOptions(query.sort));
     elements.sort.disabled = Boolean(query.search || query.like);
     elements.by_source.parentElement.hidden = !elements.sort.disabled;
     if (elements.sort.disabled) elements.sort.replaceChildren(option(query.sort, "best match"));
@@ -144,7 +144,7 @@ const filters = {
     if (field.matches("select") && field.value === MORE) {
       this.listsAll = true;
       this.draw();
-      return say("the lists now have all columns");
+      return say("the menus now list all columns");
     }
     this.query = { ...this.query, [field.name]: field.type === "checkbox" ? field.checked : field.value };
     this.form.setAttribute("aria-busy", true);

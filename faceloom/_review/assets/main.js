@@ -2,20 +2,20 @@
 
 const POLL_MS = 2000;
 const COMMON_KEYS = [
-  ["← → ↑ ↓", "select; also Home, End, Page Up and Page Down"], ["Space", "play or pause"], ["R", "play from the start"], ["A", "audio on or off"],
-  ["U, Ctrl+Z", "undo; with Shift, redo"], ["1 2 3 4", "clips, people, rejected stretches, stills"], ["/", "go to the filters; Enter or Esc comes back"],
-  [", .", "step back or forward in the video"], ["V", "lay landmarks, control drawing or flow mask over the clip"], ["W", "update the export"],
+  ["← → ↑ ↓", "move the selection; also Home, End, Page Up and Page Down"], ["Space", "play or pause"], ["R", "play from the start"], ["A", "audio on or off"],
+  ["U, Ctrl+Z", "undo; with Shift, redo"], ["1 2 3 4", "switch to samples, people, rejected footage or stills"], ["/", "go to the filters; Enter or Esc returns to the grid"],
+  [", .", "step back or forward in the video"], ["V", "overlay the landmarks, control drawing or flow mask"], ["W", "update the export"],
 ];
 
 function countsText({ new: unseen = 0, kept = 0, dropped = 0, "left out": leftOut = 0 }, differences = {}) {
   const used = `for training${unseen ? ` (${whole.format(unseen)} not reviewed)` : ""}`;
-  const others = Object.entries({ "left out": leftOut, ...differences }).filter(([, count]) => count);
+  const others = Object.entries({ excluded: leftOut, ...differences }).filter(([, count]) => count);
   return [[used, kept + unseen], ["dropped", dropped], ...others].map(([what, count]) => `${whole.format(count)} ${what}`).join(" · ");
 }
 
 function showCounts() {
   const { stills, counts, differences } = server.summary;
-  const text = stills && grid.view === stillsView ? `Stills: ${countsText(stills)}` : `${stills ? "Clips: " : ""}${countsText(counts, differences)}`;
+  const text = stills && grid.view === stillsView ? `Stills: ${countsText(stills)}` : `${stills ? "Samples: " : ""}${countsText(counts, differences)}`;
   byId("counts").textContent = text;
 }
 
@@ -160,7 +160,7 @@ async function start() {
   server.learn(await ask("summary"));
   await filters.fromAddress();
   grid.box.focus();
-  if (!byId("said").textContent) say(`${grid.view === stillsView ? "" : "Space plays, "}K keeps, D drops, E edits the caption. ? lists all keys.`);
+  if (!byId("said").textContent) say(`Press ${grid.view === stillsView ? "" : "Space to play, "}K to keep, D to drop, E to edit the caption, or ? to list all keys.`);
   document.documentElement.dataset.ready = "";
   filters.suggest();
   for (;;) {

@@ -67,5 +67,5 @@ const many = {
   },
 };
 
-const KEYS_OF_MANY = [["T, Ctrl+click", "select several; with Shift, arrows and clicks select a range"],
-  ["Ctrl+A, Esc", "select all that the filters show, or none"], ["H", "find and replace in captions"]];
+const KEYS_OF_MANY = [["T, Ctrl+click", "select several; hold Shift with an arrow key or a click to select a range"],
+  ["Ctrl+A, Esc", "select everything that matches the filters; clear the selection"], ["H", "find and replace in captions"]];

@@ -6,11 +6,11 @@ const peopleView = {
   cardWidth: 140,
   pictureShape: 1,
   textHeight: 65,
-  nothing: "Nobody meets these filters.",
-  statuses: { "": "with clips or stills", doubtful: "may have a second id", dropped: "dropped", all: "all" },
-  keys: [["N", "name the person"], ["M", "merge: press it on one person, then on the other"], ["F", "go to the faces; Space chooses one"],
-    ["X", "split the chosen faces off"], ["P", "drop or restore the person"], ["O", "keep only this person: drop everybody else"],
-    ["C, S", "show the person's clips or stills"]],
+  nothing: "Nobody matches these filters.",
+  statuses: { "": "with samples or stills", doubtful: "may have a second id", dropped: "dropped", all: "all" },
+  keys: [["N", "name the person"], ["M", "merge two people: press it on one, then on the other"], ["F", "go to the faces; Space selects one"],
+    ["X", "split the selected faces off as a new person"], ["P", "drop or restore the person"], ["O", "keep only this person, and drop everybody else"],
+    ["C, S", "show the person's samples or stills"]],
   merging: null,
   chosen: new Set(),
 
@@ -18,7 +18,7 @@ const peopleView = {
   video: () => null,
 
   lines(card) {
-    const counts = [[card.clips, noun(card.clips, "clip")], [card.stills, noun(card.stills, "still")], [card.unused, "unused"]];
+    const counts = [[card.clips, noun(card.clips, "sample")], [card.stills, noun(card.stills, "still")], [card.unused, "unused"]];
     const has = counts.filter(([count]) => count).map(([count, what]) => `${whole.format(count)} ${what}`).join(", ");
     return [
       card.id === this.merging?.id ? badge("to merge") : card.dropped && badge("dropped", "drop"),
@@ -30,12 +30,12 @@ const peopleView = {
 
   actions(card) {
     const other = this.merging;
-    const merging = !other ? "Merge with…" : other.id === card.id ? "Do not merge" : `Merge with ${nameOf(other)}`;
+    const merging = !other ? "Merge with…" : other.id === card.id ? "Cancel merge" : `Merge with ${nameOf(other)}`;
     return [
-      { key: "c", name: "show-clips", label: "Show clips", run: () => filters.open({ view: "clips", person: nameOf(card) }) },
+      { key: "c", name: "show-clips", label: "Show samples", run: () => filters.open({ view: "clips", person: nameOf(card) }) },
       ...(server.summary.stills ? [{ key: "s", name: "show-stills", label: "Show stills", run: () => filters.open({ view: "stills", person: nameOf(card) }) }] : []),
       { key: "m", name: "merge", label: merging, run: () => this.merge(card) },
-      { key: "x", name: "split", label: "Split off chosen faces", run: () => this.split(card) },
+      { key: "x", name: "split", label: "Split off selected faces", run: () => this.split(card) },
       ...personActions(card, { target: card.id }),
     ];
   },
@@ -48,14 +48,14 @@ const peopleView = {
   merge(card) {
     const other = this.merging;
     this.merging = other ? null : card;
-    if (!other) say(`now select who is also ${nameOf(card)}, and merge again`);
+    if (!other) say(`now select the person to merge with ${nameOf(card)}, and press M again`);
     else if (other.id === card.id) say("nobody was merged");
     else server.decide({ action: "merge", of: "person", target: other.id, other: card.id });
     grid.outdate();
   },
 
   split(card) {
-    if (!this.chosen.size) return say("first choose the faces that show somebody else");
+    if (!this.chosen.size) return say("first select the faces that show somebody else");
     server.decide({ action: "split", of: "person", target: card.id, lanes: [...this.chosen] });
     this.chosen.clear();
     grid.box.focus();
@@ -91,7 +91,7 @@ const peopleView = {
       refill(this.below,
         similar.length && line("May be the same person", "soft"),
         similar.length && h("div", { class: "faces", id: "similar" }, similar),
-        line(`Seen in ${whole.format(found.total)} ${noun(found.total, "shot")}, the least sure first. Choose any that show somebody else.`, "soft"),
+        line(`Seen in ${whole.format(found.total)} ${noun(found.total, "shot")}, with the least certain matches first. Select any that show somebody else.`, "soft"),
         h("div", { class: "faces", id: "faces", onkeydown: (event) => this.moveAmongFaces(event) }));
     }
     const faces = this.below.querySelector("#faces"); // another view may be shown by now

@@ -4,9 +4,9 @@ const rejectedView = {
   cardWidth: 220,
   pictureShape: 0.5625,
   textHeight: 82,
-  nothing: "No rejected stretch meets these filters.",
+  nothing: "No rejected footage matches these filters.",
   statuses: { "": "all" },
-  keys: [["D", "it was rightly rejected"], ["K", "it should be kept: add a clip"], ["C, B", "choose the time and crop of that clip; take it back"]],
+  keys: [["D", "mark it as correctly rejected"], ["K", "mark it as wrongly rejected, and add a sample"], ["C, B", "choose the time and crop of that sample; undo the cut"]],
   shortcuts: {},
   body: h("div"),
 
@@ -14,7 +14,7 @@ const rejectedView = {
   video: (card) => server.address("stretch", card.id, "video"),
 
   lines: (card) => [
-    card.mark && (card.mark === "keep" ? badge("should be kept", "keep") : badge("rightly rejected", "drop")),
+    card.mark && (card.mark === "keep" ? badge("should be kept", "keep") : badge("correctly rejected", "drop")),
     cutBadge(card),
     line(card.label, "doubt"),
     line(card.reason, "two"),
@@ -25,7 +25,7 @@ const rejectedView = {
     const mark = (action) => () => decideAndGoOn({ action, of: "stretch", target: card.id });
     return [
       { key: "k", name: "keep", kind: "keep", label: "Should be kept", run: mark("keep") },
-      ...(card.by_rule ? [{ key: "d", name: "drop", kind: "drop", label: "Rightly rejected", run: mark("drop") }] : []),
+      ...(card.by_rule ? [{ key: "d", name: "drop", kind: "drop", label: "Correctly rejected", run: mark("drop") }] : []),
       ...cutActions("stretch", card, "Choose time and crop"),
     ];
   },
@@ -36,7 +36,7 @@ const rejectedView = {
     refill(this.body,
       buttons(this.actions(card)),
       h("h2", {}, sentence(card.label)),
-      facts([["Reason", card.reason], cutFact(card), ["Source", whereText(card)]]),
-      line("“Should be kept” adds a clip from the middle. From your marks, faceloom calibrate proposes other limits.", "soft"));
+      facts([["Reason", card.reason], cutFact(card), ["Video", whereText(card)]]),
+      line("“Should be kept” adds a sample from the middle of this time span. faceloom calibrate uses your marks to suggest better thresholds.", "soft"));
   },
 };

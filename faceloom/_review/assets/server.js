@@ -3,7 +3,7 @@
 const byId = (id) => document.getElementById(id);
 const randomId = () => [...crypto.getRandomValues(new Uint8Array(8))].map((byte) => byte.toString(16).padStart(2, "0")).join("");
 const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1);
-const GONE = "the server does not answer; if faceloom review was started again, open its new address";
+const GONE = "the server is not responding; if faceloom review was restarted, open the new URL that it printed";
 
 // GET, or POST with a body. Throws an error with the server's message, and with the other fields of its answer.
 async function ask(path, body) {
@@ -11,12 +11,12 @@ async function ask(path, body) {
   const response = await fetch(path, options).catch(() => null);
   if (!response || [502, 503].includes(response.status)) throw new Error(GONE);
   if (response.ok) return response.json();
-  if (response.status === 504) throw new Error("the proxy has stopped waiting; the server may still finish the work");
+  if (response.status === 504) throw new Error("the proxy timed out; the server may still finish the work");
   if (response.status === 403) {
     const isText = response.headers.get("Content-Type")?.startsWith("text/plain");
-    throw new Error(isText ? await response.text() : "a proxy has refused the request (403); you may have to log in there again");
+    throw new Error(isText ? await response.text() : "a proxy refused the request (403); you may have to log in there again");
   }
-  const answer = await response.json().catch(() => ({ message: `the server has failed (${response.status}); see its terminal` }));
+  const answer = await response.json().catch(() => ({ message: `the server returned an error (${response.status}); see its terminal for details` }));
   throw Object.assign(new Error(answer.message), answer);
 }
 
@@ -121,7 +121,7 @@ const pictures = {
     const [[image, address]] = this.wanted.splice(Math.max(seen, 0), 1);
     this.loading++;
     image.onload = image.onerror = (event) => {
-      if (event.type === "error") image.replaceWith(h("span", { class: "failed" }, "no picture"));
+      if (event.type === "error") image.replaceWith(h("span", { class: "failed" }, "no image"));
       image.classList.add("loaded");
       this.loading--;
       this.next();

@@ -15,7 +15,7 @@ const signals = {
   },
 
   async next() {
-    if (!player.address?.startsWith("clip/")) return say("Only clips have overlays.");
+    if (!player.address?.startsWith("clip/")) return say("Overlays are available only for samples.");
     const known = await ask("signals"), { currentTime, paused } = player.video;
     this.shown = known[known.indexOf(this.shown) + 1] ?? null;
     byId("overlay").textContent = SIGNALS[this.shown] ?? "Overlay";

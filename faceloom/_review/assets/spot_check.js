@@ -4,8 +4,8 @@
 const grid = { box: byId("pane") }, cutter = { dialog: { open: false } };
 
 const QUESTIONS = {
-  footage: ["Is this footage fit for training?", "It is if a fixed crop could show one person, sharp and moving, from start to end: without a cut, a covered face, text or other people. What a crop can leave out does not matter."],
-  crop: ["Faceloom kept this. Is the clip fit, as it is cropped?", "This is what training gets."],
+  footage: ["Is this footage usable for training?", "It is usable if a fixed crop could show one person, sharp and moving, from start to end, without a cut, a covered face, text or other people. Ignore anything that could be cropped out."],
+  crop: ["Faceloom kept this. Is the sample usable as it is cropped?", "This is what the model will be trained on."],
 };
 
 const check = {
@@ -14,9 +14,9 @@ const check = {
 
   show(state) {
     const { at, total, form, result, unfit, said } = this.state = state;
-    const [title, ...more] = QUESTIONS[form] ?? [...result, "Ranges are 95 % confidence intervals. Press Ctrl-C in the terminal to put this on the card and the audit page."];
-    const marks = [["k", "fit", "Fit", "keep"], ["d", "unfit", "Unfit", "drop"], ["s", "skip", "Skip"]];
-    const drop = unfit ? [["x", "drop", `Drop ${unfit} unfit ${noun(unfit, "clip")}`, "drop"]] : [];
+    const [title, ...more] = QUESTIONS[form] ?? [...result, "Ranges are 95 % confidence intervals. Press Ctrl-C in the terminal to add this result to the dataset card and the audit page."];
+    const marks = [["k", "fit", "Usable", "keep"], ["d", "unfit", "Unusable", "drop"], ["s", "skip", "Skip"]];
+    const drop = unfit ? [["x", "drop", `Drop ${unfit} unusable ${noun(unfit, "sample")}`, "drop"]] : [];
     const actions = [...(result ? drop : marks), ["u", "undo", "Undo the last mark"]];
     this.keys = Object.fromEntries(actions.map(([key, action]) => [key, () => this.send(action)]));
     byId("panel").replaceChildren(h("h2", {}, title), ...more.map((text) => h("p", { class: "soft" }, text)),

@@ -5,10 +5,10 @@ const stillsView = {
   cardWidth: 170,
   pictureShape: 1,
   textHeight: 82,
-  nothing: "No still or photo meets these filters.",
-  statuses: { ...clipsView.statuses, "": "stills and other pictures", rejected: "pictures that gave no still" },
-  keys: [["K", "keep or restore the still, and go on"], ["D", "drop the still, and go on"], ["P", "drop or restore the person"],
-    ["O", "keep only this person: drop everybody else"], ["E", "edit the caption"], ...KEYS_OF_MANY],
+  nothing: "No still or photo matches these filters.",
+  statuses: { ...clipsView.statuses, "": "stills and rejected images", rejected: "rejected images" },
+  keys: [["K", "keep or restore the still, then select the next"], ["D", "drop the still, then select the next"], ["P", "drop or restore the person"],
+    ["O", "keep only this person, and drop everybody else"], ["E", "edit the caption"], ...KEYS_OF_MANY],
   shortcuts: { e: () => stillsView.caption.edit() },
 
   picture: (card) => server.address("still", card.id, "small"),
@@ -37,7 +37,7 @@ const stillsView = {
 
   caption: new Editor(h("textarea", { id: "caption", rows: 3, dir: "auto" }), ["Caption ", h("kbd", {}, "E")],
     (target, { text, was }) => ({ action: "caption", of: "still", target, text, was })),
-  large: h("a", { id: "large", class: "picture", target: "_blank", "aria-label": "Open the picture" }),
+  large: h("a", { id: "large", class: "picture", target: "_blank", "aria-label": "Open the image" }),
   above: h("div"),
   below: h("div"),
 
@@ -52,10 +52,10 @@ const stillsView = {
     this.caption.show(card.id, card.caption);
     refill(this.below, facts([
       ["Status", card.status !== "rejected" && clipsView.state(card)],
-      [this.isOverruled(card) ? "Kept although" : "Why not used", card.withheld ?? card.reason],
-      ["In the export", inExport(card)],
+      [this.isOverruled(card) ? "Kept despite" : "Why not used", card.withheld ?? card.reason],
+      ["Export prompt", inExport(card)],
       ["Person", card.person && personFilter(card.person)],
-      ["Source", whereText(card)],
+      ["File", whereText(card)],
       ["Size", card.size],
       ["Id", card.id],
     ]));

@@ -99,10 +99,10 @@ class MediaLookup:
             self._ledger_rows = _read_ledger_fragment(root, item.part, self._ledger_version)
             row_index = pc.index(self._ledger_rows["clip_id"], item.clip_id).as_py()
         if row_index < 0:
-            raise UserError("the dataset does not have this clip; reload the page")
+            raise UserError("this item is not in the dataset; reload the page")
         self.row: dict[str, Any] = self._ledger_rows.slice(row_index, 1).to_pylist()[0]
         if self._kept_out.has(self.row):
-            raise UserError("it was taken down")
+            raise UserError("this footage was taken down")
 
     @property
     def is_sample(self) -> bool:
@@ -135,7 +135,7 @@ class MediaLookup:
             return read_field(tar_path(root, part), index.entry(sample_id or self.row["clip_id"], name))
         except KeyError:
             raise UserError(
-                f"its sample has no {name}; see what is damaged: faceloom verify {quote_path(root)}"
+                f"the sample has no {name}; to see what is damaged, run: faceloom verify {quote_path(root)}"
             ) from None
 
     def read_added_field(self, layer: str, name: str) -> bytes:
@@ -168,11 +168,13 @@ class MediaLookup:
         file = self.job.dataset / STILLS_FOLDER / name
         if is_remote(file):
             if not STILL_FILE.fullmatch(name) or (local_copy := self._download(file)) is None:
-                raise UserError(f"the dataset has no still {name}; run `build` again, which cuts it anew")
+                raise UserError(
+                    f"the still {name} is missing from the dataset; run `faceloom build` again to recreate it"
+                )
             return local_copy
         self._record_version(file)
         if not file.resolve().is_relative_to(self.job.dataset.resolve()):
-            raise UserError(f"{file} leads out of the dataset, so it is not shown")
+            raise UserError(f"{file} is a link to a file outside the dataset, so it is not shown")
         return file
 
     def find_overlapping_sample(self) -> str | None:
@@ -310,7 +312,7 @@ class MediaLookup:
         if fetch and is_remote(root) and container_path.startswith("".join(str(root).partition("://")[:2])):
             return ""
         self._record_version(Path(container_path))
-        return explain_unreadable(path, f"its source {path}")
+        return explain_unreadable(path, f"the source video {path}")
 
     def find_exported(self, part: Part) -> Path | None:
         """Return a local path of one of the sample's files in the export, or None if there is no such file or no export.
@@ -382,7 +384,7 @@ class MediaLookup:
         """
         self._record_version(file)
         if not (real_path := file.resolve()).is_relative_to(export.resolve()):
-            raise UserError(f"{file} is reached by a link that leads out of the export, so it is not shown")
+            raise UserError(f"{file} is reached through a link that points outside the export, so it is not shown")
         return real_path
 
     def _record_version(self, path: Path) -> FileVersion:

@@ -300,7 +300,7 @@ def _make_portrait_from_sample(lookup: MediaLookup, sample_id: str) -> bytes:
     """
     face = cv2.imdecode(np.frombuffer(lookup.read_sample_field("face.jpg", sample_id), np.uint8), cv2.IMREAD_COLOR)
     if face is None:
-        raise UserError("the face of its sample is not a valid JPEG")
+        raise UserError("the face image stored with the sample is not a valid JPEG")
     return _encode_portrait(face)
 
 
@@ -325,7 +325,7 @@ def _select_frames(probed: Probe, t0_s: float, t1_s: float | None) -> tuple[np.n
     """
     end_s = probed.duration_s + 1 / (probed.fps or 1.0)
     if not 0 <= t0_s < end_s:
-        raise UserError(f"its source ends at {end_s:.1f} s, before this time")
+        raise UserError(f"the source video ends at {end_s:.1f} s, before this time")
     t1_s = end_s if t1_s is None else min(max(t0_s, t1_s), end_s)
     middle_s = (t0_s + t1_s) / 2
     half_duration_s = min(t1_s - t0_s, MAX_STRETCH_VIDEO_S) / 2

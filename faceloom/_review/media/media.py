@@ -184,7 +184,7 @@ class MediaService:
             try:
                 pending_file.result = await self._make_and_cache(worker, cache, key)
             except Exception as error:  # For example, a full disk. Go on, as other requests wait for this worker.
-                pending_file.result = f"this machine cannot prepare it ({error})"
+                pending_file.result = f"this machine cannot prepare the preview ({error})"
             finally:
                 del self._pending_files[key]
                 pending_file.done.set()

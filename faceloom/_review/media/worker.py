@@ -46,10 +46,10 @@ class MediaWorker:
                 loop.remove_reader(descriptor)
         except TimeoutError:
             await self.close()
-            return f"reading it took more than {DEADLINE_S:g} s"
+            return f"reading the file took more than {DEADLINE_S:g} s"
 
         # The first value is the result, or None if the process has died.
-        return process.receive_result()[0] or "its decoder crashed"
+        return process.receive_result()[0] or "the decoder crashed while reading the file"
 
     async def close(self) -> None:
         """Kill the process, even if it is in the middle of a request."""

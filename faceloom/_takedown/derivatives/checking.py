@@ -27,7 +27,10 @@ def describe_unexplained_tars(root: Path) -> Iterator[str]:
     sizes = file_sizes(root / SHARD_FOLDER)
     for tar in (*base.shards, *(tar for layer in load_usable_layers(root, base) for tar in layer.shards)):
         if sizes.get(tar.file.rpartition("/")[2], 0) > tar.bytes:
-            yield f"{tar.file} holds more than its rows; see: faceloom verify {quote_path(root)}"
+            yield (
+                f"{tar.file} is larger than recorded, so it may contain removed samples; see: faceloom verify "
+                f"{quote_path(root)}"
+            )
 
     layers = {BASE_LAYER, *list_stored_layers(root, sizes)}
     own_names = {name for name in sizes if (parsed := parse_shard_name(name)) and parsed[0] in layers}
@@ -36,7 +39,10 @@ def describe_unexplained_tars(root: Path) -> Iterator[str]:
         clip_ids = ClipIds(clip_id for _, rows in fragments for clip_id in rows["clip_id"].to_pylist())
         for name in other_names:
             if any(key not in clip_ids for key in _iter_clip_ids(root / SHARD_FOLDER / name)):
-                yield f"{SHARD_FOLDER}/{name} is no file of the dataset, and holds samples that were removed; delete it"
+                yield (
+                    f"{SHARD_FOLDER}/{name} does not belong to the dataset, and contains samples that were "
+                    "removed; delete it"
+                )
 
 
 def _iter_clip_ids(path: Path) -> Iterator[str]:

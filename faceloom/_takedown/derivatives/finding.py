@@ -43,7 +43,7 @@ from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.storage._whole_files import file_names, read_bytes, remove_files, resolve
 from faceloom.storage.location import location
 
-_ORPHAN_PROBLEM = "its dataset is gone, so no takedown can clean it; delete it"
+_ORPHAN_PROBLEM = "its dataset no longer exists, so a takedown cannot clean it; delete it"
 
 
 @dataclass(frozen=True)
@@ -174,12 +174,12 @@ def locate_derivative(
     except (UserError, OSError, ValueError) as error:
         return LocatedDerivative(root, entry, path, f"it cannot be read: {getattr(error, 'strerror', None) or error}")
     command = format_command("verify", root, "--forget", DERIVATIVES_FOLDER)
-    remedy = f"name it if it has moved; to give it up, run: {command}"
+    remedy = f"if it has moved, add its new path to the command; to stop tracking it, run: {command}"
     return LocatedDerivative(
         root,
         entry,
         entry.list_candidate_paths(root)[-1],
-        f"it is no longer there, or on another machine; {remedy}",
+        f"it is no longer there, or is on another machine; {remedy}",
         is_gone=True,
     )
 
@@ -193,7 +193,8 @@ def find_own_export(root: Path, record: DatasetRecord) -> Iterator[LocatedDeriva
     if root.name == DATASET_FOLDER and find_folder_kind(export) == "export":
         derivative = locate_derivative(root, record, Derivative.from_output(root, "export", export))
         problem = (
-            "it was made from another dataset, or from a state that this one has lost; name that dataset, or delete it"
+            "it was made from another dataset, or from a state that this dataset has since lost; add that dataset to "
+            "the command, or delete this export"
         )
         yield LocatedDerivative(root, derivative.entry, export, problem) if derivative.is_gone else derivative
 

@@ -39,8 +39,13 @@ from faceloom.shards._side_tables.receipts import KeptOut, kept_out, read_receip
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import remove_files, resolve
 
-_AHEAD_PROBLEM = "it has clips that {} does not know; name the newer dataset, or this export, which then loses them all"
-_OTHER_OWNER_PROBLEM = "it follows {}, which has not had all takedowns of its copy {}; name that dataset, too"
+_AHEAD_PROBLEM = (
+    "it contains clips that are unknown to {}; add the newer dataset to the command, or add this export, which "
+    "removes all of those clips"
+)
+_OTHER_OWNER_PROBLEM = (
+    "it belongs to {}, which is missing some takedowns of its copy {}; add the first dataset to the command too"
+)
 
 
 class TakedownReach:
@@ -208,7 +213,7 @@ class TakedownReach:
         """
         if not (matches := [derivative for derivative in candidates if not derivative.problem]):
             problems = (derivative.problem for derivative in candidates if not derivative.is_gone)
-            raise UserError(f"{folder}: {next(problems, 'name the dataset that it was made from, too')}")
+            raise UserError(f"{folder}: {next(problems, 'add the dataset that it was made from to the command')}")
         known_origins = {
             derivative.origin
             for derivative in self.made

@@ -43,8 +43,12 @@ from faceloom.shards.layers import layer_command
 from faceloom.storage._archives.index import remove_indexes
 from faceloom.storage._whole_files import remove_files, resolve
 
-_EVALUATION_PROBLEM = "an evaluation has copied some of the samples here; delete these, their results and its page"
-_WHERE_PROBLEM = "its record keeps the name in its --where; delete it, and make it again without that name"
+_EVALUATION_PROBLEM = (
+    "an evaluation has copied some of the samples here; delete those files, their results and the evaluation's page"
+)
+_WHERE_PROBLEM = (
+    "its record contains the person's name in its --where condition; delete it, and create it again without that name"
+)
 
 
 class TakedownPlan:
@@ -190,14 +194,17 @@ class TakedownPlan:
                     raise
                 self._clear_outputs(cleaned_datasets)
                 raise UserError(
-                    f"{error}\nthe takedown is incomplete: only {', '.join(map(str, cleaned_datasets))} has its receipt"
+                    f"{error}\nthe takedown is incomplete: it was recorded only in "
+                    f"{', '.join(map(str, cleaned_datasets))}"
                 ) from None
             lines = [*self._describe_deleted_parts(), *self._clear_outputs(self._found_by_dataset)]
         try:
             for file in self.videos:
                 remove_files([file])
         except OSError as error:
-            raise UserError(f"cannot delete a validation video ({error}); fix that, then run this again") from None
+            raise UserError(
+                f"cannot delete a validation video ({error}); fix that, then run the same command again"
+            ) from None
         lines += [f"deleted {pluralize(len(self.videos), 'validation video')}"] if self.videos else []
 
         _remove_archive_indexes()
@@ -211,8 +218,8 @@ class TakedownPlan:
         for root, dataset_findings in self._found_by_dataset.items():
             for layer, parts in dataset_findings._stray_parts.items():
                 yield (
-                    f"{root}: {pluralize(len(parts), 'shard')} of the layer {layer} deleted; to compute the other "
-                    f"samples again, run the same `{layer_command(root, layer)}` command again"
+                    f"{root}: {pluralize(len(parts), 'shard')} of the layer {layer} deleted; to recompute the layer "
+                    f"for the remaining samples, run the same `{layer_command(root, layer)}` command again"
                 )
 
     def _list_outputs(self) -> list[BuildOutputs]:
@@ -251,10 +258,10 @@ class TakedownPlan:
         for output in self.outputs:
             if output.export and output.unexplained and not self._is_checked:
                 files = (
-                    f"files of {pluralize(len(output.unexplained), 'clip')} without a row, "
-                    f"such as {output.unexplained[0]}"
+                    f"files of {pluralize(len(output.unexplained), 'clip')} that it has no record of, such as "
+                    f"{output.unexplained[0]}"
                 )
-                yield output.export, f"it has {files}; delete them, or look at them and add --checked"
+                yield output.export, f"it contains {files}; delete them, or check them yourself and pass --checked"
 
     def _finalise_receipts(self) -> Iterator[tuple[Path, str]]:
         """Record in the takedown's receipts what was checked and what is left. Yield the dataset and path of each
@@ -438,4 +445,6 @@ def _remove_archive_indexes() -> None:
     try:
         remove_indexes()
     except OSError as error:
-        raise UserError(f"cannot delete the indexes of archives ({error}); fix that, then run this again") from None
+        raise UserError(
+            f"cannot delete the archive indexes ({error}); fix that, then run the same command again"
+        ) from None

@@ -223,7 +223,9 @@ def find_restored(root: Path, record: DatasetRecord, keys: Collection[str]) -> t
         if (revision_number, source) in overwritten or (revision_number == math.inf and checksum):
             versions[source, checksum][revision_number].append(row)
     if unknown_keys := sorted(set(keys) - overwritten_keys):
-        raise UserError(f"--restore {unknown_keys[0]}: {root} has no samples of an earlier file with this source key")
+        raise UserError(
+            f"--restore {unknown_keys[0]}: {root} has no samples from an overwritten file with this source key"
+        )
     restorable_rows = (
         row
         for rows_by_revision in versions.values()

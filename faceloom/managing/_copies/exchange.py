@@ -142,4 +142,4 @@ def _read_parcel(root: Path, parcel: Parcel) -> bytes:
     with suppress(FileNotFoundError):
         if zlib.crc32(data := read_range(path, parcel.start, parcel.size)) == parcel.crc:
             return data
-    raise UserError(f"{path} was deleted or changed during the search for copies; run the same command again")
+    raise UserError(f"{path} was deleted or changed during the search for duplicates; run the same command again")

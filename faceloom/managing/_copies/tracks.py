@@ -179,7 +179,7 @@ def add_frame_rates(root: Path, tracks: pa.Table) -> pa.Table:
     try:
         rates = list(itertools.chain.from_iterable(map_parts(root, read_part_rates, first_samples_by_part)))
     except (DamageError, OSError) as error:
-        raise UserError(f"{error}; see what is damaged: faceloom verify {quote_path(root)}") from None
+        raise UserError(f"{error}; to see what is damaged, run: faceloom verify {quote_path(root)}") from None
 
     # A sample that stores no such rate has infinity here, so that the source's own frame rate applies.
     return tracks.append_column("pictures_per_s", [np.minimum(tracks["source_fps"].to_numpy(), rates)])

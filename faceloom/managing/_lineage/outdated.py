@@ -30,14 +30,18 @@ def describe_outdated(root: Path) -> str | None:
         # Start with the oldest original, so that the note names the dataset in which a change was made.
         for path, original in reversed(originals.items()):
             if changes := ", ".join(_iter_changes(SampleTable(root, record), SampleTable(path, original))):
-                return f"note: the repack {root} is outdated: in {path}, {changes}; repack again, and start a new run"
+                return (
+                    f"note: the repack {root} is outdated: in {path}, {changes}; repack again, and start a new "
+                    "training run"
+                )
     except UNREADABLE as error:
         return f"note: the repack {root} may be outdated: {error}"
 
     # ``repacked`` is False for the build, and also for a copy of it that ``apply`` has made.
     if all(original.repacked for original in originals.values()):
         return (
-            f"note: the build of {root} was not found, so this repack may be outdated, and takedowns may miss this run"
+            f"note: the build that {root} was repacked from was not found, so the repack may be outdated, and "
+            "takedowns may miss this run"
         )
     return None
 
@@ -56,7 +60,7 @@ def _iter_changes(repack: SampleTable, original: SampleTable) -> Iterator[str]:
     left_out_ids = original.read_left_out().filter(pc.field("instead").is_null())["clip_id"]
     counts = {
         "taken down or lost": original_rows["clip_id"].null_count,
-        "dropped, replaced or left out": pc.sum(pc.is_in(repack_rows["clip_id"], left_out_ids)).as_py(),
+        "dropped, replaced or excluded": pc.sum(pc.is_in(repack_rows["clip_id"], left_out_ids)).as_py(),
         "given another licence": pc.sum(pc.not_equal(repack_rows["licence"], original_rows["licence"])).as_py(),
         "added": _count_added(original.record, list_original_states(repack.record.config)),
     }

@@ -47,7 +47,9 @@ def record_run(run: Path, search_paths: Sequence[Path], *, is_new: bool) -> None
             remove_files([run / LINEAGE_FILE])
         _record_run(run, search_paths, is_training=True)
     except UNREADABLE as error:
-        logger.warning("cannot record the data of %s, so name it in takedowns: %s", run, error)
+        logger.warning(
+            "cannot record which data the run %s uses, so pass the run to any later takedown yourself: %s", run, error
+        )
 
 
 def adopt_derivatives(root: Path) -> None:
@@ -110,7 +112,11 @@ def _record_run(run: Path, search_paths: Sequence[Path], *, is_training: bool) -
         located_datasets = use.locate([*search_paths, *datasets])
         datasets |= located_datasets
         if use.parent and is_first and not located_datasets:
-            logger.warning("the data of %s was not found, so name %s in takedowns from it", use.parent, run)
+            logger.warning(
+                "the training data of %s was not found, so pass %s to any later takedown from that data yourself",
+                use.parent,
+                run,
+            )
         # Store each dataset's lasting id too, because that also matches a backup from before the run.
         states = dict.fromkeys([*use.states, *(record._id for record in located_datasets.values())])
         uses.append(replace(use, states=tuple(states), places=tuple(dict.fromkeys([*located_datasets, *use.places]))))

@@ -159,8 +159,8 @@ def read_lanes(
         model_names.update(stored_lanes["network"].unique().to_pylist())
         if len(model_names) > 1:
             raise UserError(
-                f"{root} has embeddings of several networks ({', '.join(sorted(model_names))}), which cannot be compared; "
-                "build into a new folder with --reuse"
+                f"{root} has face embeddings from several models ({', '.join(sorted(model_names))}), which cannot be "
+                "compared; build into a new folder with --reuse"
             )
         if len(stored_lanes):
             tables.append(stored_lanes.select(tables[0].column_names))

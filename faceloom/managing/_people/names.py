@@ -26,12 +26,12 @@ def validate_person_name(text: str) -> str:
     """
     for character in text:
         if unicodedata.category(character) in ("Cc", "Cs") and not character.isspace():
-            raise UserError(f"the name has the character U+{ord(character):04X}, which cannot be shown; type it again")
+            raise UserError(f"the name contains the unprintable character U+{ord(character):04X}; type it again")
     name = normalise_person_name(text)
     if len(name) > _MAX_NAME_CHARACTERS:
         raise UserError(f"the name has {len(name):,} characters; shorten it to {_MAX_NAME_CHARACTERS}")
     if name == ALL_PEOPLE:
-        raise UserError(f"--person {ALL_PEOPLE} means everybody; choose another name")
+        raise UserError(f"this name is reserved, because --person {ALL_PEOPLE} means everybody; choose another name")
     if is_person_id(name.lower()):
         raise UserError(f"{name} looks like the id of a person; choose another name")
     return name

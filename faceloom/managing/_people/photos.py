@@ -66,10 +66,11 @@ def list_photo_files(given: Path) -> list[Path]:
             entry for entry in given.iterdir() if entry.suffix.lower() in SUFFIXES and not entry.name.startswith(".")
         ]
     except OSError as error:
-        raise UserError(f"{_OPTION} {given}: {error.strerror}; fix its permissions, or give a photo") from None
+        raise UserError(f"{_OPTION} {given}: {error.strerror}; fix its permissions, or pass a photo") from None
     if not photo_paths:
         raise UserError(
-            f"{_OPTION} {given}: this folder itself has no photos; give one with JPEG, PNG, WebP or HEIC files"
+            f"{_OPTION} {given}: this folder has no photos (subfolders are not searched); pass a folder with JPEG, "
+            "PNG, WebP or HEIC files"
         )
     return sorted(photo_paths)
 
@@ -111,7 +112,7 @@ def read_photos(paths: Sequence[Path], model: str, geometry: HeadGeometry) -> tu
                 image, face = _find_single_face(path, *finders)
                 embedding = embedder.embed(image, face)
                 if not np.isfinite(embedding).all():
-                    raise UserError(f"{path}: too little of the face is in the picture; give another photo")
+                    raise UserError(f"{path}: too little of the face is inside the image; use another photo")
                 (turn_deg,) = geometry.measure_turns_deg(
                     face.points[None], (image.shape[1], image.shape[0]), canonical_face
                 ).tolist()
@@ -149,12 +150,12 @@ def _find_single_face(path: Path, finder: FaceFinder, small_face_finder: FaceFin
         faces = finder.census(image)
     if not faces:
         raise UserError(
-            f"{path} shows no face; give an upright photo in which the face is large and seen from the front"
+            f"{path} shows no face; use an upright photo in which the face is large and seen from the front"
         )
     if len(faces) > 1:
-        raise UserError(f"{path} shows {len(faces)} faces; crop it to the person whom you mean")
+        raise UserError(f"{path} shows {len(faces)} faces; crop it so that it shows only the person you want")
     if (height := float(face_height_px(faces[0].points, *image.shape[1::-1]))) < _MIN_FACE_HEIGHT_PX:
         raise UserError(
-            f"{path}: the face is {height:.0f} px high, but {_MIN_FACE_HEIGHT_PX} are needed; give a closer photo"
+            f"{path}: the face is {height:.0f} px high, but the minimum is {_MIN_FACE_HEIGHT_PX} px; use a closer photo"
         )
     return image, faces[0]

@@ -143,7 +143,12 @@ def find_people(
             # The inventory remembers whether the lost table had a choice. None means that this is unknown.
             if inventory.chosen is not False:
                 who = "nobody" if inventory.chosen else "everybody"
-                logger.warning("%s was lost, so %s is chosen now; give `build` any --person again", PEOPLE_NAME, who)
+                logger.warning(
+                    "%s was lost, so %s is now selected; to restore your selection, run `faceloom build` with "
+                    "--person again",
+                    PEOPLE_NAME,
+                    who,
+                )
         # Update the card before the table, because no later run comes back to a table that is up to date.
         if changes_card:
             update_card(root, record, people.select(["track", "person"]))

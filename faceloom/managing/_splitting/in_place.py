@@ -101,7 +101,8 @@ def split_in_place(
             training_skips |= _build_skip_list(other_table, shared_rows)
             lost_text = pluralize(len(shared_rows), "sample", grouped=True)
             notes.append(
-                f"left out of {other_root}: {lost_text} with held-out footage, ids or names; faces were not compared"
+                f"excluded from {other_root}: {lost_text} whose footage, id or name matches the held-out set; faces "
+                "were not compared"
             )
     return InPlaceSplit(
         training_skips, _build_skip_list(table, rows.filter(split.side != HELD_OUT_SIDE)), split, tuple(notes)
@@ -115,7 +116,7 @@ def _read_training_samples(root: Path) -> tuple[SampleTable, pa.Table]:
     table = SampleTable(root, DatasetRecord.load_complete(root))
     rows = table.read([name for name in _SAMPLE_COLUMNS if name in table.schema.names])
     if not len(rows):
-        raise UserError(f"{root} holds no samples to train on; curate more footage, or leave this dataset out")
+        raise UserError(f"{root} has no samples to train on; add more footage to it, or train without this dataset")
     return table, rows
 
 

@@ -40,19 +40,19 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.plan import permutation
 
 _REDRAWN_WARNING = (
-    "warning: the earlier split leaves nobody on one side, so people were drawn anew; a model that was trained on the "
-    "earlier split may know the held-out faces"
+    "warning: the earlier split would leave one side empty, so the people were split again at random; a model that "
+    "was trained on the earlier split may have seen the held-out faces"
 )
 _BY_SOURCES_NOTE = (
-    "note: the samples seem to show one person, so whole sources are held out; they cannot show how a model does on "
-    "other faces"
+    "note: the samples seem to show one person, so whole videos are held out; they cannot show how well a model "
+    "generalises to other faces"
 )
 _BY_STRETCH_NOTE = (
-    "note: the samples seem to show one person, so the end of a video is held out, {} s or more from the rest; it cannot "
-    "show how a model does on other faces, or in other light, clothes or rooms"
+    "note: the samples seem to show one person, so the end of a video is held out, {} s or more from the rest; it "
+    "cannot show how well a model generalises to other faces, lighting, clothes or rooms"
 )
 _SEEN_FOOTAGE_WARNING = (
-    "warning: a model that was trained on the earlier split may know the footage that is now held out"
+    "warning: a model that was trained on the earlier split may have seen the footage that is now held out"
 )
 
 
@@ -86,9 +86,11 @@ class HoldOutSplit:
         except (UserError, OSError, NotImplementedError, ValueError):
             # Read-only storages raise the last two of these errors.
             advice = (
-                "start the next run --from this one" if command == "train" else "put the next split beside this one"
+                "start the next run --from this one"
+                if command == "train"
+                else "write the next split to the same parent folder as this one"
             )
-            return (f"note: cannot store the sides in {root}; to keep them, {advice}",)
+            return (f"note: cannot save in {root} who is held out; to keep the same split, {advice}",)
         return ()
 
 
@@ -258,13 +260,14 @@ def _iter_lookalike_notes(identities: IdentityGroups, group_sides: Ints) -> Iter
     if num_lost_samples := np.count_nonzero(group_sides[identities.group] == NO_SIDE):
         people_text = pluralize(int(np.count_nonzero(group_sides == NO_SIDE)), "person", "people", grouped=True)
         yield (
-            f"left out of both: {pluralize(int(num_lost_samples), 'sample', grouped=True)} of {people_text} "
-            "who may be somebody held out"
+            f"excluded from both sets: {pluralize(int(num_lost_samples), 'sample', grouped=True)} of {people_text} "
+            "who may be the same as a held-out person"
         )
     if num_split_pairs := np.count_nonzero(
         (np.sort(group_sides[identities.doubts]) == (TRAINING_SIDE, HELD_OUT_SIDE)).all(axis=1)
     ):
-        pairs_text = pluralize(
-            int(num_split_pairs), "pair of people who may be one is", "pairs of people who may be one are"
+        pairs_text = pluralize(int(num_split_pairs), "pair of lookalikes is", "pairs of lookalikes are")
+        yield (
+            f"note: {pairs_text} split between the training and held-out sets, because otherwise nothing would be "
+            "left for training; check in `faceloom review` whether they are the same person"
         )
-        yield f"note: {pairs_text} split, or nothing would be left for training; compare them with `faceloom review`"

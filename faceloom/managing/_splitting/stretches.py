@@ -75,8 +75,9 @@ def hold_out_stretch(
     )
     if not num_beyond_min_gap:
         raise UserError(
-            f"the samples of {root} show only one person in too little footage: none is {_MIN_GAP_S} s away from the "
-            "held-out end; add another video, or leave out --hold-out-people"
+            f"the samples of {root} show only one person, and there is too little footage to split: no sample is at "
+            f"least {_MIN_GAP_S} s away from the held-out end of the video; add another video, or remove "
+            "--hold-out-people"
         )
     gap_s = _WIDE_GAP_S if 2 * num_beyond_wide_gap >= num_beyond_min_gap else _MIN_GAP_S
     return np.select([is_held_out, distance_s >= gap_s], [HELD_OUT_SIDE, TRAINING_SIDE], NO_SIDE), gap_s

@@ -43,7 +43,10 @@ def describe_stills(dataset: Path, table: pa.Table, chosen: Sequence[StillRow], 
     # ``--stills`` turns on ``short_shots`` only in a new build. Without it, people in very short shots were never
     # found.
     if num_lacking and not DatasetRecord.load(dataset).config["people"].get("short_shots"):
-        yield "  this build was begun without --stills; a new one with --reuse also searches shots too short for a clip"
+        yield (
+            "  this build was started without --stills; a new build with --reuse also searches the shots that "
+            "are too short for a sample"
+        )
 
     table = with_columns(table, source_key=format_sources(table))
     rejected_rows = (
@@ -66,8 +69,11 @@ def describe_stills(dataset: Path, table: pa.Table, chosen: Sequence[StillRow], 
             )
             example_name = next(name for name, rule in rule_by_name.items() if rule == rule_counts[0][0])
             command = format_command("explain", dataset, *escape_positional(example_name))
-            yield f"  {pluralize(len(rule_by_name), noun, grouped=True)} rejected ({counts_text}); for one of them: {command}"
+            yield (
+                f"  {pluralize(len(rule_by_name), noun, grouped=True)} rejected ({counts_text}); to see why for "
+                f"one of them, run: {command}"
+            )
 
     if len(failed_rows := table.filter(pc.field("outcome") == "failed")):
-        sources_text = pluralize(len(failed_rows["source_key"].unique()), "source", grouped=True)
+        sources_text = pluralize(len(failed_rows["source_key"].unique()), "file", grouped=True)
         yield f"  {sources_text} could not be read ({failed_rows['reason'][0]}); to try again, add --retry-failed"

@@ -156,7 +156,7 @@ class ContextColumns:
         if texts.pop("span", ""):
             column = self._times["span"]
             if len(ranges := parse_time_ranges(row.cells[column.heading])) != 1:
-                raise row.bad(column.heading, "is not one time span; write it like 0:05-0:42")
+                raise row.bad(column.heading, "is not a single time range; write it like 0:05-0:42")
             texts = dict(zip(("start", "end"), ranges[0], strict=True))
             columns = dict.fromkeys(texts, column)
 
@@ -164,7 +164,7 @@ class ContextColumns:
         start_s = times_s.get("start", 0.0)
         end_s = times_s.get("end", start_s + times_s.get("duration", math.inf))
         if end_s < start_s:
-            raise row.bad(columns["end"].heading, "is before the row's start; correct one of them")
+            raise row.bad(columns["end"].heading, "is before the row's start time; correct the start or the end")
 
         # Some tools write 0 for both times if there are none.
         return None if start_s == 0 and end_s in (0, math.inf) else (start_s, end_s)
@@ -186,5 +186,5 @@ class ContextColumns:
         assert self._fps_heading is not None
         fps = row.read(self._fps_heading, lambda cell: number(cell, comma_is_decimal=comma_is_decimal))
         if fps is None or fps <= 0:
-            raise row.bad(self._fps_heading, "must be a frame rate, because the row's times count frames")
+            raise row.bad(self._fps_heading, "must be a frame rate, because the row's times are frame numbers")
         return (time + column.inclusive) / fps

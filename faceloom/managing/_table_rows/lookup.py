@@ -173,7 +173,7 @@ class LedgerLookup:
             return EntryMatch(MatchLevel.VIDEO, videos[0], heading, matches.looseness, matches.unconfirmed)
         if videos:
             examples = " and ".join(map(self.show, videos[:2])) + f" and {len(videos) - 2:,} more" * (len(videos) > 2)
-            doubt = f"fits {examples}; write it like one of these"
+            doubt = f"matches {examples}; use one of these names"
             return UnmatchedRow(entry.line, heading, name, doubt, is_ambiguous=True)
         if matches.excluded:
             doubt = self._describe_exclusion(heading, *matches.excluded)
@@ -223,13 +223,13 @@ class LedgerLookup:
         video_name = self.show(video, with_dataset=True)
         if cell.heading != heading:
             return (
-                f"has the {cell.heading} {cell.text!r}, unlike {video_name}; if it means that video, correct the cell, "
-                f"or rename the column {cell.heading!r} to match without it"
+                f"has the {cell.heading} {cell.text!r}, unlike {video_name}; if it refers to that video, correct the "
+                f"cell, or rename the column {cell.heading!r} so that it is ignored"
             )
         root = strip_key_folders(cell.text, self.index.get_place(video).key_folder)
         return (
-            f"is in another folder than {video_name}; if the files have moved, remove {f'{root}/'!r} from the paths to "
-            "match by name alone"
+            f"is in a different folder from {video_name}; if the files have moved, remove {f'{root}/'!r} from the "
+            "paths to match by name alone"
         )
 
     def _describe_near_miss(self, name: str) -> str:
@@ -238,10 +238,13 @@ class LedgerLookup:
             return "is a folder; list its videos instead"
         file_name = loosen_name(name.rpartition("/")[2])
         if len(namesakes := self.index.by_end.get(file_name, [])) == 1:
-            return f"is in another folder than {self.show(namesakes[0])}; if it means that, write it so"
+            return f"is in a different folder from {self.show(namesakes[0])}; if it refers to that video, use that name"
         number_match = NUMBER_PATTERN.fullmatch(file_name)
         if not namesakes and number_match and (near_videos := self.index.by_number.get(number_match[2])):
-            return f"has other leading zeros than {self.show(near_videos[0])}; if it means that, write it so"
+            return (
+                f"differs from {self.show(near_videos[0])} in its leading zeros; if it refers to that video, use "
+                "that name"
+            )
         return ""
 
     def _has_key(self, name: str) -> bool:

@@ -91,8 +91,8 @@ def prepare(
     dataset = find_dataset(dataset)
     if layer not in ADDED_LAYERS:
         raise UserError(
-            f"cannot add {layer!r}; choose {' or '.join(ADDED_LAYERS)} or search, or make latents with: faceloom encode; "
-            "name a layer of your own as FILE.py:CLASS"
+            f"cannot add {layer!r}; choose {' or '.join(ADDED_LAYERS)} or search, or pass your own layer as "
+            "FILE.py:CLASS; to add latents, use faceloom encode"
         )
 
     base = finished_base(dataset)
@@ -271,4 +271,7 @@ def _refuse_unused_overrides(overrides: Sequence[str]) -> None:
     for override in overrides:
         key = override.partition("=")[0].strip()
         if not any(f"{key}.".startswith(f"{setting}.") for setting in _SETTINGS):
-            raise UserError(f"--set {override} has no effect on `faceloom add`, which reads: {', '.join(_SETTINGS)}")
+            raise UserError(
+                f"--set {override} has no effect on `faceloom add`, which uses only these settings: "
+                f"{', '.join(_SETTINGS)}"
+            )

@@ -20,8 +20,8 @@ _SAMPLE_MIB = 2
 """An upper estimate of one sample's result, in MiB. Its face tokens take 1.6 MiB, and its flow takes less."""
 _REMEDIES = {
     "": AGAIN,
-    "DeadlineExceeded": "raise run.flow.deadline_s",
-    "MemoryLimitError": "raise run.flow.memory_mib",
+    "DeadlineExceeded": "increase run.flow.deadline_s",
+    "MemoryLimitError": "increase run.flow.memory_mib",
 }
 """The advice for failed samples, by the name of the error. The empty name stands for all other errors."""
 

@@ -82,11 +82,11 @@ class CaptionFailureCounter:
         elif not answer.failure.message.startswith(REFUSAL_MESSAGE_PREFIX):
             self._in_a_row += 1
             if self._in_a_row == _MAX_CONSECUTIVE_FAILURES:
-                return f"has given no caption {_MAX_CONSECUTIVE_FAILURES} times in a row"
+                return f"returned no caption {_MAX_CONSECUTIVE_FAILURES} times in a row"
         elif not self.has_answered:
             self._refusals += 1
             if self._refusals == _MAX_REFUSALS:
-                return f"has refused {_MAX_REFUSALS} samples and described none, so try another model"
+                return f"refused {_MAX_REFUSALS} samples and captioned none, so try another model"
         return None
 
 
@@ -211,7 +211,7 @@ class DatasetCaptioning:
         if answer.failure is not None:
             logger.warning("%s: no caption: %s", answer.clip_id, answer.failure.message)
             if fault:
-                raise UserError(f"{self._name} {fault}: {answer.failure.message}; the same command resumes from here")
+                raise UserError(f"{self._name} {fault}: {answer.failure.message}; run the same command again to resume")
 
     def save(self, number: int) -> None:
         """Store the answers that a part has received so far, together with its existing captions, and close the part."""
@@ -296,4 +296,4 @@ def _read_sample_field(root: str, part: int, entries: Mapping[str, Entry], name:
 
 def _make_damage_error(root: Path | str, error: Exception) -> UserError:
     """Create the error for a damaged dataset, which tells the user to run ``faceloom verify``."""
-    return UserError(f"{error}; find all damage with: faceloom verify {quote_path(root)}")
+    return UserError(f"{error}; to see what else is damaged, run: faceloom verify {quote_path(root)}")

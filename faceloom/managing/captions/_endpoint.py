@@ -79,7 +79,9 @@ class _RateLimitGate:
             # has not helped.
             delay_s = int(min(max(_read_delay_s(response), self._waited_s), _MAX_DELAY_S)) + 1
             if not self._num_pauses:
-                logger.warning("the endpoint limits the rate of requests; waiting %d s, and again as needed", delay_s)
+                logger.warning(
+                    "the endpoint is rate-limiting requests; waiting %d s, and again whenever needed", delay_s
+                )
             self._waited_s += delay_s
             for _ in range(delay_s):
                 if not self._stopping.is_set():
@@ -133,7 +135,8 @@ class ChatEndpoint:
                 if exceeded_limit is None or str(error).startswith(REFUSAL_MESSAGE_PREFIX):
                     raise
                 raise UserError(
-                    f"the answer was cut off at {exceeded_limit} tokens, and with {limit}: {error}"
+                    f"the answer was cut off at {exceeded_limit} tokens, and a retry with {limit} tokens failed: "
+                    f"{error}"
                 ) from None
             if not is_cut_off:
                 self._token_limits = tuple(token_limit for token_limit in self._token_limits if token_limit >= limit)
@@ -173,7 +176,7 @@ class ChatEndpoint:
                 else:
                     raise failure from None
             except (ValueError, LookupError, TypeError, AttributeError):
-                raise UserError("the answer is not one of OpenAI's interface") from None
+                raise UserError("the response is not in the format of the OpenAI API") from None
 
     def _post(self, body: Mapping[str, Any]) -> Any:
         """Post a request in this thread's session, and return the decoded JSON. An error status or a redirect raises
@@ -210,7 +213,7 @@ def list_served_models(url: str, key: str | None) -> list[str]:
     try:
         return [str(model["id"]) for model in response.json()["data"]]
     except (ValueError, LookupError, TypeError):
-        raise UserError("the answer is not one of OpenAI's interface") from None
+        raise UserError("the response is not in the format of the OpenAI API") from None
 
 
 def _adapt_rejected_options(options: Mapping[str, Any], response: requests.Response | None) -> Mapping[str, Any]:

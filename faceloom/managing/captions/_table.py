@@ -18,9 +18,8 @@ import pyarrow.compute as pc
 
 from faceloom._text.captions import SEVERAL_CAPTIONS_NOTE, find_captions
 from faceloom.host._commands import format_command
-from faceloom.host._plural import pluralize
 from faceloom.inputs._caption_tables import CaptionTable
-from faceloom.managing._matching import describe_unmatched_rows, list_ledger_columns, match_rows
+from faceloom.managing._matching import describe_unmatched_rows, format_row_count, list_ledger_columns, match_rows
 from faceloom.managing._table_rows.context import ContextColumns
 from faceloom.managing._table_rows.entries import UserTableRow
 from faceloom.shards._contents.clips import ClipTable
@@ -78,7 +77,7 @@ class CaptionTableMatch:
                 num_changed += caption_source == "table" and text != self.before.get(clip_id)
                 if left_out:
                     # If the sample is left out as a worse copy, the reason names the video with the better one.
-                    advice = "; name that video instead" * left_out.startswith(COPY_REASON_PREFIX)
+                    advice = "; use that video's name instead" * left_out.startswith(COPY_REASON_PREFIX)
                     left_out_by_line.setdefault(entry.line, f"{source_key!r} {left_out}{advice}")
                 else:
                     trained_lines.add(entry.line)
@@ -89,20 +88,21 @@ class CaptionTableMatch:
         ]
         if left_out_reasons := [reason for line, reason in left_out_by_line.items() if line not in trained_lines]:
             notes.append(
-                f"stored, but left out of training: {_format_row_count(len(left_out_reasons))}; "
-                f"for example, {left_out_reasons[0]}"
+                f"stored, but excluded from training: {format_row_count(len(left_out_reasons))}; for example, "
+                f"{left_out_reasons[0]}"
             )
         return num_changed, notes
 
     def _describe_outranked(self, num_rows_by_source: Counter[str]) -> Iterator[str]:
         """Yield a note for each source whose captions took precedence over rows of the table, with how to override it."""
         for source, num_rows in num_rows_by_source.items():
-            explanation = f"the caption of {source} stays; to replace it, add --replace"
+            explanation = f"the existing caption from {source} was kept; to replace it, add --replace"
             if source == CAPTION_FROM_REVIEW:
                 explanation = (
-                    f"a reviewer's caption wins; change or undo it in: {format_command('review', self.dataset)}"
+                    "a reviewer's caption takes precedence; to change or undo it, run: "
+                    f"{format_command('review', self.dataset)}"
                 )
-            yield f"not used: {_format_row_count(num_rows)} where {explanation}"
+            yield f"not used: {format_row_count(num_rows)} where {explanation}"
 
 
 class ParsedCaptionTable(NamedTuple):
@@ -140,7 +140,7 @@ def read_caption_table(path: Path) -> ParsedCaptionTable:
     has_only_names = set(other_headings) <= set(table.files)
     for row in columns.rows:
         if not (names := dict(table.list_names(row))):
-            raise row.bad(table.captions[0], "belongs to no clip; fill in clip_id or source")
+            raise row.bad(table.captions[0], "does not belong to any video; fill in clip_id or source")
         if not (texts := find_captions(row.cells, table.captions)):
             empty_lines.append(row.line)
             if entries and len(row.cells) == 1:
@@ -150,15 +150,17 @@ def read_caption_table(path: Path) -> ParsedCaptionTable:
         entries.append(entry := UserTableRow(row.line, names, texts[0], columns.read(row)))
         if has_only_names and (first := entry_by_names.setdefault((*names, *names.values()), entry)).value != texts[0]:
             reason = (
-                f"differs from that of an earlier row about the same clip, in line {first.line}; remove one of them"
+                f"differs from the caption in an earlier row for the same footage, in line {first.line}; remove one "
+                "of them"
             )
             raise row.bad(table.captions[0], reason)
 
     row_notes = []
     if empty_lines:
-        row_count_text = _format_row_count(len(empty_lines))
+        row_count_text = format_row_count(len(empty_lines))
         row_notes.append(
-            f"{row_count_text} without a caption, such as line {empty_lines[0]}; an empty cell removes none"
+            f"{row_count_text} without a caption, such as line {empty_lines[0]}; an empty cell does not remove an "
+            "existing caption"
         )
     if broken_line:
         row_notes.append(
@@ -197,8 +199,8 @@ def match_caption_table(
     if len(unused_entries := np.setdiff1d(matches.entry_of[has_entry], matches.entry_of[is_captioned_sample])):
         example_clip_id = ledger["clip_id"][int(np.argmax(matches.entry_of == unused_entries[0]))].as_py()
         notes.append(
-            f"not used: {_format_row_count(len(unused_entries))} for footage without samples, "
-            f"such as line {entries[unused_entries[0]].line}; see why: "
+            f"not used: {format_row_count(len(unused_entries))} for footage without samples, such as line "
+            f"{entries[unused_entries[0]].line}; to see why, run: "
             + format_command("explain", dataset, example_clip_id)
         )
 
@@ -212,8 +214,3 @@ def match_caption_table(
     previous_captions = {clip_id: text for clip_id, text in stored_captions if clip_id in entry_by_clip}
     use = TableUse(command="captions", path=str(path.absolute()), blocks=num_blocks)
     return CaptionTableMatch(dataset, entry_by_clip, previous_captions, notes, use)
-
-
-def _format_row_count(count: int) -> str:
-    """Format a number of rows, such as ``1 row`` or ``3 rows``."""
-    return pluralize(count, "row", grouped=True)

@@ -53,7 +53,7 @@ def of_local_model(model: str, prompt: str, max_tokens: int | None = None) -> Ca
         raise UserError(f"--model {model} cannot be loaded as a vision-language model: {error}") from None
     if missing_keys := sorted(loading_info["missing_keys"]):
         raise UserError(
-            f"--model {model} lacks weights: {missing_keys[0]} and {len(missing_keys) - 1} more; download it again"
+            f"--model {model} is missing weights: {missing_keys[0]} and {len(missing_keys) - 1} more; download it again"
         )
     with _report_out_of_memory(model):
         vlm.to(device).eval()
@@ -109,7 +109,7 @@ def _refuse_unusable_model(folder: Path, model_label: str) -> None:
         if not AutoProcessor.from_pretrained(folder, local_files_only=True, trust_remote_code=False).chat_template:
             raise ValueError("it has no chat template")
         if not (files := hub.weights_in(folder)) or not all(file.is_file() for file in files):
-            raise ValueError("it lacks weights in *.safetensors")
+            raise ValueError("its *.safetensors weights are missing")
     except (OSError, ValueError, ImportError, RuntimeError) as error:
         raise UserError(f"{model_label} cannot be loaded as a vision-language model: {str(error).strip()}") from None
 

@@ -201,7 +201,7 @@ def caption_in(answer: str, *, cut_at: int | None = None) -> str:
         raise UserError(f"the answer was cut off at the limit of {cut_at} tokens; {remedy}")
     caption = unwrap_reply(answer)
     if _REASONING_START_PATTERN.search(caption):
-        raise UserError(f"the answer ends in the middle of the model's thoughts; {remedy}")
+        raise UserError(f"the answer ends in the middle of the model's reasoning; {remedy}")
     if not caption:
         raise UserError("the answer is empty")
     if is_refusal(caption):
@@ -220,7 +220,7 @@ def _find_model(model: str) -> tuple[str, Path]:
     """
     if Path(model).is_dir():
         return Path(model).resolve().name, Path(model)
-    remedy = "give its folder, or the --endpoint that serves it"
+    remedy = "pass its folder, or the --endpoint that serves it"
     try:
         folder = hub.fetch(model, wanted_by="--model")
     except UserError as error:

@@ -175,9 +175,7 @@ def test_each_sample_gets_its_value_and_an_exception_is_one_failed_row(measured,
 
 @pytest.mark.e2e
 @pytest.mark.usefixtures("without_ray")
-@pytest.mark.parametrize(
-    ("limit", "breaking", "kept"), [(40, "1 sample breaks", [1, 3]), (130, "2 samples break", [3])]
-)
+@pytest.mark.parametrize(("limit", "breaking", "kept"), [(40, "1 sample fails", [1, 3]), (130, "2 samples fail", [3])])
 def test_a_new_limit_needs_no_measuring_and_the_last_line_drops_what_breaks_it(
     dataset, code, run, monkeypatch, limit, breaking, kept
 ):

@@ -59,14 +59,14 @@ def both(tmp_path):
     ("arrays", "message"),
     [
         ({}, "has no arrays"),
-        ({"x": ("float16", (3,))}, "needs a type, a shape and a meaning"),
+        ({"x": ("float16", (3,))}, "needs a type, a shape"),
         ({"x": ("float64", (3,), "")}, "has the type 'float64'; use one of"),
         ({"x": (np.float16, (3,), "")}, "use one of"),
         *(
             ({"x": ("bool", shape, "")}, "has the shape")
             for shape in (768, (), (None, 3), (3, "frames"), (-1,), "frames")
         ),
-        *(({name: ("bool", (3,), "")}, "the names of a layer") for name in ("X", "a.b", "a.npy", "json", "x" * 33)),
+        *(({name: ("bool", (3,), "")}, "layer and array names") for name in ("X", "a.b", "a.npy", "json", "x" * 33)),
         ({"x": ("float32", ("frames", 4096, 4096), "")}, "take 3.06 GiB per sample, but at most 1 GiB"),
     ],
 )
@@ -128,9 +128,9 @@ def test_one_file_may_hold_a_measure_and_a_layer_and_neither_is_taken_for_the_ot
 @pytest.mark.parametrize(
     ("override", "message"),
     [
-        ("layers.nought.a=1", "names none of the layers that are added: zero"),
+        ("layers.nought.a=1", "layers being added: zero"),
         ("layers.zero.a=1", "layers.zero.a: no such key"),
-        ("layers.zero=1", "must hold settings"),
+        ("layers.zero=1", "mapping of settings"),
         ("flow.scale=1", "has no effect on your own layer"),
     ],
 )

@@ -219,7 +219,7 @@ def test_a_plan_takes_settings_from_a_file_and_writes_nothing(dataset, code, tmp
     assert plan.record.config["settings"] == {"offset": 5}
     output = command.faceloom("add", dataset, code, "--config", config, "--plan", "--replace").stdout
     assert "grey.mask: bool [49, 480, 720]" in output
-    assert "16.935 MB per sample, 67.7 MB in all, before compression" in output
+    assert "16.935 MB per sample, 67.7 MB in total, before compression" in output
     assert command.tree(dataset) == before
 
 

@@ -143,7 +143,7 @@ def test_a_catalogue_that_breaks_off_only_costs_time(root, add, monkeypatch):
 
 
 def test_what_cannot_work_is_refused(root, add, siglip, tmp_path):  # noqa: F811
-    for phrase, why in {"a hat": "needs a name", "failure=a": "already", "x=" + "hat " * 9: "shorten it"}.items():
+    for phrase, why in {"a hat": "NAME=TEXT", "failure=a": "already", "x=" + "hat " * 9: "shorten it"}.items():
         with pytest.raises(UserError, match=why):
             add(root, phrase)
     with pytest.raises(UserError, match=r"run: faceloom add .* search"):

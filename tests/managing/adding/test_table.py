@@ -82,7 +82,7 @@ def test_the_columns_join_the_ledger_and_nothing_else_changes(dataset, scores, r
     assert run("measure", dataset, "--table", scores)[1].splitlines() == [
         "measures/scores: added score_v2 (number), order (integer), sharp (boolean), scene (text)",
         "samples with a row in the table: 4 of 5; the others get null",
-        "rows about clips that were not kept: 1",
+        "rows for videos that have no samples: 1",
     ]
     assert ask(dataset, ASKED).rows == EXPECTED
     assert tree_without(dataset, "measures/", "tables/") == before
@@ -119,25 +119,25 @@ def test_every_form_of_the_table_stores_the_same_bytes(scored, tmp_path, form):
     ("text", "message"),
     [
         ("clip_id,a\n{0},1\n{0},2", "line 3, column clip_id: '{0}' is also in line 2"),
-        ("clip_id,a\n{0},1\n0123456789abcdef,2", "line 3, .* is not a clip or video of .*--skip-unknown"),
+        ("clip_id,a\n{0},1\n0123456789abcdef,2", "line 3, .* is not a sample or video of .*--skip-unknown"),
         ('clip_id,a\n"1,23457E+15",1', "line 2, .* a spreadsheet has turned it into a number"),
         ("clip_id,a\n123456789012345,1", "a spreadsheet has turned it into a number"),
-        ("clip_id,a\ntalk.mp4,1", "'talk.mp4' is not a clip or video"),
+        ("clip_id,a\ntalk.mp4,1", "'talk.mp4' is not a sample or video"),
         ("clip_id,a\n,1", "clip_id is empty"),
         ("clip_id,a\n{0},1\n{1},high\n{2},3", "line 3, column a: 'high' is not a number; .* --text 'a'"),
         ('clip_id,a\n{0},"1,500"', "thousands separator"),
-        ("clip_id;a\n{0};1.500\n{1};0,5", "a fraction or thousands"),
+        ("clip_id;a\n{0};1.500\n{1};0,5", "thousands separator"),
         ("clip_id,a\n{0},true\n{1},maybe", "'maybe' is neither true nor false"),
         ("clip_id,Outcome,caption\n{0},a,b", "'Outcome' is a column of the ledger, 'caption' is .* --column"),
         ("clip_id,scene\n{0},a", "'scene' is a column of measures/scores"),
-        ("clip_id,a b,A-B\n{0},1,2", "'A-B' needs a name of its own"),
-        ("clip_id,a,a\n{0},1,2", "'a' needs a name of its own"),
+        ("clip_id,a b,A-B\n{0},1,2", "'A-B' needs a unique name"),
+        ("clip_id,a,a\n{0},1,2", "'a' needs a unique name"),
         ("video,a\n0.mp4,1\n0.mp4,2", "'0.mp4' is also in line 2"),
-        ("video,a\n0.mov,1\n0.avi,2", "'0.mov' fits '0.mp4', as the name in line 3 does"),
-        ("video,a\ntest/0.mp4,1", "it is in another folder than '0.mp4'"),
+        ("video,a\n0.mov,1\n0.avi,2", "'0.mov' matches '0.mp4', .* line 3"),
+        ("video,a\ntest/0.mp4,1", "it is in a different folder from '0.mp4'"),
         ("clip_id,a\n", "has no rows"),
-        ("{0},1", "has no column clip_id"),
-        ('{{"clip_id": "{0}", "a": [1]}}', "is not a number, a text or a boolean"),
+        ("{0},1", "has no clip_id"),
+        ('{{"clip_id": "{0}", "a": [1]}}', "is not a number, text or a boolean"),
     ],
 )
 def test_a_fault_is_named_and_nothing_is_stored(scored, tmp_path, text, message):
@@ -164,10 +164,7 @@ def test_columns_are_chosen_renamed_and_kept_as_text(dataset, tmp_path, run):
     path = tmp_path / "more.csv"
     path.write_text(f"clip_id,path,value,take,code\n{IDS[0]},x,1e-3,1.10,007\n0123456789abcdef,y,2,3,4")
     chosen = ("--column", "value=mine", "--column", "take", "--column", "code", "--text", "take")
-    assert (
-        "not used: 1 row for nothing in the dataset"
-        in run("measure", dataset, "--table", path, *chosen, "--skip-unknown")[1]
-    )
+    assert "not used: 1 row without a match" in run("measure", dataset, "--table", path, *chosen, "--skip-unknown")[1]
     assert ask(dataset, "SELECT mine, take, code FROM ledger WHERE mine > 0").rows == ((0.001, "1.10", "007"),)
 
 

@@ -135,7 +135,7 @@ def test_a_table_names_clips_by_id_or_source_and_replaces_a_label(dataset, tmp_p
     assert run("captions", dataset, "--table", table)[0] == 0
     assert of_ledger(dataset)[::2] == (("talk.mp4", "Bo talks; of cars", "table"), ("smile.mp4", "Ann laughs", "table"))
     table.write_text("source,caption\na.mp4,one\na.mp4,two\n")
-    with pytest.raises(UserError, match=r"line 3, column caption: 'two' differs from that of an earlier row"):
+    with pytest.raises(UserError, match=r"line 3, column caption: 'two' differs from .* earlier row"):
         sources.of_table(table)
 
 
@@ -191,7 +191,7 @@ def test_a_source_that_only_fails_ends_the_run_with_its_reason(dataset, endpoint
     endpoint.replies = [(200, "A man talks."), reply]
     source = sources.of_model(f"http://127.0.0.1:{endpoint.server_port}", "see", "?", None, 1)
     assert give_captions(dataset, source, replace=True, report=lambda *_: None)["see"] == 1
-    with pytest.raises(UserError, match=f"see has given no caption 2 times in a row: {reason}"):
+    with pytest.raises(UserError, match=f"see returned no caption 2 times in a row: {reason}"):
         give_captions(dataset, source, replace=True, report=lambda *_: None)
     assert of_ledger(dataset)[0] == ("talk.mp4", "A man talks.", "see")
     assert {path for path, _, _ in endpoint.asked} == {"/chat/completions"}

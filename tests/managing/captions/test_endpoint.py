@@ -60,11 +60,11 @@ def server(monkeypatch):
         (answer("Okay, the user wants", "length"), "cut off at the limit of 16384 tokens; raise --max-tokens"),
         (answer("<think>Who?</think> A man who", "length"), "cut off"),
         (answer(None, "length", reasoning_content="Okay, the user wants"), "cut off"),
-        (answer("<think>Okay, the user wants", None), "in the middle of the model's thoughts"),
+        (answer("<think>Okay, the user wants", None), "in the middle of the model's reasoning"),
         (answer("A man who", "content_filter"), r"early \(content_filter\)"),
         (answer(None, refusal="I cannot help."), "refuses: 'I cannot help.'"),
         (answer(None), "is empty"),
-        (answer(7), "not one of OpenAI's interface"),
+        (answer(7), "format of the OpenAI API"),
     ],
 )
 def test_only_a_finished_answer_is_a_caption(server, reply, reason):

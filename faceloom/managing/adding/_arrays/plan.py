@@ -121,13 +121,13 @@ def plan_own_layers(
 
     names = [get_measure_name(layer) for layer in layers]
     if repeated_names := [name for name in names if names.count(name) > 1]:
-        raise UserError(f'two layers are called {repeated_names[0]}; give one class another name: name = "…"')
+        raise UserError(f'two layers are called {repeated_names[0]}; rename one by setting name = "…" in its class')
 
     # A file may hold the settings of layers that other commands add, but an override would be lost silently.
     for override in overrides:
         section, _, key = override.partition("=")[0].partition(".")
         if section == _LAYERS_PART and key.partition(".")[0] not in names:
-            raise UserError(f"--set {override} names none of the layers that are added: {', '.join(names)}")
+            raise UserError(f"--set {override} does not refer to any of the layers being added: {', '.join(names)}")
 
     plans = []
     for name, layer in zip(names, layers, strict=True):
@@ -148,7 +148,10 @@ def _load_settings(source: str | None, overrides: Sequence[str]) -> tuple[Curati
     for override in overrides:
         key = override.partition("=")[0].strip()
         if not any(f"{key}.".startswith(f"{setting}.") for setting in _SETTINGS):
-            raise UserError(f"--set {override} has no effect on your own layer, which reads: {', '.join(_SETTINGS)}")
+            raise UserError(
+                f"--set {override} has no effect on your own layer, which uses only these settings: "
+                f"{', '.join(_SETTINGS)}"
+            )
         if override.startswith(f"{_LAYERS_PART}."):
             layer_overrides.append(override.removeprefix(f"{_LAYERS_PART}."))
         else:
@@ -157,7 +160,9 @@ def _load_settings(source: str | None, overrides: Sequence[str]) -> tuple[Curati
     settings = {}
     for name, tree in (load(_LayerSettings, source, layer_overrides).model_extra or {}).items():
         if not isinstance(tree, dict | None):
-            raise UserError(f"{_LAYERS_PART}.{name} must hold settings, as in {_LAYERS_PART}.{name}.SETTING=VALUE")
+            raise UserError(
+                f"{_LAYERS_PART}.{name} must be a mapping of settings, as in {_LAYERS_PART}.{name}.SETTING=VALUE"
+            )
         settings[name] = tree or {}
 
     config = load(CurationConfig, source, other_overrides)

@@ -29,9 +29,9 @@ def describe_plan(plan: OwnLayerPlan, num_workers: int) -> Iterator[str]:
 
     sample_mb = plan.sample_bytes / 1e6
     compression = ", before compression" if any(array.field.endswith(COMPRESSED_EXTENSION) for array in arrays) else ""
-    yield f"  size: {sample_mb:,.3f} MB per sample, {sample_mb * num_left:,.1f} MB in all{compression}"
+    yield f"  size: {sample_mb:,.3f} MB per sample, {sample_mb * num_left:,.1f} MB in total{compression}"
     if plan.discards:
-        yield f"  the stored layer {plan.name} is replaced"
+        yield f"  the stored layer {plan.name} will be replaced"
 
 
 def describe_outcomes(plan: OwnLayerPlan, record: LayerRecord, new_parts: Sequence[int]) -> tuple[list[str], int]:
@@ -64,7 +64,8 @@ def describe_outcomes(plan: OwnLayerPlan, record: LayerRecord, new_parts: Sequen
         lines.append(f"and {counts['failed'] - len(first_failures):,} more")
     if counts["failed"] and num_stored:
         lines.append(
-            f"to try them again, delete their parts' files in {plan.dataset / LAYERS_FOLDER / record.layer} and run the "
-            "same command again; changed code needs --replace"
+            "to retry the failed samples, delete the files of their parts in "
+            f"{plan.dataset / LAYERS_FOLDER / record.layer} and run the same command again; if you have changed the "
+            "code, pass --replace"
         )
     return lines, counts["failed"]

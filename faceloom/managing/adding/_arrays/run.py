@@ -24,8 +24,8 @@ _MAX_FIRST_FAILURES = 20
 """The run of a layer that has no samples yet ends if this many fail before any has worked."""
 _REMEDIES = {
     "": AGAIN,
-    "DeadlineExceeded": "raise window_s in the layer's class",
-    "MemoryLimitError": "raise memory_gib in the layer's class",
+    "DeadlineExceeded": "increase window_s in the layer's class",
+    "MemoryLimitError": "increase memory_gib in the layer's class",
 }
 """The advice for samples on which workers were lost, by the name of the error. The empty name stands for all others."""
 
@@ -52,8 +52,8 @@ class OwnLayerRunner(LayerRunner[OwnLayerPlan]):
             self._num_first_failures += 1
             if self._num_first_failures >= _MAX_FIRST_FAILURES:
                 raise UserError(
-                    f"the layer {self._plan.name} has failed on its first {_MAX_FIRST_FAILURES} samples, last with "
-                    f"{result.failure.error}: {result.failure.message}; fix it, or return None for such samples"
+                    f"the layer {self._plan.name} failed on its first {_MAX_FIRST_FAILURES} samples, most recently "
+                    f"with {result.failure.error}: {result.failure.message}; fix it, or return None for such samples"
                 )
 
     def _engine(self) -> Engine[Any, Encoded]:

@@ -38,8 +38,8 @@ def check_declaration(layer: Layer) -> None:
         short_name = f"{name}.{array}"
         if short_name.count(".") > 1 or not find_own_layer(short_name):
             raise UserError(
-                f"{short_name}: the names of a layer and of an array must be of a-z, 0-9 and _, begin with a letter, and "
-                f"have at most 32 characters; an array cannot be called {', '.join(RESERVED_NAMES)}"
+                f"{short_name}: layer and array names must consist of a-z, 0-9 and _, begin with a letter, and have "
+                f"at most 32 characters; an array cannot be called {', '.join(RESERVED_NAMES)}"
             )
         match declaration:
             case (dtype, shape, str()):
@@ -48,11 +48,12 @@ def check_declaration(layer: Layer) -> None:
                     raise UserError(f"{short_name} has the type {dtype!r}; use one of {choices}")
                 if not _is_fixed_shape(shape):
                     raise UserError(
-                        f"{short_name} has the shape {shape!r}; it needs a tuple of one or more positive lengths, such as "
-                        '(768,), and only the first may be "frames"; resample or pad what varies'
+                        f"{short_name} has the shape {shape!r}; a shape must be a tuple of one or more positive "
+                        'lengths, such as (768,), and only the first may be "frames"; resample or pad dimensions '
+                        "whose length varies"
                     )
             case _:
-                raise UserError(f"{short_name} needs a type, a shape and a meaning: {_EXAMPLE}")
+                raise UserError(f"{short_name} needs a type, a shape and a description: {_EXAMPLE}")
 
     if (nbytes := count_bytes(layer.arrays.values())) > MAX_SAMPLE_BYTES:
         raise UserError(
@@ -130,7 +131,7 @@ def _cast(values: np.ndarray, dtype: str) -> np.ndarray:
     Rounding to a float type is allowed. Any other change of a value raises ``ValueError``, as does NaN or infinity.
     """
     if values.dtype.kind == "f" and not np.isfinite(values).all():
-        raise ValueError("it holds NaN or infinity; to skip the sample, return None instead of a dict")
+        raise ValueError("it contains NaN or infinity; to skip the sample, return None instead of a dict")
     with np.errstate(over="ignore", invalid="ignore"):
         result = values.astype("float32" if dtype == "bfloat16" else dtype, copy=False)
 

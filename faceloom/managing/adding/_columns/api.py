@@ -61,7 +61,7 @@ def measure(
     """
     measure_list = [measures] if isinstance(measures, str | Measure | type) else list(measures)
     if not measure_list:
-        raise UserError("measures is empty; give at least one")
+        raise UserError("measures is empty; pass at least one measure")
     config_path = None if config is None else str(expand_path(config))
     with api_call_context(quiet) as console:
         return run_measure_plans(
@@ -137,5 +137,8 @@ def run_measure_plans(
         if plan.skips_other_voices and (skipped_phrase := describe_other_voices(root)):
             print_line(f"  not transcribed: {skipped_phrase}")
     if repack_command := format_repack_command(root, list(results.values())):
-        print_line(f"to drop the samples that failed or break a limit: {repack_command}")
+        print_line(
+            "to copy the dataset without the samples that could not be measured or fail a threshold, run: "
+            f"{repack_command}"
+        )
     return results

@@ -16,7 +16,7 @@ from faceloom.inputs.tables import Row, Table
 from faceloom.shards._side_tables.measures import Kind
 
 MANGLED_ID_MESSAGE = (
-    "is not a clip id of 16 hex digits: a spreadsheet has turned it into a number; restore the ids from "
+    "is not an id of 16 hex digits, because a spreadsheet has turned it into a number; restore the ids from "
     "`faceloom audit sql --csv`, and import that column as text"
 )
 _NUMBER_LIKE_PATTERN = re.compile(r"[+-]?(inf(inity)?|[\d.,]*\d[\d.,]*(e[+-]?\d+)?)", re.IGNORECASE)
@@ -53,7 +53,7 @@ def read_cell_text(row: Row, heading: str) -> str:
     """
     cell = row.cells.get(heading)
     if isinstance(cell, list | dict | bytes):
-        raise row.bad(heading, "is not a number, a text or a boolean; choose the other columns with --column")
+        raise row.bad(heading, "is not a number, text or a boolean; select the other columns with --column")
     if isinstance(cell, str) and not cell.isprintable():
         row = replace(row, cells={heading: " ".join(cell.split())})
     # Compose accents as a keyboard types them, so that a query finds them. `unguarded` removes the apostrophe that
@@ -134,7 +134,9 @@ def _parse_number(text: str, *, comma_is_decimal: bool, is_point_ambiguous: bool
         is_point_ambiguous: Whether the column leaves open if the point in ``1.234`` marks decimals or thousands.
     """
     if is_point_ambiguous and "," not in text and _POINT_THOUSANDS_PATTERN.fullmatch(text):
-        raise ValueError("can mean a fraction or thousands in a table with semicolons")
+        raise ValueError(
+            "is ambiguous: in a table with semicolons, the point may be a decimal point or a thousands separator"
+        )
     return number(text, comma_is_decimal=comma_is_decimal)
 
 

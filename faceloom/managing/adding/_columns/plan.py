@@ -173,7 +173,8 @@ def load_settings(dataset: Path, source: str | None, overrides: Sequence[str], c
     for override in overrides:
         if not any(f"{override.partition('=')[0].strip()}.".startswith(f"{setting}.") for setting in _SETTINGS):
             raise UserError(
-                f"--set {override} has no effect on `faceloom {command}`, which reads: {', '.join(_SETTINGS)}"
+                f"--set {override} has no effect on `faceloom {command}`, which uses only these settings: "
+                f"{', '.join(_SETTINGS)}"
             )
     return config
 
@@ -233,9 +234,9 @@ def plan_measure(
     for column in record.columns:
         if column.name in owner_by_column:
             raise UserError(
-                f"the measure {record.name} would add {column.name}, which {owner_by_column[column.name]} has already; "
-                "if the dataset was curated with this measure, see `faceloom what-if`; "
-                'else give the class another name: name = "…"'
+                f"the measure {record.name} would add the column {column.name}, which {owner_by_column[column.name]} "
+                "has already; if the dataset was built with this measure, see `faceloom what-if`; otherwise rename "
+                'the measure by setting name = "…" in its class'
             )
         owner_by_column[column.name] = "the measure itself"
 
@@ -366,4 +367,8 @@ def _describe_difference(before: MeasureRecord, now: MeasureRecord, base: Datase
         ]
         changes += differences(stored_fields["settings"], new_fields["settings"], f"measures.{now.name}")
         return f"values of another version of the measure {now.name} ({'; '.join(changes)})"
-    return None if before.matches_dataset(base) else f"values of {now.name} from before it was curated again"
+    return (
+        None
+        if before.matches_dataset(base)
+        else f"values of {now.name} that were measured before the dataset was rebuilt"
+    )

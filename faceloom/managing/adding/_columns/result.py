@@ -79,14 +79,18 @@ class Measured:
             )
             yield f"  {name}: {spread or 'no values'}"
         for condition, num_samples in self.breaking.items():
-            yield f"  {pluralize(num_samples, 'sample breaks', 'samples break', grouped=True)} the limit {condition}"
+            yield (
+                f"  {pluralize(num_samples, 'sample fails', 'samples fail', grouped=True)} the threshold {condition}"
+            )
         for clip, error in islice(self.failed.items(), _MAX_LISTED_FAILURES):
             yield f"failed in {self.name}: {clip}: {error}"
         if len(self.failed) > _MAX_LISTED_FAILURES:
             yield f"and {len(self.failed) - _MAX_LISTED_FAILURES:,} more"
         if self.failed:
             folder = root / MEASURES_FOLDER / self.name
-            yield f"to try these samples again, delete their parts in {folder} and run the same command again"
+            yield (
+                f"to retry these samples, delete the files of their parts in {folder} and run the same command again"
+            )
 
 
 def format_repack_command(root: Path, results: Sequence[Measured]) -> str | None:

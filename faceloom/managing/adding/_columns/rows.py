@@ -81,9 +81,7 @@ def read_entries(path: Path, name: str) -> ParsedTable:
     entries = []
     for row in columns.rows:
         if not (row_names := dict(list_names(row, headings))):
-            raise row.bad(
-                headings[0], "is empty or a list; fill in one clip's id or one video's name, or remove the row"
-            )
+            raise row.bad(headings[0], "is empty or a list; enter one id or one video's name, or remove the row")
         entries.append(UserTableRow(row.line, row_names, tuple(map(row.cells.get, table.others)), columns.read(row)))
     if not entries:
         raise UserError(f"{path} has no rows")
@@ -144,8 +142,8 @@ def _is_video_file(text: str) -> bool:
 def make_no_header_error(path: Path) -> NoHeader:
     """Create the error for a file in which no names of clips or videos were found."""
     return NoHeader(
-        f"{path} has no column clip_id or video, and none of its lines is the name of a video of this dataset; if it "
-        "has several columns, name them in its first line: video,split"
+        f"{path} has no clip_id or video column, and none of its lines is the name of a video in this dataset; if it "
+        "has several columns, add a header line such as: video,split"
     )
 
 

@@ -54,8 +54,8 @@ from faceloom.storage.transfers import StorageConfig, attempts
 from faceloom.weights.node_models import bring_to_node
 
 _REMEDIES = {
-    "DeadlineExceeded": "raise run.face.deadline_s",
-    "MemoryLimitError": "raise run.face.memory_mib",
+    "DeadlineExceeded": "increase run.face.deadline_s",
+    "MemoryLimitError": "increase run.face.memory_mib",
     "": "fix the measure or the machine",
 }
 """The advice for failed samples, by the name of the error. The empty name stands for all other errors."""

@@ -78,7 +78,7 @@ class TableJoinResult:
         null_remark = "; the others get null" * (self.samples < self.of_samples)
         yield f"samples with a row in the table: {self.samples:,} of {self.of_samples:,}{null_remark}"
         if self.not_kept:
-            yield f"rows about clips that were not kept: {self.not_kept:,}"
+            yield f"rows for videos that have no samples: {self.not_kept:,}"
         yield from self.notes
 
 
@@ -112,7 +112,7 @@ def join_table(
     """
     name = to_column_name(path.stem if name is None else name)
     if not 0 < len(name.encode()) <= 100:
-        raise UserError("the table needs a short name with letters or digits; give one with --name")
+        raise UserError("the table needs a short name with letters or digits; pass one with --name")
 
     # Check this first, so that no lease (lock file) is written into a folder that is not a dataset.
     DatasetRecord.load_complete(root)
@@ -161,7 +161,9 @@ def join_table(
                 if name in owner_by_column
                 else "it has no columns to choose"
             )
-            raise UserError(f"{path} has only names, and {cause}; name the one column that it adds with --name")
+            raise UserError(
+                f"{path} contains only names, and {cause}; use --name to name the single column that it adds"
+            )
         else:
             added_columns = (MeasureColumn(name=name, kind="boolean"),)
             column_values = [[True] * len(entries)]
@@ -213,8 +215,9 @@ def _describe_replaced_rows(
     """Yield a note if some entries reach only ledger rows that no longer count, as ids do after their file has changed."""
     if len(stranded_entries := np.setdiff1d(entry_of[is_replaced], [-1, *np.unique(entry_of[~is_replaced])])):
         yield (
-            f"rows about clips that have been replaced or removed from their list: {len(stranded_entries):,}, such as "
-            f"line {entries[stranded_entries[0]].line}; to reach the present samples of a video, name the video"
+            f"rows for videos that have been replaced or removed from their list: {len(stranded_entries):,}, such as "
+            f"line {entries[stranded_entries[0]].line}; to match a video's current samples, use the video's name "
+            "instead of an id"
         )
 
 
@@ -270,7 +273,7 @@ def _choose_columns(
     for heading, requested_name in pairs:
         name = to_column_name(requested_name)
         if name in heading_by_name or table.others.count(heading) > 1 or not name:
-            raise UserError(f"{table.path}: the column {heading!r} needs a name of its own; rename it")
+            raise UserError(f"{table.path}: the column {heading!r} needs a unique name; rename it")
         heading_by_name[name] = heading
     if clashes := [
         f"{heading!r} is a column of {owner_by_column[name]}"
@@ -317,7 +320,10 @@ def _describe_spellings(values: pa.Table) -> Iterator[str]:
             first_spellings: dict[str, str] = {}
             for word in words.to_pylist():
                 if (other_spelling := first_spellings.setdefault(word.casefold().rstrip("."), word)) != word:
-                    yield f"note: {name} has both {other_spelling!r} and {word!r}, which differ in --where"
+                    yield (
+                        f"note: {name} has both {other_spelling!r} and {word!r}, which --where treats as "
+                        "different values"
+                    )
                     break
 
 
@@ -357,9 +363,9 @@ def _refuse_unmatched_rows(
         takedown_remark = ", or was taken down" if kept_out(root) else ""
         remedy = f"it {miss.doubt}; " * bool(miss.doubt)
         remedy += (
-            "no row fits this dataset" if (matches.entry_of < 0).all() else "to skip such rows, add --skip-unknown"
+            "no row matches this dataset" if (matches.entry_of < 0).all() else "to skip such rows, add --skip-unknown"
         )
-        raise make_error(miss, f"is not a clip or video of {root}{takedown_remark}{count_remark}; {remedy}")
+        raise make_error(miss, f"is not a sample or video of {root}{takedown_remark}{count_remark}; {remedy}")
 
 
 def _has_other_values(
@@ -383,7 +389,7 @@ def _has_other_values(
             if stored_values.equals(compared_values.sort_by("clip_id")):
                 return len(values) > len(stored_values)
         raise UserError(
-            f"{root} has other values in {MEASURES_FOLDER}/{record.name} "
+            f"{root} already has different values in {MEASURES_FOLDER}/{record.name} "
             f"({', '.join(column.name for column in stored_record.columns)}); add --replace, or choose another --name"
         )
     except UserError:

@@ -77,8 +77,8 @@ def get_recorded_model(record: MeasureRecord) -> str:
     model = str((record.declaration or {}).get("settings", {}).get("model"))
     if not (hub.recorded(model) or Path(model).is_dir() or hub.cached(model)):
         raise UserError(
-            f"the vectors were made with the model {model!r}, which is not on this machine; put its folder at that "
-            "path, or fetch it with `hf download`"
+            f"the search embeddings were made with the model {model!r}, which is not on this machine; put its folder "
+            "at that path, or fetch it with `hf download`"
         )
     return model
 
@@ -96,7 +96,7 @@ def embed_phrase(record: MeasureRecord, phrase: str) -> np.ndarray:
         UserError: If the phrase is empty or too long, or the model is missing or has changed.
     """
     if not (normalised_phrase := " ".join(phrase.encode(errors="replace").decode().lower().split())):
-        raise UserError("the phrase is empty; say what to look for, such as: a microphone")
+        raise UserError("the phrase is empty; describe what to search for, such as: a microphone")
     embed = _load_text_tower(get_recorded_model(record), tuple((record.declaration or {}).get("weights", ())))
     pairs = zip(_CAPTION_TEMPLATES, _NEUTRAL_CAPTIONS, strict=True)
     return np.asarray(
@@ -112,7 +112,9 @@ def _load_text_tower(model: str, hashes: tuple[str, ...]) -> Callable[[str], np.
     Raise :class:`UserError` if the model no longer has these ``hashes``.
     """
     if tuple(hash_model(model, _MODEL_SETTING)) != hashes:
-        raise UserError(f"the model {model!r} has changed since it made the vectors; restore it")
+        raise UserError(
+            f"the model {model!r} has changed since it computed the search embeddings; restore the original model"
+        )
     folder = fetch_model(model, _MODEL_SETTING)
     tower = TextTower(load_model(folder, _MODEL_SETTING), folder)
     return lru_cache(256)(lambda text: tower.scale * tower.embed(text))

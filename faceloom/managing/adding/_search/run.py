@@ -91,8 +91,11 @@ def _parse_phrases(plan: MeasurePlan, phrases: Sequence[str]) -> dict[str, str]:
     for phrase in phrases:
         name, equals, text = phrase.encode(errors="replace").decode().partition("=")
         if not equals or not re.fullmatch(r"[a-z0-9_]{1,64}", name):
-            raise UserError(f'--phrase {phrase!r} needs a name of a-z, 0-9 and _; write it like: mic="a microphone"')
+            raise UserError(
+                f"--phrase {phrase!r} must have the form NAME=TEXT, with a name of a-z, 0-9 and _; for example: "
+                'mic="a microphone"'
+            )
         if (column := f"{SEARCH_MEASURE}_{name}") in taken_columns or column in text_by_column:
-            raise UserError(f"--phrase {phrase!r}: there is a column {column} already; choose another name")
+            raise UserError(f"--phrase {phrase!r}: the column {column} already exists; choose another name")
         text_by_column[column] = text.strip()
     return text_by_column
