@@ -30,6 +30,7 @@ from faceloom._review.listing import ListingQuery, read_sample_column
 from faceloom._review.state import DROPPED, KEPT, LEFT_OUT, NEW, STATUSES, ReviewState
 from faceloom.curation._time.words import describe_stretch_outcome, format_video_time, label_outcome
 from faceloom.curation.config import recorded_config
+from faceloom.exports._reason_texts import describe_stored_reason
 from faceloom.exports._record import read_record
 from faceloom.exports._updating.differences import AWAITS_UPDATE_MESSAGE, NOT_EXPORTED, ONLY_EXPORTED, STANDS_IN_MESSAGE
 from faceloom.shards._decisions.places import RowIndices, get_face_span
@@ -209,7 +210,7 @@ def _describe_difference(state: ReviewState, row: int) -> tuple[str, str] | None
     """Return a label and a reason if only one of training and the export gets the sample at ``row``, and otherwise None."""
     # ``unfit`` is the export's own reason for omitting a sample. Without one, the export is merely out of date.
     if state.exported and state.not_exported[row]:
-        return NOT_EXPORTED, state.exported.unfit[row].as_py() or AWAITS_UPDATE_MESSAGE
+        return NOT_EXPORTED, describe_stored_reason(state.exported.unfit[row].as_py() or AWAITS_UPDATE_MESSAGE)
     return (ONLY_EXPORTED, STANDS_IN_MESSAGE) if state.only_exported[row] else None
 
 

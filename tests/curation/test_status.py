@@ -50,7 +50,7 @@ def leave(dataset: Path, holder: Holder) -> None:
 def test_without_a_driver_it_tells_what_is_committed_and_how_to_go_on(dataset: Path) -> None:
     first, job, blocks = status_of(dataset).lines()
     assert first.endswith("2 of 6 videos processed, 1 sample; stopped")
-    assert job == "build or curate: stopped; the same command resumes it"
+    assert job == "build or curate: stopped; run the same command to resume it"
     assert blocks == "blocks: 1 of 3 committed"
 
 
