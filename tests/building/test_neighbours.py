@@ -108,7 +108,7 @@ def test_a_text_file_with_the_name_of_a_video_is_its_caption(anywhere):
     assert anywhere.build().splitlines() == [
         "captions: from text files for 7 of 10 samples",
         "not used: b.txt: its video has a second file",
-        "not used: empty.txt: it is empty; write in it what is seen",
+        "not used: empty.txt: it is empty; write a description of what the video shows",
     ]
     assert anywhere.captions == {video: f"shows {video}" for video in named}
 

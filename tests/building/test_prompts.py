@@ -337,7 +337,7 @@ def test_a_clip_without_an_answer_falls_back_and_a_captioner_that_only_fails_end
     monkeypatch.setattr("faceloom.managing.captions._captioning._MAX_CONSECUTIVE_FAILURES", 2)
     built = with_bars(tmp_path, video, 100, 200, 300, 400)
     server.answer = lambda width: {200: 400, 300: " "}.get(width, AWKWARD)
-    with pytest.raises(UserError, match="see has given no caption 2 times in a row: the answer is empty"):
+    with pytest.raises(UserError, match="see returned no caption 2 times in a row: the answer is empty"):
         built.run(captioner=server.url)
     told = built.run(captioner=server.url)
     assert told.startswith(

@@ -510,7 +510,7 @@ def test_a_takedown_knows_the_new_name_of_a_file_unless_two_have_it(studio, run)
         (studio.footage / name).mkdir()
         (studio.footage / f"{name}.mp4").rename(studio.footage / name / "new.mp4")
     studio.build()
-    assert "may mean" in run("takedown", studio.out, "--source", "new.mp4", "--reason", "asked")[2]
+    assert "pass the full path" in run("takedown", studio.out, "--source", "new.mp4", "--reason", "asked")[2]
     take_down(studio, run, "a/new.mp4")
     assert (studio.build(), studio.rows()) == ([], ["b.mp4", "c.mp4"])
 

@@ -78,7 +78,7 @@ def test_an_adapter_lowers_the_held_out_loss_and_animates_as_its_merged_export_d
     short = sets(*TINY, "model.init=base", "stages.lora.steps=10", "batch.size=1")
     told = done("train", "--config", "lora", "--data", "talks", "--hold-out-people", 0.1, "--out", "run", *short)
     assert "(layout: contiguous49 → ref1+48)" in told
-    assert "whole sources are held out" in told
+    assert "whole videos are held out" in told
     before, after = held_out(tmp_path / "run")
     assert after < 0.97 * before
 

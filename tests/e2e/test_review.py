@@ -166,9 +166,9 @@ def test_a_rescued_a_moved_and_a_cropped_clip_have_their_pixels_in_the_export(ta
     start_s, crop = locate(build.export / f"video/{moved}.mp4", footage / "talk.mp4", 9)
     assert read_editor(tab, SIZE[0]) == (pytest.approx(start_s, abs=0.01), pytest.approx(crop, abs=2))
     drag(tab, "#span", -100)
-    assert tab.text("#marks .other") == "this clip will be removed"
+    assert tab.text("#marks .other") == "this sample will be removed"
     drag(tab, "#span", 500)
-    assert tab.text("#marks .other") == "another clip"
+    assert tab.text("#marks .other") == "another sample"
     assert 12.1 < read_editor(tab, SIZE[0])[0] + 33 / 16 <= 220 / FPS  # it stops at the end of the shot
     tab.press("j", "j", "j", "Shift+J", "u", "d")
     shown = [("talk.mp4", *read_editor(tab, SIZE[0]))]
@@ -186,7 +186,7 @@ def test_a_rescued_a_moved_and_a_cropped_clip_have_their_pixels_in_the_export(ta
     shown.append(("alone.mp4", *read_editor(tab, SIZE[0])))
     assert shown[1][2] - first == pytest.approx([10, 8, 0, 0], abs=1)
     tab.press("Enter", "u", "u")
-    assert (tab.shown()[cropped], tab.shown()[moved]) == (None, "your cut: after update")
+    assert (tab.shown()[cropped], tab.shown()[moved]) == (None, "your cut: pending")
     tab.press("Shift+U", "Shift+U")
     assert "(3)" in tab.text("#update")
     server.decide("cut", "clip", moved, 422, cut={"t0_s": 9, "t1_s": 11, "crop": [0.5, 0, 0.4, 1]})
@@ -206,7 +206,7 @@ def test_a_rescued_a_moved_and_a_cropped_clip_have_their_pixels_in_the_export(ta
 
     tab.go_to(rescued)
     tab.press("b")
-    assert tab.shown()[rescued] == "cut undone: after update"
+    assert tab.shown()[rescued] == "cut undone: pending"
     assert "(1)" in tab.text("#update")
 
 
@@ -234,9 +234,9 @@ def test_a_clip_a_shot_and_a_person_are_dropped_and_restored_by_keyboard(tab, se
 
     tab.go_to(build.alone[0])
     tab.press("d")
-    assert "the export lacks your decisions about 1 clip" in server.stop()
+    assert "decisions about 1 clip have not been applied" in server.stop()
     checked = faceloom("export-clips", build.export, "--for", "diffsynth", "--check", "--headers-only")
-    assert "the export lacks your decisions about 1 clip" in checked.stderr
+    assert "decisions about 1 clip have not been applied" in checked.stderr
     build.again()
     assert set(build.prompts()) == build.all - {*build.alone}
 
@@ -294,7 +294,7 @@ def test_people_are_named_split_and_merged_and_the_export_follows(tab, server, b
     assert "<b>安娜</b>" in tab.text(f".card[data-id='{her}']")
     build.again("--person", "<b>安娜</b>")  # while the page is open
     assert set(build.prompts()) == {*build.hers, *build.alone}
-    tab.wait_for("counts.textContent.includes('2 left out')")
+    tab.wait_for("counts.textContent.includes('2 excluded')")
 
     tab.go_to(him)
     tab.press("m")

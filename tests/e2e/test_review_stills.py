@@ -55,4 +55,4 @@ def test_stills_are_seen_dropped_and_captioned_and_the_export_follows(once, brow
         assert prompts(out) == {photo: "zxq, a woman indoors", frame: "zxq, <b>she</b> is indoors"}
         assert tab.text("#update") == "Update export W"
         tab.press("u")
-        assert "lacks your decisions about 2 stills" in server.stop()
+        assert "decisions about 2 stills have not been applied" in server.stop()

@@ -77,7 +77,7 @@ def test_a_stranger_is_not_cut_in_an_overwritten_file(studio):
 
 
 def test_overwritten_samples_are_restored_with_their_decisions_until_their_file_is_back(reviewed):
-    with pytest.raises(UserError, match="no samples of an earlier file"):
+    with pytest.raises(UserError, match="no samples from an overwritten file"):
         reviewed.build(restore="a.mp4")
     reviewed.put("a", 2, 3)
     assert update(reviewed) == plain(2, 3)

@@ -149,7 +149,7 @@ def test_a_run_says_how_its_repack_is_outdated(talks):
     talks.put("c", 4, 5)
     talks.write_list("path,licence", "a.mp4,CC BY", "b.mp4,CC0", "c.mp4,CC0")
     talks.build()
-    changes = "1 sample was dropped, replaced or left out, 2 samples were given another licence, 2 samples were added;"
+    changes = "1 sample was dropped, replaced or excluded, 2 samples were given another licence, 2 samples were added;"
     assert f"packs/a is outdated: in {talks.dataset}, {changes}" in train_briefly("second", training)
 
     talks.run("takedown", "--source", "a.mp4")

@@ -38,7 +38,7 @@ def test_files_that_nothing_explains_stay_and_keep_it_incomplete(studio):
     assert (read_verdicts(studio), foreign.exists()) == ([(False, {"unexplained": 1})], True)
     assert "is complete" in take_down(studio, "--source", "a.mp4", "--checked")
     tar.write_bytes(whole)
-    assert f"{tar.name} holds more than its rows" in take_down(studio, "--source", "a.mp4", "--checked")
+    assert f"{tar.name} is larger than recorded" in take_down(studio, "--source", "a.mp4", "--checked")
     assert read_verdicts(studio) == [(False, {"unexplained": 1})]
 
 
@@ -48,7 +48,7 @@ def test_a_second_cut_is_incomplete_until_its_origin_is_clean(studio, tmp_path):
     studio.put("c", 4)
     studio.build(reuse=old)
 
-    assert f"{old / 'dataset'}: origin of" in take_down(studio, "--source", "a.mp4", "--everywhere")
+    assert f"{old / 'dataset'}: build reused by" in take_down(studio, "--source", "a.mp4", "--everywhere")
     (receipt,) = (json.loads(each.read_text()) for each in studio.dataset.glob("takedowns/*"))
     assert (receipt["complete"], receipt["origins"], takes_below(old)) == (False, [f"{old}/dataset"], {0, 1, 2, 3})
 
@@ -68,8 +68,8 @@ def test_what_was_made_from_a_deleted_origin_is_named(studio, tmp_path):
     told = take_down(studio, "--source", "a.mp4", "--everywhere")
     _, command, dataset, *options = shlex.split(told.partition("run: ")[2].partition("\n")[0])
     assert studio.run(command, *options, dataset=dataset)[0] == 0
-    assert "2 unreached folders" in take_down(studio, "--source", "a.mp4")
-    assert f"{clips}: its dataset is gone" in take_down(studio, packed, "--source", "a.mp4")
+    assert "2 folders not cleaned" in take_down(studio, "--source", "a.mp4")
+    assert f"{clips}: its dataset no longer exists" in take_down(studio, packed, "--source", "a.mp4")
     shutil.rmtree(clips)
     studio.run(command, *options)
     assert "is complete" in take_down(studio, "--source", "a.mp4")

@@ -172,14 +172,14 @@ def test_what_has_taken_the_place_of_a_derivative_is_left_alone(built, other, tm
             (tmp_path / "made").rename(moved := tmp_path / "moved")
 
     assert take_down(built, "--source", "a.mp4", "--everywhere").count("it is no longer there") == 2
-    assert "name the dataset that it was made from" in built.run("takedown", tmp_path / "made/clips")[1]
+    assert "add the dataset that it was made from" in built.run("takedown", tmp_path / "made/clips")[1]
     assert takes_below(tmp_path / "made/clips") == takes_below(tmp_path / "made/packed") == {4, 5, 6, 7}
 
     assert take_down(built, moved / "packed", moved / "clips").count("it is no longer there") == 1
     built.run("verify", "--forget", "derivatives")
     take_down(built)
     assert (takes_below(moved), read_verdicts(built)) == ({2, 3}, [(True, {})])
-    assert "2 unreached folders" in take_down(built, "--source", "b.mp4", "--plan")
+    assert "2 folders not cleaned" in take_down(built, "--source", "b.mp4", "--plan")
 
 
 def test_an_older_backup_does_not_empty_the_exports_of_the_dataset(built, tmp_path):
@@ -189,7 +189,7 @@ def test_an_older_backup_does_not_empty_the_exports_of_the_dataset(built, tmp_pa
     built.build()
     built.export_to(clips)
 
-    assert "does not know" in built.run("takedown", "--source", "a.mp4", "--everywhere", dataset=backup)[1]
+    assert "clips that are unknown to" in built.run("takedown", "--source", "a.mp4", "--everywhere", dataset=backup)[1]
     assert "is complete" in built.run("takedown", built.out, "--everywhere", dataset=backup)[1]
     assert takes_below(clips) == {2, 3, 4, 5}
 
@@ -232,7 +232,7 @@ def test_failed_downloads_and_unread_photos_are_named_and_remembered(built, caps
 
     told = take_down(built, "--person", person)
 
-    assert "not searched for in the failed clips of broken.mp4" in told
+    assert "not searched for in the footage of broken.mp4 that failed" in told
     assert f"not searched for in 1 photo in {built.footage}" in told
     assert read_verdicts(built) == [(False, {"unsearched": 2})]
 
@@ -253,7 +253,7 @@ def test_taking_the_unsearched_source_down_completes_the_first_receipt(built):
     )
     built.build()
     told = take_down(built, "--person", person := built.trained("person")[0][2])
-    assert "clips of short.mp4 that were rejected before any face was compared" in told
+    assert "footage of short.mp4 that was rejected before any face was compared" in told
 
     take_down(built, "--person", person, "--source", "short.mp4")
 
@@ -332,10 +332,10 @@ def test_an_evaluation_and_a_condition_with_the_name_are_left_to_the_user(built,
 
     told = take_down(built, "--person", person, "--everywhere")
 
-    assert "packed: its record keeps the name" in told
+    assert "packed: its record contains the person's name" in told
     assert "scores: an evaluation has copied" in told
     assert read_verdicts(built) == [(False, {"derivatives": 2})]
-    assert "2 unreached folders" in take_down(built, "--everywhere")
+    assert "2 folders not cleaned" in take_down(built, "--everywhere")
 
 
 def test_copied_receipts_let_other_footage_and_another_licence_in(built, other):

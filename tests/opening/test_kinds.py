@@ -169,7 +169,7 @@ def test_a_takedown_gives_no_receipt_while_it_cannot_delete_the_clips_in_progres
     receipts = sorted(root.glob("takedowns/*"))
     code, _, errors = run("takedown", root, "--person", person)
     assert (code, sorted(root.glob("takedowns/*"))) == (2, receipts)
-    assert "clips-in-progress may hold this footage" in errors
+    assert "clips-in-progress may contain this footage" in errors
     link.unlink()
     done(run("takedown", root, "--person", person))
     assert len([*root.glob("takedowns/*")]) > len(receipts)

@@ -49,7 +49,7 @@ def people(root):
 def split(root, share, seed=0):
     """The people on both sides, and the notes."""
     made = repack(root, out := root.with_name(f"split-{share}-{seed}"), 9, seed, hold_out_people=share)
-    assert (people(out) + people(made.held_out.path) == people(root)) != ("left out of both" in str(made.notes))
+    assert (people(out) + people(made.held_out.path) == people(root)) != ("excluded from both" in str(made.notes))
     return set(people(out)), set(people(made.held_out.path)), made.notes
 
 
@@ -181,7 +181,7 @@ def test_lookalikes_are_split_only_if_nothing_else_is_left_for_training(tmp_path
     root = cast(tmp_path / "set", scene("show.mp4", Role("a", may_be=("b",)), Role("b", 4, samples=3)))
     training, held, (note,) = split(root, 0.25)
     assert (training, held) == ({"b"}, {"a"})
-    assert "1 pair of people who may be one is split" in note
+    assert "1 pair of lookalikes is split" in note
 
 
 def test_only_chosen_people_are_held_out_and_one_alone_cannot_be(tmp_path):

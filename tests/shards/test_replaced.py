@@ -206,7 +206,7 @@ def test_takedowns_reach_replaced_samples(root, tmp_path):
 def test_a_takedown_names_an_archive_a_member_or_a_folder_of_frames(tmp_path):
     names = "x/a.zip!/1.mp4", "x/a.zip!/2.mp4", "y/a.zip!/1.mp4", "y/a.zip!/2.mp4", "frames/{n}.png@25fps"
     root = embedded_dataset(tmp_path / "set", *(video(name, Seen(face(name))) for name in names))
-    with pytest.raises(UserError, match="give its whole path"):
+    with pytest.raises(UserError, match="pass the full path"):
         take([root], Request(sources=("a.zip",)))
     take([root], Request(sources=("x/a.zip", "/y/a.zip!/1.mp4", "/frames/")))
     assert read_ledger(root)["source_key"].to_pylist() == [names[3]]
@@ -251,7 +251,7 @@ def test_somebody_who_was_edited_out_is_listed_until_they_are_taken_down(root, r
     ghost = person_of(grow(root), ids(OLD)[1])
     told = " ".join(run("people", root)[1].split())
     assert f"{ghost} 0.00 (replaced)" in told
-    assert "4 people, 4 with samples, and 1 more only in replaced footage" in told
+    assert "4 people, 4 with samples, and 1 more who appear only in replaced footage" in told
     listed = json.loads(run("people", root, "--json")[1])["people"]
     assert [each["person"] for each in listed if each["replaced"]] == [ghost]
     take([root], Request(persons=(ghost,)))
