@@ -1,4 +1,5 @@
-# For machines without a GPU. Only the settings of the optical flow differ from the defaults.
+# Cheaper optical flow for `faceloom curate` on machines without a GPU. Do not pass it to `faceloom build` to save time:
+# a build chooses an even cheaper flow by itself.
 curate:
   # bench.flow_quality measures the error of such settings.
   flow:

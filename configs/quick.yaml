@@ -1,5 +1,6 @@
-# Settings that save CPU time and change the stored bytes a little. build.yaml extends them; a build takes this flow only on
-# machines without a GPU. bench/README.md says what they save.
+# Settings that make `faceloom curate` faster on CPUs, and change its output slightly. bench/README.md has the savings.
+# There is no need to pass this config to `faceloom build`: build.yaml extends it, and a build uses its flow settings only
+# on machines without a GPU.
 curate:
   census:
     rest: true                   # default false
@@ -7,9 +8,9 @@ curate:
     skim: true                   # default false
   sample_video:
     preset: veryfast             # default medium
-    crf: 11                      # default 14; with this preset, the picture is then as good
+    crf: 11                      # default 14; keeps the same image quality with this preset
     quick: true                  # default false
-    constant_qp: false           # a build would read this crf as a quantiser
+    constant_qp: false           # otherwise a build would treat this crf as a constant quantiser
   flow:
     scale: 0.3                   # default 1.0
     iterations: 3                # default 12

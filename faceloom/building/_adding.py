@@ -180,7 +180,7 @@ def _add_builtin_layers(
     from faceloom.building._hardware import ClusterHardware, choose_flow_defaults, choose_pool_defaults
     from faceloom.curation.face_tokens._face_tokens import fetch_encoder
     from faceloom.curation.model_files import flow_weights
-    from faceloom.managing._next_steps import suggest_preparing
+    from faceloom.managing._next_steps import advise_on_preparing
     from faceloom.managing.adding.display import advice, model_words, plan_table
     from faceloom.managing.adding.plan import pool_size, prepare
     from faceloom.managing.adding.run import AddRunner
@@ -247,5 +247,6 @@ def _add_builtin_layers(
             finish_job_by_layer[layer]()
     if plans_by_layer and not request.plan_only:
         has_gpus = any(add_plan.config.run.flow.gpus for add_plan in plans_by_layer.values())
-        print_line(f"next: {suggest_preparing(dataset, request.source, has_gpus, address)}")
+        for line in advise_on_preparing(dataset, request.source, has_gpus, address):
+            print_line(line)
     return [layer for layer, layer_plan in plans_by_layer.items() if not layer_plan.in_base]

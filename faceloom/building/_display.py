@@ -19,9 +19,10 @@ from faceloom.curation._time.words import format_footage_duration, format_time_p
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.preflight import PoolSizes
 from faceloom.exports._storage import get_trainer_path
-from faceloom.host._commands import quote_path
+from faceloom.host._advice import format_next, format_see
+from faceloom.host._commands import format_command
 from faceloom.host._plural import pluralize
-from faceloom.managing._next_steps import suggest_preparing
+from faceloom.managing._next_steps import advise_on_preparing
 from faceloom.storage.location import is_remote
 
 _MAX_LISTED_REASONS = 5
@@ -163,43 +164,38 @@ def _list_failure_lines(result: BuildResult) -> list[str]:
 def suggest_review_command(result: BuildResult) -> list[str]:
     """Return the line that suggests ``faceloom review``, or no line if the dataset is empty or remote."""
     can_review = (result.samples or result.stills) and not is_remote(result.dataset)
-    return [f"see:  faceloom review {quote_path(result.dataset.parent)}"] if can_review else []
+    return [format_see(format_command("review", result.dataset.parent))] if can_review else []
 
 
-def suggest_next_command(
+def advise_on_next_step(
     result: BuildResult,
     target: str | None,
     config: CurationConfig,
     source: str | None = None,
     address: str | None = None,
-) -> str:
-    """Return the command that the user should run after the build.
+) -> list[str]:
+    """Return the ``next:`` line with the command to run after the build, preceded by any notes on that command.
 
     Args:
         target: The trainer of ``--for``, if any.
         source: The value of the build's ``--config``.
         address: The address of the build's Ray cluster.
     """
-    dataset = quote_path(result.dataset)
-
     # `exported` is the number of exported clips, or None without a target. Without any result, suggest the command that
-    # shows what happened to each clip. With samples but an empty export, suggest looking at the samples.
+    # shows what happened to each video. With samples but an empty export, suggest looking at the samples.
     is_empty = not (result.exported or result.stills)
     if not result.samples and is_empty:
-        return f"faceloom status {dataset} --clips"
+        return [format_next(format_command("status", result.dataset, "--clips"))]
     if target is not None and is_empty:
-        return f"faceloom review {dataset}"
-    if target is not None and result.export is not None and is_remote(result.export):
-        return (
-            f"faceloom export-clips {quote_path(get_trainer_path(result.export))} --for {target} --check    "
-            f"(after downloading it)"
-        )
-    if target is not None:
-        return f"faceloom export-clips {quote_path(result.export)} --for {target} --check"
+        return [format_next(format_command("review", result.dataset))]
+    if target is not None and result.export is not None:
+        if not is_remote(result.export):
+            return [format_next(format_command("export-clips", result.export, "--for", target, "--check"))]
+        command = format_command("export-clips", get_trainer_path(result.export), "--for", target, "--check")
+        return [format_next(f"{command}    # after downloading the export")]
 
-    # Without a target, the dataset is for Faceloom's own training. Suggest `add` if it lacks data for that, or else
-    # `encode`.
-    return suggest_preparing(result.dataset, source, config.run.flow.gpus > 0, address)
+    # Without a target, the dataset is for Faceloom's own training.
+    return advise_on_preparing(result.dataset, source, config.run.flow.gpus > 0, address)
 
 
 def _format_count(number: int, noun: str) -> str:

@@ -286,7 +286,17 @@ def describe_memory_shortage(config: CurationConfig, hardware: ClusterHardware) 
         return None
     return (
         f"the workers may need {needed_gib:g} GiB of memory, but only {available_gib:.1f} GiB is available; if they "
-        "are killed, build with --set face.encoder=none, and run `faceloom add` on a larger machine"
+        "are killed, build into a new folder with --set face.encoder=none, and run `faceloom add` on a larger machine"
+    )
+
+
+def describe_slower_config(source: str | None, config: CurationConfig, hardware: ClusterHardware) -> str | None:
+    """Return a note if ``--config`` names a config that speeds up ``curate`` on CPUs but slows down a build, or else None."""
+    if source not in ("cpu", "quick") or config.flow.model != "raft-large" or uses_gpus(config, hardware):
+        return None
+    return (
+        f"--config {source} is meant for `faceloom curate`; it selects the large RAFT model, which is slower than the "
+        "default of a build, so remove it unless you want more accurate optical flow"
     )
 
 

@@ -24,6 +24,7 @@ from faceloom.building._hardware import (
     _find_cuda_fault,
     describe_cpu_whisper,
     describe_memory_shortage,
+    describe_slower_config,
 )
 from faceloom.building._neighbours.corpora import advise_ingest
 from faceloom.building._neighbours.run import SidecarFiles
@@ -348,6 +349,8 @@ class BuildSetup:
             describe_cpu_whisper(config, hardware),
             None if _find_cuda_fault(hardware) else measures_on_cpus(config, resources),
         ]
+        if not is_begun:
+            notes.append(describe_slower_config(self.request.config, plan.config, hardware))
         self.print_lines(f"note: {note}" for note in [*notes, *inside_noise(config.motion)] if note)
         return plan, sizes
 

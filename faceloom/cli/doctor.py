@@ -22,6 +22,7 @@ from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import AsJson
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host import installation, machine
+from faceloom.host._advice import Suggestion
 from faceloom.host._commands import format_command
 from faceloom.host._defects import REINSTALL_ADVICE, describe_broken_install
 from faceloom.host._old_gpus import list_old_gpu_names
@@ -49,7 +50,7 @@ _MIN_SHARED_MEMORY_BYTES = 1 << 30
 """With less shared memory than this, the user is advised to give the container more."""
 _GIB = 2**30
 _VIDEO_TEST_NAME = "writing and reading video"
-_FACE_TEST_NAME = "the face network"
+_FACE_TEST_NAME = "the face landmark model"
 _LANDMARKER_MODEL = "face_landmarker"
 _SELF_TEST_TIMEOUT_S = 300
 """How many seconds the test of the libraries may take before it counts as hung."""
@@ -73,10 +74,10 @@ class ModelState:
 
 @commands.command("doctor", epilog="Example: faceloom doctor --json")
 def doctor(as_json: AsJson = False) -> None:
-    """Show what this machine has, which models are missing, what will be slow, and how to fix what is broken.
+    """Check the installation and the hardware, list missing models, and explain how to fix any problems.
 
-    Writes and reads a short video, and runs the face network if it is downloaded. Exits with 1 if something is broken that
-    all work on footage needs. --json is for bug reports: it names no user and no folder.
+    As a test, it writes and reads a short video, and runs the face landmark model if that has been downloaded. It exits with
+    code 1 if a problem prevents all processing. Use --json for bug reports: the output contains no user or folder names.
     """
     gpus = machine.gpus()
     faults = [*_iter_faults()]
@@ -85,7 +86,8 @@ def doctor(as_json: AsJson = False) -> None:
     # The libraries are tested only if no fault is known yet. Without the face model's file, its test is skipped.
     passed_tests, faults = ([], faults) if faults else _try_libraries_in_subprocess()
     if not faults and _FACE_TEST_NAME not in passed_tests:
-        advice.append(f"{_FACE_TEST_NAME} was not tried; get it with: faceloom models fetch {_LANDMARKER_MODEL}")
+        fetch_command = format_command("models", "fetch", _LANDMARKER_MODEL)
+        advice.append(f"{_FACE_TEST_NAME} was not tested, because it is missing; download it with: {fetch_command}")
     model_states = [] if faults else [*_model_states()]  # Listing models imports packages that may be broken.
     if as_json:
         print_json(
@@ -139,12 +141,12 @@ def _iter_faults() -> Iterator[str]:
     try:
         tempfile.gettempdir()
     except FileNotFoundError:
-        yield "no folder for temporary files can be written; set TMPDIR to one that can"
+        yield "there is no writable folder for temporary files; set TMPDIR to one"
         return
     try:
         models.cache_folder()
     except UserError:
-        yield "no folder can hold models; set XDG_CACHE_HOME to one that can be written"
+        yield "there is no writable folder for models; set XDG_CACHE_HOME to one"
         return
 
     # A missing model is not a fault. These files are present, but do not have the expected content.
@@ -153,7 +155,7 @@ def _iter_faults() -> Iterator[str]:
     ]
     if mismatched_models:
         yield (
-            f"not the files that were tested: {', '.join(mismatched_models)}; "
+            f"these model files have the wrong checksum: {', '.join(mismatched_models)}; "
             f"fix this with: faceloom models fetch {' '.join(mismatched_models)}"
         )
 
@@ -166,7 +168,7 @@ def _try_libraries_in_subprocess() -> tuple[list[str], list[str]]:
     """
     # Run one item in one worker process. The result is None if that process dies or exceeds the timeout.
     (result,) = apart(_try_libraries, [_LANDMARKER_MODEL], 1, _SELF_TEST_TIMEOUT_S)
-    return result or ([], [f"a library for video or faces has crashed or hung; {REINSTALL_ADVICE}"])
+    return result or ([], [f"a video or face library crashed or stopped responding; {REINSTALL_ADVICE}"])
 
 
 def _try_libraries(landmarker: str) -> tuple[list[str], list[str]]:
@@ -203,7 +205,7 @@ def _iter_advice(gpus: Sequence[Gpu]) -> Iterator[str]:
     if gpus and os.environ.get("CUDA_VISIBLE_DEVICES", "0") in ("", "-1"):
         yield "CUDA_VISIBLE_DEVICES hides the GPU from all programs; unset it"
     if _SHARED_MEMORY.exists() and shutil.disk_usage(_SHARED_MEMORY).total < _MIN_SHARED_MEMORY_BYTES:
-        yield "there is little shared memory, which Ray and ranks on GPUs use; start the container with: --shm-size 8g"
+        yield "there is too little shared memory for Ray and multi-GPU training; start the container with: --shm-size 8g"
 
 
 def _model_states() -> Iterator[ModelState]:
@@ -217,7 +219,7 @@ def _model_states() -> Iterator[ModelState]:
     from faceloom.weights import hub
 
     for names, group_name, needed_by in (
-        ([*weights(CurationConfig())], "MediaPipe and RAFT", "curate, landmarks, animate"),
+        ([*weights(CurationConfig())], "MediaPipe and RAFT", "build, curate, landmarks, animate"),
         ([name for name in models.files() if name.startswith("demo/")], "the demo's footage", "demo"),
     ):
         missing_names = [name for name in names if not models.locate(name).usable]
@@ -229,7 +231,7 @@ def _model_states() -> Iterator[ModelState]:
         yield ModelState(model.hub_id, needed_by, hub.is_ready(model), fetch_advice)
     model = models.hub_models()["inception-v3"]
     yield ModelState(
-        model.hub_id, "the FID of evaluate", hub.is_ready(model), format_command("models", "fetch", model.name)
+        model.hub_id, "the FID metric of evaluate", hub.is_ready(model), format_command("models", "fetch", model.name)
     )
     release = "Skywork/SkyReels-A1"
     is_cached = hub.cached(release, "transformer") is not None
@@ -243,7 +245,7 @@ def _model_states() -> Iterator[ModelState]:
     other_user_files = [
         name for name, model in models.user_files().items() if name not in smirk_files and not model.stand_in
     ]
-    fetch_advice = "`faceloom models list --json` says where to get each file"
+    fetch_advice = "`faceloom models list --json` shows where to download each file"
     for names, group_name, needed_by in (
         (smirk_files, "SMIRK and FLAME", "curate --set landmarks.backend=smirk"),
         (
@@ -256,7 +258,7 @@ def _model_states() -> Iterator[ModelState]:
 
 
 def _describe_expected_speed(gpus: Sequence[Gpu]) -> dict[str, str]:
-    """Return a sentence for each of ``curate``, ``train`` and ``animate`` on how it will run on this machine."""
+    """Return a sentence for each of ``build``, ``curate``, ``train`` and ``animate`` on how it will run on this machine."""
     # A GPU that the installed torch cannot use counts as no GPU.
     if gpus and not installation.cuda_fault(gpus[0].driver):
         from faceloom.animation.memory_plan import plan_memory
@@ -267,22 +269,27 @@ def _describe_expected_speed(gpus: Sequence[Gpu]) -> dict[str, str]:
         # If the free memory is known, `told` describes the offloading and tiling that it calls for.
         memory_text = free_mib and f"with SkyReels-A1: {plan_memory(free_mib * 2**20, dtype=half_dtype).told}"
         precision_text = (
-            f"fp32, with twice the memory, as the {old_gpu_names[0]} has no fused attention for bf16"
+            f"fp32, which needs twice the memory, because the {old_gpu_names[0]} has no fused attention for bf16"
             if old_gpu_names
             else "bf16"
         )
         return {
-            "curate": "optical flow takes most of the time; compute it on the GPU with: --set run.flow.gpus=1",
-            "train": f"in {precision_text}; `faceloom train --plan --gpu NAME` says how much memory and time a run takes",
+            "build": "uses the GPU automatically for optical flow and face tokens",
+            "curate": f"optical flow takes most of the time; to compute it on the GPU: {Suggestion.CURATE_ON_GPUS.format()}",
+            "train": f"in {precision_text}; `faceloom train --plan --gpu NAME` estimates the memory and time of a run",
             "animate": memory_text or f"runs on the GPU, in {half_dtype}",
         }
     flow_text = "optical flow takes most of the time"
     if computes_bfloat16():
-        flow_text += ", though this processor is quick at it"
+        flow_text += ", although this processor speeds it up with bfloat16"
     return {
-        "curate": f"{flow_text}; make it cheaper with: --config cpu",
-        "train": "too slow without a GPU, except for small models such as `--config preview`",
-        "animate": "too slow without a GPU, except with such tiny models",
+        "build": (
+            "chooses cheaper settings for CPUs automatically; to skip optical flow and face tokens: "
+            + Suggestion.BUILD_WITHOUT_FLOW_OR_TOKENS.format()
+        ),
+        "curate": f"{flow_text}; to make it cheaper: {Suggestion.CURATE_ON_CPUS.format()}",
+        "train": f"too slow without a GPU, except for small models: {Suggestion.TRAIN_PREVIEW.format()}",
+        "animate": "too slow without a GPU, except with small models",
     }
 
 
@@ -303,10 +310,10 @@ def _print_report(
         ("", ""),
         *_describe_expected_speed(gpus).items(),
         ("", ""),
-        *([("works", ", ".join(passed_tests))] if passed_tests else []),
+        *([("tested", ", ".join(passed_tests))] if passed_tests else []),
         *([("ready", ", ".join(ready_models) or "no models")] if model_states else []),
         *(
-            ("missing", f"{state.models}, for {state.needed_by}\n{'':11}{state.get}")
+            ("missing", f"{state.models}, needed for {state.needed_by}\n{'':11}{state.get}")
             for state in model_states
             if not state.ready
         ),

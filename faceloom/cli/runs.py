@@ -30,7 +30,7 @@ from faceloom.cli.options import (
     RepairOption,
     RetryFailed,
 )
-from faceloom.host._advice import filter_advice
+from faceloom.host._advice import filter_advice, format_next
 from faceloom.host._commands import format_command
 from faceloom.runtime import logs
 from faceloom.runtime._nodes.needs import require_on_nodes
@@ -211,7 +211,7 @@ def encode(
     set of extra tar files). Pass the same --config that you will train with.
     """
     if suggested_command := _encode(dataset, source, overrides, layer, plan, address, log_file):
-        typer.echo(f"next: {suggested_command}")
+        typer.echo(format_next(suggested_command))
 
 
 def _encode(

@@ -10,23 +10,28 @@ preview model, which needs neither flow nor face tokens. The *codec* makes the l
 
 import json
 import os
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
+from itertools import chain, count
 from pathlib import Path
 from typing import Any
 
 from faceloom.config import _read_settings, leaves, resolve
 from faceloom.errors import UserError
 from faceloom.host import machine
+from faceloom.host._advice import format_next
 from faceloom.host._commands import find_free_name, format_command, format_set_options
 from faceloom.host._launchers import RankLauncher, format_address_option, format_train_command, list_usable_ranks
+from faceloom.host._plural import pluralize
 from faceloom.inputs._spelled import resolve_raw_settings
+from faceloom.managing._people_needed import MIN_PREVIEW_PEOPLE, suggest_held_out_fraction
 from faceloom.managing._splitting.earlier import HELD_OUT_SUFFIX
 from faceloom.managing._splitting.in_place import split_in_place
+from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._side_tables.people_of_samples import has_people
 from faceloom.shards._side_tables.sides import read_split_sides
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.layers import LayerRecord
+from faceloom.shards.layers import LayerRecord, layer_names
 from faceloom.shards.schema import FLOW_LAYER, LATENTS_LAYER, TOKENS_LAYER
 
 _SMALL_DATASET_SAMPLES = 1000
@@ -37,10 +42,50 @@ _TRAINING_DEFAULTS = {"batch.size": 512, "batch.micro": 1, "parallel.replicas": 
 """The defaults of these training settings. They are repeated here, because this package must not import the training
 code.
 """
+_ENCODING_DEFAULTS = {"codec.codec": "pixels", "landmarks.style": "a1_3d", "layout": "contiguous49"}
+"""The defaults of the settings of ``encode`` that decide whether it can continue a layer. They are repeated for the same
+reason.
+"""
+_SMALL_CONFIGS = ("preview", "stand_in")
+_MAX_COUNTED_PEOPLE = 1000
+"""Counting stops at about this many people, because more would not change any advice."""
 _MIN_GPUS_PER_REPLICA = 8
 """A replica of a sharded model takes whole nodes with at least this many GPUs in total. With fewer, the paper's last
 stage needs far more memory.
 """
+
+
+def advise_on_preparing(
+    dataset: Path, source: str | None = None, has_gpus: bool = False, address: str | None = None
+) -> list[str]:
+    """Return the ``next:`` line for the command of :func:`suggest_preparing`, which explains the arguments.
+
+    If that command is for a small model, notes come first. They give the command for the full model, which works both
+    before and after the other one, and say if the dataset has too few people for the preview's verdict.
+    """
+    has_gpus = has_gpus or any(count_gpus(address))
+    config_name = _choose_config(dataset, source, has_gpus)
+    notes = []
+    if config_name in _SMALL_CONFIGS:
+        notes.append(
+            f"note: {config_name} is a small model for CPUs; to train the full model, run this on a machine with GPUs: "
+            + suggest_full_model(dataset, reserved=[_choose_layer(dataset, config_name)])
+        )
+    if config_name == "preview" and (num_people := _count_people(dataset)) < MIN_PREVIEW_PEOPLE:
+        notes.append(
+            f"note: with only {pluralize(num_people, 'person', 'people')}, the preview cannot tell whether this dataset "
+            f"teaches lip motion; it will train, but a verdict needs at least {MIN_PREVIEW_PEOPLE} people"
+        )
+    return [*notes, format_next(_format_preparing(dataset, config_name, source, has_gpus, address))]
+
+
+def suggest_full_model(dataset: Path, reserved: Collection[str] = ()) -> str:
+    """Return the command that prepares ``dataset`` for the paper's model, on a machine with GPUs.
+
+    Args:
+        reserved: The names of layers that are about to be used for other latents.
+    """
+    return _format_preparing(dataset, _choose_config(dataset, None, True), None, True, None, reserved)
 
 
 def suggest_preparing(
@@ -53,19 +98,40 @@ def suggest_preparing(
         has_gpus: Whether GPUs are known to be available. If False, they are counted.
         address: The address of the Ray cluster, if any.
     """
-    curation_settings = leaves(DatasetRecord.load(dataset).config)
+    has_gpus = has_gpus or any(count_gpus(address))
+    return _format_preparing(dataset, _choose_config(dataset, source, has_gpus), source, has_gpus, address)
 
+
+def _choose_config(dataset: Path, source: str | None, has_gpus: bool) -> str:
+    """Return the configuration to train with, for a dataset that was made with the configuration ``source``."""
     # Keep the user's configuration if it also describes a training run. That of the demo is ignored, because it trains
     # only a toy model. Otherwise choose the paper's if there are GPUs, and the preview if there are none.
-    training_settings = {} if source == "demo" else _read_training_settings(source)
-    has_gpus = has_gpus or any(count_gpus(address))
-    config_name = source if training_settings else _choose_paper_config(curation_settings) if has_gpus else "preview"
+    if source and source != "demo" and _read_training_settings(source):
+        return source
+    return _choose_paper_config(_read_curation_settings(dataset)) if has_gpus else "preview"
+
+
+def _format_preparing(
+    dataset: Path,
+    config_name: str,
+    source: str | None,
+    has_gpus: bool,
+    address: str | None,
+    reserved: Collection[str] = (),
+) -> str:
+    """Return the ``add`` or ``encode`` command that prepares ``dataset`` for training with ``config_name``.
+
+    Args:
+        source: The ``--config`` with which the dataset was made.
+        reserved: The names that a new layer of latents must not get.
+    """
+    curation_settings = leaves(DatasetRecord.load(dataset).config)
     if missing_layers := _list_missing_layers(dataset, curation_settings, _read_training_settings(config_name)):
         # Pass on only a local folder, because a dataset from elsewhere must not choose which model is downloaded.
         siglip_model = curation_settings.get("face.siglip_model", "")
         siglip_model = siglip_model if TOKENS_LAYER in missing_layers and os.path.isdir(siglip_model) else None  # noqa: PTH112
         options = (
-            *(("--config", source) if training_settings else ()),
+            *(("--config", source) if source == config_name else ()),
             *format_set_options({"face.siglip_model": siglip_model}),
         )
         return format_command("add", dataset, *missing_layers, *format_address_option(address), *options)
@@ -79,7 +145,52 @@ def suggest_preparing(
         and not {"run.gpus", "codec.device"} & encode_settings.keys()
     )
     settings = format_set_options({"run.gpus": 1 if would_leave_gpus_idle else None})
-    return format_command("encode", dataset, *format_address_option(address), "--config", config_name, *settings)
+    layer = _choose_layer(dataset, config_name, reserved)
+    layer_option = () if layer == LATENTS_LAYER else ("--layer", layer)
+    return format_command(
+        "encode", dataset, *format_address_option(address), "--config", config_name, *layer_option, *settings
+    )
+
+
+def _choose_layer(dataset: Path, config_name: str, reserved: Collection[str] = ()) -> str:
+    """Return a layer that ``encode`` can continue with ``config_name``, or else a name that is neither used nor reserved.
+
+    ``encode`` refuses a layer that was started with other settings.
+    """
+    wanted = _ENCODING_DEFAULTS | _read_command_settings(config_name, "encode")
+    is_for_preview = _read_training_settings(config_name).get("model.scratch.preview")
+    existing_layers = [name for name in layer_names(dataset) if name.partition("-")[0] == LATENTS_LAYER]
+    for layer in existing_layers:
+        with suppress(UserError):  # The record may be damaged.
+            encoded = LayerRecord.load(dataset, layer, DatasetRecord.load(dataset), may_lag=True).config
+            stored = _ENCODING_DEFAULTS | leaves(encoded)
+
+            # A layer with the default layout keeps it, even if a packaged configuration has another.
+            if (
+                all(stored[key] == wanted[key] for key in ("codec.codec", "landmarks.style"))
+                and stored["layout"] in (wanted["layout"], _ENCODING_DEFAULTS["layout"])
+                and (not is_for_preview or fits_preview(encoded))
+            ):
+                return layer
+    stem = f"{LATENTS_LAYER}-{'vae' if wanted['codec.codec'] == 'vae' else 'pixels'}"
+    names = chain([LATENTS_LAYER, stem], (f"{stem}-{number}" for number in count(2)))
+    return next(name for name in names if name not in (*existing_layers, *reserved))
+
+
+def _count_people(dataset: Path) -> int:
+    """Count the people that training gets, up to about :data:`_MAX_COUNTED_PEOPLE`.
+
+    Faces that have not been identified count as one person per video.
+    """
+    table = SampleTable(dataset)
+    people: set[object] = set()
+    columns = [name for name in ("person", "dataset", "source_key") if name in table.schema.names]
+    for batch in table.iter_batches(columns):
+        for row in batch.group_by(columns).aggregate([]).to_pylist():
+            people.add(row.get("person") or (row.get("dataset"), row.get("source_key")))
+        if len(people) >= _MAX_COUNTED_PEOPLE:
+            break
+    return len(people)
 
 
 def suggest_training(
@@ -119,9 +230,11 @@ def suggest_training(
     # Validate on the held-out half if the dataset was already split, and otherwise let the run split it.
     halves = find_split_halves(dataset)
     run_folder = find_free_name("run")
-    data_arguments = (
-        (halves[0], "--held-out", halves[1]) if halves else (dataset, *_suggest_split_options(dataset, run_folder))
-    )
+    if halves:
+        data_arguments: tuple[object, ...] = (halves[0], "--held-out", halves[1])
+    else:
+        is_preview = bool(training_settings.get("model.scratch.preview"))
+        data_arguments = (dataset, *_suggest_split_options(dataset, run_folder, is_preview))
     launcher, replicas = _choose_launcher(training_settings, address)
 
     # Set only what differs from the configuration.
@@ -226,18 +339,22 @@ def _list_missing_layers(
     ]
 
 
-def _suggest_split_options(dataset: Path, run_folder: Path) -> tuple[object, ...]:
+def _suggest_split_options(dataset: Path, run_folder: Path, is_preview: bool) -> tuple[object, ...]:
     """Return the option ``--hold-out-people`` with its value, or an empty tuple if the dataset does not seem to allow a
     split.
     """
     with suppress(UserError, OSError):
         is_small = sum(file.samples for file in DatasetRecord.load(dataset).shards) < _SMALL_DATASET_SAMPLES
+        default_fraction = 0.1 if is_small else 0.02
+
+        # The preview gives its verdict only if enough people are held out.
+        if is_preview and MIN_PREVIEW_PEOPLE <= (num_people := _count_people(dataset)) < _MAX_COUNTED_PEOPLE:
+            default_fraction = suggest_held_out_fraction(num_people)
+
         # Reuse the fraction of an earlier split, because people stay on their side only if the fraction is the same.
         # Each split is stored as "FRACTION SEED", and the suggested command uses the seed 0.
         earlier_splits = map(str.split, read_split_sides(dataset)["split"].unique().to_pylist())
-        fraction = next((float(fraction) for fraction, seed in earlier_splits if seed == "0"), 0) or (
-            0.1 if is_small else 0.02
-        )
+        fraction = next((float(fraction) for fraction, seed in earlier_splits if seed == "0"), 0) or default_fraction
 
         # For a small dataset, try the split. For a large one, only check that its people have been identified.
         if split_in_place(dataset, (), run_folder, fraction) if is_small else has_people(dataset):

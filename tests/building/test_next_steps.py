@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from faceloom.building._display import suggest_next_command
+from faceloom.building._display import advise_on_next_step
 from faceloom.building._request import BuildRequest
 from faceloom.building._transcripts import LateTranscripts
 from faceloom.curation.config import CurationConfig
@@ -17,7 +17,7 @@ from tests.curation.ledgers import decided, write_whole_dataset
 def test_an_empty_export_is_not_offered_for_checking(tmp_path):
     def following(exported):
         result = SimpleNamespace(dataset=tmp_path, export=tmp_path, samples=2, exported=exported, stills=0)
-        return suggest_next_command(result, "ltx2", CurationConfig())
+        return advise_on_next_step(result, "ltx2", CurationConfig())[-1]
 
     assert ("--check" in following(1), "--check" in following(0)) == (True, False)
 

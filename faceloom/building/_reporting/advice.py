@@ -38,6 +38,7 @@ from faceloom.curation.rules.table import RULES, rules_under
 from faceloom.errors import UserError
 from faceloom.exports._targets.frames import AUTO
 from faceloom.exports.targets import target_of
+from faceloom.host._advice import format_try
 from faceloom.runtime.failures import message_of
 from faceloom.shards._contents.table import SampleTable
 
@@ -211,11 +212,10 @@ def _suggest_best_changes(
         options = "--set " * ("=" in change.words) + change.words
         is_sure = gains[change].sure_s > min_gain_s
         note(TriedChange(rules=sorted(change.rules), options=options, result=result_text, is_sure=is_sure))
-        yield f"try:  {result_text}:"
         command = format_rebuild_command(
             request.footage, request.out, change.recipe, extra_arguments, best_changes.index(change)
         )
-        yield f"      {command}"
+        yield from format_try(result_text, command)
 
 
 def _estimate_gains_cached(
@@ -289,13 +289,13 @@ def _suggest_trainer_build(request: BuildRequest, config: CurationConfig, result
         # If the trainer can mix clips of different lengths, allow several unless the user has chosen the length.
         if target_of(str(request.target), request.fps).loader.several_lengths:
             recipe = override_recipe(recipe, frames=request.frames or AUTO)
-        yield f"try:  this build was started without --for; a build that cuts and crops for {request.target} may export more:"
+        benefit = f"this build was started without --for; a new one that is made for {request.target} may export more"
 
         # The last argument picks a folder name that the other suggestions have not used.
         command = format_rebuild_command(
             request.footage, request.out, recipe, list_rebuild_options(request, recipe), _MAX_CHANGES_SHOWN
         )
-        yield f"      {command}"
+        yield from format_try(benefit, command)
 
 
 def _iter_auto_length_change(recipe: BuildRecipe, config: CurationConfig) -> Iterator[_CandidateChange]:

@@ -14,7 +14,7 @@ from typing import Any
 
 from faceloom.building._contents import record_contents
 from faceloom.building._decisions.steps import describe_drops
-from faceloom.building._display import describe_yield, format_summary_line, suggest_next_command, suggest_review_command
+from faceloom.building._display import advise_on_next_step, describe_yield, format_summary_line, suggest_review_command
 from faceloom.building._exporting import ExportSummary
 from faceloom.building._finishing.update import FinishingResults
 from faceloom.building._remembering import memoise_in_catalogue
@@ -34,6 +34,7 @@ from faceloom.curation._audio.roles import SPEAKER_MEASURE
 from faceloom.curation._audio.said import TRANSCRIPT_MEASURE
 from faceloom.errors import UserError
 from faceloom.exports._updating.differences import compare_counts
+from faceloom.host._advice import format_next
 from faceloom.host._plural import pluralize
 from faceloom.managing._other_voices import describe_other_voices
 from faceloom.shards._contents.table import SampleTable
@@ -188,30 +189,23 @@ def format_build_summary(
     """
     result = totals.result
     config = setup.config
-    next_command = suggest_next_command(
-        result, setup.request.target, config, setup.request.config, setup.request.address
-    )
     if beyond_limit:
-        next_command = (
-            f"run the same command without --limit to process the remaining {pluralize(beyond_limit, 'video')}"
+        remaining = pluralize(beyond_limit, "video")
+        next_lines = [format_next(f"run the same command without --limit to process the remaining {remaining}")]
+    else:
+        next_lines = advise_on_next_step(
+            result, setup.request.target, config, setup.request.config, setup.request.address
         )
     left_out_lines = [*updated.copies, *totals.drops, *notes.other_voices]
     export_lines = [*updated.stills.lines, *updated.exported.report]
 
-    # If the suggested command uses one of the two small model configurations, say that it is not meant for training on
-    # GPUs.
-    small_configs = [name for name in ("preview", "stand_in") if next_command.endswith(f"--config {name}")]
-    small_model_notes = [
-        f"note: {name} is a small model for CPUs; to train on GPUs, encode with --config skyreels_a1"
-        for name in small_configs
-    ]
     overrides = setup.request.overrides
     comparison_lines = [
         line
         for root, comparison in totals.compared.items()
         for line in describe_comparison(comparison, root, overrides)
     ]
-    action_lines = [*totals.variety, *advice, *small_model_notes, *comparison_lines, f"next: {next_command}"]
+    action_lines = [*totals.variety, *suggest_review_command(result), *advice, *comparison_lines, *next_lines]
     return [
         *describe_yield(result, config),
         *updated.people,
@@ -222,6 +216,5 @@ def format_build_summary(
         *notes.quality,
         *updated.file_notes,
         *export_lines,
-        *suggest_review_command(result),
         *action_lines,
     ]
