@@ -1,6 +1,7 @@
 """Where the time went: the account, and the commands that print it."""
 
 import json
+import re
 from collections import Counter
 from dataclasses import replace
 from itertools import pairwise
@@ -160,26 +161,33 @@ def test_status_and_sql_agree(built, run, monkeypatch):
 def test_a_build_ends_with_the_same_account_by_video(built):
     result = compute_build_result(BuildRequest(built.parent, built.parent), None)
     assert {reason.name: reason.seconds for reason in result.reasons} | {"kept": result.seconds_out} == SPENT
-    assert list(describe_yield(result, CurationConfig()))[:-1] == [
-        "in:   120.0 s in 3 videos, with 1 clip of unknown length",
-        f"out:  50.0 s (42 % of what could be read) in 3 samples, 70.0 s with each person counted: {built}",
-        "rest: 24.0 s  (64.0 s with each person counted) head turned to the side (yaw) in 1 video, such as talk.mp4 at "
-        "0:20.0: the head turns 61° to the side (maximum 45°)",
-        "      30.0 s  no face (no_face) in 1 video, such as [b]title.mp4: the face is gone after 61 s (minimum 45 s)",
-        "      10.0 s  (20.0 s with each person counted) still picture (frozen) in 1 video, such as talk.mp4 at 0:40.0: "
-        "the picture does not change in 6100 % of the frames (maximum 4500 %)",
-        "       6.0 s  over your limit on samples (limit) in 1 video: window.most=4",
-        "       0.0 s  could not be processed (EmptyFileError) in 1 video, such as empty.mp4: has zero bytes",
+    patterns = [
+        r"Input: +3 videos, 120\.0 s .*1 video of unknown length.*",
+        r"Kept: +50\.0 s \(42 ?% of the readable footage\)",
+        rf"Output: +3 samples in {re.escape(str(built))}, 70\.0 s in total.*",
+        "Not used:",
+        r" +30\.0 s  No face.* \(no_face\), 1 video",
+        r" +e\.g\. \[b\]title\.mp4: .*61 s.*45 s.*",
+        r" +24\.0 s  Head turned.* \(yaw\), 1 video \(64\.0 s if each person .*",
+        r" +e\.g\. talk\.mp4 at 0:20\.0: .*61°.*45°.*",
+        r" +10\.0 s  .* \(frozen\), 1 video \(20\.0 s if each person .*",
+        r" +e\.g\. talk\.mp4 at 0:40\.0: .*6100.*4500.*",
+        r" +6\.0 s  .* \(limit\), 1 video",
+        r" +limited by window\.most=4",
+        r"Failed: +1 video \(EmptyFileError\)",
+        r" +empty\.mp4: has zero bytes",
     ]
+    for pattern, line in zip(patterns, filter(None, describe_yield(result, CurationConfig())), strict=True):
+        assert re.fullmatch(pattern, line), line
 
 
 @pytest.mark.parametrize(
     ("fate", "failed", "expected"),
     [
-        ("kept", [], "(100 %)"),
-        ("kept", [Clip("set", "gone.mp4", "/")], "(all of what could be read)"),
-        ("kept", [Clip("set", "brief.mp4", "/", 1.0, 2.0)], "(nearly all)"),
-        ("yaw", [Clip("set", "gone.mp4", "/")], "in all of what could be read"),
+        ("kept", [], "(100 % of the footage)"),
+        ("kept", [Clip("set", "gone.mp4", "/")], "(all of the readable footage)"),
+        ("kept", [Clip("set", "brief.mp4", "/", 1.0, 2.0)], "(nearly all of the footage)"),
+        ("yaw", [Clip("set", "gone.mp4", "/")], "in all of the readable footage"),
     ],
 )
 def test_no_summary_says_100_percent_beside_a_failed_video(tmp_path, run, monkeypatch, fate, failed, expected):

@@ -113,7 +113,7 @@ def test_added_footage_reaches_dataset_and_export_and_the_rest_stays(built):
     (folder / "unwanted.mp4").write_bytes(b"the last by name")
     told = faceloom("build", folder, "--out", folder / "out", "--for", "musubi", "--limit", "4").stdout
     (folder / "unwanted.mp4").unlink()
-    assert "without --limit, which goes on with 1 more clip" in told
+    assert "without --limit to process the remaining 1 video" in told
     assert "in 4 videos" in told  # the exported videos are no footage
     assert "in 4 samples" in told
     assert "not used: starts.txt: no video" in told  # and nothing in the output
@@ -126,7 +126,7 @@ def test_added_footage_reaches_dataset_and_export_and_the_rest_stays(built):
         with av.open(path) as video:
             lengths.append(video.streams.video[0].frames)
     assert lengths == [81] * 4
-    assert "prompts: 2 from text files, 2 measured" in told
+    assert "Captions: 2 from text files, 2 generated" in told
     measured = [path.read_text() for path in videos.glob("*.txt") if path not in before]
     assert [text.startswith("A ") and " of a person" in text for text in measured] == [True, True]
 
@@ -142,8 +142,8 @@ def test_a_better_copy_that_is_added_replaces_the_worse_in_the_export(tmp_path, 
         return [sources[path.stem] for path in tmp_path.glob("out/export/videos/*.mp4")]
 
     filming.write(footage / "a_reupload.mp4", list(man[8::2]), rate=15)
-    assert "is a copy" not in faceloom(*build, *cheap).stdout
+    assert "is a duplicate" not in faceloom(*build, *cheap).stdout
     assert exported() == ["a_reupload.mp4"]
     filming.write(footage / "camera.mp4", list(man), rate=30)
-    assert "a_reupload.mp4 is a copy of camera.mp4 (1 sample)" in faceloom(*build).stdout
+    assert "a_reupload.mp4 is a duplicate of camera.mp4 (1 sample)" in faceloom(*build).stdout
     assert exported() == ["camera.mp4"]

@@ -87,7 +87,7 @@ def test_cuts_are_made_resumed_inherited_undone_and_taken_down(tmp_path, run, mo
     nobody = cut(first | {"face": (0, 0, 0.05, 0.05)}, 1.0)
 
     shutil.move(footage, tmp_path / "away")
-    assert "has to wait" in update_export(dataset, out / "export")[-2]
+    assert "was postponed" in update_export(dataset, out / "export")[-2]
     assert not read_replaced(dataset)
     shutil.move(tmp_path / "away", footage)
     with monkeypatch.context() as patch:

@@ -106,7 +106,7 @@ def test_from_footage_to_a_checkpoint(tmp_path, man, run):
     done = committed([*dataset.glob("ledger/*.parquet"), *export.glob("videos/*")])
     film(footage / "alone.mp4", speaker, voice)
     film(footage / "late.mp4", *speech(late_s=0.4))
-    assert "run this again with --for ltx2" in faceloom(*build).stdout
+    assert "again with --for ltx2" in faceloom(*build).stdout
     assert run("verify", dataset)[0] == 0
 
     # Only the speakers are exported, and audio that is late is moved.
@@ -152,7 +152,7 @@ def test_from_footage_to_a_checkpoint(tmp_path, man, run):
     # He does not come back, and nothing is done again, except that those who stay are sorted into the same people.
     files, cut = state(), committed(export.glob("videos/*"))
     code, told, _ = run(*build)
-    assert (code, "nothing to do" in told, "lacks some samples" in told) == (0, True, False)
+    assert (code, "nothing to do" in told, "some samples are not in" in told) == (0, True, False)
     assert "2 clips of 97 frames" in run(*for_ltx2)[1]
     assert (state(), committed(export.glob("videos/*"))) == (files, cut)
     assert {path.stem for path in cut} == {alone, late}

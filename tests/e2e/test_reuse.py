@@ -41,9 +41,9 @@ def kept(build):
 def test_an_empty_build_says_why_and_what_would_gain_most(old, run):
     footage, build, said = old
     lines = said[said.index("\n\n") :].strip().splitlines()
-    assert lines[0].startswith("no samples: head tilted (roll)")
+    assert lines[0].startswith("No samples were made. The main reason: head tilted (roll)")
     at = next(at for at, line in enumerate(lines) if line.startswith("try:"))
-    assert lines[at].startswith("try:  motion.max_roll_deg=22 gives about")
+    assert lines[at].startswith("try:  motion.max_roll_deg=22 would add about")
     command = shlex.split(lines[at + 1])
     assert command[:7] == ["faceloom", "build", str(footage), "--out", f"{build}-2", "--reuse", str(build)]
     # The command has the settings of the build, but for that one.
@@ -109,6 +109,6 @@ def test_what_was_taken_down_stays_out_and_what_is_no_build_is_refused(old, run,
     assert "taken down" in said.stderr
     assert kept(new) == []
 
-    for reuse, message in ((footage, "there is no build"), (build, "is this build itself")):
+    for reuse, message in ((footage, "no build was found"), (build, "is this build itself")):
         with pytest.raises(package.errors.UserError, match=message):
             package.build(footage, build, reuse=reuse)

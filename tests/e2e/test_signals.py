@@ -42,9 +42,12 @@ setattr(pkgutil.resolve_name(owner), name, hold)
 main()
 """
 PLACES = {
-    "curating": ("faceloom.runtime.supervision:Watch", "spent"),  # a clip is decided, but not yet committed
+    "filtering videos and writing samples": (
+        "faceloom.runtime.supervision:Watch",
+        "spent",
+    ),  # a clip is decided, but not yet committed
     # The first command that gets here has curated, so Ray is connected.
-    "looking for copies": ("faceloom.building._finishing.update", "mark_worse_copies"),
+    "finding duplicate footage": ("faceloom.building._finishing.update", "mark_worse_copies"),
     "exporting": ("faceloom.exports.run", "write_all_lists"),  # the clips are there, but not their lists
 }
 

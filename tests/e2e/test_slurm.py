@@ -329,7 +329,7 @@ def test_a_build_that_fails_for_lack_of_a_lost_node_is_requeued(slurm, folder, t
     job.tasks()[1].kill()
     (folder / "go").touch()
     assert job.end() == ("COMPLETED", 0, 1), job.output()
-    assert re.search(r"error: the cluster has lost all its GPUs with \S+ \(second\)", job.output())
+    assert re.search(r"error: all of the cluster's GPUs were lost with \S+ \(second\)", job.output())
     assert "flow.dtype=tf32" in (folder / "settings.txt").read_text()
 
 

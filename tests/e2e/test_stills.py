@@ -117,7 +117,7 @@ def test_photos_come_first_and_the_number_stays_until_another_is_given(out, buil
     # Her face in the photo of both is an unsure match, and so a third person.
     assert "stills: 2 photos and 1 video frame of 2 people; 2 people have fewer than 2" in (told := build())
     assert "1 photo rejected" in told
-    assert "zxq goes to 2 different people" in told
+    assert "zxq is used for 2 different people" in told
     assert written() == before
     build("--stills", 1, "--person", photo["person"], "--trigger", "ohwx")
     assert prompts(out) == {photo["still_id"]: "ohwx, a woman at home"}
@@ -278,8 +278,8 @@ def test_a_takedown_leaves_nothing_of_people_without_clips(out, build, run, monk
     ("options", "told"),
     [
         (("--stills", -1, "--for", "musubi"), "from 0 to 1000"),
-        (("--stills", 5), "give --for with one of"),
-        (("--stills", 5, "--for", "nemo"), "give --for with one of"),
+        (("--stills", 5), "pass --for with one of"),
+        (("--stills", 5, "--for", "nemo"), "pass --for with one of"),
         (("--stills", 5, "--for", "musubi", "--set", "people.find=false"), "needs people.find=true"),
     ],
 )

@@ -72,7 +72,7 @@ def test_the_tutorial_does_what_it_says(tmp_path, browser):
         if words[0] == "people":
             person = done.stdout.splitlines()[1].split()[0]
 
-    for shown in ("in:   23.7 s in 2 videos", "1 clip of 81 frames", "try:  --frames auto"):
+    for shown in ("Input:    2 videos, 23.7 s", "1 clip of 81 frames", "try:  --frames auto"):
         assert shown in PAGE
         assert shown in printed["build"]
     assert "see:  faceloom review wan\n" in printed["build"]

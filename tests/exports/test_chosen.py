@@ -96,12 +96,12 @@ def test_a_build_refuses_before_it_curates_and_goes_on_with_its_selection(datase
         request = BuildRequest(tmp_path, tmp_path, target, selection=parse_sample_quota(**given))
         return request.make_export_options(request.recipe.make_config())
 
-    with pytest.raises(UserError, match=r"name that with --for, or .* shards repack .* --take 1h"):
+    with pytest.raises(UserError, match=r"pass --for TRAINER, or .* shards repack .* --take 1h"):
         options(None, take="1h")
     with pytest.raises(UserError, match="less than one sample"):
         options(take="1s")
     begun = options(take="1h").as_arguments() | {"frames": 49}
     prepare(dataset, tmp_path / "export", "musubi", caption="a person", **begun)
     assert options().selection == parse_sample_quota(take="60min")
-    with pytest.raises(UserError, match="holds an export with --take 1h"):
+    with pytest.raises(UserError, match="contains an export with --take 1h"):
         options(take="2h")

@@ -40,6 +40,8 @@ def test_a_note_counts_the_samples_with_uneven_steps(tmp_path):
     rows = [Decision(Clip("set", f"{fps}.mp4", f"/{fps}.mp4"), Kept(), {"source_fps": fps}) for fps in (16, 24, 30, 60)]
     write_whole_dataset(tmp_path / "set", [rows])
     (told,) = describe_uneven_motion(tmp_path / "set", ExportConfig(frames=(81,)))
-    assert told.startswith("note: in 1 of 4 samples, such as those of 24.mp4, motion at 16 fps takes uneven steps")
+    assert told.startswith(
+        "note: in 1 of 4 samples, such as those of 24.mp4, converting to 16 fps makes the motion judder"
+    )
     assert not list(describe_uneven_motion(tmp_path / "set", ExportConfig(frames=(81,), even_steps=True)))
     assert not list(describe_uneven_motion(tmp_path / "set", ExportConfig()))

@@ -161,7 +161,7 @@ def test_every_target_follows_without_cutting(tmp_path, footage, cut, trainer):
         "h3": f"{ONE_LINE}. The person (S1) says: <d>[English] {words}</d>",
     }
     assert prompts(out) == {one.id: expected[target.speech]}
-    assert update_export(dataset, out) == ["the export was up to date"]
+    assert update_export(dataset, out) == ["the export was already up to date"]
 
     undo(dataset, made)
     assert update_export(dataset, out)[0] == "1 clip restored, 1 prompt changed"
@@ -194,7 +194,7 @@ def test_a_prompt_with_words_is_what_cutting_would_give(tmp_path, footage, train
     export(dataset, trainer, frames, voice_references=voices)
     if released:
         pq.write_table(read_fragment(out, 0).drop_columns(["description", "words"]), fragment_path(out, 0))
-    assert update_export(dataset, out) == ["the export was up to date"]
+    assert update_export(dataset, out) == ["the export was already up to date"]
     write_captions(dataset, 0, {one.id: Caption("A man", "file"), other.id: Caption("w0 w1 w2 w3 w4 w5", "file")})
     assert update_export(dataset, out)[0] == "2 prompts changed"
     followed = prompts(out), read_fragment(out, 0).to_pylist()
@@ -340,9 +340,11 @@ def test_an_edited_configuration_stays_and_a_moved_one_gets_its_new_paths(tmp_pa
     dataset, out, (a, b, _) = three(tmp_path, footage, "musubi")
     written = (out / "dataset.toml").read_text()
     moved = shutil.copytree(out, tmp_path / "moved")
-    assert update_export(dataset, moved) == ["the export's lists now have the paths of this folder"]
+    assert update_export(dataset, moved) == [
+        "updated the paths in the export's file lists, because the folder was moved"
+    ]
     assert (moved / "dataset.toml").read_text() == written.replace(str(out), str(moved))
-    assert update_export(dataset, moved) == ["the export was up to date"]
+    assert update_export(dataset, moved) == ["the export was already up to date"]
 
     (out / "dataset.toml").write_text(mine := f"{written}num_repeats = 5\n")
     decide(dataset, "drop", a)
@@ -460,7 +462,7 @@ def test_an_update_waits_for_no_other_run_and_changes_nothing_then(tmp_path, foo
     for busy in (dataset, out):
         with Lease(lease_path(busy), "build"), pytest.raises(UserError, match="is in use"):
             update_export(dataset, out)
-    with pytest.raises(UserError, match="is not an export; make one with: faceloom export-clips"):
+    with pytest.raises(UserError, match="is not an export; create one with: faceloom export-clips"):
         update_export(dataset, tmp_path / "none")
     assert (tree(out), find_exported_video(tmp_path / "none", clips[0])) == (before, None)
 

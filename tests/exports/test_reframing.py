@@ -187,7 +187,7 @@ def test_a_window_moves_so_that_its_clip_begins_and_ends_in_pauses(upright, tmp_
         (["--for", "ltx2", "--size", "720x480"], "704x480|736x480"),
         (["--for", "ltx2", "--frames", "100"], "97"),
         (["--for", "musubi", "--framing", "far"], "close, upper, wide"),
-        (["--size", "480p"], "name that with --for"),
+        (["--size", "480p"], "pass --for TRAINER"),
     ],
 )
 def test_a_build_refuses_what_the_model_cannot_take_before_any_work(run, tmp_path, options, told):

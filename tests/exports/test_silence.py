@@ -84,7 +84,7 @@ def test_a_build_that_has_no_export_yet_keeps_its_rate_and_asks_for_its_share(tm
     plain = BuildRequest(tmp_path, tmp_path).recipe.make_config()
     assert BuildRequest(tmp_path, tmp_path, "webdataset").make_export_options(plain).make_target("webdataset").fps == 24
     config = BuildRequest(tmp_path, tmp_path, "ltx2", silent_share=0.2).recipe.make_config()
-    with pytest.raises(UserError, match="give --silent-share"):
+    with pytest.raises(UserError, match="pass --silent-share"):
         BuildRequest(tmp_path, tmp_path, "ltx2").make_export_options(config)
 
 

@@ -94,8 +94,8 @@ def test_the_help_of_build_groups_its_options(run):
         "--restore",
         "--help",
     ], "an option has no heading"
-    assert options["Plan and try first"] == ["--plan", "--sample", "--machine", "--hours", "--limit"]
-    assert "Plan and try first" not in run("curate", "--help")[1]
+    assert options["Estimate the cost, or do a trial run"] == ["--plan", "--sample", "--machine", "--hours", "--limit"]
+    assert "Estimate the cost, or do a trial run" not in run("curate", "--help")[1]
 
 
 @pytest.mark.parametrize("command", config.PARTS)

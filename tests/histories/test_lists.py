@@ -62,8 +62,8 @@ def test_moved_and_removed_rows_are_named_left_out_and_brought_back(listed, caps
     files = lasting(listed.export / "videos")
     assert update(listed, "0.mp4,0.1,One.,CC0,anna", quiet=False) == BOTH[:1]
     told = capsys.readouterr().err
-    assert "0.mp4, 2.mp4: a row was removed or moved" in told
-    assert "leave out 2 samples no longer in the input list" in told
+    assert "0.mp4, 2.mp4: a row was removed or its times were changed" in told
+    assert "exclude 2 samples no longer in the input list" in told
     assert (update(listed, ANNA, BEN), lasting(listed.export / "videos")) == (BOTH, files)
 
 

@@ -133,7 +133,7 @@ def test_a_build_that_skips_other_people_is_repaired_with_its_photos(studio, man
     studio.build(person=[photo])
     before = lasting(studio.dataset)
     remove(studio, TAR)
-    with pytest.raises(UserError, match="give the same to --person again"):
+    with pytest.raises(UserError, match="to --person again"):
         studio.build()
     studio.build(person=[photo])
     assert lasting(studio.dataset) == before

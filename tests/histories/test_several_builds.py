@@ -156,12 +156,12 @@ def test_joined_builds_pass_on_their_decisions_and_takedowns(studio, tmp_path, n
 def test_builds_with_different_triggers_are_joined_only_with_a_choice(studio, tmp_path):
     for word in "xy":
         build(studio, out=tmp_path / word, trigger=word)
-    with pytest.raises(UserError, match="differ in their --trigger"):
+    with pytest.raises(UserError, match="different values of --trigger"):
         studio.build(reuse=[tmp_path / "x", tmp_path / "y"])
     code, told = studio.run(
         "build", "--out", studio.out, "--reuse", tmp_path / "x", "--reuse", tmp_path / "y", dataset=studio.footage
     )
-    assert (code, "differ in their --trigger" in told) == (2, True)
+    assert (code, "different values of --trigger" in told) == (2, True)
 
 
 def test_arguments_without_an_effect_get_a_note(studio, capsys):

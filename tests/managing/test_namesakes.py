@@ -146,8 +146,8 @@ def test_an_ambiguous_key_is_printed_and_accepted_with_its_dataset(tmp_path, run
         make_video("3.mp4", BO, "3:b", corpus="feb", px=100),
     )
     note = "\n".join(mark_worse_copies(root))
-    assert " feb/1.mp4 is a copy of jan/1.mp4 " in note
-    assert " 3.mp4 is a copy of jan/2.mp4 " in note
+    assert " feb/1.mp4 is a duplicate of jan/1.mp4 " in note
+    assert " 3.mp4 is a duplicate of jan/2.mp4 " in note
 
     assert [*explain(root, "feb/1.mp4").left_out.values()] == ["is a copy of jan/1.mp4"]
     assert run("explain", root, "jan/2.mp4")[1].startswith("jan/2.mp4: 1 sample")

@@ -179,9 +179,9 @@ def test_a_takedown_gives_no_receipt_while_it_cannot_delete_the_clips_in_progres
 def test_a_build_says_what_it_did_not_take_over_and_how_its_tars_differ(made, run, monkeypatch):
     monkeypatch.chdir(made[0])
     said = done(run(*REVIEWED, "--out", "again", "--reuse", "reviewed"))
-    left = re.findall(r"reviewed/dataset/(\S+) is not taken over; `faceloom (\w+)`", said)
+    left = re.findall(r"reviewed/dataset/(\S+) was not copied; run `faceloom (\w+)`", said)
     assert dict(left) == {"layers/latents": "encode", "relations.parquet": "copies", "measures/scores": "measure"}
-    assert re.search(r"training uses 1 of 4 samples .* plain tars .* repack again --scope training", said)
+    assert re.search(r"training uses 1 of 4 samples .* tar files .* repack again --scope training", said)
     assert "Training uses 1 of 4 samples" in Path("again/dataset/README.md").read_text()
     assert "keeps everybody" not in said
     assert (

@@ -57,10 +57,10 @@ def test_a_finished_build_is_intact_and_its_command_only_writes_page_card_invent
 
 @pytest.mark.parametrize("_unpacked", ["70fac04"], indirect=True)
 def test_it_keeps_its_prompts_until_it_gets_an_option_for_them(run):
-    assert "prompts: 2 with the default text; 1 different text" in done(run(*BUILD, "--out", FINISHED))
+    assert "Captions: 2 with the default text (1 unique)" in done(run(*BUILD, "--out", FINISHED))
     record, videos = DatasetRecord.load(DATASET), files(FINISHED, "*.mp4")
 
-    assert "prompts: 2 measured" in done(run(*BUILD, "--out", FINISHED, "--trigger", "zxq"))
+    assert "Captions: 2 generated" in done(run(*BUILD, "--out", FINISHED, "--trigger", "zxq"))
 
     prompts = [text for part in (0, 1) for text in caption_texts(DATASET, part, []).values()]
     assert [text.startswith("zxq, A ") and " of a person" in text for text in prompts] == [True, True]
@@ -86,8 +86,8 @@ def test_its_samples_can_be_dropped_and_a_build_inherits_that(run):
     # Without the options of the export.
     said = done(run(*BUILD[:2], *BUILD[8:], "--out", FINISHED, "--reuse", old))
 
-    assert "took over 1 decision from" in said
-    assert "leave out 1 sample dropped in review" in said
+    assert "copied 1 review decision from" in said
+    assert "exclude 1 sample dropped in review" in said
     assert dropped(DATASET) == dropped(old / "dataset") == {rows(DATASET)["second.mp4"]["clip_id"]}
     assert "every file is intact" in done(run("verify", DATASET))
 

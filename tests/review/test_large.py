@@ -80,5 +80,5 @@ def test_a_remote_page_reads_only_the_blocks_of_its_cards(build, s3):
 def test_the_limit_is_named(build, monkeypatch):
     monkeypatch.setattr(overview, "MAX_REVIEWED_SAMPLES", 100)
     overview.update_overview(build / "dataset")
-    with pytest.raises(UserError, match="has 120 samples, and review shows at most 100"):
+    with pytest.raises(UserError, match="has 120 samples, but review shows at most 100"):
         show(build)

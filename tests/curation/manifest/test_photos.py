@@ -42,7 +42,7 @@ def test_numbered_images_are_photos_if_they_differ_or_have_captions(tmp_path, en
     captions = {name.replace("jpg", ending): "a man" for name in alike}
     listed = Listed(write(tmp_path / "in", differing | alike | captions | FRAMES), tmp_path, NO_RATE, photos=True)
     assert listed.rows.keys() == {*differing, *alike}
-    assert "take/0001.png and 14 more: taken for the frames of a video" in listed.told
+    assert "take/0001.png and 14 more: these look like the numbered frames of a video" in listed.told
 
 
 def test_uncompressed_images_of_one_size_are_frames_only_if_they_are_many(tmp_path):
@@ -64,4 +64,4 @@ def test_photos_that_are_not_read_name_the_option(tmp_path):
         assert Listed(given, tmp_path, photos=True).captions == {"a.jpg": "a man"}
     listed = Listed(write(footage, {"b.mp4": "b"}), tmp_path)
     assert listed.rows.keys() == {"b.mp4"}
-    assert listed.told.startswith("not used: a.jpg, a.txt: images are not read; photos are with --stills")
+    assert listed.told.startswith("not used: a.jpg, a.txt: images are not read by default; for photos, pass --stills")

@@ -167,7 +167,7 @@ def test_video2dataset_gives_licences_and_addresses(listed):
     assert [*found.column("licence").values()] == ["CC0", "MIT", *["unknown"] * 3]
     assert ["example.org" in str(row["labels"]) for row in found.rows.values()] == [True] * 3 + [False] * 2
     assert "00000003.json is damaged" in found.told
-    assert "00000004.json: only the .json of video2dataset" in found.told
+    assert "00000004.json: only .json files from video2dataset" in found.told
 
 
 def test_a_begun_build_lists_as_before_and_says_how_to_get_more(listed):

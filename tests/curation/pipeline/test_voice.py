@@ -205,7 +205,7 @@ def test_a_worker_measures_and_keeps_the_voice_and_names_what_it_cannot_use(tmp_
     write_fragment(tmp_path, 0, [kept, mute, alone], "run")
     unused, raised = describe_audio_issues(tmp_path)
     assert f"b was read without its audio file: {short} lasts 1.0 s, but the video lasts 4.5 s" in unused
-    assert f"most in a ({hearing.gain_db:.0f} dB)" in raised
+    assert f"most of all in a ({hearing.gain_db:.0f} dB)" in raised
 
 
 def test_an_export_hears_what_the_sample_records(tmp_path, voice):

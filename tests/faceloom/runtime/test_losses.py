@@ -48,7 +48,7 @@ def test_a_dead_gpu_node_is_named_and_waited_for_and_no_dataset_begins_without_i
         with monkeypatch.context() as impatient:
             impatient.setattr(losses, "_RESTART_S", 0)
             hardware = ClusterHardware.from_cluster(None)
-        with pytest.raises(UserError, match=r"lost all its GPUs with \S+ \(gpu-1\).*--set run.flow.gpus=0"):
+        with pytest.raises(UserError, match=r"GPUs were lost with \S+ \(gpu-1\).*--set run.flow.gpus=0"):
             BuildRecipe().make_config(hardware)
 
         # The node comes back only once the command waits for it.
