@@ -23,6 +23,7 @@ _is_hidden = ContextVar("advice is hidden", default=False)
 class Suggestion(Enum):
     """A command with options that a message recommends. Each value holds the command's name and then the options."""
 
+    BUILD_WITH_MEDIAPIPE = ("build", "--config", "skyreels_a1_mediapipe")
     BUILD_WITHOUT_FLOW_OR_TOKENS = ("build", "--set", "flow.model=none", "--set", "face.encoder=none")
     CURATE_ON_CPUS = ("curate", "--config", "cpu")
     CURATE_ON_GPUS = ("curate", "--set", "run.flow.gpus=1")
