@@ -85,6 +85,7 @@ from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS, own_sta
 from faceloom.curation.rules.table import RULES, rules_under
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
+from faceloom.host._advice import Suggestion
 from faceloom.host._counting import iter_with_progress
 from faceloom.landmarks.mediapipe_graph import import_mediapipe
 from faceloom.landmarks.smirk_backend import load_smirk
@@ -853,8 +854,9 @@ def slow_flow(config: CurationConfig, resources: Mapping[str, float]) -> str | N
     if resources.get("GPU", 0.0) or config.run.flow.gpus or config.flow.scale < 1 or config.flow.model == "none":
         return None
     return (
-        "the cluster has no GPU, and on CPUs optical flow at full size takes most of the time; --config cpu cuts the run to "
-        "about a quarter of the time (with your own config: --set flow.scale=0.3333 --set flow.iterations=4)"
+        "the cluster has no GPU, and on CPUs optical flow at full size takes most of the time; "
+        f"`{Suggestion.CURATE_ON_CPUS.format()}` takes about a quarter of the time (with your own config, pass "
+        "--set flow.scale=0.3333 --set flow.iterations=4)"
     )
 
 

@@ -21,6 +21,7 @@ from numpy.typing import NDArray
 
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
+from faceloom.host._advice import Suggestion
 from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.flame import FlameModel, read_flame, rotation_matrices
 from faceloom.landmarks.record import POINTS, LandmarkRecord
@@ -213,7 +214,8 @@ def _locate_user_files(names: Sequence[str], wanted_by: str, folders: Sequence[A
     except UserError as error:
         raise UserError(
             f"{error}\nThe SkyReels-A1 release includes them all. If you have it: export FACELOOM_MODELS=DIR/extra_models\n"
-            "To make a dataset without them, use landmarks.backend=mediapipe, as --config skyreels_a1_mediapipe does."
+            "To make a dataset without them, use landmarks.backend=mediapipe, as in: "
+            + Suggestion.BUILD_WITH_MEDIAPIPE.format()
         ) from None
 
 

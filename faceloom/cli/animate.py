@@ -15,6 +15,7 @@ from faceloom import config
 from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import AsJson, ConfigSource, LogFile, Overrides, RayAddress
 from faceloom.errors import UserError
+from faceloom.host._advice import format_next
 from faceloom.host._commands import find_free_name, format_command
 from faceloom.runtime import logs
 from faceloom.storage.location import local_path
@@ -165,7 +166,7 @@ def animate(
                 word for option in ("--references", "--driving", "--truth") for word in (option, batch.parent)
             )
             typer.echo(
-                f"next: {format_command('evaluate', '--results', out, *input_options, '--out', batch.parent.parent)}"
+                format_next(format_command("evaluate", "--results", out, *input_options, "--out", batch.parent.parent))
             )
         return
     warn_ignored_options({"--address": address, "--log-file": log_file}, "--batch")
@@ -223,7 +224,7 @@ def animate(
         if not model_info.trained_on.is_warp:
             file_options = ("--results", out, "--references", portrait, "--driving", driving)
             scores_folder = find_free_name(f"{out.with_suffix('')}-scores")
-            typer.echo(f"next: {format_command('evaluate', *file_options, '--out', scores_folder)}")
+            typer.echo(format_next(format_command("evaluate", *file_options, "--out", scores_folder)))
 
 
 def _animate_batch(

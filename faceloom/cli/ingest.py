@@ -18,6 +18,7 @@ from faceloom.cli.answers import print_json
 from faceloom.cli.options import AsJson, ListColumns
 from faceloom.curation.manifest.adapters.table import DATASETS, DEMO, FOLDER, LIST, PANDA70M, Dataset
 from faceloom.errors import UserError
+from faceloom.host._advice import format_next
 from faceloom.host._commands import find_free_name, format_command
 from faceloom.host._plural import pluralize
 from faceloom.storage.location import local_path, location
@@ -137,7 +138,7 @@ def _make_ingest_command(dataset: Dataset) -> Callable[..., None]:
                 "note: pass the manifests of all your corpora to one `build`, so that it can match people and "
                 "duplicates across them"
             )
-        typer.echo(f"next: {_suggest_build(out)}")
+        typer.echo(format_next(_suggest_build(out)))
 
     # Typer reads a command's options from its signature, so remove those that this dataset does not support.
     is_supported_by_option = {

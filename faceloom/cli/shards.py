@@ -39,6 +39,7 @@ from faceloom.cli.options import (
     VoiceReferences,
 )
 from faceloom.errors import CheckFailed, UserError
+from faceloom.host._advice import format_next
 from faceloom.host._plural import pluralize
 from faceloom.runtime._nodes.needs import require_on_nodes
 from faceloom.storage.location import local_path, location
@@ -213,7 +214,7 @@ def shards_repack(
 
     Added layers are copied too if they are complete. All data is verified against its checksums.
     """
-    from faceloom.managing._next_steps import find_layer, suggest_preparing, suggest_training
+    from faceloom.managing._next_steps import advise_on_preparing, find_layer, suggest_training
     from faceloom.managing.repack import repack
 
     with cluster_with_progress("repacking", address):
@@ -247,9 +248,9 @@ def shards_repack(
     # If the new dataset has latents that record their codec, it is ready for training. Otherwise it must be prepared.
     latents_record = next((find_layer(out, name) for name in result.layers if name.startswith("latents")), None)
     if latents_record and "codec_fingerprint" in latents_record.config:
-        typer.echo(f"next: {suggest_training(out, latents_record.layer, latents_record.config, address=address)}")
+        typer.echo(format_next(suggest_training(out, latents_record.layer, latents_record.config, address=address)))
     else:
-        typer.echo(f"next: {suggest_preparing(out, address=address)}")
+        typer.echo("\n".join(advise_on_preparing(out, address=address)))
 
 
 @group.command("export", hidden=True)  # The command's former name still works.

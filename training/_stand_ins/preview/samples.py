@@ -14,7 +14,7 @@ import torch
 from torch import Tensor
 
 from faceloom.errors import UserError
-from faceloom.host._commands import format_command
+from faceloom.host._advice import Suggestion
 from faceloom.landmarks.drawing import draw_clip
 from faceloom.landmarks.topology import EYES, INNER_LIP_MIDDLES
 from faceloom.managing._next_steps import fits_preview
@@ -48,7 +48,7 @@ def resolve_render_config(root: Path, layer: str, render: RenderConfig, layout: 
             ``fye`` (Follow-Your-Emoji's, which has no nose).
     """
     if not fits_preview({"codec": {"codec": "pixels"}, "landmarks": render.model_dump(), "layout": layout}):
-        encode_command = format_command("encode", root, "--config", "preview", "--layer", "latents-preview")
+        encode_command = Suggestion.ENCODE_FOR_PREVIEW.format(root)
         raise UserError(
             f"the preview cannot read layer {layer!r} of {root} ({render.mode}, {render.style}, {layout}); "
             f"run: {encode_command}, and train with --set data.layer=latents-preview"
