@@ -163,7 +163,8 @@ def _check_measure_class(measure_class: type[Measure], base: type[Measure]) -> N
         holds_limits = any(isinstance(item, Limit) for item in (value if isinstance(value, list | tuple) else [value]))
         if holds_limits and name != "limits":
             raise UserError(
-                f"{measure_class.__name__}.{name} holds a Limit; write it without an annotation as: limits = [Limit(…)]"
+                f"{measure_class.__name__}.{name} contains a Limit; write it without an annotation as: limits = "
+                "[Limit(…)]"
             )
         if name in defaults and hasattr(base, name):
             raise UserError(

@@ -149,7 +149,7 @@ def test_what_is_no_picture_is_named_with_the_remedy(tmp_path, monkeypatch):
         read_image(tmp_path / "x.eps")
     monkeypatch.setattr(given_files, "MAX_IMAGE_PIXELS", 1000)
     path = write(tmp_path / "large.png", Image.fromarray(PICTURE))
-    with pytest.raises(UserError, match=r"large.png has 96x64 px"):
+    with pytest.raises(UserError, match=r"large.png is 96x64 px"):
         read_image(path)
 
 

@@ -137,8 +137,8 @@ def test_numbers_of_any_type_count_and_none_means_not_judged():
         ({"limits": [Limit("high", "valeu", at_most="most")]}, "'valeu', which is not one of its statistics"),
         ({"limits": [Limit("high", "value", at_most="mots")]}, "needs a numeric setting.*mots"),
         ({"limits": Level.limits * 2}, "a unique name"),
-        ({"name": "text", "statistics": {"share": ("", "")}, "limits": ()}, "a second column text_share"),
-        ({"name": "no", "limits": [Limit("face", "value", at_most="most")]}, "a second rule no_face"),
+        ({"name": "text", "statistics": {"share": ("", "")}, "limits": ()}, "a second column named text_share"),
+        ({"name": "no", "limits": [Limit("face", "value", at_most="most")]}, "a second rule named no_face"),
         ({"limits": [Limit(f"r{i}", "value", at_most="most") for i in range(65)]}, "at most 64"),
     ],
 )
