@@ -84,7 +84,7 @@ def test_a_throttled_storage_is_tried_again_with_growing_waits_until_it_gives_wa
     logged = [record.getMessage() for record in caplog.records if record.levelno == logging.WARNING]
     assert len(logged) == 3
     assert "s3://footage/a: SlowDown" in logged[0]
-    assert "try 2 of 4" in logged[0]
+    assert "attempt 2 of 4" in logged[0]
 
 
 def test_tries_are_spent_in_the_end(s3: Endpoint) -> None:
