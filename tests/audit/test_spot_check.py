@@ -143,5 +143,5 @@ def test_a_takedown_removes_the_persons_items_and_does_not_raise_the_lower_bound
     assert {each.places[0].sample for each in read_decisions(root) if each.of == "clip"} == staying
     assert "named.mp4" not in (root / "decisions.jsonl").read_text()
     card = (root / "README.md").read_text("utf-8")
-    assert int(re.search(r"fit \((\d+) to", card)[1]) <= before < 100
+    assert int(re.search(r"usable \((\d+) to", card)[1]) <= before < 100
     assert "has changed" in card
