@@ -258,7 +258,7 @@ def test_only_the_ledger_leads_to_files_and_damage_is_named(tmp_path, source, ma
     ):
         assert "not in the dataset" in make("video", unknown)
     file.write_bytes(file.read_bytes()[:100])
-    assert "cut short" in make("video", item)
+    assert "is truncated" in make("video", item)
     file.unlink()
     next((tmp_path / "dataset/shards").glob("*.tar")).write_bytes(b"")
     assert "video.mp4 is truncated" in make("still", item)

@@ -40,7 +40,7 @@ def test_a_remote_source_is_played_until_it_is_taken_down(tmp_path, talk, s3):
     )
     assert (click_s(made.path), made.is_current()) == (at(CLICK_S), True)
     take_down(root, key_of("clip", clip))
-    assert (media_making.make_media_file(job), made.is_current()) == ("was taken down", False)
+    assert (media_making.make_media_file(job), made.is_current()) == ("this footage was taken down", False)
 
 
 def test_a_bucket_that_refuses_writing_is_only_looked_at(dataset, s3):

@@ -83,7 +83,7 @@ def test_conditions_combine_and_each_shows_its_count(browser, server, talks):
         tab.page.fill("[name=value]", "15")
         tab.wait_for("location.hash.includes('value=15')")
         tab.reload()
-        tab.wait_for("active.textContent.includes('turn')")
+        tab.wait_for("active.textContent.includes('head yaw')")
         assert tab.page.locator("#active > *").all_text_contents() == [
             f"score ≥ 5 ({len(high)}) ×",
             f"head yaw (°) ≤ 15 ({len(frontal)}) ×",
