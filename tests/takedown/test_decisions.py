@@ -66,7 +66,7 @@ def test_nothing_of_a_person_stays_and_all_of_the_others_does(review, run):
         file.write(b'{"time": "2031", "action": "caption", "text": "secret, cut off')
     backup, before = (root / DECISIONS_NAME).read_bytes(), files(root)
 
-    assert "also covers 15 decisions of reviewers" in run("takedown", root, "--person", "Secret Two", "--plan")[1]
+    assert "also covers 15 review decisions" in run("takedown", root, "--person", "Secret Two", "--plan")[1]
     with lease_for_decisions(root, "review"):
         code, _, error = run("takedown", root, "--person", "Secret Two")
     assert (code, files(root)) == (2, before)

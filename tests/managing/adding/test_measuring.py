@@ -181,7 +181,7 @@ def test_a_new_limit_needs_no_measuring_and_the_last_line_drops_what_breaks_it(
 ):
     monkeypatch.chdir(dataset.parent)
     _, told, _ = run("measure", "dataset", "--measure", code, "--set", f"measures.brightness.min_luma={limit}")
-    assert f"{breaking} the limit brightness_luma >= {limit}\n" in told
+    assert f"{breaking} the threshold brightness_luma >= {limit}\n" in told
     assert run(*shlex.split(told.splitlines()[-1].partition("faceloom ")[2]))[0] == 0
     assert pq.read_table("NEW/ledger")["clip_id"].to_pylist() == [IDS[n] for n in kept]
     assert run("measure", "NEW", "--measure", code)[1].startswith(

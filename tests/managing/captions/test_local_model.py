@@ -171,5 +171,5 @@ def test_what_is_no_whole_model_is_refused_with_its_name(folder, tmp_path):
     part = shutil.copytree(folder, tmp_path / "part")
     weights = load_file(part / "model.safetensors")
     save_file({name: weight for name, weight in weights.items() if "down_proj" not in name}, part / "model.safetensors")
-    with pytest.raises(UserError, match=r"part lacks weights: .*down_proj"):
+    with pytest.raises(UserError, match=r"part is missing weights: .*down_proj"):
         of_local_model(str(part), "")
