@@ -34,7 +34,10 @@ def test_a_layer_that_fails_on_its_first_twenty_samples_stops_the_run(tmp_path):
     root = write_blank_dataset(tmp_path / "dataset", 1, 40)
     file = write_layer_file(tmp_path / "mine.py", "return 1 / 0")
     error = " ".join(faceloom("add", root, file, ONE_WORKER, exit_code=2).stderr.split())
-    assert "first 20 samples, last with ZeroDivisionError: division by zero (mine.py, line 8: return 1 / 0)" in error
+    assert (
+        "first 20 samples, most recently with ZeroDivisionError: division by zero (mine.py, line 8: return 1 / 0)"
+        in error
+    )
 
 
 @pytest.mark.slow

@@ -154,7 +154,7 @@ def test_a_run_says_how_its_repack_is_outdated(talks):
 
     talks.run("takedown", "--source", "a.mp4")
     make_released(talks)
-    assert "the build of packs/a was not found" in train_briefly("third", training)
+    assert "the build that packs/a was repacked from was not found" in train_briefly("third", training)
     assert "2 samples were taken down" in train_briefly("fourth", training.rename("beside the build"))
 
 

@@ -168,7 +168,7 @@ def test_a_run_clears_the_analysis_of_uncommitted_blocks_and_nothing_else(root):
 def test_a_source_that_loses_a_row_loses_its_analysis_in_every_block(root, run):
     before = files(root)
     told = run("takedown", root, "--person", "anna", "--plan")[1]
-    assert "also covers the stored analysis of 4 clips" in told
+    assert "also covers the stored analysis of 4 manifest entries" in told
     assert files(root) == before
 
     take([root])

@@ -142,7 +142,7 @@ def test_no_repack_split_or_selection_has_a_dropped_sample(show, tmp_path, run):
     left = samples(show) - dropped(show)
     made = repack(show, tmp_path / "split", 2, hold_out_people=0.3)
     assert samples(tmp_path / "split") | samples(made.held_out.path) == left
-    assert made.notes == ("left out: 4 samples dropped in review",)
+    assert made.notes == ("excluded: 4 samples dropped in review",)
     repack(show, tmp_path / "taken", 2, take="4samples")
     assert samples(tmp_path / "taken") == left
     told = run("shards", "composition", show)[1]
