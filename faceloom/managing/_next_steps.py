@@ -47,6 +47,8 @@ _ENCODING_DEFAULTS = {"codec.codec": "pixels", "landmarks.style": "a1_3d", "layo
 reason.
 """
 _SMALL_CONFIGS = ("preview", "stand_in")
+_PERSON_COLUMNS = ("person_name", "person_id", "person")
+"""The columns that identify a person, by precedence: a reviewer's name, the manifest's id, and the cluster of faces."""
 _MAX_COUNTED_PEOPLE = 1000
 """Counting stops at about this many people, because more would not change any advice."""
 _MIN_GPUS_PER_REPLICA = 8
@@ -184,10 +186,11 @@ def _count_people(dataset: Path) -> int:
     """
     table = SampleTable(dataset)
     people: set[object] = set()
-    columns = [name for name in ("person", "dataset", "source_key") if name in table.schema.names]
+    columns = [name for name in (*_PERSON_COLUMNS, "dataset", "source_key") if name in table.schema.names]
     for batch in table.iter_batches(columns):
         for row in batch.group_by(columns).aggregate([]).to_pylist():
-            people.add(row.get("person") or (row.get("dataset"), row.get("source_key")))
+            person = next(filter(None, map(row.get, _PERSON_COLUMNS)), None)
+            people.add(person or (row.get("dataset"), row.get("source_key")))
         if len(people) >= _MAX_COUNTED_PEOPLE:
             break
     return len(people)
