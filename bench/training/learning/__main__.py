@@ -25,6 +25,13 @@ landmarks. There is no ceiling, and amplitude is a share of the true opening. It
     faceloom shards repack talks --out training --shuffle 0 --hold-out-people 0.25
     python -m bench.learning --config preview --data training --held-out training-held-out --seeds 0 1 2 --out runs
 
+With ``--people``, it measures how many people the verdict of ``faceloom train`` needs. It holds 24 people out of ``--data``,
+and trains on random sets of the others, once for each seed with on-time landmarks and once with late ones. It prints
+``uses_lips``, and how often each verdict would be given on 3, 6, 12 and 24 held-out people. Rerun it with the same ``--out``
+to resume:
+
+    python -m bench.learning --config preview --data talks --people 2 4 8 16 32 --seeds 0 1 2 --out runs
+
 For close-ups, build with ``--set crop.mode=portrait --set crop.portrait_min_share=0.55 --set crop.max_upscale=4``.
 
 With ``--base-reads-tokens``, the base learns with face tokens, and its projector is then discarded.
@@ -38,6 +45,7 @@ samples and noise:
 """
 
 import argparse
+import itertools
 import json
 import sys
 import tempfile
@@ -51,6 +59,7 @@ import numpy as np
 import torch
 from safetensors.torch import save_file
 
+from bench.training.learning.people import LATE_FRAMES, People, describe_runs, measure_run
 from bench.training.learning.puppets import write_puppets
 from bench.training.learning.scoring import measure_darkness, score_lips
 from bench.training.learning.strangers import Strangers
@@ -68,6 +77,7 @@ from faceloom.training.run_folder import CHECKPOINTS, METRICS
 Score = Callable[[TrainConfig, Checkpoint], dict[str, float]]
 
 _UNSEEN = range(1000, 1012)
+_NUM_HELD_OUT_PEOPLE = 24
 
 
 def run_stages(job: Job, score: Score) -> Iterator[tuple[str, dict[str, float]]]:
@@ -132,6 +142,19 @@ def _measure(args: argparse.Namespace, stack: ExitStack) -> dict[str, float]:
     return {name: float(np.mean([each[name] for each in last.values()])) for name in last[args.seeds[0]]}
 
 
+def _measure_people(args: argparse.Namespace, stack: ExitStack) -> None:
+    """Print one line for each number of training people, with on-time landmarks and with late ones."""
+    out = args.out or Path(stack.enter_context(tempfile.TemporaryDirectory()))
+    people = People(args.data, _NUM_HELD_OUT_PEOPLE)
+    for num_people, delay in itertools.product(args.people, (0, LATE_FRAMES)):
+        results = []
+        for seed in args.seeds:
+            config = load(TrainConfig, args.config, [f"seed={seed}", f"model.seed={seed}", *args.overrides])
+            run = out / f"people-{num_people}-seed-{seed}-delay-{delay}"
+            results.append(measure_run(people, config, num_people, delay, run))
+        print(describe_runs(num_people, delay, results), flush=True)
+
+
 def _print(title: str, figures: dict[str, float]) -> None:
     print(f"{title}: {', '.join(f'{name} {value:.2f}' for name, value in figures.items())}", flush=True)
 
@@ -141,6 +164,7 @@ def _main() -> None:
     parser.add_argument("--config", default="stand_in", help="the configuration of faceloom train")
     parser.add_argument("--data", type=Path, help="a real dataset in place of the puppets")
     parser.add_argument("--held-out", type=Path, help="with --data: a dataset of other people")
+    parser.add_argument("--people", type=int, nargs="+", help="with --data: train on each of these numbers of people")
     parser.add_argument("--seeds", type=int, nargs="+", default=[0], help="train once with each of these seeds")
     parser.add_argument("--puppets", type=int, default=48, help="train on so many puppets")
     parser.add_argument("--hand", action="store_true", help="a hand waves beside each puppet, and there is flow")
@@ -149,11 +173,16 @@ def _main() -> None:
     parser.add_argument("--json", type=Path, help="write the last stage's figures, as means over the seeds")
     parser.add_argument("--set", action="append", default=[], dest="overrides", help="a setting of faceloom train")
     args = parser.parse_args()
-    if bool(args.data) != bool(args.held_out):
+    if args.people and (not args.data or args.held_out or args.json):
+        parser.error("--people needs --data, and works without --held-out and --json")
+    if not args.people and bool(args.data) != bool(args.held_out):
         parser.error("--data and --held-out need each other")
     torch.set_num_threads(1)
     try:
         with ExitStack() as stack:
+            if args.people:
+                _measure_people(args, stack)
+                return
             figures = _measure(args, stack)
     except UserError as error:
         parser.error(str(error))

@@ -7,7 +7,7 @@ faulty dataset.
 
 import json
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, redirect_stdout
 from pathlib import Path
 from typing import Any
@@ -27,6 +27,7 @@ from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._reading.skipped import SkippedSamples
 from faceloom.training._left_out import LeftOutSamples
 from faceloom.training._validating.redrawing import LandmarkRedrawer, mask_face_and_mouth
+from faceloom.training._validating.uses import describe_unused_inputs, is_use_certain, summarise_ratios
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.batches.prepared import Recipe
 from faceloom.training.checkpoint import latest_checkpoint
@@ -42,6 +43,8 @@ from faceloom.training.run import train
 from faceloom.training.run_folder import CHECKPOINTS
 
 LATE_FRAMES = 2
+_HELD_OUT_SIZES = (3, 6, 12, 24)
+_NUM_DRAWS = 200
 
 
 class People:
@@ -86,6 +89,40 @@ def measure_run(people: People, config: TrainConfig, num_people: int, delay: int
             ratios = [*_measure_lip_ratios(people, config, out)]
         result_path.write_text(json.dumps({"samples": num_samples, "ratios": ratios}))
     return dict(json.loads(result_path.read_text()))
+
+
+def count_verdicts(runs: Sequence[Sequence[float]], num_held_out: int) -> tuple[float, float]:
+    """Return how often training would say that the dataset teaches lip motion, and how often it would warn that it does not.
+
+    Args:
+        runs: The ratios of all held-out people, for each trained model.
+        num_held_out: How many people each verdict rests on. They are drawn with replacement, to imitate other datasets.
+    """
+    random = np.random.default_rng(0)
+    outcomes = []
+    for ratios in runs:
+        for drawn_ratios in random.choice(ratios, (_NUM_DRAWS, num_held_out)):
+            values = summarise_ratios(np.repeat(drawn_ratios[:, None], 3, axis=1) * [np.nan, 1, np.nan])
+            warns = any(describe_unused_inputs(values, ["lips"], ""))
+            outcomes.append((not warns and is_use_certain(values, "lips"), warns))
+    teaches, warns = np.mean(outcomes, axis=0).tolist()
+    return teaches, warns
+
+
+def describe_runs(num_people: int, delay: int, results: Sequence[Mapping[str, Any]]) -> str:
+    """Return a line with the ``uses_lips`` of some results of :func:`measure_run`, and the frequency of each verdict."""
+    runs = [result["ratios"] for result in results]
+    samples = ", ".join(str(result["samples"]) for result in results)
+    means = ", ".join(f"{np.exp(np.log(ratios).mean()):.2f}" for ratios in runs)
+    verdicts = ", ".join(
+        "{}: {:.0%} / {:.0%}".format(size, *count_verdicts(runs, size))
+        for size in _HELD_OUT_SIZES
+        if size <= len(runs[0])
+    )
+    return (
+        f"{num_people} people ({samples} samples), {delay} frames late: uses_lips {means}; "
+        f"teaches / warning, by held-out people: {verdicts}"
+    )
 
 
 def _delay_landmarks(delay: int) -> AbstractContextManager[object]:

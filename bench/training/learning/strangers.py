@@ -12,6 +12,7 @@ from faceloom.animation.pipeline import PortraitAnimationPipeline
 from faceloom.curation.character._face_chip import extract_face_chip
 from faceloom.curation.face_tokens._face_tokens import align_face
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
+from faceloom.evaluation.compare import _measure_eye_gap
 from faceloom.evaluation.flicker import flicker
 from faceloom.evaluation.footage import of_frames
 from faceloom.evaluation.track import FaceTracker
@@ -19,7 +20,6 @@ from faceloom.landmarks.backend import load_backend
 from faceloom.landmarks.drawing import draw, draw_clip
 from faceloom.landmarks.landmarker import landmarker_file
 from faceloom.landmarks.stored import record_of
-from faceloom.landmarks.topology import EYES
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.schema import FPS, HEIGHT, WIDTH, decode_field
 from faceloom.shards.video import decode_video
@@ -82,7 +82,7 @@ class Strangers:
             "lips": lips,
             "lips_delayed": regress(late.lip_gap_cm, truth.lip_gap_cm)[0],
             "amplitude": amplitude,
-            "eyes": regress(_measure_eyes(same.points_px), _measure_eyes(truth.points_px))[0],
+            "eyes": regress(_measure_eye_gap(same), _measure_eye_gap(truth))[0],
             "lips_other": regress(crossed.lip_gap_cm, self._truths[other].lip_gap_cm)[0],
             "own_portrait": bool(seen) and np.argmin(distances) == number,
             "flicker_excess": np.nanmean(flicker(of_frames(videos[0], FPS), same)) - self._flickers[number],
@@ -100,13 +100,6 @@ def _read_samples(root: Path) -> Iterator[dict[str, Any]]:
             sample = {name: dataset.read_file(number, name) for name in fields}
             sample |= {name: decode_field(name, sample[name]) for name in fields if name in dataset.arrays}
             yield sample | {"frames": decode_video(sample["video.mp4"])[: meta["n_valid"]]}
-
-
-def _measure_eyes(points_px: np.ndarray) -> np.ndarray:
-    """The gap between the lids over the eye's width [T], as the mean of both eyes."""
-    ends = points_px[:, [[eye.lids[0], eye.corners] for eye in EYES]]
-    gaps, widths = np.linalg.norm(ends[..., 0, :] - ends[..., 1, :], axis=-1).T
-    return np.asarray((gaps / widths).mean(axis=0))
 
 
 def _embed(frame: np.ndarray, points_px: np.ndarray) -> np.ndarray:
