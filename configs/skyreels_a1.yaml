@@ -1,15 +1,17 @@
-# SkyReels-A1 as its paper describes it (Qiu et al., 2025). Settings from the paper name its section. The others are ours or
-# come from CogVideoX or from SkyReels-A1's released inference code, and say so. The paper does not give the thresholds of
-# curation, so the defaults are used. SMIRK's landmarks need files with licences of their own. Those who lack them use
-# skyreels_a1_mediapipe. The paper selects videos of one person; a build also keeps each of several who can be cropped alone.
-# `motion.mode=all` is closer to the words of §5.1, but loses strong expressions with a still head (docs/guides/reproducing.md).
+# SkyReels-A1 as its paper describes it (Qiu et al., 2025). The comment on each setting names its origin: a section of the
+# paper, CogVideoX, SkyReels-A1's released inference code, or our own choice. The paper does not state its curation
+# thresholds, so Faceloom's defaults are used.
+#
+# SMIRK's landmarks need separately licensed files. If you do not have them, use skyreels_a1_mediapipe.
+# The paper uses only videos of one person, whereas a build also keeps people who share a shot if each can be cropped alone.
+# `motion.mode=all` follows §5.1 more literally, but rejects strong expressions with a still head (docs/guides/reproducing.md).
 curate:
   landmarks:
     backend: smirk               # §3.2: 3D landmarks; the released code takes them from SMIRK
   window:
-    min_take_frames: 17          # ours; default none. Nearly half of DFEW (§5.1) has fewer than 33 frames
+    min_take_frames: 17          # our choice (off by default), because nearly half of DFEW (§5.1) has fewer than 33 frames
   flow:
-    subtract_camera: false       # Eq. 6 thresholds the plain flow; a build would subtract the camera's motion
+    subtract_camera: false       # Eq. 6 thresholds the raw flow; by default, a build subtracts the camera's motion
   face:
     encoder: siglip              # §3.2: face tokens from a SigLIP image encoder
 encode:
@@ -18,7 +20,7 @@ encode:
     vae_model: THUDM/CogVideoX-5b-I2V
     dtype: bf16
   landmarks:
-    style: a1_3d                 # the released code's, which draws the first picture in a1_2d
+    style: a1_3d                 # as in the released code, which draws only the first frame in the style a1_2d
   layout: &layout ref1+48        # as the released code feeds the model: the portrait and its own landmarks, then 48 frames
   run:
     gpus: 1
@@ -33,13 +35,13 @@ train:
     size: 512                    # §5.1; on 32 A800 GPUs
     micro: 1
   parallel:
-    activation_checkpointing: auto  # ours; each stage keeps the activations that fit, which changes no weight
+    activation_checkpointing: auto  # our choice: each stage keeps the activations that fit; this does not affect the weights
   optimizer:                     # AdamW (§5.1); betas, weight decay and clipping as in CogVideoX's own fine-tuning
     betas: [0.9, 0.95]
     weight_decay: 1.0e-4
     clip_grad_norm: 1.0
   stages:
-    - name: motion               # first stage: the patch embedding learns to read landmarks. §5.1: steps and rates of all stages
+    - name: motion               # first stage: the patch embedding learns to read landmarks; all steps and rates are from §5.1
       steps: 2000
       lr: 1.0e-5
       trainable: ['transformer\.patch_embed\.proj\.']

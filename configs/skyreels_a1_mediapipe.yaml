@@ -1,9 +1,9 @@
-# As skyreels_a1, but with MediaPipe's landmarks, which need neither SMIRK's files nor FLAME's licence. The code of SkyReels-A1
-# draws others, so animate with `faceloom animate`, which draws what the model was trained on.
+# The same as skyreels_a1, but with MediaPipe's landmarks, which need neither SMIRK's files nor a FLAME licence. SkyReels-A1's
+# own code draws different landmarks, so use `faceloom animate` to run a model that was trained with this configuration.
 extends: skyreels_a1
 curate:
   landmarks:
     backend: mediapipe
 train:
   weight:
-    variant: face                # default norm, the paper's; motion counts only on the face (docs/design/objective.md)
+    variant: face                # Weight only the face's motion. The default, norm, is the paper's (docs/design/objective.md).

@@ -1,4 +1,4 @@
-# A model that learns to move lips in minutes on a CPU, through the stages of SkyReels-A1. It draws only thumbnails.
+# A tiny model that goes through SkyReels-A1's training stages in minutes on a CPU. It generates only low-resolution frames.
 extends: demo
 train:
   model:
