@@ -64,11 +64,11 @@ class PortraitFace:
         portrait_text = (
             f"its portrait shows {pluralize(self._people, 'face')}"
             if self._people
-            else "no portrait says which to measure"
+            else "there is no portrait to choose one by"
         )
         return (
-            f"{result.name} shows {num_faces_shown} faces, but {portrait_text}; if it has panels, crop it to the "
-            "animated one"
+            f"{result.name} shows {num_faces_shown} faces, but {portrait_text}; if it shows several panels side by "
+            "side, crop it to the animated one"
         )
 
     def describe_ambiguity(self, result: Footage, casting: DrivingFaceSelector) -> list[str]:
@@ -85,7 +85,10 @@ class PortraitFace:
         aspect_change = result.width * height / (result.height * width)
         if self._people == 1 and max(aspect_change, 1 / aspect_change) < _MIN_PANELS_ASPECT_CHANGE:
             return []
-        return [f"{result.name} has no face where its portrait has; another person or panel may have been measured"]
+        return [
+            f"{result.name} has no face at the position of the portrait's face, so another person or panel may have "
+            "been measured"
+        ]
 
     def _is_framed_like_portrait(self, result: Footage, casting: DrivingFaceSelector) -> bool:
         """Return whether the result has a face where the portrait does, and no face outside the portrait's area."""

@@ -28,5 +28,7 @@ def load_into(module: ModuleT, file: AnyPath, skip: Callable[[str], bool] = lamb
         module.load_state_dict({name: tensor for name, tensor in tensors.items() if not skip(name)})
     except (RuntimeError, OSError, EOFError, pickle.UnpicklingError, AttributeError, TypeError, ValueError) as error:
         reason = " ".join(str(error).split())[:200]
-        raise UserError(f"{file} does not hold the weights of {type(module).__name__} ({reason}); replace it") from None
+        raise UserError(
+            f"{file} does not contain the weights of {type(module).__name__} ({reason}); replace it"
+        ) from None
     return module

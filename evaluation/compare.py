@@ -21,6 +21,7 @@ from faceloom.evaluation.metrics import METRICS
 from faceloom.evaluation.motion import best_offset, expression_distance, lip_gap_correlation, pose_distance_deg, since
 from faceloom.evaluation.pixels import absolute_error, psnr_db, squared_error, structural_similarity
 from faceloom.evaluation.track import FaceTrack, FaceTracker
+from faceloom.landmarks.topology import EYES
 from faceloom.shards.schema import FPS
 from faceloom.storage.location import AnyPath, location
 
@@ -88,7 +89,14 @@ def against_driver(result: FaceTrack, driver: FaceTrack, most_offset: int) -> Co
         most_offset: The largest offset to try in either direction, in frames.
     """
     offset = best_offset(result.blendshapes, driver.blendshapes, most_offset)
-    return _compare_faces(result, driver.read(offset, len(result)), "driver", "", offset)
+    driver = driver.read(offset, len(result))
+    comparison = _compare_faces(result, driver, "driver", "", offset)
+    curves = {
+        "eye_gap": _measure_eye_gap(result),
+        "driver_eye_gap": _measure_eye_gap(driver),
+        "driver_rotation_deg": _measure_rotation(driver, result.found & driver.found),
+    }
+    return Compared(comparison.measures, comparison.curves | curves)
 
 
 def against_truth(result: Footage, result_face: FaceTrack, truth: Footage, truth_face: FaceTrack) -> Compared:
@@ -127,6 +135,22 @@ def steadiness(result: Footage, result_face: FaceTrack, driver: Footage, driver_
     # Each value belongs to the later of its two frames, so the first frame has none.
     curve = np.concatenate([[np.nan], result_flicker])[: len(result)]
     return Compared({"flicker": result_mean, "flicker_excess": excess}, {"flicker": curve})
+
+
+def _measure_eye_gap(face: FaceTrack) -> NDArray[np.float64]:
+    """Return the gap between the eyelids as a fraction of the eye's width, averaged over both eyes, ``[T]``."""
+    ends = face.points_px[:, [[eye.lids[0], eye.corners] for eye in EYES]].astype(np.float64)
+    gaps, widths = np.linalg.norm(ends[..., 0, :] - ends[..., 1, :], axis=-1).T
+    return np.asarray((gaps / widths).mean(axis=0))
+
+
+def _measure_rotation(face: FaceTrack, is_compared: NDArray[np.bool_]) -> NDArray[np.float64]:
+    """Return the angle in degrees by which a head has turned since the first compared frame. Other frames are NaN."""
+    if not is_compared.any():
+        return np.full(len(face), np.nan)
+    first_frame = int(is_compared.argmax())
+    turns = since(face.pose, first_frame)
+    return np.where(is_compared, pose_distance_deg(turns, turns[[first_frame] * len(face)])[:, 3], np.nan)
 
 
 def _average_flicker(flicker_values: NDArray[np.float64], video_label: str) -> Measure:

@@ -33,7 +33,9 @@ def summary_table(summary: Mapping[str, Any]) -> Table:
 def _list_remarks(summary: Mapping[str, Any]) -> list[str]:
     """Return the lines to print for the first notes, the first failed videos, and any note about the model."""
     notes = [f"note: {note}" for note in dict.fromkeys(entry["note"] for entry in summary["notes"])]
-    failures = [f"failed, and in no mean: {failure['video']}: {failure['reason']}" for failure in summary["failed"]]
+    failures = [
+        f"failed (not included in the means): {failure['video']}: {failure['reason']}" for failure in summary["failed"]
+    ]
     for lines in (notes, failures):
         if len(lines) > _MAX_LINES:
             lines[_MAX_LINES:] = [f"and {len(lines) - _MAX_LINES} more in summary.json"]

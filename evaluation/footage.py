@@ -101,7 +101,7 @@ def reference_image(path: AnyPath) -> Frame:
         return np.asarray(read_image(path), np.uint8)
     except UserError as error:
         # The text after the last semicolon is a remedy for another command, so it is replaced.
-        raise UserError(f"{str(error).rsplit(';', 1)[0]}; choose another picture in --references") from None
+        raise UserError(f"{str(error).rsplit(';', 1)[0]}; choose another image in --references") from None
 
 
 def _decode_frames(video_info: Probe, frame_indices: NDArray[np.int64]) -> Iterator[Frame]:

@@ -77,7 +77,9 @@ def _measure_similarities(
         return dict.fromkeys(embedders, absent("there is no reference image"))
     reference_face = legacy_face(reference, detector)
     if reference_face is None:
-        return dict.fromkeys(embedders, absent("the detector finds no face in the reference, where the script stops"))
+        return dict.fromkeys(
+            embedders, absent("no face was detected in the reference image, so the legacy script stops")
+        )
 
     video_info = probe(str(result))
     frame_indices = legacy.frames_of_similarity(len(video_info.pts_s))
@@ -109,7 +111,9 @@ def _measure_expression(result: Path, driving: Path, detector: Scrfd) -> Measure
         for frame_index, frame in enumerate(_resize_frames(every_frame(path))):
             face = legacy_face(frame, detector)
             if face is None:
-                reason = f"frame {frame_index} of the {video_label} shows no face; the script then leaves out the video"
+                reason = (
+                    f"frame {frame_index} of the {video_label} shows no face, so the legacy script skips this video"
+                )
                 return Measure(None, 0, num_frames, reason=reason)
             video_points.append(face.points)
         points_per_video.append(np.stack(video_points))

@@ -111,7 +111,7 @@ def lip_gap_correlation(result_cm: Values, other_cm: Values, other: str, offset:
     other_range_cm = float(np.subtract(*np.percentile(other_gaps, [95, 5])))
     noise_cm = STATISTICS["lip_gap_range_cm"].noise or 0.0
     if other_range_cm <= noise_cm:
-        reason = f"the lips in the {other} move by {other_range_cm:.2f} cm, but up to {noise_cm:g} cm may be noise"
+        reason = f"the lips in the {other} move by only {other_range_cm:.2f} cm; up to {noise_cm:g} cm may be noise"
         return Measure(None, num_frames, num_total_frames, offset, reason)
     if np.subtract(*np.percentile(result_gaps, [95, 5])) <= _MAX_STILL_LIP_RANGE_CM:
         return Measure(0.0, num_frames, num_total_frames, offset, "the lips in the result do not move")

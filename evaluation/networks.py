@@ -82,7 +82,7 @@ def why_absent(metric: Metric, available: Collection[str]) -> str:
         available: The names of the model files that exist.
     """
     if metric.name == "identity_distance" and DLIB_FILE not in available:
-        return f"needs dlib's network; run: faceloom models fetch {DLIB_FILE}"
+        return f"needs dlib's face recognition model; run: faceloom models fetch {DLIB_FILE}"
     missing_files = [models.user_files()[name] for name in metric.needs if name not in available]
     reasons = [
         f"needs {model_file.name}; run: {format_command('models', 'fetch', model_file.stand_in)}"

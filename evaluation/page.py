@@ -33,16 +33,17 @@ _DEADLINE_S = 300.0
 _RANKING_METRICS = ("expression", "truth_mae", "legacy_expression")
 """Videos are shown worst first, by the first of these metrics that was measured."""
 _CHARTS = (
-    ("Expression", "distance of blendshapes, 0..1", {"driver": "expression", "truth": "truth_expression"}),
-    ("Head turn since the first frame, difference", "deg", {"driver": "relative_pose_deg"}),
-    ("Head pose, difference", "deg", {"driver": "pose_deg", "truth": "truth_pose_deg"}),
+    ("Expression", "blendshape distance, 0 to 1", {"driver": "expression", "truth": "truth_expression"}),
+    ("Difference in head rotation since the first frame", "deg", {"driver": "relative_pose_deg"}),
+    ("Difference in head pose", "deg", {"driver": "pose_deg", "truth": "truth_pose_deg"}),
     (
         "Lip gap",
         "cm",
         {"result": "lip_gap_cm", "driver": "driver_lip_gap_cm", "truth": "truth_lip_gap_cm"},
     ),
-    ("Flicker", "levels of 255", {"result": "flicker"}),
-    ("Pixels", "mean absolute error, levels of 255", {"truth": "truth_mae"}),
+    ("Eyelid gap", "fraction of the eye's width", {"result": "eye_gap", "driver": "driver_eye_gap"}),
+    ("Flicker", "on a 0 to 255 scale", {"result": "flicker"}),
+    ("Pixels", "mean absolute error, on a 0 to 255 scale", {"truth": "truth_mae"}),
 )
 """The title, the unit and the curves of each chart.
 
@@ -81,6 +82,7 @@ def write_page(
 
     contents = {
         **summary,
+        "conclusion": evaluation._conclusion,
         "rows": [_make_table_row(report) for report in evaluation.reports if not report.failure],
         "shown": video_entries,
     }

@@ -41,6 +41,8 @@ class Evaluation:
     pooled: Mapping[str, Measure]
     model_note: str | None = None
     """What readers should know about the model that generated the videos, if anything is known."""
+    _conclusion: str | None = None
+    """The sentences that sum up the scores, to be shown on the page."""
 
 
 def evaluate(

@@ -92,7 +92,7 @@ class Measurer:
                 unless only the legacy metrics are computed.
         """
         if not pair.result.exists():
-            raise UserError(f"there is no result {pair.result}")
+            raise UserError(f"the result {pair.result} does not exist")
         reference = None if pair.reference is None else reference_image(pair.reference)
         result = of_file(pair.result)
         portrait_face = PortraitFace(reference, self._faces)
@@ -248,7 +248,8 @@ def _compare_lengths(result: Path, other: Path) -> list[str]:
     if abs(result_s - other_s) <= max(_LENGTH_TOLERANCE_S, 1.5 * max(frame_intervals_s)):
         return []
     return [
-        f"{result} lasts {result_s:.2f} s, but {other} {other_s:.2f} s; frames are matched by time, so check its frame rate"
+        f"{result} lasts {result_s:.2f} s, but {other} lasts {other_s:.2f} s; frames are matched by time, so check the "
+        "result's frame rate"
     ]
 
 
@@ -311,7 +312,7 @@ def measure(pair: Pair) -> VideoReport | GpuError:
     except Exception as error:  # A decoder or a model may raise anything, and the other videos must still be measured.
         if is_caused_by_gpu(error):
             return GpuError(
-                f"the GPU has failed ({summarise_gpu_error(error)}); fix it or lower workers, and run this again"
+                f"the GPU has failed ({summarise_gpu_error(error)}); fix it or use fewer workers, and run this again"
             )
         if isinstance(error, VideoError | UserError):
             return VideoReport(pair.name, str(error))

@@ -6,6 +6,7 @@ made (its *origin*), and a *recipe* holds the settings that turn samples into th
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from faceloom.errors import UserError
@@ -15,6 +16,8 @@ from faceloom.shards._contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.training._left_out import LeftOutSamples
 from faceloom.training._lora.base import describe_mode_problem
+from faceloom.training._steering.split import RunSplit
+from faceloom.training._validating.people import count_run_people
 from faceloom.training.batches.datasets import _apply_layer_layout, _check_datasets_mixable, _read_layer_origin
 from faceloom.training.batches.opening import open_datasets
 from faceloom.training.batches.prepared import Recipe, needed_fields
@@ -60,13 +63,13 @@ def describe_data(
         )
     yield from new_split.notes if new_split else ()
     if not num_samples:
-        raise UserError("the data holds no samples to train on; curate more footage")
+        raise UserError("the data contains no samples to train on; add more footage")
 
     epochs = sum(stage.steps for stage in config.stages) * config.batch.size / num_samples
     yield f"data: {pluralize(num_samples, 'sample', grouped=True)}, so {epochs:,.{2 if epochs < 10 else 0}f} epochs"
     if epochs > _OVERFITTING_EPOCHS:
         steps_setting = f"stages.{config.stages[-1].name}.steps"
-        yield f"note: the model may learn so few samples by heart; add footage, or lower {steps_setting} or batch.size"
+        yield f"note: the model may memorise so few samples; add footage, or lower {steps_setting} or batch.size"
 
     # Check the datasets as the run would. The VAE's weights are not compared, because that could download them.
     recipe = Recipe(config.data, config.codec, config.reference, config.weight)
@@ -82,6 +85,14 @@ def describe_data(
     # drawing mode `first` gives.
     if config.lora.rank and (note := describe_mode_problem(origins[0].landmarks.mode)):
         yield f"note: {note}"
+
+
+def describe_people(job: Job, split: RunSplit | None) -> str | None:
+    """Return the note that the run would print if it has too few people for a verdict, and otherwise None."""
+    skipped = split.drawn if split and split.drawn else LeftOutSamples.from_job(job)
+    job = replace(job, held_out=job.data[split.dataset]) if split else job
+    headcount = count_run_people(job, skipped.data, skipped.held_out, split.by if split else None)
+    return headcount.describe(split.share if split else None) if headcount else None
 
 
 def check_data_opens(job: Job, config: TrainConfig) -> None:

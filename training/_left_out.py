@@ -117,11 +117,11 @@ def _describe_data_changes(job: Job, initial_lists: SkippedSamples) -> str | Non
             has_grown |= num_initial_blocks < record.manifest.blocks
     except UserError:  # The files are read only for this note, so the run can continue without them.
         return None
-    notes = ["note: the run does not get the samples that were added since it began"] if has_grown else []
+    notes = ["note: this run does not use the samples that were added after it started"] if has_grown else []
     if num_newly_left_out:
         notes.append(
-            f"note: the run keeps {pluralize(num_newly_left_out, 'sample', grouped=True)} that the data has left out "
-            "since it began; to train without them, start a new run"
+            f"note: this run still uses {pluralize(num_newly_left_out, 'sample', grouped=True)} that the dataset has "
+            "excluded since the run started; to train without them, start a new run"
         )
     return "\n".join(notes) or None
 

@@ -49,7 +49,7 @@ def clear_rehearsal(out: Path) -> None:
     if RECORD not in file_names(out):
         return
     if not read_record(out).get(MARK):
-        raise UserError(f"{out} holds a run that is not a rehearsal; choose another --out")
+        raise UserError(f"{out} contains a run that is not a rehearsal; choose another --out")
     remove_folder(out / CHECKPOINTS)
     for name in (METRICS, RECORD):
         (out / name).unlink(missing_ok=True)

@@ -79,7 +79,8 @@ class RunLog(logging.Handler):
             if not _LINE_START.startswith(file.read(len(_LINE_START))):
                 logging.getLogger("faceloom").removeHandler(self)
                 logger.warning(
-                    "%s was not written by Faceloom, so this run keeps no log; move it away", self._out / _LOG
+                    "%s was not written by Faceloom, so this run will not write a log; move or rename the file",
+                    self._out / _LOG,
                 )
                 return
 

@@ -41,7 +41,7 @@ _LONGEST_PAUSE_S = 120
 _RETRY_AFTER_SIGNAL_S = 600
 """How long a run keeps trying to save after a signal has asked it to stop."""
 _WAITING_MESSAGE = (
-    "the run waits and tries again, so make room or fix the storage; if you end it, its unsaved steps are lost"
+    "the run waits and tries again, so free some space or fix the storage; if you kill it, its unsaved steps are lost"
 )
 
 
@@ -93,7 +93,7 @@ def check_disk_space(
     # checkpoints that are already there count towards the peak, but need no further space.
     if checkpoints._scratch is None:
         folder = checkpoints._folder
-        remedy = "make room"
+        remedy = "free some space"
         is_checking_rank = world.first
         next_bytes = remaining_sizes[0]
         peak_bytes = _count_peak_bytes(config, checkpoint_bytes) - (
@@ -103,7 +103,7 @@ def check_disk_space(
         # Checkpoints go to remote storage. Each machine holds its ranks' part of one checkpoint until that is uploaded,
         # and its first rank checks the space.
         folder = checkpoints._scratch.folder
-        remedy = "make room or set TMPDIR"
+        remedy = "free some space or set TMPDIR"
         is_checking_rank = hosts.index(hosts[world.rank]) == world.rank
         next_bytes, peak_bytes = (
             size * hosts.count(hosts[world.rank]) // world.world for size in (remaining_sizes[0], max(remaining_sizes))
@@ -118,7 +118,7 @@ def check_disk_space(
                 f"{remedy}, and rerun with --resume"
             )
         elif free_bytes < peak_bytes:
-            message = "%s %s, but checkpoints will need about %s; make room, or the run will wait for it"
+            message = "%s %s, but checkpoints will need about %s; free some space, or the run will pause until you do"
             logger.warning(message, hosts[world.rank], space_phrase, in_words(peak_bytes))
     raise_on_all_ranks(world, error_message)
 
@@ -176,7 +176,7 @@ class CheckpointSaver:
             self._heartbeat.beat(step, "saving", _SAVE_TIMEOUT_S)
 
         if pause_s:
-            self._log_on_rank_zero(NOTE, f"the checkpoint of step {step} is written; no step was lost")
+            self._log_on_rank_zero(NOTE, f"the checkpoint of step {step} has now been written; no steps were lost")
 
         # A signal may have arrived during the retries, after the caller last checked for one.
         return bool(pause_s) and self._stop.agreed(self._world.device)
@@ -192,7 +192,9 @@ class CheckpointSaver:
             self._heartbeat.beat(step, "waiting for room")
             if self._stop.agreed(self._world.device) and deadline == math.inf:
                 self._log_on_rank_zero(
-                    NOTE, f"the run stops when it has saved, or in {_RETRY_AFTER_SIGNAL_S // 60} minutes without saving"
+                    NOTE,
+                    f"the run will stop once the checkpoint is saved, or in {_RETRY_AFTER_SIGNAL_S // 60} minutes "
+                    "without saving",
                 )
                 return time.monotonic() + _RETRY_AFTER_SIGNAL_S
             time.sleep(1)

@@ -115,13 +115,13 @@ def read_checkpoint(path: AnyPath) -> Checkpoint:
         sizes = file_sizes(path)
         for name, file in checkpoint.files.items():
             if name not in sizes:
-                raise UserError(f"{path / name} is missing, so {path} is not a whole checkpoint")
+                raise UserError(f"{path / name} is missing, so {path} is not a complete checkpoint")
             if sizes[name] != file["bytes"]:
-                raise UserError(f"{path / name} is cut short, so {path} is not a whole checkpoint")
+                raise UserError(f"{path / name} is truncated, so {path} is not a complete checkpoint")
     except FileNotFoundError:
-        raise UserError(f"{path / RECORD} is missing, so {path} is not a whole checkpoint") from None
+        raise UserError(f"{path / RECORD} is missing, so {path} is not a complete checkpoint") from None
     except (ValueError, KeyError, TypeError, NotADirectoryError) as error:
-        raise UserError(f"{path / RECORD} cannot be read ({error}), so {path} is not a whole checkpoint") from None
+        raise UserError(f"{path / RECORD} cannot be read ({error}), so {path} is not a complete checkpoint") from None
     except OSError as error:
         if is_remote(path):
             raise
@@ -375,8 +375,8 @@ class Checkpoints:
                 0
             ]:
                 return (
-                    f"rank 0 does not see all of {missing_files[0]}, which {host_by_file[missing_files[0]]} wrote; "
-                    f"check that both have the same {self._folder}"
+                    f"rank 0 cannot see the complete file {missing_files[0]}, which {host_by_file[missing_files[0]]} wrote; "
+                    f"check that both machines share the folder {self._folder}"
                 )
             self._gather_results(lambda: self._commit(staging_folder, target, step, facts, files))
         except (Exception, CheckpointException) as error:  # CheckpointException is not an Exception
@@ -658,7 +658,7 @@ def _check_tensors_stored(path: Path, tensor_metadata: Mapping[str, Any], tensor
         if not isinstance(metadata, TensorStorageMetadata):
             missing_names = [other_name for other_name in tensors if other_name not in tensor_metadata]
             raise UserError(
-                f"{path} lacks {name} and {len(missing_names) - 1} more, because its run trained other parameters; "
+                f"{path} is missing {name} and {len(missing_names) - 1} more, because its run trained different parameters; "
                 "resume with the configuration of that run"
             )
         if metadata.size != tensor.shape:

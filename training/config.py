@@ -352,7 +352,9 @@ class ValidationConfig(Section):
     """Steps between validations. The run also validates before its first step, once early in each stage, and at the end
     of each stage."""
     samples: int = Field(16, ge=1)
-    """Number of held-out samples on which the loss is measured. The first ones are used, or all if there are fewer."""
+    """Number of held-out samples on which the loss is measured. The first ones are used, or all if there are fewer.
+    If at least 12 people are held out, the ``uses_*`` ratios are measured on one sample per person instead, for this many
+    people but no fewer than 12."""
     timesteps: tuple[int, ...] = (100, 300, 500, 700, 900)
     """Timesteps at which the loss is measured, from 0 (no noise) to 999 (only noise). The noise is the same every time."""
     videos: int = Field(2, ge=0)

@@ -135,11 +135,11 @@ def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = Fal
 
     if layout == "release" and config.codec.codec != "vae":
         raise UserError(
-            f"{checkpoint} was trained with the codec {config.codec.codec}, whose guider stands in for the release's VAE "
-            "encoder; export it with --layout diffusers"
+            f"{checkpoint} was trained with the codec {config.codec.codec}, but --layout release needs the codec "
+            "vae; export it with --layout diffusers"
         )
     if layout == "adapter" and not config.lora.rank:
-        raise UserError(f"{checkpoint} holds no adapter, because lora.rank was 0; export it with --layout diffusers")
+        raise UserError(f"{checkpoint} contains no adapter, because lora.rank was 0; export it with --layout diffusers")
     if out.exists() and (not out.is_dir() or any(out.iterdir())):
         raise UserError(f"{out} already exists and is not an empty folder; choose another --out")
 
@@ -163,7 +163,7 @@ def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = Fal
         record["note"] = get_preview_note(config.model.scratch.warp)
         notes += (f"note: {record['note']}",)
     if len({tower.fingerprint for tower in towers}) > 1:
-        notes += (f"warning: the run mixed the face tokens of {describe_towers(towers)}; `animate` takes any of them",)
+        notes += (f"warning: the run mixed face tokens from {describe_towers(towers)}; `animate` accepts any of them",)
 
     # An adapter is written without building the model. Its record gets the hash of the base model's weights (`BASE`),
     # which the run stored among the settings that determine its result (`deciding`).
@@ -179,7 +179,7 @@ def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = Fal
             num_trained,
             num_trained,
             drawing_settings,
-            (f"use it with its base: {animate_command} …", *notes),
+            (f"use it with its base model: {animate_command} …", *notes),
             verification,
         )
 
@@ -242,7 +242,7 @@ def trained_weights(checkpoint: Checkpoint, *, ema: bool) -> dict[str, Tensor]:
     section = "ema" if ema else "model"
     names = checkpoint.names(section)
     if not names:
-        raise UserError(f"{checkpoint.path} holds no moving average, because ema.decay was 0; export without --ema")
+        raise UserError(f"{checkpoint.path} contains no moving average, because ema.decay was 0; export without --ema")
     for name, file in checkpoint.files.items():
         if _compute_crc32c(checkpoint.path / name) != file["crc32c"]:
             raise UserError(
@@ -267,7 +267,7 @@ def _download_checkpoint(checkpoint: Path) -> Path:
     """Download a remote checkpoint together with its run's ``run.json``, and return the checkpoint's local path."""
     relative_path = f"{CHECKPOINTS}/{checkpoint.name}/"
     if checkpoint.parent.name != CHECKPOINTS or not (checkpoint / CHECKPOINT_RECORD).is_file():
-        raise UserError(f"{checkpoint} is not a checkpoint; name one of a run, RUN/checkpoints/step-…")
+        raise UserError(f"{checkpoint} is not a checkpoint; pass a run, or a folder such as RUN/checkpoints/step-N")
     local_run = local_folder(
         str(checkpoint.parent.parent), lambda name: name == RUN_RECORD or name.startswith(relative_path)
     )
@@ -277,7 +277,7 @@ def _download_checkpoint(checkpoint: Path) -> Path:
 def _read_local_checkpoint(checkpoint: Path) -> Checkpoint:
     """Read the checkpoint in a local folder. Raise :class:`UserError` if there is none, or if it is incomplete."""
     if not checkpoint.is_dir():
-        raise UserError(f"{checkpoint} is not a folder; name a checkpoint of a run, RUN/checkpoints/step-…")
+        raise UserError(f"{checkpoint} is not a folder; pass a run, or a checkpoint such as RUN/checkpoints/step-N")
     return read_checkpoint(checkpoint)
 
 
@@ -432,7 +432,7 @@ def _copy_vae(model: str, folder: Path) -> None:
     source = Path(model) if (Path(model) / CONFIG).is_file() else find_part(model, "vae")
     if source is None:
         raise UserError(
-            f"codec.vae_model: {model!r} no longer holds a VAE; restore it, because the export needs a copy"
+            f"codec.vae_model: {model!r} no longer contains a VAE; restore it, because the export needs a copy"
         )
     folder.mkdir()
     for file in (path for pattern in ("*.json", "*.safetensors") for path in source.glob(pattern)):
@@ -466,7 +466,7 @@ def _verify_export(folder: Path, model: PortraitModel, config: TrainConfig) -> s
     """
     summary = _compare(iter_model_tensors(folder), model.state_dict())
     if sum(parameter.numel() for parameter in model.parameters()) > _MAX_VERIFIED_PARAMETERS:
-        return f"{summary}; the model is too large to run it here"
+        return f"{summary}; the model is too large to also compare its output here"
 
     reload_config = config.model.model_copy(update={"init": str(folder), "guider": None})
     reloaded_model = build_model(
@@ -476,7 +476,7 @@ def _verify_export(folder: Path, model: PortraitModel, config: TrainConfig) -> s
     with torch.inference_mode():
         difference = float((model(**inputs) - reloaded_model(**inputs)).abs().max())
     if difference != 0:
-        raise CheckFailed(f"the reloaded model predicts other velocities; they differ by up to {difference:.3g}")
+        raise CheckFailed(f"the reloaded model predicts different velocities; they differ by up to {difference:.3g}")
     return f"{summary}; the reloaded model predicts the same velocities (max|Δ| = 0)"
 
 

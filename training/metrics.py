@@ -112,7 +112,7 @@ class Metrics:
         if config.wandb and importlib.util.find_spec("wandb") is None:
             raise UserError(
                 f"metrics.wandb is {config.wandb!r}, but the package wandb is not installed; "
-                "pip install wandb, or leave metrics.wandb out"
+                "run `pip install wandb`, or remove metrics.wandb"
             )
 
         self._world = world
@@ -138,7 +138,7 @@ class Metrics:
         num_dropped = _drop_later_lines(path, resumed_at)
         if num_dropped:
             self._display.line(
-                f"{path.name}: dropped {num_dropped} lines after step {resumed_at}; these steps are repeated"
+                f"{path.name}: removed {num_dropped} lines after step {resumed_at}, because these steps will be repeated"
             )
         self._file = path.open("ab", buffering=0)
         if config.tensorboard:

@@ -36,7 +36,7 @@ from faceloom.shards._side_tables.signatures import gathered
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import AnyPath, location
 
-_SPLIT_ADVICE = "split one build of all the footage with --hold-out-people"
+_SPLIT_ADVICE = "build one dataset from all the footage, and split it with --hold-out-people"
 
 
 @dataclass(frozen=True)
@@ -150,7 +150,7 @@ def _iter_overlap_notes(uses: Sequence[DatasetUse], roots: Sequence[Path], held_
             val_set,
             [*filter(None, train_sets)],
             train_label,
-            "for that, start without --from" if parent else _SPLIT_ADVICE,
+            "to measure that, start a run without --from" if parent else _SPLIT_ADVICE,
         )
         if not all(train_sets):
             yield f"note: the people of {val_set.name} may have been trained on: {train_label} was not found"
@@ -217,20 +217,20 @@ def _describe_overlap(val_set: _ClipSet, train_sets: Sequence[_ClipSet], train_l
     num_people, num_sources = _count_shared_people_and_sources(val_set, train_sets)
     counts = (
         (num_people, "person", "people"),
-        (num_sources, "source", "sources"),
-        (num_copies, "copied clip", "copied clips"),
-        (len(similar_clip_ids), "clip of a similar face", "clips of similar faces"),
+        (num_sources, "source video", "source videos"),
+        (num_copies, "duplicate segment", "duplicate segments"),
+        (len(similar_clip_ids), "segment with a similar face", "segments with similar faces"),
     )
     if phrases := [pluralize(count, singular, plural) for count, singular, plural in counts if count]:
         summary = " and ".join([*filter(None, [", ".join(phrases[:-1])]), phrases[-1]])
         return (
-            f"note: {val_set.name} shares {summary} with {train_label}, so its losses and videos do not tell how the "
-            f"model does on new faces; {advice}"
+            f"note: {val_set.name} shares {summary} with {train_label}, so its losses and videos do not show how the "
+            f"model performs on new faces; {advice}"
         )
     if uncompared_names:
         return (
             f"note: the people of {val_set.name} may have been trained on: their faces could not be compared with those "
-            f"of {', '.join(uncompared_names)}; that needs both builds, with the same people.model"
+            f"of {', '.join(uncompared_names)}; the comparison needs both build folders, made with the same people.model"
         )
     return None
 

@@ -143,7 +143,7 @@ def _run_to_the_end(job: Job, num_ranks: int, device: Literal["CPU", "GPU"]) -> 
         except TrainingFailedError as error:
             # `wait_for_room` reserves nothing, so the ranks may still find no room. That does not count as a failure.
             if isinstance(getattr(error, "controller_failure", None), WorkerGroupStartupTimeoutError):
-                logger.log(NOTE, "another job took the room; waiting again")
+                logger.log(NOTE, "another job took the free resources; waiting again")
                 continue
 
             # Count only the failures since the latest new checkpoint.
@@ -157,7 +157,7 @@ def _run_to_the_end(job: Job, num_ranks: int, device: Literal["CPU", "GPU"]) -> 
                 raise CheckFailed(f"the run failed {RESTARTS + 1} times without a new checkpoint: {cause}") from None
             previous_failure = failure and (failure.step, failure.kind)
             logger.warning(
-                "the run lost a rank and resumes from its last checkpoint (restart %d of %d): %s",
+                "the run lost a rank and is resuming from its last checkpoint (restart %d of %d): %s",
                 num_failures,
                 RESTARTS,
                 cause,

@@ -31,6 +31,6 @@ def drawings_note(drawings: Mapping[str, str]) -> str | None:
         return None
     return (
         f"the code of SkyReels-A1 draws landmarks differently from this model's training ({'; '.join(mismatches)}), "
-        "so that its videos will not follow the motion as they should; "
-        "`faceloom animate` draws what the model was trained on"
+        "so its videos will not follow the motion properly; "
+        "use `faceloom animate`, which draws landmarks as in training"
     )

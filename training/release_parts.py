@@ -110,6 +110,6 @@ def _describe_tower_remedy(folder: Path, towers: Sequence[TowerIdentity]) -> str
     if not towers or is_tower_among(probe_tower(_HUB_ID), towers):
         return siglip_remedy(folder)
     return (
-        f"{SIGLIP}/ is not included, because this machine has no whole copy of {describe_towers(towers)}. The code of "
+        f"{SIGLIP}/ is not included, because this machine has no complete copy of {describe_towers(towers)}. The code of "
         f"SkyReels-A1 needs that SigLIP, with its preprocessor_config.json, in {folder / SIGLIP}"
     )

@@ -40,7 +40,7 @@ def wait_for_room(needs: Mapping[str, float], ranks: int, wait_s: float, _nodes:
             if waited_s >= wait_s:
                 raise UserError(
                     f"the ranks did not start within {wait_s:g} s (parallel.wait_s): {_describe_shortage(needs, ranks)}; "
-                    "run the same command with --resume when there is room, or with fewer --workers"
+                    "run the same command with --resume when enough resources are free, or with fewer --workers"
                 )
             if waited_s >= next_note_s:
                 logger.log(NOTE, "waiting to start the ranks: %s", _describe_shortage(needs, ranks))
@@ -59,6 +59,6 @@ def _describe_shortage(needs: Mapping[str, float], ranks: int) -> str:
         in_use = total - available.get(resource, 0.0)
         phrases.append(
             f"they need {amount * ranks:g} {resource}, but the cluster has {total:g}"
-            + (f", and other jobs hold {in_use:g} of them" if in_use else "")
+            + (f", and other jobs are using {in_use:g} of them" if in_use else "")
         )
     return "; ".join(phrases)

@@ -33,11 +33,13 @@ import torch
 import torch.distributed as dist
 
 from faceloom.errors import UserError
+from faceloom.host._commands import format_command
 from faceloom.host._gpu_errors import is_gpu_full
 from faceloom.host._launchers import detect_launcher
 from faceloom.host._old_gpus import is_old_gpu
 from faceloom.host.device import gpu_fault
 from faceloom.managing._lineage.recording import record_run
+from faceloom.managing._sample_people import SamplePeople
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.loader import resume
 from faceloom.storage._whole_files import file_names, remove_folder
@@ -63,10 +65,12 @@ from faceloom.training._steering.split import resolve_run_split
 from faceloom.training._steering.state import RunStateWriter
 from faceloom.training._steering.status import LAUNCHER_KEY, suggest_export, suggest_resume
 from faceloom.training._steering.towers import check_towers
-from faceloom.training._validating.cadence import find_first_verdict_step, list_validation_steps
+from faceloom.training._validating.cadence import count_verdict_samples, find_first_verdict_step, list_validation_steps
 from faceloom.training._validating.guard import ValidationGuard
+from faceloom.training._validating.headcount import Headcount
+from faceloom.training._validating.people import count_run_people
 from faceloom.training._validating.strangers import pair_with_other_people
-from faceloom.training._validating.uses import describe_unused_inputs, list_trained_inputs
+from faceloom.training._validating.uses import conclude_preview, describe_unused_inputs, list_trained_inputs
 from faceloom.training.batches._shuffled import ShuffledHeldOut
 from faceloom.training.batches._towers import serialise_towers
 from faceloom.training.batches.datasets import Batches, HeldOut, TrainingData
@@ -108,11 +112,11 @@ _VALIDATION_TIMEOUT_S = 7200.0
 """Seconds that a rank may spend on a validation before the run is ended."""
 
 _SAMPLE_MISMATCH_MESSAGE = (
-    "finds other samples in --data than rank 0; give all nodes the same settings and the whole dataset"
+    "finds different samples in --data than rank 0; use the same settings and the whole dataset on all nodes"
 )
 _NO_VALIDATION_NOTE = (
-    "note: this run is unchecked: nothing tells whether the model learns to use its inputs; to validate, start a run with "
-    "--hold-out-people 0.1"
+    "note: this run has no validation data, so it cannot check whether the model learns to use its inputs; to validate, "
+    "start a run with --hold-out-people 0.1"
 )
 
 
@@ -220,6 +224,9 @@ class _TrainingRun:
         self._tokens = run_on_rank_zero(world, partial(check_towers, job))
         """The SigLIP models that made the data's face tokens, with notes on any mismatch."""
 
+        self._headcount = run_on_rank_zero(world, self._count_people)
+        """How many people the run has, or None if it cannot give a verdict whatever their number."""
+
         # Claim the run's folder, and record which datasets the run uses.
         self._course = run_on_rank_zero(world, lambda: claim_run_folder(job, self._build_record(), data.plan))
         """The checkpoint of another run to start from, if any, and notes on the start and on changed stages."""
@@ -289,14 +296,17 @@ class _TrainingRun:
             if world.rank == 0 and position.step < total_steps:
                 for note in _list_lineage_notes(out, self._job.data, self._job.held_out):
                     metrics.say(note)
-            if self._job.held_out is None and position.step < total_steps:
+            if self._job.held_out is None and position.step < total_steps and not config.model.scratch.warp:
                 metrics.say(_NO_VALIDATION_NOTE)
+            headcount_note = self._headcount and self._headcount.describe(self._split.share if self._split else None)
+            if headcount_note and position.step < total_steps:
+                metrics.say(f"note: {headcount_note}")
             if self._job.held_out is not None and config.validation.videos and position.step < total_steps:
                 metrics.say(f"validation videos: {out / 'validation'}")
             if self._left_out.note is not None and position.step < total_steps:
                 metrics.say(self._left_out.note)
             if config.weight.variant != self._job.config.weight.variant and position.step < total_steps:
-                metrics.say(f"note: this run keeps weight.variant={config.weight.variant}, with which it began")
+                metrics.say(f"note: this run keeps weight.variant={config.weight.variant}, with which it was started")
 
             # This holds if the run has no checkpoint of its own yet. Both are None if it starts from the initial
             # weights.
@@ -333,6 +343,15 @@ class _TrainingRun:
             elif checkpoint is not None:
                 metrics.say(f"next: {suggest_export(checkpoint.path, config.lora.rank > 0)}")
         return True
+
+    def _count_people(self) -> Headcount | None:
+        """Count the run's people. Return None if their tables cannot be read, because training does not need them."""
+        split_unit = self._split.by if self._split else None
+        try:
+            return count_run_people(self._job, self._left_out.data, self._left_out.held_out, split_unit)
+        except UserError as error:
+            logger.warning("the people cannot be counted, so this run will not judge the uses_* ratios: %s", error)
+            return None
 
     def _describe_resume(self) -> str:
         """Return the end of a message that tells the user how to continue an interrupted run."""
@@ -472,12 +491,14 @@ class _TrainingRun:
             problem = f"the GPU of {rank_label} ran out of memory in stage {self._config.stages[stage_index].name}"
             override = suggest_memory_override(self._config, stage_index, activation_choice)
             if override is None:
-                remedy = "it keeps no activations, so end other programs on the GPU, or use larger GPUs"
+                remedy = "it already recomputes all activations, so stop other programs on the GPU, or use larger GPUs"
             elif self._job.rehearsal:
                 remedy = f"add --set {override} to the rehearsal and to the run"
             else:
                 command = suggest_resume(self._job.out, override, launcher=self._launcher)
-                remedy = f"resume with less{self._launcher.describe_where_to_run()}: {command}"
+                remedy = (
+                    f"resume with settings that need less memory{self._launcher.describe_where_to_run()}: {command}"
+                )
             raise UserError(f"{problem}; {remedy}") from error
 
     def _iter_timed_batches(
@@ -544,7 +565,7 @@ class _TrainingRun:
         """Return a function that validates the stage's model and logs the results, or does nothing without held-out
         clips.
 
-        The function also warns if the model makes no use of an input that the stage should have taught it.
+        If the run has enough people, the function also prints its verdict on the model's use of the inputs.
         """
         if self._job.held_out is None:
             return lambda _: None
@@ -552,24 +573,30 @@ class _TrainingRun:
         root = self._job.held_out
         guard = ValidationGuard(self._world, strict=self._job.rehearsal)
         trained_inputs = list_trained_inputs(stage.config, stage.trained)
-        cached_validation: tuple[Validation, dict[int, int]] | None = None
+        has_verdict = self._headcount is not None and self._headcount.is_enough and not self._job.rehearsal
+        cached_validation: tuple[Validation, list[int], dict[int, int]] | None = None
 
-        def open_clips() -> tuple[Validation, dict[int, int]]:
-            """Open the held-out clips, and map the index of each validated clip to a clip of another person, if it has
-            one.
-            """
+        def choose_clips(held_out: HeldOut) -> tuple[list[int], dict[int, int]]:
+            """Choose the clips for the ratios, and map the index of each to a clip of another person, if it has one."""
+            indices = [*range(min(config.samples, len(held_out)))]
+            if has_verdict:
+                sample_ids = map(held_out._read_id, range(len(held_out)))
+                indices = [*SamplePeople(root).find_first_samples(sample_ids, count_verdict_samples(config)).values()]
+            return indices, pair_with_other_people(root, held_out, indices)
+
+        def open_clips() -> tuple[Validation, list[int], dict[int, int]]:
+            """Open the held-out clips, and return their validator, followed by the results of ``choose_clips``."""
             # Shuffle a split, because validation takes the first clips, which would all come from one video.
             held_out = (ShuffledHeldOut if self._split else HeldOut)(root, data.recipe, self._left_out.held_out)
-            local_pairs = pair_with_other_people(root, held_out, config.samples) if self._world.first else {}
+            local_choice = choose_clips(held_out) if self._world.first else ([], {})
 
             # All ranks give up here if one has failed, instead of waiting for it in the collective call that follows.
             guard.sync_failures()
-            other_person_clips = run_on_rank_zero(self._world, lambda: local_pairs)
+            uses_clips, other_person_clips = run_on_rank_zero(self._world, lambda: local_choice)
             if "face" in trained_inputs and not other_person_clips:
-                metrics.say("note: the held-out data seems to show one person, so the use of face tokens is unchecked")
-            return Validation(
-                config, held_out, schedule_config, self._world, stage.dtype, self._job.out, guard
-            ), other_person_clips
+                metrics.say("note: the held-out data seems to show one person, so uses_face cannot be measured")
+            validation = Validation(config, held_out, schedule_config, self._world, stage.dtype, self._job.out, guard)
+            return validation, uses_clips, other_person_clips
 
         def validate(position: Position) -> None:
             """Validate the model, with its averaged weights if it has any.
@@ -584,25 +611,41 @@ class _TrainingRun:
                 or guard.attempt(f"the validation of step {position.step}", open_clips)
             ):
                 return
-            validation, other_person_clips = cached_validation
+            validation, uses_clips, other_person_clips = cached_validation
             averaged_weights = nullcontext() if stage.ema is None else stage.ema.swapped(stage.model)
             release_memory(self._world.device)
             with averaged_weights:
-                values = validation._measure_all(stage.model, position.step, other_person_clips)
+                values = validation._measure_all(stage.model, position.step, uses_clips, other_person_clips)
             release_memory(self._world.device)
             metrics.log_validation(position.step, values)
 
             # Judge the use of the inputs only once the stage has had enough steps to teach it.
-            if position.stage_step >= find_first_verdict_step(stage.config) and not self._job.rehearsal:
-                progress_phrase = (
-                    f"after {position.stage_step} of {stage.config.steps} steps of stage {stage.config.name}"
-                )
-                for sentence in describe_unused_inputs(
-                    values, trained_inputs, position.stage_step == stage.config.steps
-                ):
-                    metrics.say(f"warning: {progress_phrase}, {sentence}")
+            if has_verdict and position.stage_step >= find_first_verdict_step(stage.config):
+                for line in self._iter_verdict_lines(values, trained_inputs, position, len(uses_clips)):
+                    metrics.say(line)
 
         return validate
+
+    def _iter_verdict_lines(
+        self, values: Mapping[str, float], trained_inputs: list[str], position: Position, num_people: int
+    ) -> Iterator[str]:
+        """Yield a warning for each trained input that the model ignores, or else the preview's conclusion."""
+        stage_config = self._config.stages[position.stage]
+        is_final = position.stage_step == stage_config.steps
+        is_preview = self._config.model.scratch.preview
+        if is_preview:  # Its head moves by a 2D warp, which is not learned.
+            trained_inputs = [name for name in trained_inputs if name == "lips"]
+        where = (
+            "in the validation videos"
+            if self._config.validation.videos
+            else f"in the landmark overlay of: {format_command('review', self._job.data[0])}"
+        )
+        progress_phrase = f"after {position.stage_step} of {stage_config.steps} steps of stage {stage_config.name}"
+        warnings = [*describe_unused_inputs(values, trained_inputs, where, is_final)]
+        for sentence in warnings:
+            yield f"warning: {progress_phrase}, {sentence}"
+        if is_preview and is_final and trained_inputs and not warnings and "uses_lips/low" in values:
+            yield f"conclusion: {conclude_preview(values, num_people)}"
 
     def _check_stages(self) -> TrainingData:
         """Check the settings of every stage, so that a mistake is found before the run starts, and not days later.
@@ -732,7 +775,7 @@ def _describe_sharding(config: TrainConfig, world: World) -> str | None:
         return None
     return (
         f"stage {sharded_stages[0]} sends the weights between {num_nodes} nodes for every micro-batch; "
-        f"if --plan says that it fits, keep them inside each node with --set parallel.replicas={num_nodes}"
+        f"if --plan shows that it fits, shard within each node with --set parallel.replicas={num_nodes}"
     )
 
 

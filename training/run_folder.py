@@ -50,7 +50,7 @@ def refuse_second_start(out: AnyPath) -> None:
     """Raise :class:`UserError` if ``out`` holds a run, which only ``--resume`` may continue."""
     out = location(out)
     if RECORD in file_names(out):
-        raise UserError(f"{out} already holds a run; continue it with --resume, or choose another --out")
+        raise UserError(f"{out} already contains a run; continue it with --resume, or choose another --out")
 
 
 def claim(out: AnyPath, record: Mapping[str, Any], resume: bool, position: Position | None = None) -> None:
@@ -95,9 +95,10 @@ def claim(out: AnyPath, record: Mapping[str, Any], resume: bool, position: Posit
             conflicts += told_of(map(location, record["data"])) if "data" in record else []
         if conflicts:
             raise UserError(
-                f"{out} holds another run; the differences are:\n"
+                f"{out} contains a run with different settings; the differences are:\n"
                 + "\n".join(f"  {line}" for line in conflicts)
-                + "\nresume with the original settings, or choose another --out (--from takes a checkpoint of this run)"
+                + "\nresume with the original settings, or choose another --out "
+                "(add --from to start from a checkpoint of this run)"
             )
 
     try:
@@ -114,13 +115,11 @@ def read_record(out: AnyPath) -> dict[str, Any]:
     try:
         record: dict[str, Any] = json.loads(read_bytes(path))
     except OSError as error:
-        raise UserError(
-            f"{path}: {error.strerror}; give the folder of a run, as named by `faceloom train --out`"
-        ) from None
+        raise UserError(f"{path}: {error.strerror}; pass the folder of a run, as in `faceloom train --out`") from None
     except ValueError as error:
         raise UserError(f"{path} is not valid JSON: {error}; restore it from a backup, or start another run") from None
     if not isinstance(record, dict) or not {"config", "deciding"} <= record.keys():
         raise UserError(
-            f"{path} does not describe a run of Faceloom; give the folder of a run, or choose another --out"
+            f"{path} does not describe a run of Faceloom; pass the folder of a run, or choose another --out"
         )
     return record

@@ -213,8 +213,8 @@ class Stage:
             if parameter.requires_grad and parameter.grad is None
         )
         raise UserError(
-            f"stage {self.config.name} trains {parameter_name(unused_name)}, but its loss does not depend on that; "
-            "leave it out of trainable, or, for the guider, set landmarks: rendered"
+            f"stage {self.config.name} trains {parameter_name(unused_name)}, but its loss does not depend on that parameter; "
+            "remove it from trainable, or, for the guider, set landmarks: rendered"
         )
 
     def _record_skipped_step(self, step_index: int, losses: list[float], clip_ids: list[str]) -> None:
@@ -224,14 +224,14 @@ class Stage:
         culprit = (
             f"the loss of {', '.join(bad_clip_ids)}"
             if bad_clip_ids
-            else "the gradient, though not the loss of any clip on this rank,"
+            else "the gradient, though not the loss of any sample on this rank,"
         )
         logger.warning("step %d of stage %s is skipped: %s is not finite", step_index, self.config.name, culprit)
         if self._skipped == _MAX_SKIPPED_STEPS:
             raise CheckFailed(
                 f"the gradient was not finite in {_MAX_SKIPPED_STEPS} steps in a row "
                 f"(stage {self.config.name}, step {step_index}); "
-                "lower the stage's lr, or check the clips that the warnings name"
+                "lower the stage's lr, or check the samples that the warnings name"
             )
 
     def _create_ema(self) -> Ema | None:
@@ -248,5 +248,5 @@ def check_patterns(stage: StageConfig, names: Sequence[str]) -> None:
             known_prefixes = sorted({".".join(name.split(".")[:2]) for name in names})
             raise UserError(
                 f"stage {stage.name}: trainable {pattern!r} matches no parameter; "
-                f"parameters begin with: {', '.join(known_prefixes)}"
+                f"parameter names start with: {', '.join(known_prefixes)}"
             )

@@ -12,7 +12,7 @@ frames before the padding.
 """
 
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -144,17 +144,20 @@ class Validation:
         """
         return [_write_video(path, panels) for path, _, panels in self._generate_videos(model, step, None)]
 
-    def _measure_all(self, model: nn.Module, step: int, other_person_clips: Mapping[int, int]) -> dict[str, float]:
+    def _measure_all(
+        self, model: nn.Module, step: int, uses_clips: Sequence[int], other_person_clips: Mapping[int, int]
+    ) -> dict[str, float]:
         """Return the losses, the use of each input and the videos' scores, by name, and write the videos.
 
         The guard may skip a part that fails.
 
         Args:
+            uses_clips: The indices of the clips on which the use of each input is measured.
             other_person_clips: Maps the index of a clip to the index of a clip that shows another person.
         """
         parts = {
             "the held-out losses": lambda: self.losses(model),
-            "the check of the inputs' use": lambda: self._measure_uses(model, other_person_clips),
+            "the uses_* ratios": lambda: self._measure_uses(model, uses_clips, other_person_clips),
             "the validation videos": lambda: (
                 self._score_videos(model, step, other_person_clips) if self._config.videos else {}
             ),
@@ -165,7 +168,9 @@ class Validation:
                 values |= self._guard.attempt(f"{part} of step {step}", measure) or {}
         return values
 
-    def _measure_uses(self, model: nn.Module, other_person_clips: Mapping[int, int]) -> dict[str, float]:
+    def _measure_uses(
+        self, model: nn.Module, clip_indices: Sequence[int], other_person_clips: Mapping[int, int]
+    ) -> dict[str, float]:
         """Measure by what factor the loss rises without the head's motion, the lips' motion, or the right face.
 
         See :mod:`faceloom.training._validating.uses` for the ratios and their names.
@@ -173,11 +178,12 @@ class Validation:
         Args:
             other_person_clips: Maps the index of a clip to the index of a clip that shows another person.
         """
-        num_clips = min(self._config.samples, len(self._held_out))
+        num_clips = len(clip_indices)
         redrawer = LandmarkRedrawer(self._held_out)
         loss_sums = torch.zeros(num_clips, len(INPUTS), 2, dtype=torch.float64, device=self._world.device)
         with _evaluating(model):
-            for clip_index, is_own_clip in self._iter_rank_clips(num_clips):
+            for row, is_own_clip in self._iter_rank_clips(num_clips):
+                clip_index = clip_indices[row]
                 fields = self._held_out._read_landmarks(clip_index)
                 frozen_landmarks = self._get_frozen_landmarks(fields, redrawer)
                 masks = mask_face_and_mouth(fields, self._held_out.recipe.data.shrink)
@@ -193,7 +199,7 @@ class Validation:
                         model, self._build_inputs(clip_index, timestep), frozen_landmarks, other_face, masks
                     )
                     if is_own_clip:
-                        loss_sums[clip_index] += losses
+                        loss_sums[row] += losses
 
         self._guard.sync_failures()
         dist.all_reduce(loss_sums)
@@ -271,7 +277,7 @@ class Validation:
                 # drawn.
                 name = prepared.clip_ids[0] if driver_index == clip_index else None
                 if driver_index != clip_index:
-                    with self._skip_on_error("the video that another person drives"):
+                    with self._skip_on_error("the video driven by another person"):
                         portrait, motion = map(self._held_out._read_landmarks, (clip_index, driver_index))
                         landmarks = LandmarkRedrawer(self._held_out).retarget(portrait, motion).to(landmarks)
                         name = portrait["__key__"] + DRIVEN_BY_SEPARATOR + motion["__key__"]
@@ -305,7 +311,7 @@ class Validation:
         except (UserError, OSError) as error:
             if description not in self._reported_omissions:
                 self._reported_omissions.add(description)
-                logger.warning("validation leaves out %s: %s", description, error)
+                logger.warning("validation skips %s: %s", description, error)
 
     def _load_codec(self) -> Codec:
         """Load the codec that decodes the generated latents."""

@@ -63,14 +63,17 @@ def choose_driving_samples(
 
     if not driver_by_portrait:
         raise UserError(
-            f"the held-out samples of {root} show one person or one video, so nobody else can drive them; hold out more "
-            "people, or set held_out_motion=self"
+            f"the held-out samples of {root} show only one person or one video, so no other person can drive them; "
+            "hold out more people, or set held_out_motion=self"
         )
     if num_unpaired := len(portrait_ids) - len(driver_by_portrait):
-        say(f"left out: {pluralize(num_unpaired, 'sample')} for which no video shows only other people")
+        say(f"skipped {pluralize(num_unpaired, 'sample')} for which no driving video with only other people was found")
 
     # A set with one entry holds only the source's name, so nobody in that source has been identified.
     if any(len(get_identities(sample_id)) == 1 for sample_id in (*driver_by_portrait, *use_counts)):
         people_command = format_command("people", root)
-        say(f"some people are unknown, so a pair may show one person in two videos; find them with: {people_command}")
+        say(
+            "some people have not been identified, so a portrait may be driven by the same person; "
+            f"to identify them, run: {people_command}"
+        )
     return driver_by_portrait

@@ -22,6 +22,7 @@ from faceloom.evaluation._held_out.folder import FOLDER as FOLDER
 from faceloom.evaluation.pairs import VIDEOS, Pair, _list_files_by_stem
 from faceloom.host._commands import quote_path
 from faceloom.managing._lineage.originals import register_evaluation
+from faceloom.managing._sample_people import SamplePeople
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._reading.skipped import LEFT_OUT_KEY, SkippedSamples
@@ -87,7 +88,7 @@ def write_inputs(
             for sample_id in heapq.nsmallest(max_pairs + _NUM_SPARE_SAMPLES, index_by_id.keys() - dropped_ids)
         }
         if not candidate_indices:
-            raise UserError(f"{dataset} holds no samples to evaluate on; choose another --held-out")
+            raise UserError(f"{dataset} contains no samples to evaluate on; choose another --held-out")
         if not all(map(CLIP_ID.fullmatch, candidate_indices)):  # The ids must be valid, because they become file names.
             raise DamageError(f"{dataset} has a sample without a valid id")
 
@@ -115,7 +116,7 @@ def write_inputs(
                 write_atomic(portrait_path, cv2.imencode(".png", decode_video(video_bytes)[0, ..., ::-1])[1].tobytes())
                 write_atomic(driving_path, video_bytes)
     except DamageError as error:
-        raise UserError(f"{error}; find all damage with: faceloom verify {quote_path(dataset)}") from None
+        raise UserError(f"{error}; to find all damaged files, run: faceloom verify {quote_path(dataset)}") from None
     return pair_names
 
 
@@ -129,6 +130,12 @@ def _drop_padding(video_bytes: bytes, meta: Mapping[str, Any]) -> bytes:
         return encode_sample(
             _iter_frames(stream, meta["n_valid"]), meta["fps"], audio if audio.any() else None, _LOSSLESS
         )
+
+
+def count_portrait_people(dataset: Path, names: Collection[str]) -> int:
+    """Return the number of different people in the portraits of the pairs that :func:`write_inputs` wrote."""
+    portrait_ids = (name.partition(DRIVEN_BY_SEPARATOR)[0] for name in names)
+    return len(SamplePeople(find_dataset(dataset)).find_first_samples(portrait_ids))
 
 
 def pair_results(results: Path, folder: Path, names: Collection[str]) -> list[Pair]:

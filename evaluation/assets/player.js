@@ -14,7 +14,7 @@ class Player {
 
   screen() {
     const { mp4, columns, note } = this.shown;
-    if (!mp4) return h("p", { class: "gone" }, `There is no video: ${note}`);
+    if (!mp4) return h("p", { class: "gone" }, `This video cannot be shown: ${note}`);
     const all = columns.reduce((sum, [, width]) => sum + width, 0);
     const names = columns.map(([name, width]) => {
       const label = h("span", { class: `of ${name}` }, LABELS[name] ?? name);

@@ -1,7 +1,7 @@
 // Tables: the means of every metric, and the individual videos.
 
 const MODES = {
-  v2: ["As the paper describes it", "Blendshapes, head rotation and lips are compared frame by frame. Face similarity needs networks that you supply."],
+  v2: ["Against the driving video and the portrait", "Blendshapes, head rotation and lips are compared frame by frame, as the SkyReels-A1 paper describes. The facesim metrics need models that you supply."],
   truth: ["Against the ground truth", "Results are compared frame by frame with the ground-truth video."],
   legacy: ["As SkyReels-A1's scripts compute it", "These numbers include the scripts' quirks. Use them only for comparison with Table 1 of the paper."],
 };
@@ -47,7 +47,7 @@ class Videos {
     const heads = this.columns.map((name) => h("th", { scope: "col", class: "number" },
       h("button", { class: "sort", onclick: () => this.sort(name) }, name)));
     this.element = h("section", {}, h("h2", {}, "Videos"),
-      h("p", { class: "intro" }, "Click the name of a metric to sort by it. Coverage is the lowest in the row. Linked videos are shown below with their curves."),
+      h("p", { class: "intro" }, "Click the name of a metric to sort by it. Coverage is the fraction of frames that could be measured, for the worst-covered metric in the row. Click a linked video to play it below."),
       h("div", { class: "scroll tall" }, h("table", {},
         h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "video"), h("th", { scope: "col", class: "number" }, "frames"), heads,
           h("th", { scope: "col", class: "number" }, "coverage"))), this.body)));

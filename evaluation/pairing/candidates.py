@@ -47,7 +47,7 @@ def read_candidates(table: AnyPath, say: Callable[[str], None] = lambda _note: N
             f"{table} has no column video; name the two videos of each pair in the columns video and driving"
         )
     if video_column == "video" and input_table.others:
-        say(f"{table}: not used: {', '.join(input_table.others)}")
+        say(f"{table}: ignored columns: {', '.join(input_table.others)}")
 
     folder = table.absolute().parent
     candidates = []
@@ -58,7 +58,7 @@ def read_candidates(table: AnyPath, say: Callable[[str], None] = lambda _note: N
         else:
             video = row.read("name", lambda text: local_file(f"{text}.mp4", folder))
         if video is None or driving is None:
-            raise row.bad(video_column if video is None else "driving", "is empty; name the file")
+            raise row.bad(video_column if video is None else "driving", "is empty; enter the path of a video")
         candidates.append(Candidate(video, driving))
     if not candidates:
         raise UserError(f"{table} has no pairs; add one line per pair below the header video,driving")

@@ -23,16 +23,19 @@ class Rule(NamedTuple):
 
 
 RULES = (
-    Rule("too_short", "seconds", "min_seconds", "both last {:.1f} s (minimum {:g} s)"),
+    Rule("too_short", "seconds", "min_seconds", "the shorter video lasts {:.1f} s (minimum {:g} s)"),
     Rule("no_face", "face_share", "min_face_share", "both show a face in {:.0%} of the frames (minimum {:.0%})"),
-    Rule("same_look", "likeness", "max_likeness", "the faces look the same, by {:.2f} (maximum {:g})"),
-    Rule("still", "motion", "min_motion", "a face hardly moves, by {:.2f} (minimum {:g})"),
+    Rule("same_look", "likeness", "max_likeness", "the faces look the same: their similarity is {:.2f} (maximum {:g})"),
+    Rule("still", "motion", "min_motion", "one face hardly moves: its motion is {:.2f} (minimum {:g})"),
     Rule(
-        "other_motion", "agreement", "min_agreement", "the faces move differently: they agree by {:.2f} (minimum {:g})"
+        "other_motion",
+        "agreement",
+        "min_agreement",
+        "the faces move differently: their agreement is {:.2f} (minimum {:g})",
     ),
     Rule("out_of_step", "offset_ms", "max_offset_ms", "one video is {:.0f} ms late (maximum {:g} ms)"),
-    Rule("other_lips", "lip_gap_correlation", "min_lip_correlation", "the lips agree by {:.2f} (minimum {:g})"),
-    Rule("other_turns", "relative_pose_deg", "max_turn_deg", "the heads are turned {:.1f}° apart (maximum {:g}°)"),
+    Rule("other_lips", "lip_gap_correlation", "min_lip_correlation", "the lip correlation is {:.2f} (minimum {:g})"),
+    Rule("other_turns", "relative_pose_deg", "max_turn_deg", "the head rotations differ by {:.1f}° (maximum {:g}°)"),
 )
 """The rules in the order in which they are checked.
 

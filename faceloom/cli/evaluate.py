@@ -32,6 +32,9 @@ if TYPE_CHECKING:
 
 commands = typer.Typer()
 
+_SPLIT_UNITS = {"sources": "videos", "stretches": "part of a video"}
+"""How messages refer to what a run on one person has held out."""
+
 
 @commands.command(
     "evaluate",
@@ -41,21 +44,34 @@ def evaluate(
     out: Annotated[
         Path,
         typer.Option(
-            "--out", metavar="DIR", parser=local_path, help="Folder for tables, summary and page; created if missing."
+            "--out",
+            metavar="DIR",
+            parser=local_path,
+            help="Folder for the tables, the summary and the HTML page. It is created if necessary.",
         ),
     ],
     results: Annotated[
         Path | None,
-        typer.Option("--results", metavar="PATH", parser=local_path, help="Videos to measure: NAME.mp4."),
+        typer.Option(
+            "--results", metavar="PATH", parser=local_path, help="The generated videos to score, named NAME.mp4."
+        ),
     ] = None,
     references: Annotated[
         Path | None,
-        typer.Option("--references", metavar="PATH", parser=local_path, help="Their portraits: NAME.png or NAME.jpg."),
+        typer.Option(
+            "--references",
+            metavar="PATH",
+            parser=local_path,
+            help="The portraits that were animated, named NAME.png or NAME.jpg.",
+        ),
     ] = None,
     driving: Annotated[
         Path | None,
         typer.Option(
-            "--driving", metavar="PATH", parser=local_path, help="Their driving videos: NAME.mp4, at any frame rate."
+            "--driving",
+            metavar="PATH",
+            parser=local_path,
+            help="The driving videos, named NAME.mp4. They can have any frame rate.",
         ),
     ] = None,
     truth: Annotated[
@@ -64,7 +80,7 @@ def evaluate(
             "--truth",
             metavar="PATH",
             parser=local_path,
-            help="Ground-truth videos, if they exist: NAME.mp4. Adds metrics.",
+            help="Optional ground-truth videos, named NAME.mp4. This adds the truth_* metrics.",
         ),
     ] = None,
     pairs: Annotated[
@@ -73,12 +89,16 @@ def evaluate(
             "--pairs",
             metavar="CSV",
             parser=local_path,
-            help="Table to use instead of folders, with the columns name, result, reference, driving, truth.",
+            help="A table of files to use instead of the folders, with the columns name, result, reference, "
+            "driving and truth.",
         ),
     ] = None,
     mode: Annotated[
         Literal["v2", "legacy", "both"],
-        typer.Option(help="v2: as SkyReels-A1's paper describes it; legacy: as its scripts compute it."),
+        typer.Option(
+            help="Which metrics to compute. `v2` follows the description in the SkyReels-A1 paper, and `legacy` "
+            "reproduces its released scripts."
+        ),
     ] = "v2",
     source: ConfigSource = None,
     overrides: Overrides = None,
@@ -89,16 +109,17 @@ def evaluate(
             "--held-out",
             metavar="DATASET",
             parser=locate_dataset,
-            help="Build, dataset or run whose held-out samples give portraits, driving videos and truth. Without --results "
-            "or --checkpoint, only write them for `faceloom animate --batch`. For other people's motion, "
-            "add --set held_out_motion=other.",
+            help="Take the portraits, driving videos and ground truth from this build or dataset, or from the held-out "
+            "samples of this training run. Without --results or --checkpoint, the command only writes these inputs, for "
+            "`faceloom animate --batch`. To drive each portrait with another person, add --set held_out_motion=other.",
         ),
     ] = None,
     checkpoint: Annotated[
         str | None,
         typer.Option(
             metavar="DIR",
-            help="With --held-out: first animate the samples with this model. Change how with --set animate.KEY=VALUE.",
+            help="With --held-out, first animate the samples with this model. Use --set animate.KEY=VALUE to change the "
+            "animation settings.",
         ),
     ] = None,
     adapter: AdapterOption = None,
@@ -106,9 +127,11 @@ def evaluate(
 ) -> None:
     """Compare animated portraits with their driving videos, their portraits and, if available, the ground truth.
 
-    Writes metrics.parquet, curves.parquet, summary.json and evaluation.html, which shows the videos with their curves.
-    Each PATH is a folder or one file. A result that is missing, cannot be read or has panels gets a row with the reason.
-    With --address, the cluster animates the held-out samples; this machine measures them.
+    The command prints the mean of each metric and a short conclusion.
+    It writes metrics.parquet, curves.parquet, summary.json, and evaluation.html, which shows the videos with charts.
+    Each PATH is a folder or a single file.
+    A result that is missing, is unreadable or shows several videos side by side is reported as failed, with the reason.
+    With --address, the cluster animates the held-out samples, and this machine scores them.
     The exit code is 1 if no video could be measured.
     """
     from faceloom.evaluation.config import EvaluateConfig
@@ -120,7 +143,7 @@ def evaluate(
         typer.echo(f"note: {line}", err=True)
 
     if (checkpoint or adapter) and (results or not (checkpoint and held_out)):
-        raise UserError("to animate and measure at once, give --checkpoint and --held-out, and leave out --results")
+        raise UserError("to animate and score in one command, pass --checkpoint and --held-out, without --results")
     if held_out is None or results is not None:
         warn_ignored_options({"--address": address}, "--held-out and --checkpoint")
 
@@ -129,13 +152,19 @@ def evaluate(
     settings = config.load(
         EvaluateConfig, source, [override for override in overrides or () if override not in animate_overrides]
     )
-    model_note = None
+    model_note = num_people = None
     if held_out is not None:
-        from faceloom.evaluation._held_out.inputs import FOLDER, TABLE, pair_results, write_inputs
+        from faceloom.evaluation._held_out.inputs import (
+            FOLDER,
+            TABLE,
+            count_portrait_people,
+            pair_results,
+            write_inputs,
+        )
         from faceloom.training._steering.known import SPLIT_KEY, find_held_out, find_run_unless_dataset
 
         if pairs or references or driving or truth:
-            raise UserError("--held-out gives all inputs; leave out --pairs, --references, --driving and --truth")
+            raise UserError("--held-out provides all inputs; remove --pairs, --references, --driving and --truth")
         check_folder(out)
 
         # `--held-out` names either a dataset, whose samples may all be used, or a training run. For a dataset, the
@@ -153,7 +182,9 @@ def evaluate(
         # A run that split its own data records what it held out. Usually that is whole people.
         if (split_unit := run_record.get(SPLIT_KEY, {}).get("by", "people")) != "people":
             typer.echo(
-                f"note: {held_out} holds out {split_unit} of one person, which say nothing about other faces", err=True
+                f"note: {held_out} held out {_SPLIT_UNITS[split_unit]} of the person that it was trained on, so the "
+                "scores say nothing about other faces",
+                err=True,
             )
         if checkpoint:
             results = out / "results"
@@ -167,15 +198,17 @@ def evaluate(
             _print_next_steps(out / FOLDER / TABLE, len(pair_names), out / "results", motion, animate_options, as_json)
             return
         evaluation_pairs = pair_results(results, out / FOLDER, pair_names)
+        num_people = count_portrait_people(dataset, pair_names) if split_unit == "people" else 1
     elif pairs is not None:
         if results or references or driving or truth:
-            raise UserError("--pairs already names all files; leave out --results, --references, --driving and --truth")
+            raise UserError("--pairs already lists all files; remove --results, --references, --driving and --truth")
         evaluation_pairs = from_table(pairs, print_note)
     elif results and references and driving:
         evaluation_pairs = from_folders(results, references, driving, truth)
     else:
         raise UserError("faceloom evaluate needs --results, --references and --driving, or --pairs, or --held-out")
-    _score(evaluation_pairs, ("v2", "legacy") if mode == "both" else (mode,), settings, out, model_note, as_json)
+    modes: tuple[Mode, ...] = ("v2", "legacy") if mode == "both" else (mode,)
+    _score(evaluation_pairs, modes, settings, out, model_note, as_json, concludes=True, num_people=num_people)
     if checkpoint and not as_json:
         typer.echo(f"next: {suggest_animating(checkpoint, adapter)}")
 
@@ -187,6 +220,9 @@ def _score(
     out: Path,
     model_note: str | None,
     as_json: bool = False,
+    *,
+    concludes: bool = False,
+    num_people: int | None = None,
 ) -> None:
     """Score result videos, write the tables and the HTML page to ``out``, and print the mean of each metric.
 
@@ -194,10 +230,13 @@ def _score(
         modes: How to compute the metrics: ``v2`` follows the SkyReels-A1 paper, and ``legacy`` its scripts.
         model_note: A warning about the model that made the videos, to be shown with the scores, or None.
         as_json: Print the summary as JSON instead of text.
+        concludes: End with a conclusion, and show it on the page.
+        num_people: The number of people in the portraits, if it is known.
 
     Raises:
         CheckFailed: If no video could be measured. The files are written nevertheless.
     """
+    from faceloom.evaluation._conclusion import conclude
     from faceloom.evaluation.display import _list_remarks, absent_lines, summary_table
     from faceloom.evaluation.output import check_folder, write_tables
     from faceloom.evaluation.page import PAGE_FILE, write_page
@@ -208,7 +247,9 @@ def _score(
     def print_progress(line: str) -> None:
         typer.echo(line, err=True)
 
-    evaluation = replace(measure(pairs, modes, settings, print_progress), model_note=model_note)
+    evaluation = measure(pairs, modes, settings, print_progress)
+    conclusion = conclude(evaluation.reports, num_people) if concludes else None
+    evaluation = replace(evaluation, model_note=model_note, _conclusion=conclusion)
     summary = write_tables(evaluation, settings, out)
     write_page(evaluation, summary, settings, out / PAGE_FILE, print_progress)
 
@@ -222,6 +263,8 @@ def _score(
         for line in (*absent_lines(summary), *_list_remarks(summary)):
             typer.echo(line)
         typer.echo(f"{out / PAGE_FILE}")
+        if conclusion:
+            typer.echo(f"conclusion: {conclusion}.")
     if not has_scores:
         first_report = evaluation.reports[0]
         reason = first_report.failure or next(iter(first_report.measures.values())).reason

@@ -48,11 +48,15 @@ def train(
             "--data",
             metavar="DATASET",
             parser=locate_dataset,
-            help="Build or dataset with latents. Repeat the option to mix several datasets in proportion to their sizes.",
+            help="A build or dataset that `faceloom encode` has added latents to. Repeat the option to mix several "
+            "datasets in proportion to their sizes.",
         ),
     ] = None,
     out: Annotated[
-        Path | None, typer.Option("--out", metavar="RUN", parser=location, help="Folder or URL of the run.")
+        Path | None,
+        typer.Option(
+            "--out", metavar="RUN", parser=location, help="Folder or URL for the run's checkpoints, metrics and logs."
+        ),
     ] = None,
     source: ConfigSource = "skyreels_a1",
     overrides: Overrides = None,
@@ -62,44 +66,60 @@ def train(
             "--held-out",
             metavar="DATASET",
             parser=locate_dataset,
-            help="Held-out build or dataset for validation losses and videos. It is not trained on.",
+            help="A separate build or dataset to validate on. It is not used for training.",
         ),
     ] = None,
     resume: Annotated[
         bool,
         typer.Option(
             "--resume",
-            help="Resume from the run's last checkpoint, or start the run if there is none. Without --config or --data, "
-            "the run's own apply.",
+            help="Resume from the run's last checkpoint, or start the run if there is none. The run's saved "
+            "configuration and datasets are used unless you pass --config or --data.",
         ),
     ] = False,
     plan: Annotated[
         bool,
-        typer.Option("--plan", help="Print memory, operations and hours, list what is missing or too small, and exit."),
+        typer.Option(
+            "--plan", help="Estimate the memory, FLOPs and time, report anything that would prevent the run, and exit."
+        ),
     ] = False,
     gpus: Annotated[
-        int | None, typer.Option(min=1, help="With --plan: number of GPUs. Default: those that the command would use.")
+        int | None,
+        typer.Option(
+            min=1, help="With --plan, the number of GPUs to plan for. Default: the GPUs that this command would use."
+        ),
     ] = None,
     gpu: Annotated[
         str | None,
         typer.Option(
-            help="With --plan: GPU model, such as A800 or H100. Default: that of the machine or cluster, or A800."
+            help="With --plan, the GPU model to plan for, such as A800 or H100. Default: the GPU of this machine or "
+            "cluster, or A800 if there is none."
         ),
     ] = None,
-    on_ray: Annotated[bool, typer.Option("--ray", help="Run the ranks on a Ray cluster, with Ray Train.")] = False,
+    on_ray: Annotated[
+        bool, typer.Option("--ray", help="Run the training processes (ranks) on a Ray cluster, with Ray Train.")
+    ] = False,
     workers: Annotated[
-        int | None, typer.Option(min=1, help="With --ray: number of ranks. Default: one per GPU of the cluster, or 1.")
+        int | None,
+        typer.Option(
+            min=1, help="With --ray, the number of ranks. Default: one per GPU in the cluster, or 1 without GPUs."
+        ),
     ] = None,
     address: RayAddress = None,
     rehearse: Annotated[
         bool,
         typer.Option(
-            "--rehearse", help="Only try every stage, in RUN/rehearsal: a step, a checkpoint, a resume and a step."
+            "--rehearse",
+            help="Do a short test run in RUN/rehearsal instead of training. Every stage takes one step, saves a "
+            "checkpoint, resumes from it and takes another step.",
         ),
     ] = False,
     mfu: Annotated[
         float | None,
-        typer.Option(help="With --plan: the speed/mfu that a run reported, such as 0.35. Default: a guess."),
+        typer.Option(
+            help="With --plan, the model FLOPs utilisation to assume, such as 0.35. A run reports it as the metric "
+            "speed/mfu. Default: a guess."
+        ),
     ] = None,
     start: Annotated[
         Path | None,
@@ -116,24 +136,26 @@ def train(
             metavar="SHARE",
             min=0,
             max=0.5,
-            help="Validate on people with about this share of the first dataset's samples, and do not train on them. "
-            "Of one person, sources or a stretch are held out. Default: as in the run that is continued, or else 0.",
+            help="Hold out about this fraction of the first dataset's samples for validation, so that no person is in "
+            "both the training and the validation data. If the dataset shows only one person, whole videos or the end "
+            "of a video are held out. Default: the value of the run that is continued, or 0.",
         ),
     ] = None,
     context: typer.Context = None,  # type: ignore[assignment]
 ) -> None:
-    """Train the portrait model on datasets with latents, stage by stage, in one process or in several.
+    """Train the portrait-animation model on encoded datasets, in one process or in several.
 
-    With --config lora, fine-tune a trained model with an adapter, for which one GPU is enough.
+    With --config lora, this fine-tunes a trained model with a LoRA adapter, for which one GPU is enough.
+    With --config preview, it trains a small model on a CPU, to check whether a dataset teaches lip motion.
     Under torchrun, each process is one rank.
-    On SIGTERM or Ctrl-C, the run saves a checkpoint and exits with code 143 or 130. With --ray, it ends without saving.
+    On SIGTERM or Ctrl-C, the run saves a checkpoint and exits with code 143 or 130. With --ray, it exits without saving.
     """
     from faceloom.shards.dataset import RECORD_NAME
     from faceloom.training._steering.known import SPLIT_KEY, find_run_record, find_start_record
     from faceloom.training.job import Job
 
     if hold_out_people is not None and math.isnan(hold_out_people):
-        raise UserError("--hold-out-people needs a share, such as 0.1")
+        raise UserError("--hold-out-people needs a fraction, such as 0.1")
 
     # A resumed run takes its config and datasets from its record, unless the command line names them.
     run_record = find_run_record(out) if resume and out is not None else {}
@@ -150,7 +172,7 @@ def train(
     if held_out is None and run_record.get("held_out") and SPLIT_KEY not in run_record and not (source and data):
         held_out = location(run_record["held_out"])
         if not (held_out / RECORD_NAME).exists():
-            typer.echo(f"note: {held_out} is gone; to validate, give --held-out", err=True)
+            typer.echo(f"note: {held_out} no longer exists; to validate, pass --held-out", err=True)
             held_out = None
     data = data or [location(root) for root in run_record.get("data", ())]
     settings = _load_settings(source, overrides or (), data, (run_record or find_start_record(start)).get("config", {}))
@@ -174,7 +196,7 @@ def train(
         return
     warn_ignored_options({"--gpus": gpus, "--gpu": gpu, "--mfu": mfu}, "--plan")
     if resume and out is not None and not data:
-        raise UserError(f"{out} holds no run to resume; to start one, give --data DATASET")
+        raise UserError(f"{out} contains no run to resume; to start one, pass --data DATASET")
     if not data or out is None:
         raise UserError("faceloom train needs --data DATASET and --out RUN; only --plan works without them")
     from faceloom.training._rehearsal import make_rehearsal_job
@@ -319,7 +341,7 @@ def _print_plan(
         mfu: The model FLOPs utilisation that a run reported, or None to use a guess.
     """
     from faceloom.host._old_gpus import is_old_gpu_name
-    from faceloom.training._data_plan import check_data_opens, describe_data, list_missing_data
+    from faceloom.training._data_plan import check_data_opens, describe_data, describe_people, list_missing_data
     from faceloom.training._hosts.gpus import GpuSpec
     from faceloom.training._steering.split import resolve_run_split
     from faceloom.training._steering.towers import check_towers
@@ -360,6 +382,8 @@ def _print_plan(
             for line in describe_data(resolved_config, job.data, job.held_out, drawn_split):
                 typer.echo(line)
             check_data_opens(job, resolved_config)
+            if note := describe_people(job, split):
+                typer.echo(f"note: {note}")
 
             # Check that the datasets and the starting weights use the same SigLIP model, without downloading any.
             for line in check_towers(job, weights=False).notes:
@@ -398,7 +422,7 @@ def _refuse_trainer(trainer: str | None) -> None:
     """Raise :class:`UserError` if ``export`` is passed ``--for``, which means that the user wanted ``export-clips``."""
     if trainer is not None:
         raise UserError(
-            f"`export` writes a trained model; for clips, run: faceloom export-clips DATASET --for {trainer} --out DIR"
+            f"`export` writes a trained model; to export clips, run: faceloom export-clips DATASET --for {trainer} --out DIR"
         )
 
 
@@ -407,27 +431,40 @@ def export(
     checkpoint: Annotated[
         Path,
         typer.Argument(
-            metavar="CKPT", parser=location, help="A checkpoint, RUN/checkpoints/step-N, or a run for its last one."
+            metavar="CKPT",
+            parser=location,
+            help="A checkpoint (RUN/checkpoints/step-N), or a run folder to export its last checkpoint.",
         ),
     ],
     layout: Annotated[
         Literal["release", "diffusers", "adapter"],
         typer.Option(
-            help="release: for SkyReels-A1's code. diffusers: a stock transformer, other parts next to it. "
-            "adapter: only the adapter of --config lora, which the other two merge into the weights."
+            help="The format to write. `diffusers` is a standard diffusers transformer, with the other components in "
+            "folders next to it. `release` is the format that SkyReels-A1's own code loads. `adapter` writes only the "
+            "LoRA adapter of a --config lora run; the other two formats merge it into the weights."
         ),
     ] = "diffusers",
     out: Annotated[
         Path,
         typer.Option("--out", metavar="DIR", parser=local_path, help="Folder to write. It must be empty or not exist."),
     ] = ...,  # type: ignore[assignment]
-    ema: Annotated[bool, typer.Option("--ema", help="Export the moving average of the trained weights.")] = False,
+    ema: Annotated[
+        bool, typer.Option("--ema", help="Export the exponential moving average of the trained weights.")
+    ] = False,
     verified: Annotated[
-        bool, typer.Option("--verify", help="Read the files back and compare them before the folder gets its name.")
+        bool,
+        typer.Option(
+            "--verify",
+            help="Read the files back and compare them with the weights in memory. DIR is created only if they match.",
+        ),
     ] = False,
     _trainer: Annotated[str | None, typer.Option("--for", hidden=True, is_eager=True, callback=_refuse_trainer)] = None,
 ) -> None:
-    """Write a run's model to a folder that other programs can load and `model.init` accepts, or write its adapter."""
+    """Export a trained model or LoRA adapter from a checkpoint.
+
+    `faceloom animate` and other programs can load the exported folder. To train an exported model further, pass its folder
+    as the setting `model.init`.
+    """
     from faceloom.training.export import export as write_export
 
     result = write_export(checkpoint, layout, out, ema=ema, verify=verified)
@@ -436,8 +473,8 @@ def export(
     )
     drawing_settings = result.drawings
     typer.echo(
-        f"trained on landmarks of {drawing_settings['backend']}, drawn as {drawing_settings['style']}, "
-        f"in the layout {drawing_settings['layout']}"
+        f"trained on {drawing_settings['backend']} landmarks, with the drawing style {drawing_settings['style']} "
+        f"and the frame layout {drawing_settings['layout']}"
     )
     for line in (*result.notes, *([f"verified: {result.verified}"] if result.verified else [])):
         typer.echo(line)

@@ -84,8 +84,8 @@ def test_portraits_get_the_motion_of_other_people_and_have_no_truth(run, tmp_pat
 
 
 def test_unknown_people_get_a_note_and_one_person_is_refused(command, run, tmp_path):
-    assert "one person in two videos" in run(*command, *OTHER)[2]
+    assert "driven by the same person" in run(*command, *OTHER)[2]
     decide(tmp_path / "data", "drop", "0.mp4")
-    assert "nobody else can drive" in run(*command, *OTHER)[2]
+    assert "no other person can drive" in run(*command, *OTHER)[2]
     run(*command)
     assert {path.stem for path in tmp_path.glob("out/held-out/*")} == {"pairs", clip(1).clip_id}

@@ -294,7 +294,7 @@ def test_inception_comes_from_the_hubs_cache_unless_the_user_has_supplied_it(tmp
     save_file({name: each for name, each in weights.items() if "Aux" not in name}, snapshot / "model.safetensors")
     assert measure() == pytest.approx(expected, abs=1e-3 * float(expected.max()))
     (snapshot / "model.safetensors").write_text("damaged")
-    with pytest.raises(UserError, match="does not hold the weights"):
+    with pytest.raises(UserError, match="does not contain the weights"):
         measure()
     own = models.user_files()["inception"].put_at
     own.parent.mkdir()
@@ -321,7 +321,7 @@ def test_a_file_of_other_weights_is_refused_by_name(tmp_path: Path):
     torch.save({"weight": torch.zeros(2, 2)}, tmp_path / "other.pth")
     (tmp_path / "noise.pth").write_bytes(b"no checkpoint")
     for name in ("other.pth", "noise.pth", "absent.pth"):
-        with pytest.raises(UserError, match=f"{name} does not hold the weights of Linear"):
+        with pytest.raises(UserError, match=f"{name} does not contain the weights of Linear"):
             load_into(nn.Linear(3, 3), tmp_path / name)
     with pytest.raises(UserError, match="ONNX"):
         scrfd.Scrfd(tmp_path / "noise.pth")

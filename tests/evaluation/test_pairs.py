@@ -58,7 +58,7 @@ def test_spaces_other_names_of_columns_and_the_home_folder_are_read_as_meant(tmp
     assert from_table(table, notes.append) == [
         Pair("a", tmp_path / "r/a.mp4", Path("/home/ann/a.png"), None, tmp_path / "t.mp4")
     ]
-    assert notes == [f"{table}: not used: notes"]
+    assert notes == [f"{table}: ignored columns: notes"]
 
 
 @pytest.mark.parametrize(

@@ -192,7 +192,7 @@ def test_wrong_use_is_told_with_the_way_out(run: Any, tmp_path: Path):
     assert "--pairs" in said
     code, _, said = run("evaluate", "--out", tmp_path, "--pairs", tmp_path / "x.csv", "--results", tmp_path)
     assert code == 2
-    assert "leave out --results" in said
+    assert "remove --results" in said
     code, _, said = run("evaluate", "--out", tmp_path, "--pairs", tmp_path / "x.csv", "--set", "max_ofset=1")
     assert code == 2
     assert "nearest is max_offset" in said

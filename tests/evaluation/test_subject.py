@@ -73,7 +73,7 @@ def test_a_face_beside_a_panel_without_one_is_doubted(clip, measure):
 def test_another_length_is_named_but_not_another_rate(clip, measure):
     (note,) = measure(clip, clip[0], clip, rate=6).notes
     assert "result.mp4 lasts 1.50 s" in note
-    assert "driving.mp4 1.00 s" in note
+    assert "driving.mp4 lasts 1.00 s" in note
     assert not measure(clip[::3], clip[0], clip, rate=3).notes
 
 

@@ -436,7 +436,7 @@ def test_a_checkpoint_that_lacks_a_tensor_is_refused_by_name(tmp_path: Path, alo
     checkpoints = two_checkpoints(tmp_path)
     checkpoint = checkpoints.latest()
     assert checkpoint is not None
-    with pytest.raises(UserError, match=r"step-00000020 lacks model\.c"):
+    with pytest.raises(UserError, match=r"step-00000020 is missing model\.c"):
         checkpoints.load(checkpoint, {"model": {"c": torch.zeros(2)}})
 
 

@@ -212,13 +212,13 @@ def test_a_run_that_records_its_siglip_exports_that_one(from_base, tmp_path):
     export(run, "release", tmp_path / "out")
     shutil.rmtree(siglip)
     assert find_checkpoint(tmp_path / "out").siglip == str(tmp_path / "out" / "siglip-so400m-patch14-384")
-    assert f"no whole copy of {siglip} " in export(run, "release", tmp_path / "again").notes[0]
+    assert f"no complete copy of {siglip} " in export(run, "release", tmp_path / "again").notes[0]
 
 
 def test_users_of_the_releases_code_are_warned_of_drawings_that_it_makes_otherwise(from_base, tmp_path, run):
     code, printed, _ = run("export", from_base, "--layout", "release", "--out", tmp_path / "out")
     assert not code
-    assert "trained on landmarks of mediapipe, drawn as fye, in the layout contiguous49" in printed
+    assert "mediapipe landmarks, with the drawing style fye and the frame layout contiguous49" in printed
     (warning,) = [line for line in printed.splitlines() if line.startswith("warning: ")]
     assert "backend mediapipe, not smirk; style fye, not a1_3d; layout contiguous49, not ref1+48" in warning
     found = find_checkpoint(tmp_path / "out").trained_on  # by which `faceloom animate` draws
@@ -279,11 +279,13 @@ def test_large_models_are_written_in_several_files(from_base, tmp_path, monkeypa
 
 def test_a_model_too_large_to_run_is_compared_tensor_by_tensor(from_base, tmp_path, monkeypatch):
     monkeypatch.setattr(exporting, "_MAX_VERIFIED_PARAMETERS", 1)
-    assert "too large to run it here" in export(from_base, "release", tmp_path / "out", verify=True).verified
+    assert (
+        "too large to also compare its output" in export(from_base, "release", tmp_path / "out", verify=True).verified
+    )
 
 
 def test_a_stand_in_has_no_place_in_the_release_and_one_in_diffusers(stand_in, tmp_path):
-    with pytest.raises(UserError, match=r"codec pixels, whose guider stands in .*--layout diffusers"):
+    with pytest.raises(UserError, match=r"codec pixels, .*needs the codec vae.*--layout diffusers"):
         export(stand_in, "release", tmp_path / "release")
     made = export(stand_in, "diffusers", tmp_path / "out", verify=True)
     assert "max|Δ| = 0" in made.verified
@@ -359,7 +361,7 @@ def test_verifying_runs_what_it_loads(stand_in, tmp_path, monkeypatch):
         edit_config(folder / "transformer", flip_sin_to_cos=False)
 
     monkeypatch.setattr(exporting, "_write_export", write_another_function)
-    with pytest.raises(CheckFailed, match="the reloaded model predicts other velocities"):
+    with pytest.raises(CheckFailed, match="the reloaded model predicts different velocities"):
         export(stand_in, "diffusers", tmp_path / "out", verify=True)
 
 
@@ -416,7 +418,7 @@ def test_a_damaged_checkpoint_is_refused(stand_in, tmp_path):
 
 def test_the_folder_of_a_run_is_answered_with_its_newest_checkpoint(stand_in, tmp_path):
     assert export(stand_in.parent.parent, "diffusers", tmp_path / "last").step == 7
-    with pytest.raises(UserError, match=r"absent is not a folder; name a checkpoint of a run"):
+    with pytest.raises(UserError, match=r"absent is not a folder; pass a run"):
         export(tmp_path / "absent", "diffusers", tmp_path / "out")
 
 

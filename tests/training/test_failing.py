@@ -70,7 +70,7 @@ def test_all_ranks_end_with_the_remedy_of_one_that_ran_out_of_memory(attempt, tm
         pytest.param("kill", 0, True, f"{HOST} (rank 0) was lost", marks=pytest.mark.slow),
         pytest.param("exception", 0, False, "uncorrectable ECC error", marks=pytest.mark.slow),
         pytest.param("exception", 1, True, "uncorrectable ECC error", marks=pytest.mark.slow),
-        pytest.param("hang", 1, False, "the run hangs and waits for rank 1", marks=pytest.mark.slow),
+        pytest.param("hang", 1, False, "stuck waiting for rank 1", marks=pytest.mark.slow),
     ],
     ids=["kill 1", "kill 0", "exception 0", "exception 1", "hang"],
 )

@@ -131,7 +131,7 @@ def save_apart():
 
 def test_a_checkpoint_without_the_file_of_a_rank_is_not_committed(root):
     for told in run_ranks(root / "logs", 2, act_on_host, root, save_apart):
-        assert "step 2 could not be written: rank 0 does not see all of __1_0.distcp, which w1 wrote" in told
+        assert "step 2 could not be written: rank 0 cannot see the complete file __1_0.distcp, which w1 wrote" in told
     assert not [*(root / "w0/checkpoints").iterdir()]
 
 

@@ -45,7 +45,7 @@ def find_memory(config, ranks, less, more):
 
 
 def read_choices(log):
-    return [(int(a), int(b)) for a, b in re.findall(r"keeps attention in (\d+) blocks, and everything in (\d+)", log)]
+    return [(int(a), int(b)) for a, b in re.findall(r"attention output in (\d+) .* activations in (\d+)", log)]
 
 
 def assert_same_end(run, other):
@@ -91,7 +91,7 @@ def test_a_full_gpu_ends_with_a_command_that_resumes_with_less_to_the_same_bits(
     assert train(whole)
     monkeypatch.setattr(_keeping, "_measure_free_gpu_bytes", lambda _: 2**30)
     fail_in_step(monkeypatch, 1, 1, torch.OutOfMemoryError("CUDA out of memory. Tried to allocate 2.00 GiB."))
-    with pytest.raises(UserError, match="ran out of memory in stage joint; resume with less: faceloom") as raised:
+    with pytest.raises(UserError, match=r"ran out of memory in stage joint; resume .*: faceloom") as raised:
         train(stopped)
     capsys.readouterr()  # an earlier test may have sent the log there
     code, said, told = run(*shlex.split(str(raised.value).partition(": faceloom ")[2]))

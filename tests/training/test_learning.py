@@ -9,6 +9,7 @@ from bench.training.learning.puppets import write_puppets
 from bench.training.learning.scoring import measure_darkness, score_lips
 from faceloom.config import load
 from faceloom.training import stage
+from faceloom.training._validating import headcount
 from faceloom.training.checkpoint import latest_checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.export import export, trained_weights
@@ -40,11 +41,20 @@ def learn(puppets, out, *more):
     return checkpoint, score_lips(config, checkpoint, unseen, measure_darkness)
 
 
+def train_with_a_verdict_on_three(job):
+    """As one rank. Puppets differ far less than people do, so three are enough."""
+    headcount.MIN_HELD_OUT_PEOPLE = 3
+    return train(job)
+
+
 def validate_on_two_ranks(model, data, out):
     """What a run of one step prints, and its last validation."""
     config = load(TrainConfig, "stand_in", [*SHORT, f"model.init={model}", "batch.size=2", "stages.joint.steps=1"])
     ranks = start_ranks(
-        out, 2, train, Job(config.model_copy(update={"stages": config.stages[-1:]}), [data], out / "run", data)
+        out,
+        2,
+        train_with_a_verdict_on_three,
+        Job(config.model_copy(update={"stages": config.stages[-1:]}), [data], out / "run", data),
     )
     assert ranks.wait(400) == [0, 0], ranks.outputs()
     return ranks.outputs(), json.loads((out / "run/metrics.jsonl").read_text().splitlines()[-1])
@@ -53,7 +63,7 @@ def validate_on_two_ranks(model, data, out):
 @pytest.mark.timeout(900)
 def test_lips_follow_and_only_still_drawings_get_the_warning(puppets, tmp_path, capfd):
     checkpoint, found = learn(puppets, tmp_path / "run")
-    assert "this run is unchecked" in capfd.readouterr().out
+    assert "this run has no validation data" in capfd.readouterr().out
     assert found["lips"] > LEAST_LIPS
     assert found["lips_delayed"] < LEAST_LIPS  # three short motions resemble their own past by chance
 
@@ -62,7 +72,7 @@ def test_lips_follow_and_only_still_drawings_get_the_warning(puppets, tmp_path, 
     assert "shows no use" not in told
     assert 1 < values["uses_lips/low"] < values["uses_lips"] < values["uses_lips/high"]
 
-    still = write_puppets(tmp_path / "still", [1000], lips_move=False)
+    still = write_puppets(tmp_path / "still", range(1000, 1003), lips_move=False)
     told, _ = validate_on_two_ranks(model, still, tmp_path / "bad")
     assert told.count("shows no use") == told.count("of stage joint, the model shows no use of the drawn lips") == 1
 

@@ -271,7 +271,7 @@ def test_the_release_is_the_same_base_in_any_layout_and_other_drawings_are_noted
 @pytest.mark.parametrize("part", ["transformer", "face_projector", "guider"])
 def test_animating_refuses_a_base_that_differs_in_one_number(alone, base, tmp_path, part):
     nudge(shutil.copytree(base, tmp_path / "other") / part)
-    with pytest.raises(UserError, match=f"other is not the base of the adapter .* that was at {base} during"):
+    with pytest.raises(UserError, match=f"other is not the base model of the adapter .* that was at {base} during"):
         load_model(find_checkpoint(tmp_path / "other", adapter=alone / "adapter"), torch.float32)
 
 
@@ -281,7 +281,7 @@ def test_resuming_and_merging_refuse_a_base_that_has_changed(job, base, tmp_path
     nudge(tmp_path / "base/transformer")
     with pytest.raises(UserError, match=r"base_weights: \w+ → \w+"):
         train(begun)
-    with pytest.raises(UserError, match="is not the base of the adapter"):
+    with pytest.raises(UserError, match="is not the base model of the adapter"):
         export(tmp_path / "run" / LAST, "diffusers", tmp_path / "merged")
 
 
@@ -291,7 +291,7 @@ def test_adapters_and_models_are_not_taken_for_each_other(alone, base, job, tmp_
     with pytest.raises(UserError, match="merged is not a Faceloom adapter"):
         find_checkpoint(base, adapter=alone / "merged")
     train(job(tmp_path / "run", "lora.rank=0", "stages.lora.trainable=[transformer.proj_out]", "stages.lora.steps=1"))
-    with pytest.raises(UserError, match="holds no adapter"):
+    with pytest.raises(UserError, match="contains no adapter"):
         export(tmp_path / "run/checkpoints/step-00000001", "adapter", tmp_path / "adapter")
 
 
@@ -323,10 +323,10 @@ def test_a_batch_knows_its_adapter_by_the_weights_and_tells_workers_where_it_is(
         ("model.init=scratch", "an adapter needs a trained model"),
         ("model.guider=other", "guider of its base"),
         ("data.face_tokens=siglip", "was trained with data.face_tokens=patches"),
-        ("lora.targets=[to_q, to_w]", "'to_w' does not name layers .* attn1.to_k"),
-        ("lora.targets=[attn1]", "'attn1' does not name layers"),
+        ("lora.targets=[to_q, to_w]", "'to_w' does not match any layer .* attn1.to_k"),
+        ("lora.targets=[attn1]", "'attn1' does not match any layer"),
         ("stages.lora.trainable=[transformer]", "stage lora trains transformer.patch_embed"),
-        ("stages.lora.trainable=['.*lora_A']", "stage lora leaves out .*lora_B"),
+        ("stages.lora.trainable=['.*lora_A']", "stage lora does not train .*lora_B"),
     ],
 )
 def test_what_cannot_be_adapted_is_refused_before_anything_is_written(job, tmp_path, setting, message):

@@ -108,7 +108,7 @@ def test_a_resumed_run_takes_later_steps_again(tmp_path: Path) -> None:
         run.log(30, replace(INTERVAL, loss=0.125))
     assert [(line["step"], line["loss"]) for line in lines(tmp_path)] == [(10, 0.25), (20, 0.25), (30, 0.125)]
     assert scalars(tmp_path, "loss") == {10: 0.25, 20: 0.25, 30: 0.125}
-    assert "dropped 1 lines after step 20" in screen.getvalue().replace("\n", "")
+    assert "removed 1 lines after step 20" in screen.getvalue().replace("\n", "")
 
 
 @pytest.mark.parametrize("torn", ['{"step": 20, "sta', '{"step": 20}', "\0\0\0"])

@@ -37,7 +37,7 @@ def test_held_out_people_and_sources_that_are_trained_on_are_counted(tmp_path: P
     )
     note = overlap_note([first, second], held_out)
     assert note is not None
-    assert "shares 2 people and 2 sources with" in note
+    assert "shares 2 people and 2 source videos with" in note
 
 
 def test_people_of_the_same_name_in_two_datasets_are_different_ones(tmp_path: Path) -> None:
@@ -59,7 +59,7 @@ def test_copies_and_like_faces_are_counted_whatever_their_names(tmp_path: Path) 
     sign(held_out, "b", [copy(random, footage, mirrored=True), clip(random, person=cy), clip(random, person=bo)])
     note = overlap_note([training], held_out)
     assert note is not None
-    assert "shares 1 copied clip and 2 clips of similar faces with" in note
+    assert "shares 1 duplicate segment and 2 segments with similar faces with" in note
 
 
 def sign(root: Path, name: str, signatures: list[Signature]) -> None:

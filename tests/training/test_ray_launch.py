@@ -93,7 +93,7 @@ def test_bad_input_is_not_tried_again(launch: Launch) -> None:
 def test_a_folder_that_holds_a_run_is_refused_before_anything_starts(launch: Launch, job: Job) -> None:
     job.out.mkdir()
     (job.out / "run.json").write_text("{}")
-    with pytest.raises(UserError, match="already holds a run; continue it with --resume"):
+    with pytest.raises(UserError, match="already contains a run; continue it with --resume"):
         launch()
 
 
@@ -109,7 +109,7 @@ def needed(monkeypatch: pytest.MonkeyPatch) -> set:
 
 
 def test_a_run_that_needs_a_barred_node_is_refused(launch: Launch, job: Job, needed: set) -> None:
-    with pytest.raises(UserError, match=r"without w2, the cluster has 1 CPU for 2 ranks|cannot keep ranks off w2"):
+    with pytest.raises(UserError, match=r"without w2, the cluster has 1 CPU for 2 ranks|cannot exclude w2"):
         launch()
     assert needed == {("output", str(job.out)), ("source", f"{job.data[0]}/dataset.json")}
     assert not job.out.exists()
@@ -121,7 +121,7 @@ def test_ranks_keep_off_a_barred_node_or_are_refused(job: Job, monkeypatch: pyte
         trainer = ray_launch._build_trainer(job, 1, "CPU", nodes.select_nodes(job.config, "CPU", 1))
         assert trainer.scaling_config.label_selector == {"ray.io/node-id": "!in(id2)"}
         monkeypatch.delattr(ScalingConfig, "label_selector")
-    with pytest.raises(UserError, match="cannot keep ranks off w2"):
+    with pytest.raises(UserError, match="cannot exclude w2"):
         nodes.select_nodes(job.config, "CPU", 1)
 
 

@@ -142,5 +142,5 @@ def test_a_file_that_is_cut_short_or_missing_is_named(s3: Endpoint, alone: None,
         s3.client().put_object(**place, Body=b"half")
     else:
         s3.client().delete_object(**place)
-    with pytest.raises(UserError, match=rf"\.metadata is {'cut short' if cut else 'missing'}, so .* not a whole"):
+    with pytest.raises(UserError, match=rf"\.metadata is {'truncated' if cut else 'missing'}, so .* not a complete"):
         read_checkpoint(location(URL) / "step-00000010")

@@ -88,17 +88,17 @@ def test_an_extended_run_ends_like_one_that_was_long_from_the_start(dataset, who
     assert_same_end(tmp_path, whole)
     changed = ["stages: motion → motion, second", "stages.motion.steps: 1 → 2"]
     assert json.loads((tmp_path / "run.json").read_text())["changes"] == [{"step": 1, "changed": changed}]
-    assert capfd.readouterr().out.count("changed for the steps to come") == 1
+    assert capfd.readouterr().out.count("changed for the remaining steps") == 1
 
 
 @pytest.mark.parametrize(
     ("stages", "line"),
     [
-        ([FIRST | {"steps": 3}, SECOND], "stages.motion.steps: 2 → 3, but this stage is over"),
-        ([FIRST, SECOND | {"lr": 0.5}], "stages.second.lr: 0.001 → 0.5, but this stage is over"),
-        ([FIRST, SECOND | {"steps": 1}], "stages.second.steps: 2 → 1, but 2 are done"),
-        ([FIRST, SECOND | {"steps": 3, "trainable": ["face"]}], "stages.second.trainable: .*has begun"),
-        ([FIRST], "stages: motion, second → motion, but the run began with motion, second"),
+        ([FIRST | {"steps": 3}, SECOND], "stages.motion.steps: 2 → 3, but this stage has finished"),
+        ([FIRST, SECOND | {"lr": 0.5}], "stages.second.lr: 0.001 → 0.5, but this stage has finished"),
+        ([FIRST, SECOND | {"steps": 1}], "stages.second.steps: 2 → 1, but 2 are already done"),
+        ([FIRST, SECOND | {"steps": 3, "trainable": ["face"]}], "stages.second.trainable: .*has already started"),
+        ([FIRST], "stages: motion, second → motion, but the run has already started motion, second"),
     ],
 )
 def test_what_is_done_cannot_change_and_its_key_is_named(dataset, run, whole, stages, line) -> None:

@@ -226,7 +226,7 @@ def test_a_run_keeps_the_samples_that_it_began_with_whatever_is_decided_later(
     decide(root, "drop", "1.mp4")
     assert train(begun)
     assert set(seen) == {clip(number).clip_id for number in (1, 2, 3)}
-    assert "the run keeps 1 sample" in capfd.readouterr().out
+    assert "still uses 1 sample" in capfd.readouterr().out
 
 
 def test_a_run_that_began_with_fixed_windows_keeps_them(
@@ -315,13 +315,13 @@ def test_all_ranks_refuse_a_batch_that_they_cannot_share(dataset: Path, tmp_path
 
 
 def test_a_folder_that_holds_a_run_is_refused_unless_it_is_to_be_resumed(pair: Path, dataset: Path) -> None:
-    with pytest.raises(UserError, match="already holds a run; continue it with --resume"):
+    with pytest.raises(UserError, match="already contains a run; continue it with --resume"):
         train(job(dataset, pair / "whole"))
 
 
 def test_a_run_is_not_resumed_with_another_configuration(pair: Path, dataset: Path) -> None:
     before = (pair / "whole" / "run.json").read_bytes()
-    with pytest.raises(UserError, match=r"holds another run; the differences are:\n  seed: 0 → 7\n"):
+    with pytest.raises(UserError, match=r"a run with different settings; the differences are:\n  seed: 0 → 7\n"):
         train(job(dataset, pair / "whole", resume=True, seed=7))
     assert (pair / "whole" / "run.json").read_bytes() == before
 
@@ -329,7 +329,7 @@ def test_a_run_is_not_resumed_with_another_configuration(pair: Path, dataset: Pa
 def test_a_run_is_not_resumed_with_other_samples(pair: Path, tmp_path: Path) -> None:
     root = tmp_path / "other"
     write_base(root, [(True, False), (True, True)])
-    with pytest.raises(UserError, match=r"holds another run; the differences are:\n  samples: \w+ → \w+\n"):
+    with pytest.raises(UserError, match=r"a run with different settings; the differences are:\n  samples: \w+ → \w+\n"):
         train(job(add_latents(root), pair / "halted", resume=True))
 
 

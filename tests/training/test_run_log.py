@@ -55,7 +55,7 @@ def test_a_users_file_is_left_alone_and_a_cut_line_costs_no_other(tmp_path, capl
     with RunStateWriter(tmp_path, leads=True).recording(resume=True):
         logger.warning("new")
     assert len(read_status(tmp_path)["warnings"]) == is_ours
-    assert ((tmp_path / "log.jsonl").read_text() == content) == ("keeps no log" in caplog.text) == (not is_ours)
+    assert ((tmp_path / "log.jsonl").read_text() == content) == ("will not write a log" in caplog.text) == (not is_ours)
 
 
 def test_neither_repetitions_nor_notes_push_a_warning_out_of_the_status(tmp_path):
@@ -70,5 +70,5 @@ def test_neither_repetitions_nor_notes_push_a_warning_out_of_the_status(tmp_path
     assert [line for line in lines if "skipped" in line] == [
         "warning: step 99 is skipped: the loss of 637f is not finite"
     ]
-    assert "further notes and warnings: 2; --json lists all" in lines
+    assert "further notes and warnings: 2; --json lists them all" in lines
     assert max(warning["count"] for warning in read_status(tmp_path)["warnings"]) == 100

@@ -70,7 +70,7 @@ def test_a_run_is_running_stopped_failed_and_complete_in_turn(dataset, tmp_path)
         assert not train(job)
     assert summarise(job.out) == ("stopped", None)
     assert begun - 1 <= datetime.fromisoformat(read_status(job.out)["since"]).timestamp() <= time.time()
-    with pytest.raises(UserError, match="already holds a run"):
+    with pytest.raises(UserError, match="already contains a run"):
         train(replace(job, resume=False))
     assert summarise(job.out) == ("stopped", None)
     with before_steps({1: fail}), pytest.raises(ValueError, match="no such tensor"):
@@ -119,7 +119,7 @@ def test_a_run_that_hangs_has_failed(dataset, tmp_path):
     job = short_job(dataset, tmp_path / "run")
     assert start_ranks(tmp_path / "ranks", 1, train_to_hang, job).wait(300) == [heartbeat.HUNG_EXIT_CODE]
     name, error = summarise(job.out)
-    assert (name, error.startswith("the run hangs and waits for rank 0 ")) == ("failed", True)
+    assert (name, error.startswith("the run is stuck waiting for rank 0 ")) == ("failed", True)
 
 
 @pytest.mark.parametrize(
@@ -141,7 +141,7 @@ def test_the_driver_of_ray_speaks_for_its_ranks(folder, monkeypatch, end, told):
 def test_a_refused_resume_leaves_no_failure_on_a_running_run(tmp_path):
     running, refused = (RunStateWriter(write_run(tmp_path), leads=True).recording(resume=True) for _ in range(2))
     with running, pytest.raises(UserError), refused:
-        raise UserError("holds another run")
+        raise UserError("a run with different settings")
     assert summarise(tmp_path) == ("stopped", None)
 
 

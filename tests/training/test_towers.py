@@ -129,7 +129,7 @@ def test_an_adapter_needs_the_tokens_of_its_base_and_other_training_gets_a_note(
     whole = job(tmp_path / "run", made / "of-b", model={"init": str(made / "model")})
     for each in (whole, adapting(tmp_path / "run", made / "of-b", earlier)):
         (note,) = check_towers(each).notes
-        assert "learn faces anew" in note
+        assert "relearn how to read faces" in note
 
 
 def test_the_release_has_the_papers_tower_or_the_one_in_its_folder(made, tmp_path):
@@ -151,9 +151,9 @@ def test_an_earlier_run_that_mixes_resumes_with_a_note(made, tmp_path, monkeypat
         train(job(tmp_path / "whole", *data, stages=longer))
     capsys.readouterr()
     assert train(job(tmp_path / "halted", *data, stages=longer))
-    assert "the run goes on, because it has begun" in " ".join("".join(capsys.readouterr()).split())
+    assert "the run continues" in " ".join("".join(capsys.readouterr()).split())
     torch.testing.assert_close(*(runs.tensors(tmp_path / name, 2) for name in ("halted", "whole")), rtol=0, atol=0)
-    assert "the run mixed the face tokens" in export(tmp_path / "halted", "diffusers", tmp_path / "model").notes[0]
+    assert "the run mixed face tokens" in export(tmp_path / "halted", "diffusers", tmp_path / "model").notes[0]
     assert find_checkpoint(tmp_path / "model", str(made / "b")).siglip == str(made / "b")
 
 

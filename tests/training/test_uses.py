@@ -13,7 +13,7 @@ from scipy.stats import bootstrap, gmean
 from faceloom.config import load
 from faceloom.errors import UserError
 from faceloom.training._stand_ins.reordering import reorder_frames
-from faceloom.training._validating import cadence, redrawing
+from faceloom.training._validating import cadence, headcount, redrawing
 from faceloom.training._validating.freezing import freeze_head, freeze_lips
 from faceloom.training._validating.scores import score_video
 from faceloom.training._validating.uses import (
@@ -66,15 +66,15 @@ def test_intervals_are_scipys_and_only_a_stages_end_needs_proof():
     values = summarise_ratios(ratios)
     low, high = bootstrap([ratios[:, 0]], gmean, method="percentile", rng=1).confidence_interval
     assert [*values.values()][:3] == pytest.approx([np.e, low, high], rel=0.01)
-    assert not [*describe_unused_inputs(values, ["head", "lips", "face"], is_final=False)]
-    (told,) = describe_unused_inputs(values, ["head", "lips", "face"])
+    assert not [*describe_unused_inputs(values, ["head", "lips", "face"], "", is_final=False)]
+    (told,) = describe_unused_inputs(values, ["head", "lips", "face"], "")
     assert "uses_lips is 1.010" in told
 
 
 def test_one_clip_gives_no_interval():
     values = summarise_ratios(np.array([[1.015, 2, np.nan], [np.nan, 3, np.nan]]))
     assert [*values] == ["uses_head", "uses_lips", "uses_lips/low", "uses_lips/high"]
-    assert "uses_head is 1.015 on one clip;" in next(describe_unused_inputs(values, ["head"]))
+    assert not [*describe_unused_inputs(values, ["head"], "")]
 
 
 def test_stages_teach_the_inputs_whose_readers_they_train():
@@ -89,12 +89,15 @@ def test_a_run_warns_early_and_at_the_end_and_calls_the_model_as_planned(dataset
         PortraitModel, "forward", lambda own, **given: passes.append(own.training) or forward(own, **given)
     )
     monkeypatch.setattr(cadence, "_EARLIEST_STEP", 1)
+    for module in (cadence, headcount):
+        monkeypatch.setattr(module, "MIN_HELD_OUT_PEOPLE", 2)
     validation = {"every": 100, "samples": 2, "timesteps": [100, 900], "videos": 0}
     stages = [test_run.MOTION | {"steps": 10, "lr": 1e-9}]
     job = test_run.job(dataset, tmp_path / "run", stages=stages, validation=validation, batch={"size": 1})
     assert train(job)
     told = capfd.readouterr().out.splitlines()
     assert [line.split()[2] for line in told if "no use of the drawn lips" in line] == ["2", "10"]
+    assert not any("validation videos" in line or "too few people" in line for line in told)
     assert passes.count(False) == 3 * cadence.count_forward_passes(job.config.validation, 1)
 
 
@@ -106,7 +109,7 @@ def test_a_run_goes_on_without_the_files_of_its_landmarks(dataset, tmp_path, mon
     assert train(test_run.job(dataset, tmp_path / "run", stages=[test_run.MOTION | {"steps": 1}]))
     last = json.loads((tmp_path / "run/metrics.jsonl").read_text().splitlines()[-1])
     assert last.keys() & {"uses_face", "uses_lips"} == {"uses_face"}
-    assert caplog.text.count("leaves out uses_head and uses_lips: FLAME is missing") == 1
+    assert caplog.text.count("skips uses_head and uses_lips: FLAME is missing") == 1
 
 
 def test_shrunk_drawings_give_the_latents_of_whole_ones_also_from_memory(dataset):

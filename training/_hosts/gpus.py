@@ -115,5 +115,5 @@ def describe_idle_gpus(
     # A run accepts a number of ranks if the batch, and any FSDP replicas, can be divided evenly among them.
     best_count = max((count for count in list_rank_counts(config, gpus) if not count % nodes), default=0)
     if best_count <= ranks:
-        return f"{usage_text}; more cannot share batch.size {config.batch.size} evenly"
+        return f"{usage_text}; batch.size {config.batch.size} cannot be divided evenly among more"
     return f"{usage_text}; to use {'all' if best_count == gpus else best_count}, {advise(best_count)}"

@@ -50,13 +50,13 @@ def select_nodes(config: TrainConfig, device: str, ranks: int) -> dict[str, str]
         return {}
     if not hasattr(ScalingConfig, "label_selector"):
         raise UserError(
-            f"Ray {ray.__version__} cannot keep ranks off {barred_hosts}; fix what is named above, or upgrade Ray"
+            f"Ray {ray.__version__} cannot exclude {barred_hosts} from the run; fix the problems above, or upgrade Ray"
         )
     num_usable = sum(int(node["Resources"][device]) for node in nodes if node["NodeID"] not in barred_ids)
     if num_usable < ranks:
         raise UserError(
             f"without {barred_hosts}, the cluster has {pluralize(num_usable, device)} for {pluralize(ranks, 'rank')}; "
-            f"fix what is named above{advise_workers(config, num_usable)}"
+            f"fix the problems above{advise_workers(config, num_usable)}"
         )
     return make_exclusion_selector(barred_ids)
 

@@ -107,7 +107,9 @@ def check_ranks(job: Job, world: World, cleanup: ExitStack) -> None:
     try:
         # A rank that takes this branch joins the same exchange as the other ranks do below, so all of them raise.
         if snapshots.keys() != requirements.keys():
-            raise_on_all_ranks(world, "has other --data, --held-out or --out than rank 0; run one command on all nodes")
+            raise_on_all_ranks(
+                world, "has a different --data, --held-out or --out than rank 0; run the same command on all nodes"
+            )
         local_snapshots = [
             _localise_snapshot(snapshots[role], requirement) for role, requirement in requirements.items()
         ]

@@ -32,26 +32,26 @@ def find_base_model(config: TrainConfig) -> Path:
     transformer = find_part(init, "transformer")
     if transformer is None:
         raise UserError(
-            f"model.init: an adapter needs a trained model, but {init!r} is neither the folder of one nor in the local "
-            "Hugging Face cache; set it to an export with --layout diffusers, or get the release with: hf download "
-            "Skywork/SkyReels-A1 --exclude 'text_encoder/*'"
+            f"model.init: an adapter needs a trained model, but {init!r} is neither a model folder nor in the local "
+            "Hugging Face cache; set it to a model exported with --layout diffusers, or download SkyReels-A1 with: "
+            "hf download Skywork/SkyReels-A1 --exclude 'text_encoder/*'"
         )
     folder = transformer.parent
     shapes = Weights(transformer).shapes
     if kind_of(init, read_json(transformer / CONFIG), shapes, (folder / "face_projector").is_dir()) == "base":
         raise UserError(
-            f"model.init: {init} is a plain CogVideoX, which reads neither landmarks nor faces, so an adapter is not "
-            "enough; use the release of SkyReels-A1 or an export, or train it with --config skyreels_a1"
+            f"model.init: {init} is a plain CogVideoX, which has no landmark or face inputs, so an adapter is not "
+            "enough; use the released SkyReels-A1 or an exported model, or train it fully with --config skyreels_a1"
         )
     if config.model.guider is not None:
-        raise UserError("model.guider: an adapter is used with the guider of its base; leave model.guider out")
+        raise UserError("model.guider: an adapter must use the guider of its base model; remove model.guider")
     run_settings = leaves(values(config))
     base_record = _read_export_record(folder)
     for key, release_value in _RELEASE_INPUTS.items():
         if (base_value := base_record.get(f"config.{key}", release_value)) != run_settings[key]:
             raise UserError(
                 f"model.init: {init} was trained with {key}={base_value}, not {run_settings[key]}; "
-                "set that, and use data made with it"
+                "set the same value, and use data that was made with it"
             )
     return folder
 
@@ -69,7 +69,8 @@ def describe_drawing_mismatch(base: Path, drawings: Mapping[str, str]) -> str | 
     base_settings = {name: record.get(key, _RELEASE_DRAWING_SETTINGS[name]) for name, key in keys.items()}
     if changes := differences(base_settings, {name: drawings[name] for name in keys}):
         return (
-            f"the base model knows other landmark drawings ({'; '.join(changes)}), so the adapter must learn these, too"
+            f"the base model was trained on different landmark drawings ({'; '.join(changes)}), so the adapter must also "
+            "learn the new ones"
         )
     return None
 
@@ -84,10 +85,10 @@ def describe_mode_problem(mode: str) -> str | None:
     """
     if mode == "first":
         return None
-    fault = "do not begin in the portrait's pose" if mode == "self" else "lie beside a face that moves"
+    fault = "do not start in the portrait's pose" if mode == "self" else "do not line up with a moving face"
     return (
-        f"the adapter learns landmarks of mode {mode}, which {fault}; encode with --config lora --layer latents-first, and "
-        "start a new run with --set data.layer=latents-first"
+        f"the adapter is trained on landmarks of mode {mode}, which {fault}; encode with --config lora --layer "
+        "latents-first, and start a new run with --set data.layer=latents-first"
     )
 
 
@@ -117,7 +118,7 @@ def check_base_model(folder: Path, digest: str, init: str, adapter: Path) -> Non
     """
     if (actual_digest := hash_base_model(folder)) != digest:
         raise UserError(
-            f"{folder} is not the base of the adapter {adapter}: its weights have the digest {actual_digest[:12]}, not "
+            f"{folder} is not the base model of the adapter {adapter}: its weights have the hash {actual_digest[:12]}, not "
             f"{digest[:12]}; use the model that was at {init} during training"
         )
 

@@ -73,8 +73,9 @@ def check_trainable(stage: StageConfig, names: Sequence[str]) -> None:
     for name in names:
         if stage.trains(name) != (_ADAPTER_NAME_MARKER in name):
             raise UserError(
-                f"stage {stage.name} {'trains' if stage.trains(name) else 'leaves out'} {name}, but with lora.rank a stage "
-                r"trains the adapter, whole and alone; set its trainable to ['.*\.lora_'], and choose layers in lora.targets"
+                f"stage {stage.name} {'trains' if stage.trains(name) else 'does not train'} {name}, but with lora.rank a "
+                r"stage must train the whole adapter and nothing else; set its trainable to ['.*\.lora_'], and choose "
+                "layers in lora.targets"
             )
 
 
@@ -105,6 +106,6 @@ def _check_targets(transformer: nn.Module, targets: Sequence[str]) -> None:
                 if is_adaptable
             }
             raise UserError(
-                f"lora.targets: {target!r} does not name layers that can be adapted; "
-                f"those end in: {', '.join(sorted(adaptable_names))}"
+                f"lora.targets: {target!r} does not match any layer that can be adapted; "
+                f"the valid suffixes are: {', '.join(sorted(adaptable_names))}"
             )

@@ -55,15 +55,15 @@ def _find_stage_conflicts(
     begun_stages = old_stages[: position.stage + 1] if position.step else []
     begun_names = [stage["name"] for stage in begun_stages]
     if begun_names != [stage["name"] for stage in new_stages[: len(begun_stages)]]:
-        yield f"{list_stage_changes(old_stages, new_stages)[0]}, but the run began with {', '.join(begun_names)}"
+        yield f"{list_stage_changes(old_stages, new_stages)[0]}, but the run has already started {', '.join(begun_names)}"
         return
     for stage_index, (old_stage, new_stage) in enumerate(zip(begun_stages, new_stages, strict=False)):
         key = f"stages.{old_stage['name']}"
         if stage_index < position.stage or old_stage["steps"] == new_stage["steps"] == position.stage_step:
-            yield from (f"{line}, but this stage is over" for line in differences(old_stage, new_stage, key))
+            yield from (f"{line}, but this stage has finished" for line in differences(old_stage, new_stage, key))
             continue
         if new_stage["steps"] < position.stage_step:
-            yield f"{key}.steps: {old_stage['steps']} → {new_stage['steps']}, but {position.stage_step} are done"
+            yield f"{key}.steps: {old_stage['steps']} → {new_stage['steps']}, but {position.stage_step} are already done"
         for name in _FIXED_ONCE_BEGUN:
             for line in differences(old_stage[name], new_stage[name], f"{key}.{name}"):
-                yield f"{line}, but this stage has begun"
+                yield f"{line}, but this stage has already started"

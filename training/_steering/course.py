@@ -103,7 +103,7 @@ def claim_run_folder(job: Job, record: Mapping[str, Any], plan: Plan) -> Course:
     notes = []
     if latest is None and origin is not None:
         latest = start = _align_with_data_plan(plan, _read_start_checkpoint(location(origin), record["deciding"]))
-        order_text = "with its next samples" if start.facts["consumed"] else "with a new order of samples"
+        order_text = "and continues its order of samples" if start.facts["consumed"] else "with a new order of samples"
         notes.append(f"the run starts from {origin}, {order_text}")
     position = Position() if latest is None else Position.of(latest.facts)
 
@@ -113,7 +113,7 @@ def claim_run_folder(job: Job, record: Mapping[str, Any], plan: Plan) -> Course:
         changed_lines := list_stage_changes(earlier_record["deciding"]["stages"], record["deciding"]["stages"])
     ):
         changes.append({"step": position.step, "changed": changed_lines})
-        notes.append(f"changed for the steps to come: {'; '.join(changed_lines)}")
+        notes.append(f"changed for the remaining steps: {'; '.join(changed_lines)}")
     history = {key: value for key, value in {STARTED_FROM_KEY: origin, _CHANGES_KEY: changes}.items() if value}
     claim(job.out, {**record, **history}, job.resume, position)
     return Course(start, tuple(notes))
@@ -156,7 +156,7 @@ def _find_origin(job: Job, earlier_record: SettingsTree) -> str | None:
         return requested_origin
     if requested_origin not in (None, earlier_record.get(STARTED_FROM_KEY)):
         raise UserError(
-            f"{job.out} holds a run that did not start from {job.start}; leave out --from, or choose another --out"
+            f"{job.out} contains a run that did not start from {job.start}; remove --from, or choose another --out"
         )
     return earlier_record.get(STARTED_FROM_KEY)
 
@@ -168,7 +168,7 @@ def _read_start_checkpoint(path: Path, deciding: SettingsTree) -> Checkpoint:
         UserError: If the path is not a checkpoint of a run, the settings do not fit it, or no step is left after it.
     """
     if path.parent.name != CHECKPOINTS:
-        raise UserError(f"--from: {path} is not a checkpoint; name one of a run, RUN/checkpoints/step-…")
+        raise UserError(f"--from: {path} is not a checkpoint; pass a folder such as RUN/checkpoints/step-N")
     start = read_checkpoint(path)
     origin_settings = read_record(path.parent.parent)["deciding"]
     conflicts = find_conflicts(
@@ -177,13 +177,17 @@ def _read_start_checkpoint(path: Path, deciding: SettingsTree) -> Checkpoint:
 
     # A decay of 0 means that a run keeps no moving average of its weights, so there would be none to continue.
     if deciding["ema"]["decay"] and not origin_settings["ema"]["decay"]:
-        conflicts.append(f"ema.decay: 0 → {deciding['ema']['decay']}, but the checkpoint holds no average")
+        conflicts.append(f"ema.decay: 0 → {deciding['ema']['decay']}, but the checkpoint has no moving average")
     if conflicts:
         conflict_list = "".join(f"  {line}\n" for line in conflicts)
-        raise UserError(f"--from: {path} does not fit these settings:\n{conflict_list}use the values of its run")
+        raise UserError(
+            f"--from: {path} is not compatible with these settings:\n{conflict_list}use the values of its run"
+        )
     if start.step == sum(stage["steps"] for stage in deciding["stages"]):
         last_stage_name = deciding["stages"][-1]["name"]
-        raise UserError(f"--from: no step is left after {path}; raise stages.{last_stage_name}.steps, or add a stage")
+        raise UserError(
+            f"--from: no steps are left to train after {path}; raise stages.{last_stage_name}.steps, or add a stage"
+        )
     return start
 
 

@@ -69,17 +69,19 @@ def find_held_out(run: Path, record: Mapping[str, Any]) -> tuple[Path, SkippedSa
         UserError: If the run has no held-out data, or if the dataset is unreadable or no longer the one that was split.
     """
     if not record.get("held_out"):
-        raise UserError(f"{run} holds nothing out; name a dataset, or start a run with --hold-out-people")
+        raise UserError(f"{run} has no held-out data; pass a dataset instead, or start a run with --hold-out-people")
     root = location(record["held_out"])
 
     # The skip list is keyed by the checksum that the dataset had when it was split. Adding clips or taking some down
     # changes the checksum, so an earlier one of the same dataset is accepted too (`find_earlier`).
     skipped = record[LEFT_OUT_KEY]["held_out"] if SPLIT_KEY in record else None
-    remedy = "if it has moved, resume the run once with its new place"
+    remedy = "if it has moved, resume the run once with the dataset's new path"
     try:
         dataset_record = load_records(str(root))[0]
     except UserError as error:
         raise UserError(f"cannot read the held-out data of {run} ({error}); {remedy}") from None
     if skipped is not None and dataset_record.checksum not in skipped and not find_earlier(dataset_record, skipped):
-        raise UserError(f"{root} is no longer the dataset that {run} has split; {remedy}")
+        raise UserError(
+            f"{root} is no longer the dataset that {run} split into training and validation samples; {remedy}"
+        )
     return root, skipped

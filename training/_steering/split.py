@@ -47,7 +47,7 @@ def resolve_run_split(job: Job) -> RunSplit | None:
         UserError: If the options contradict each other or the resumed run, or if the dataset cannot be split.
     """
     if job.hold_out_people and job.held_out is not None:
-        raise UserError("--hold-out-people and --held-out both say what to validate on; leave one out")
+        raise UserError("--hold-out-people and --held-out both choose the validation data; pass only one of them")
     if job.resume and (resumed_record := find_run_record(job.out)):
         return _restore_split(job, resumed_record)
 
@@ -81,11 +81,13 @@ def _restore_split(job: Job, record: Mapping[str, Any]) -> RunSplit | None:
     split = RunSplit(**record[SPLIT_KEY]) if SPLIT_KEY in record else None
     if split is None:
         if job.hold_out_people:
-            raise UserError(f"{job.out} began without --hold-out-people; leave it out, or choose another --out")
+            raise UserError(
+                f"{job.out} was started without --hold-out-people; remove that option, or choose another --out"
+            )
     elif job.hold_out_people not in (None, split.share) or job.held_out or len(job.data) != len(record["data"]):
         raise UserError(
-            f"{job.out} began with --hold-out-people {split.share}, and keeps that split; leave out --data, --held-out and "
-            "--hold-out-people, or choose another --out"
+            f"{job.out} was started with --hold-out-people {split.share}, and keeps that split; remove --data, --held-out "
+            "and --hold-out-people, or choose another --out"
         )
     return split
 

@@ -206,7 +206,7 @@ def _infer_state_from_ranks(folder: Path) -> JobStatus:
             if re.search(r"\(ended by (?!KeyboardInterrupt|SystemExit)", rank_record["phase"]):
                 error = (
                     f"{rank_record['host']} (rank {rank_record['rank']}), {rank_record['phase']}; "
-                    "its output has the message"
+                    "see that rank's output for the error"
                 )
                 return _make_status("failed", written_at, error)
     return _make_status("stopped", written_at)
@@ -222,7 +222,11 @@ def _wait_for_change(path: Path, content: bytes, written_at: float) -> bool:
     if str(path).startswith("s3://") and time.time() - written_at > _S3_SKEW_S:
         return False
     if is_remote(path):
-        logger.log(NOTE, "an earlier release started this run; watching it for up to %.0f s", watch_s)
+        logger.log(
+            NOTE,
+            "this run was started by an earlier version of Faceloom; waiting up to %.0f s to see whether it is alive",
+            watch_s,
+        )
     deadline = time.monotonic() + watch_s
     while time.monotonic() < deadline:
         time.sleep(watch_s / 30)

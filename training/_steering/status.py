@@ -76,6 +76,10 @@ def read_status(run: Path) -> dict[str, Any]:
     }
 
 
+_SPLIT_UNITS = {"people": "people", "sources": "videos", "stretches": "part of a video"}
+"""How the status refers to what a run has held out."""
+
+
 def describe_status(status: Mapping[str, Any]) -> Iterator[str]:
     """Yield the lines of text for a result of :func:`read_status`."""
     loss_text = "" if status["loss"] is None else f", stage {status['stage']}, loss {status['loss']:.4f}"
@@ -85,7 +89,7 @@ def describe_status(status: Mapping[str, Any]) -> Iterator[str]:
     if status["error"]:
         yield f"error: {status['error']}"
     yield f"checkpoint: {status['checkpoint'] or 'none yet'}"
-    split_text = "{by} of ".format_map(status[SPLIT_KEY]) if status[SPLIT_KEY] else ""
+    split_text = f"{_SPLIT_UNITS[status[SPLIT_KEY]['by']]} of " if status[SPLIT_KEY] else ""
     yield f"held out: {split_text}{status['held_out'] or 'nothing'}"
     if values := status["validation"]:
         # These are the held-out loss, and the factors by which it rises without the head's motion, the lips or the face
@@ -110,11 +114,11 @@ def _describe_warnings(warnings: list[dict[str, Any]]) -> Iterator[str]:
     """Yield a line for each of the latest entries of :func:`read_warnings`. If there are too many, notes give way."""
     shown = sorted(warnings, key=lambda warning: warning["level"] != "note")[-_MAX_SHOWN_WARNINGS:]
     for warning in shown:
-        count_text = f", the last of {warning['count']}" if warning["count"] > 1 else ""
+        count_text = f", the latest of {warning['count']} occurrences" if warning["count"] > 1 else ""
         time_text = f"{datetime.fromisoformat(warning['time']):%Y-%m-%d %H:%M} UTC"
         yield f"{warning['level']}: {printable(warning['message'])} ({time_text}{count_text})"
     if len(warnings) > len(shown):
-        yield f"further notes and warnings: {len(warnings) - len(shown)}; --json lists all"
+        yield f"further notes and warnings: {len(warnings) - len(shown)}; --json lists them all"
 
 
 def find_launcher(run: Path, record: Mapping[str, Any]) -> RankLauncher:

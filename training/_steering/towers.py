@@ -73,7 +73,7 @@ def check_towers(job: Job, *, weights: bool = True) -> TokenProvenance:
     root, tower = next(iter(towers_by_dataset.items()))
     data_text = f"the face tokens of {root} come from {tower}"
     conflicts = [
-        (f"{data_text}, but those of {other_root} from {other_tower}", other_root)
+        (f"{data_text}, but those of {other_root} come from {other_tower}", other_root)
         for other_root, other_tower in _find_mismatched_datasets(job, towers_by_dataset, tower)
     ]
 
@@ -88,16 +88,18 @@ def check_towers(job: Job, *, weights: bool = True) -> TokenProvenance:
     init = job.config.model.init
     known_towers, is_certain = _find_model_towers(init, tower) if weights or "://" not in init else ((), False)
     if known_towers and not is_tower_among(tower, known_towers):
-        relation_text = "was trained" if is_certain else "does not record its SigLIP, and is animated"
+        relation_text = (
+            "was trained" if is_certain else "does not record its SigLIP model, and is assumed to have been trained"
+        )
         message = f"{data_text}, but model.init {init} {relation_text} with {describe_towers(known_towers)}"
         if job.config.lora.rank and is_certain:
             conflicts.append((f"{message}, which its adapter needs too", root))
         elif not earlier_record and start is None:
-            notes.append(f"{message}; the model may have to learn faces anew")
+            notes.append(f"{message}; the model may have to relearn how to read faces")
     if conflicts and not earlier_record:
         message, dataset_to_fix = conflicts[0]
         raise UserError(f"{message}; {_suggest_new_tokens(dataset_to_fix)}")
-    notes += [f"{message}; the run goes on, because it has begun" for message, _ in conflicts]
+    notes += [f"{message}; the run continues, because it has already started" for message, _ in conflicts]
 
     # A resumed run keeps the towers that it has recorded.
     return TokenProvenance(
@@ -194,4 +196,4 @@ def _suggest_new_tokens(root: Path) -> str:
     commands = f"{format_command('add', root, TOKENS_LAYER)} --set face.siglip_model=FOLDER"
     if layer_record_path(root, TOKENS_LAYER).exists():
         commands = f"{format_command('verify', root, '--forget', f'layers/{TOKENS_LAYER}')}, and then: {commands}"
-    return f"to make the tokens of {root} with the other SigLIP, run: {commands}"
+    return f"to recompute the tokens of {root} with the other SigLIP model, run: {commands}"

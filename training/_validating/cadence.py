@@ -6,6 +6,7 @@ comparing the loss with and without each of them.
 
 import math
 
+from faceloom.training._validating.headcount import MIN_HELD_OUT_PEOPLE
 from faceloom.training.config import StageConfig, ValidationConfig
 
 _FIRST_VERDICT_FRACTION = 0.2
@@ -40,16 +41,22 @@ def list_noisy_timesteps(config: ValidationConfig) -> list[int]:
     return [timestep for timestep in config.timesteps if timestep >= _MIN_NOISY_TIMESTEP] or [max(config.timesteps)]
 
 
+def count_verdict_samples(config: ValidationConfig) -> int:
+    """Return the largest number of samples on which the use of the inputs is measured."""
+    return max(config.samples, MIN_HELD_OUT_PEOPLE)
+
+
 def count_forward_passes(config: ValidationConfig, ranks: int) -> int:
     """Return the largest number of samples that each rank sends through the model in one validation."""
     # The loss takes three passes per timestep: with the clip's own inputs, with other landmarks, and with another face.
     # The verdict takes five per noisy timestep: with the clip's own inputs, with a motionless head, with motionless
     # lips, and, without the reference image, with its own face and another one.
-    passes_per_clip = 3 * len(config.timesteps) + 5 * len(list_noisy_timesteps(config))
+    loss_passes = math.ceil(config.samples / ranks) * 3 * len(config.timesteps)
+    verdict_passes = math.ceil(count_verdict_samples(config) / ranks) * 5 * len(list_noisy_timesteps(config))
 
     # Classifier-free guidance doubles the samples of each denoising step.
     passes_per_video = config.video_steps * (1 if config.guidance == 1 else 2)
 
     # One extra video is driven by another person.
     num_videos = config.videos + bool(config.videos)
-    return math.ceil(config.samples / ranks) * passes_per_clip + math.ceil(num_videos / ranks) * passes_per_video
+    return loss_passes + verdict_passes + math.ceil(num_videos / ranks) * passes_per_video

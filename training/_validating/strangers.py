@@ -1,5 +1,6 @@
 """Pair held-out (validation) clips with clips of other people, to test the model with another person's face or motion."""
 
+from collections.abc import Sequence
 from functools import cache
 from pathlib import Path
 
@@ -10,8 +11,8 @@ _MAX_EXTRA_CANDIDATES = 64
 """The most clips that are tried from across the dataset, in case its first clips all show one person."""
 
 
-def pair_with_other_people(root: Path, held_out: HeldOut, count: int) -> dict[int, int]:
-    """Map the index of each of the first ``count`` held-out clips to that of a clip of somebody else.
+def pair_with_other_people(root: Path, held_out: HeldOut, indices: Sequence[int]) -> dict[int, int]:
+    """Map each of these indices of held-out clips to the index of a clip of somebody else.
 
     The partner comes from another source video that shares no known person with the clip's own. A clip for which none
     is found is left out.
@@ -29,14 +30,13 @@ def pair_with_other_people(root: Path, held_out: HeldOut, count: int) -> dict[in
         source = "{dataset}/{source_key}".format_map(held_out._read_landmarks(clip_index)["meta.json"])
         return {source, *people[source]}
 
-    count = min(count, len(held_out))
     partners = {}
 
     # Try the other validated clips first, starting with the next one, and then evenly spaced clips from the rest of the
     # dataset.
-    extra_candidates = range(count, len(held_out), 1 + len(held_out) // _MAX_EXTRA_CANDIDATES)
-    for clip_index in range(count):
-        for other_index in (*range(clip_index + 1, count), *range(clip_index), *extra_candidates):
+    extra_candidates = range(len(indices), len(held_out), 1 + len(held_out) // _MAX_EXTRA_CANDIDATES)
+    for position, clip_index in enumerate(indices):
+        for other_index in (*indices[position + 1 :], *indices[:position], *extra_candidates):
             if name_people(clip_index).isdisjoint(name_people(other_index)):
                 partners[clip_index] = other_index
                 break

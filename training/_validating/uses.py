@@ -21,9 +21,9 @@ _MIN_LOSS_RATIO = 1.02
 """The smallest loss ratio that counts as an effect."""
 _NUM_BOOTSTRAP_RESAMPLES = 2000
 _REMEDIES = {
-    "head": "look at the landmarks in the validation videos",
-    "lips": "check that the drawn lips move with the true ones in the validation videos",
-    "face": "check that the data show many people, and that reference.dropout is above 0",
+    "head": "check that the landmarks follow the head {where}",
+    "lips": "check that the people speak, and that the drawn lips move with the real ones {where}",
+    "face": "check that the data shows many people, and that reference.dropout is above 0",
 }
 
 
@@ -107,21 +107,45 @@ def list_trained_inputs(stage: StageConfig, parameters: Iterable[str]) -> list[s
 
 
 def describe_unused_inputs(
-    values: Mapping[str, float], trained_inputs: Iterable[str], is_final: bool = True
+    values: Mapping[str, float], trained_inputs: Iterable[str], where: str, is_final: bool = True
 ) -> Iterator[str]:
     """Yield a sentence for each trained input that was measured and has no effect.
 
     Args:
-        values: The result of :func:`summarise_ratios`.
+        values: The result of :func:`summarise_ratios`. An input without an interval rests on one clip, and is not judged.
+        where: Where the user can see the landmarks, as the end of a sentence.
         is_final: Whether the stage has ended, in which case the mean ratio must show an effect. Before that, it is
-            enough that the interval allows one or is unknown.
+            enough that the interval allows one.
     """
     for name in trained_inputs:
-        mean, low, high = (values.get(f"uses_{name}{suffix}", math.nan) for suffix in ("", "/low", "/high"))
+        key = f"uses_{name}"
+        if f"{key}/high" in values and values[key if is_final else f"{key}/high"] < _MIN_LOSS_RATIO:
+            remedy = _REMEDIES[name].format(where=where)
+            yield f"the model shows no use of {INPUTS[name]}: {_describe_ratio(values, name)}; {remedy}"
 
-        # A missing value is NaN, for which this comparison is false.
-        if (mean if is_final else high) < _MIN_LOSS_RATIO:
-            ratio_text = f"uses_{name} is {mean:.3f} " + (
-                "on one clip" if math.isnan(low) else f"({low:.3f} to {high:.3f})"
-            )
-            yield f"the model shows no use of {INPUTS[name]}: {ratio_text}; {_REMEDIES[name]}"
+
+def is_use_certain(values: Mapping[str, float], name: str) -> bool:
+    """Return whether the whole interval of an input's ratio is above 1, the ratio of a model that ignores the input."""
+    return values[f"uses_{name}/low"] > 1
+
+
+def conclude_preview(values: Mapping[str, float], num_people: int) -> str:
+    """Return the conclusion of a preview run whose ``uses_lips`` is high enough to get no warning.
+
+    Args:
+        values: The result of :func:`summarise_ratios`, with an interval for the lips.
+        num_people: The number of held-out people on whom the ratio was measured.
+    """
+    evidence = f"on {num_people} held-out people, {_describe_ratio(values, 'lips')}"
+    if is_use_certain(values, "lips"):
+        return f"this dataset teaches lip motion: {evidence}"
+    return (
+        f"it is unclear whether this dataset teaches lip motion: {evidence}; add footage of more people who speak, or "
+        "measure more held-out people with a higher validation.samples"
+    )
+
+
+def _describe_ratio(values: Mapping[str, float], name: str) -> str:
+    """Return a phrase with the ratio of one input, its interval, and the value that means no effect."""
+    mean, low, high = (values[f"uses_{name}{suffix}"] for suffix in ("", "/low", "/high"))
+    return f"uses_{name} is {mean:.3f} (95% interval {low:.3f} to {high:.3f}; a model that ignores this input scores 1)"

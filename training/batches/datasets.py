@@ -90,7 +90,7 @@ class TrainingData:
         if len(dataset_shapes) < len(roots):
             empty_root = next(str(root) for root, dataset in zip(roots, self.datasets, strict=True) if not len(dataset))
             raise UserError(
-                f"{empty_root} holds no samples to train on; curate more footage, or leave this dataset out"
+                f"{empty_root} contains no samples to train on; add more footage, or do not pass this dataset"
             )
 
         # Without `fixed_windows`, the number of shards that are shuffled together is not fixed, which mixes small
@@ -285,7 +285,7 @@ class HeldOut:
         fields = dict.fromkeys([*self._fields, *_list_landmark_fields(origin.backend), "video.mp4"])
         (self._dataset,) = open_datasets([root], tuple(fields), recipe.data, left_out)
         if not len(self._dataset):
-            raise UserError(f"{root} holds no samples to validate on; curate more footage, or leave this dataset out")
+            raise UserError(f"{root} contains no samples to validate on; add more footage, or do not pass this dataset")
         self._preparer = _make_preparer(self.recipe, origin)
         self._origin = origin
         self._noise_shapes = _get_noise_shapes(_list_nonempty_datasets([self._dataset])[0], self.recipe)
@@ -317,6 +317,10 @@ class HeldOut:
         """Return the reference frame of sample ``number``, as uint8 RGB ``[480, 720, 3]``."""
         frames = decode_video(self._dataset.read_file(number, "video.mp4"))
         return np.asarray(frames[self._read_reference_index(number)])
+
+    def _read_id(self, number: int) -> str:
+        """Return the id of sample ``number``."""
+        return self._dataset.key(number)
 
     def _read_reference_index(self, number: int) -> int:
         """Return the index of the frame that serves as the reference of sample ``number``."""
@@ -385,7 +389,7 @@ def _read_layer_origin(root: Path, recipe: Recipe, *, weights: bool = True) -> _
     layer = layers[recipe.data.layer]
     if not {"layout", "codec_fingerprint"} <= layer.config.keys():
         raise UserError(
-            f"layer {layer.layer!r} of {root} does not say how it was made; encode it again as another layer"
+            f"layer {layer.layer!r} of {root} does not record how it was made; encode the dataset again into a new layer"
         )
     _check_codec(root, layer, recipe.codec)
     if weights:
@@ -396,7 +400,7 @@ def _read_layer_origin(root: Path, recipe: Recipe, *, weights: bool = True) -> _
     if "layout" in recipe.data.model_fields_set and layout != recipe.data.layout:
         raise UserError(
             f"layer {layer.layer!r} of {root} has the layout {layout}, but data.layout is {recipe.data.layout}; set it to "
-            f"{layout}, or encode another layer with --set layout={recipe.data.layout} and name it in data.layer"
+            f"{layout}, or encode another layer with --set layout={recipe.data.layout} and pass its name as data.layer"
         )
 
     render_config = RenderConfig.model_validate(layer.config["landmarks"])
@@ -447,7 +451,7 @@ def _check_flow_and_tokens(root: Path, dataset_record: DatasetRecord, wanted_enc
             f"set data.face_tokens={encoder}, or {remedy}"
         )
     if is_flow_missing:
-        raise UserError(f"{root} has no optical flow, which weights the loss; run: {command}")
+        raise UserError(f"{root} has no optical flow, which the loss weight needs; run: {command}")
 
 
 def _check_codec(root: Path, layer: LayerRecord, codec: CodecConfig) -> None:
@@ -457,7 +461,7 @@ def _check_codec(root: Path, layer: LayerRecord, codec: CodecConfig) -> None:
         raise UserError(
             f"layer {layer.layer!r} of {root} was encoded with the codec {layer_codec['codec']}, "
             f"but codec.codec is {codec.codec}; set codec.codec={layer_codec['codec']}, "
-            f"or encode another layer with --set codec.codec={codec.codec} and name it in data.layer"
+            f"or encode another layer with --set codec.codec={codec.codec} and pass its name as data.layer"
         )
 
 
@@ -471,7 +475,7 @@ def _check_codec_weights(root: Path, layer: LayerRecord, codec: CodecConfig) -> 
     fingerprint = _compute_codec_fingerprint(layer_codec_config)
     if fingerprint != layer.config["codec_fingerprint"]:
         raise UserError(
-            f"layer {layer.layer!r} of {root} was encoded with other weights (fingerprint "
+            f"layer {layer.layer!r} of {root} was encoded with different weights (fingerprint "
             f"{layer.config['codec_fingerprint'][:12]}, from {layer_codec.get('vae_model')}) than those of codec.vae_model "
             f"{codec.vae_model} ({fingerprint[:12]}); use the same weights, or encode another layer"
         )
@@ -487,8 +491,8 @@ def _check_shrink(recipe: Recipe) -> None:
     """Raise :class:`UserError` if ``data.shrink`` asks to downscale latents of a codec other than ``pixels``."""
     if recipe.data.shrink > 1 and recipe.codec.codec != "pixels":
         raise UserError(
-            f"data.shrink is {recipe.data.shrink}, but latents of the codec {recipe.codec.codec} cannot be shrunk; set it to "
-            "1, or use codec.codec=pixels"
+            f"data.shrink is {recipe.data.shrink}, but latents of the codec {recipe.codec.codec} cannot be downscaled; "
+            "set it to 1, or use codec.codec=pixels"
         )
 
 
@@ -503,7 +507,7 @@ def _apply_layer_layout(recipe: Recipe, origin: _LayerOrigin) -> Recipe:
         if recipe.reference.frame == "random_in_clip":
             raise UserError(
                 f"the landmarks of layer {recipe.data.layer!r} start at the reference, because its mode is "
-                f"{origin.landmarks.mode}, but reference.frame is random_in_clip; leave reference.frame out"
+                f"{origin.landmarks.mode}, but reference.frame is random_in_clip; remove reference.frame"
             )
         # Adding noise needs the reference's pixels. Here they are frame 0 of the video, whereas `reference.jpg` is
         # another frame.
@@ -513,7 +517,7 @@ def _apply_layer_layout(recipe: Recipe, origin: _LayerOrigin) -> Recipe:
         raise UserError(
             f"layer {recipe.data.layer!r} has the stored reference in frame 0, because its layout is ref1+48, but "
             f"reference.frame is {recipe.reference.frame}; set reference.frame=stored, or encode another layer with --set "
-            "layout=contiguous49 and name it in data.layer"
+            "layout=contiguous49 and pass its name as data.layer"
         )
     return replace(recipe, data=recipe.data.model_copy(update={"layout": origin.layout}))
 

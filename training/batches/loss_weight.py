@@ -147,8 +147,8 @@ class InertWatch:
         self._num_samples_left = 0 if above_1 else self._num_samples_left - samples
         if self._num_samples_left <= 0 and not above_1:
             logger.warning(
-                "the loss weight has no effect: no cell of %d samples has more than 1, so faces count like the background; "
-                "weight.variant is %s: try norm or delta, or look at the flow with `faceloom inspect`",
+                "the loss weight has no effect: it never exceeds 1 in %d samples, so faces count no more than the "
+                "background; weight.variant is %s; try norm or delta, or look at the flow with `faceloom inspect`",
                 _WATCHED - self._num_samples_left,
                 self._variant,
             )

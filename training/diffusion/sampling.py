@@ -59,7 +59,7 @@ def sample(
     """
     scheduler = load_scheduler(schedule_config)
     if isinstance(scheduler, CogVideoXDPMScheduler) and generator is None:
-        raise ValueError("CogVideoXDPMScheduler adds noise at every step; give a generator")
+        raise ValueError("CogVideoXDPMScheduler adds noise at every step; pass a generator")
     scheduler.set_timesteps(steps, device=noise.device)
 
     is_guided = guidance != 1

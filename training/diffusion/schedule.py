@@ -41,7 +41,7 @@ class NoiseSchedule:
         missing_keys = [key for key in _REQUIRED_KEYS if key not in config]
         if missing_keys:
             raise UserError(
-                f"scheduler_config.json lacks {', '.join(missing_keys)}, which decide the noise; "
+                f"scheduler_config.json is missing {', '.join(missing_keys)}, which define the noise schedule; "
                 "use the checkpoint's own file"
             )
         for key, expected_value in (("beta_schedule", "scaled_linear"), ("prediction_type", "v_prediction")):

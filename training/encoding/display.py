@@ -57,8 +57,8 @@ def stand_in_note(config: EncodeConfig) -> str | None:
     if config.codec.codec != "pixels":
         return None
     return (
-        "the latents are shrunk pixels (codec.codec=pixels), on which SkyReels-A1 cannot be trained; for the VAE's, "
-        "encode with --set codec.codec=vae --layer latents-vae"
+        "these latents are downscaled pixels (codec.codec=pixels), on which SkyReels-A1 cannot be trained; for VAE "
+        "latents, encode with --set codec.codec=vae --layer latents-vae"
     )
 
 
@@ -92,6 +92,6 @@ def _describe_kept_settings(plan: EncodePlan, requested_config: EncodeConfig) ->
     ):
         if layer_value != requested_value:
             yield (
-                f"layer {plan.record.layer} was begun with {key}={layer_value}, which still applies to it; "
-                f"for {requested_value}, encode a layer with another name: --layer latents-NAME"
+                f"layer {plan.record.layer} was started with {key}={layer_value}, and keeps that setting; "
+                f"to use {requested_value}, encode a layer with another name: --layer latents-NAME"
             )

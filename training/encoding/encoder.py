@@ -65,8 +65,8 @@ class SampleEncoder:
         self._codec = load_codec(config.codec)
         if self._codec.fingerprint != codec:
             raise UserError(
-                f"the codec has fingerprint {self._codec.fingerprint[:12]} on this node and {codec[:12]} where the command "
-                "runs; put the same files on every node"
+                f"the codec has fingerprint {self._codec.fingerprint[:12]} on this node but {codec[:12]} on the machine "
+                "that runs the command; put the same files on every node"
             )
         self._backend = load_backend(backend, root)
 

@@ -37,7 +37,7 @@ def bfloat16_bits(values: np.ndarray) -> np.ndarray:
         ValueError: If a value is NaN or infinite, because rounding could turn its bits into a finite number.
     """
     if not np.isfinite(values).all():
-        raise ValueError("the latents hold a value that is not finite")
+        raise ValueError("the latents contain a value that is not finite")
     bits = np.ascontiguousarray(values, np.float32).view(np.uint32)
 
     # A bfloat16 is the upper half of a float32. Adding just under half of its last place rounds to the nearest, and

@@ -36,7 +36,7 @@ from faceloom.training.encoding.encoder import SOURCE_FIELDS
 from faceloom.training.encoding.latents import CHANNELS
 from faceloom.training.encoding.vae import VaeCodec, _describe_missing_vae
 
-_UNKNOWN_FINGERPRINT = "not known without the missing models"
+_UNKNOWN_FINGERPRINT = "unknown until the missing models are available"
 """The text that a plan shows in place of a fingerprint that depends on a missing model."""
 
 

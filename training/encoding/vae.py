@@ -52,8 +52,8 @@ class VaeCodec:
         self.device = torch_device(device, "codec.device")
         if dtype == "bf16" and is_old_gpu(self.device):
             logging.getLogger(__name__).warning(
-                "in bf16, the VAE takes several times the memory on this GPU; if that runs out, encode another layer with "
-                "--set codec.dtype=fp32"
+                "in bf16, the VAE needs several times more memory on this GPU; if it runs out of memory, encode another "
+                "layer with --set codec.dtype=fp32"
             )
         self._config = read_config(model)
         self._vae = load_vae(model, dtype).to(self.device)
@@ -155,7 +155,7 @@ def _describe_missing_vae(codec: CodecConfig) -> str | None:
     model = codec.vae_model
     if codec.codec != "vae" or "://" in model or Path(model).exists() or hub.cached(model, "vae"):
         return None
-    reason = "is not on this machine; the run downloads it" if hub.is_id(model) else "is no folder"
+    reason = "is not on this machine; the run will download it" if hub.is_id(model) else "is not a folder"
     return f"codec.vae_model: {model!r} {reason}\n{_format_remedy(model, 'codec.vae_model')}"
 
 
@@ -176,12 +176,12 @@ def read_config(model: str, key: str = "codec.vae_model") -> dict[str, Any]:
             _resolve_model_path(model), subfolder=_find_subfolder(model), local_files_only=True
         )
     except (OSError, ValueError) as error:
-        reason = "neither a folder that holds a VAE nor the id of a pipeline in the local Hugging Face cache"
+        reason = "neither a folder that contains a VAE nor the id of a pipeline in the local Hugging Face cache"
         raise UserError(f"{key}: {model!r} is {reason}\n{_format_remedy(model, key)}") from error
     class_name = config.get("_class_name")
     if class_name != "AutoencoderKLCogVideoX":
         raise UserError(
-            f"{key}: {model!r} holds a model of class {class_name}, not AutoencoderKLCogVideoX\n{_format_remedy(model, key)}"
+            f"{key}: {model!r} is a model of class {class_name}, not AutoencoderKLCogVideoX\n{_format_remedy(model, key)}"
         )
     return {name: value for name, value in config.items() if not name.startswith("_")}
 
@@ -215,8 +215,8 @@ def load_vae(model: str, dtype: Literal["fp32", "bf16"], key: str = "codec.vae_m
         reason = " ".join(line.strip() for line in str(error).splitlines()[:2])  # the first line may be only a heading
         raise UserError(f"{key}: cannot load {model!r}: {reason}\n{_format_remedy(model, key)}") from error
     for problem, names in (
-        ("lacks", loading_info["missing_keys"]),
-        ("has a tensor that does not fit its config.json:", loading_info["unexpected_keys"]),
+        ("is missing", loading_info["missing_keys"]),
+        ("has a tensor that does not match its config.json:", loading_info["unexpected_keys"]),
     ):
         if names:
             example = f"{min(names)} (and {len(names) - 1} more)"

@@ -32,7 +32,7 @@ _USABLE_FRACTION = 0.95
 _STATE_ITEMS = ("weights", "gradients", "optimizer", "moving average")
 """The memory items of a plan that are exact, that every optimizer step needs at once, and that FSDP shards."""
 _NO_FUSED_ATTENTION = "has no fused attention for bf16"
-_FP32_ADVICE = "start a run with --set dtype=fp32 (--from takes a checkpoint), or use a newer GPU"
+_FP32_ADVICE = "start a new run with --set dtype=fp32 (add --from to continue from a checkpoint), or use a newer GPU"
 
 
 def resolve_train_config(job: Job, card: GpuSpec | None) -> TrainConfig:
@@ -103,8 +103,8 @@ def _check_attention(train_plan: TrainPlan) -> None:
     matrix_bytes = 4 * config.batch.micro * transformer_config.num_attention_heads * train_plan.stages[0].tokens ** 2
     if matrix_bytes > machines.memory:
         raise UserError(
-            f"the {machines.kind} {_NO_FUSED_ATTENTION}: one matrix takes {matrix_bytes / _GIB:.1f} GiB, and the GPU has "
-            f"{machines.memory / _GIB:.1f} GiB; {_FP32_ADVICE}"
+            f"the {machines.kind} {_NO_FUSED_ATTENTION}: one attention matrix takes {matrix_bytes / _GIB:.1f} GiB, and "
+            f"the GPU has {machines.memory / _GIB:.1f} GiB; {_FP32_ADVICE}"
         )
 
 
@@ -127,7 +127,7 @@ def _check_memory(train_plan: TrainPlan, first_stage: int, is_fp32_automatic: bo
     needs_text = f"needs {stage.memory_total / _GIB:.1f} GiB"
     if impossible_stages:
         needs_text += f", {_count_state_bytes(stage) / _GIB:.1f} of them for weights, gradients and optimizer state"
-    needs_text += f", and the {gpu_name} has {memory / _GIB:.1f}"
+    needs_text += f", and the {gpu_name} has {memory / _GIB:.1f} GiB"
     remedy = _find_remedy(train_plan, first_stage)
     if is_fp32_automatic and stage.memory_total > memory:
         override_advice = "" if impossible_stages else "; or try anyway with --set dtype=fp32"
@@ -138,7 +138,8 @@ def _check_memory(train_plan: TrainPlan, first_stage: int, is_fp32_automatic: bo
     if impossible_stages:
         raise UserError(f"stage {stage.name} cannot fit: it {needs_text}; {remedy}")
     logger.warning(
-        "stage %s may run out of memory: by the forecast, it %s, of which CUDA takes some; %s; --rehearse tries it now",
+        "stage %s may run out of memory: by our estimate it %s, some of which CUDA itself uses; %s; "
+        "pass --rehearse to test it now",
         stage.name,
         needs_text,
         remedy,

@@ -64,7 +64,8 @@ def choose_activations(config: TrainConfig, stage_index: int, world: World) -> A
     if world.first:
         logger.log(
             NOTE,
-            "stage %s keeps attention in %d blocks, and everything in %d; that takes a computed %.1f of %.1f free GiB",
+            "stage %s keeps the attention output in %d blocks, and all activations in %d; "
+            "it needs an estimated %.1f of the %.1f GiB that are free",
             stage_plan.name,
             *stage_plan.kept,
             stage_plan.memory_total / _GIB,

@@ -44,10 +44,10 @@ def list_missing_models(config: TrainConfig) -> Iterator[str]:
         is_downloadable = hub.is_id(model) if key == "codec.vae_model" else key == "model.init" and hub.recorded(model)
         if is_downloadable:
             if hub.cached(model, part) is None:
-                yield f"{key}: {model} is not in the cache yet; the run downloads its {part}"
+                yield f"{key}: {model} is not in the cache yet; the run will download its {part}"
         elif _is_absent(model):
-            remedy = f"run: hf download {model}" if hub.is_id(model) else "put the model there"
-            yield f"{key}: {model} is not there, so this plan assumes the sizes of CogVideoX-5B; {remedy}"
+            remedy = f"run: hf download {model}" if hub.is_id(model) else "put the model at that path"
+            yield f"{key}: {model} was not found, so this plan assumes the sizes of CogVideoX-5B; {remedy}"
 
 
 def _is_absent(model: str) -> bool:

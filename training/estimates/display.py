@@ -37,10 +37,10 @@ def _build_table(plan: TrainPlan) -> Table:
     row("precision", *[config.dtype] * len(stages))
     row("strategy", *(stage.strategy.upper() for stage in stages))
     row("parameters", *(_format_count(stage.parameters) for stage in stages))
-    row("trained", *(_format_count(stage.trained) for stage in stages))
+    row("trained parameters", *(_format_count(stage.trained) for stage in stages))
     row("tokens per sample", *(f"{stage.tokens}" for stage in stages))
     row("blocks that keep attention", *(f"{stage.kept.attention}" for stage in stages))
-    row("blocks that keep everything", *(f"{stage.kept.everything}" for stage in stages))
+    row("blocks that keep all activations", *(f"{stage.kept.everything}" for stage in stages))
     row("PFLOP per sample", *(f"{stage.sample_flops / 1e15:.3g}" for stage in stages))
     row("recomputed PFLOP per sample", *(f"{stage.recomputed_flops / 1e15:.3g}" for stage in stages))
     row("PFLOP per step", *(f"{stage.step_flops / 1e15:,.0f}" for stage in stages))
@@ -77,26 +77,30 @@ def _iter_summary_lines(plan: TrainPlan) -> Iterator[str]:
     if plan.days is None:
         yield (
             f"Hours cannot be estimated for {config.dtype} on {machines.kind}, only for bf16 on GPUs whose peak is known, "
-            "such as A800 or H100. --gpu names another GPU."
+            "such as A800 or H100. Pass --gpu to plan for another GPU."
         )
     else:
-        mfu_source = "that of --mfu" if machines.mfu else "a guess; pass the one that a run reports as --mfu"
+        mfu_source = "taken from --mfu" if machines.mfu else "a guess; once a run reports speed/mfu, pass it as --mfu"
         yield (
             f"{plan.days:.1f} days on {machines.gpus} × {machines.kind}, whose peak is {(machines.peak or 0) / 1e12:g} "
-            f"TFLOP/s. The MFU is {mfu_source}. Startup, validation and checkpoints are not included."
+            f"TFLOP/s. The model FLOPs utilisation (MFU) is {mfu_source}. Startup, validation and checkpoints are "
+            "not included."
         )
     if config.parallel.activation_checkpointing == "auto":
         fraction = config.parallel.memory_share
-        known_memory_text = f"Stages keep the activations that fit {fraction:.0%} of {machines.memory / _GIB:.3g} GiB"
+        known_memory_text = (
+            f"Stages keep the activations that fit in {fraction:.0%} of {machines.memory / _GIB:.3g} GiB"
+        )
         unknown_memory_text = f"The memory of {machines.kind} is unknown, so this plan keeps no activations"
-        yield f"{known_memory_text if machines.memory else unknown_memory_text}. The run chooses by the memory that is free."
+        memory_text = known_memory_text if machines.memory else unknown_memory_text
+        yield f"{memory_text}. The real run decides this from the GPU memory that is free when a stage starts."
     training_flops = sum(stage.steps * stage.step_flops for stage in plan.stages)
     fraction = sum(stage.validation_flops for stage in plan.stages) / training_flops
-    yield f"With --held-out, validation adds {fraction:.1%} to the model's operations. The codec and the scores come on top."
+    yield f"With held-out data, validation adds {fraction:.1%} to the FLOPs, not counting the codec and the video scores."
     yield (
-        "Memory: weights, gradients and optimizer state are exact. Activations are the peak of what autograd keeps for one "
-        "micro-batch, computed on torch's meta device with fused attention. CUDA itself and memory fragmentation come on "
-        "top. Validation is not included."
+        "The memory for weights, gradients and optimizer state is exact. The memory for activations is the peak that "
+        "autograd keeps for one micro-batch, computed on PyTorch's meta device with fused attention. CUDA's own memory, "
+        "fragmentation and validation are not included."
     )
 
 

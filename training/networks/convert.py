@@ -65,11 +65,12 @@ def kind_of(source: str, config: Mapping[str, Any], shapes: Mapping[str, tuple[i
         return "export"
     reason = {
         0: f"has no tensor {_PATCH_EMBEDDING_KEY}",
-        CHANNELS: "takes no image, because it is a text-to-video model",
+        CHANNELS: "has no image input, because it is a text-to-video model",
         INPUTS: f"has no face projector: neither {_PROJECTOR_PREFIX}* among its tensors nor a folder face_projector/",
     }.get(channels, f"takes {channels} channels")
     raise UserError(
-        f"model.init: the transformer of {source} {reason}; use CogVideoX-5B-I2V, the release of SkyReels-A1 or an export"
+        f"model.init: the transformer of {source} {reason}; use CogVideoX-5B-I2V, the released SkyReels-A1 or an "
+        "exported model"
     )
 
 
@@ -156,7 +157,7 @@ def check_fit(source: str, found: Mapping[str, tuple[int, ...]], expected: Mappi
         expected: The shapes that the model needs.
     """
     for problem, names in (
-        ("lacks", expected.keys() - found.keys()),
+        ("is missing", expected.keys() - found.keys()),
         ("has the unknown tensor", found.keys() - expected.keys()),
         ("has the wrong shape for", {name for name in expected.keys() & found.keys() if found[name] != expected[name]}),
     ):
@@ -170,5 +171,5 @@ def check_fit(source: str, found: Mapping[str, tuple[int, ...]], expected: Mappi
             count_note = f" (and {len(names) - 1} more)" if len(names) > 1 else ""
             raise UserError(
                 f"the checkpoint {source} {problem} {first_name}{shape_note}{count_note}; "
-                "get a new copy, or use another checkpoint"
+                "download it again, or use another checkpoint"
             )

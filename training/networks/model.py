@@ -111,7 +111,7 @@ class PortraitModel(nn.Module):
                 f"the model is for latents [B, F, C, h, w] of {self.latent_shape}, not {list(noisy.shape)}"
             )
         if (landmarks is None) == (renders is None):
-            raise ValueError("give either landmarks or renders")
+            raise ValueError("pass either landmarks or renders")
         if landmarks is None:
             assert renders is not None
             landmarks = self.landmark_latents(renders)
@@ -378,7 +378,8 @@ def _build_stand_in(
     preview_class = WarpGuider if config.scratch.warp else PreviewGuider
     if is_stored and is_preview == (stored_class == PixelsGuider.__name__):
         raise UserError(
-            f"model.init: only --config preview trains a preview, and no other model; {source} does not fit"
+            f"model.init: {source} does not match this configuration; a preview model can be trained only with "
+            "--config preview, which cannot train any other model"
         )
     if is_stored and is_preview and stored_class != preview_class.__name__:
         raise UserError(
@@ -394,6 +395,6 @@ def _build_stand_in(
         guider.load_state_dict(dict(weights), strict=True, assign=True)
     elif device == "cpu" and config.guider is not None:
         raise UserError(
-            f"model.guider: {source} holds no guider for the codec pixels; leave model.guider out, or set codec.codec to vae"
+            f"model.guider: {source} contains no guider for the codec pixels; remove model.guider, or set codec.codec to vae"
         )
     return guider

@@ -94,11 +94,11 @@ def read_json(path: AnyPath) -> dict[str, Any]:
     try:
         value = json.loads(path.read_text("utf-8"))
     except OSError as error:
-        raise UserError(f"cannot read {path}: {error.strerror}; get a new copy of the checkpoint") from None
+        raise UserError(f"cannot read {path}: {error.strerror}; download or copy the checkpoint again") from None
     except ValueError as error:
-        raise UserError(f"{path} is not valid JSON: {error}; get a new copy of the checkpoint") from None
+        raise UserError(f"{path} is not valid JSON: {error}; download or copy the checkpoint again") from None
     if not isinstance(value, dict):
-        raise UserError(f"{path} must hold a JSON object; get a new copy of the checkpoint")
+        raise UserError(f"{path} must contain a JSON object; download or copy the checkpoint again")
     return value
 
 
@@ -123,7 +123,7 @@ class Weights:
         if weight_map is not None and weight_map.keys() != self.shapes.keys():
             first_name = min(weight_map.keys() ^ self.shapes.keys())
             raise UserError(
-                f"{index} and the files it lists disagree about {first_name}; get a new copy of the checkpoint"
+                f"{index} and the files it lists disagree about {first_name}; download or copy the checkpoint again"
             )
 
     def __iter__(self) -> Iterator[tuple[str, "Tensor"]]:
@@ -140,6 +140,6 @@ class Weights:
         try:
             return safe_open(file, framework=framework)
         except FileNotFoundError:
-            raise UserError(f"{self._folder} lacks {file.name}; get a new copy of the checkpoint") from None
+            raise UserError(f"{self._folder} is missing {file.name}; download or copy the checkpoint again") from None
         except (OSError, SafetensorError) as error:
-            raise UserError(f"cannot read {file}: {error}; get a new copy of the checkpoint") from None
+            raise UserError(f"cannot read {file}: {error}; download or copy the checkpoint again") from None

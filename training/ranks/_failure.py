@@ -56,7 +56,7 @@ class RankFailure:
         """Describe a rank that has vanished without a message."""
         message = (
             f"{host} (rank {rank}) was lost: its process was killed or has crashed, or its machine cannot be reached; "
-            "see that machine's system log, which also shows a lack of memory"
+            "see that machine's system log, which also reports out-of-memory kills"
         )
         return cls(LOST, message, host, rank, step)
 

@@ -126,5 +126,5 @@ def _describe_missing_ranks(missing_ranks: list[int], num_ranks: int, timeout_s:
     ellipsis = " …" if len(missing_ranks) > _MAX_NAMED_RANKS else ""
     return (
         f"{len(missing_ranks)} of {num_ranks} ranks did not start within {timeout_s:g} s: {names}{ellipsis}; see their own "
-        "output, and start every node with the same --nnodes and --nproc-per-node (parallel.init_timeout_s sets the wait)"
+        "output, and start every node with the same --nnodes and --nproc-per-node (the timeout is parallel.init_timeout_s)"
     )

@@ -41,7 +41,9 @@ _FIRST_STEP_TIMEOUT_S = 3600.0
 _WRITE_INTERVAL_S = 5.0
 _UPLOAD_INTERVAL_S = 60.0
 _DONE_PHASE = "done"
-_WRITE_FAILED_MESSAGE = "%s (rank %d) cannot write its heartbeat: %s; check --out there, or checkpoints will fail, too"
+_WRITE_FAILED_MESSAGE = (
+    "%s (rank %d) cannot write its heartbeat: %s; check --out on that node, or checkpoints will fail too"
+)
 
 
 @dataclass(frozen=True)
@@ -236,7 +238,7 @@ class Heartbeat:
             diagnosis = "its process is alive, and its own output shows where it hangs"
 
         message = (
-            f"the run hangs and waits for rank {culprit.rank} (host {culprit.host}, pid {culprit.pid}), "
+            f"the run is stuck waiting for rank {culprit.rank} (host {culprit.host}, pid {culprit.pid}), "
             f"which has been in step {culprit.step}, {culprit.phase}, for {now - culprit.since:.0f} s"
         )
         sys.stderr.write(

@@ -84,7 +84,8 @@ def start(config: ParallelConfig) -> World:
         raise UserError(_describe_connection_error(rank, num_ranks, config.init_timeout_s, error)) from error
     if total != num_ranks * (num_ranks + 1) // 2:
         raise UserError(
-            f"the numbers 1 to {num_ranks}, summed over the ranks, give {total}: the network or the GPUs corrupt data"
+            f"a test all-reduce of the numbers 1 to {num_ranks} returned {total}, so the network or the GPUs "
+            "are corrupting data"
         )
 
     # The short timeout was only for connecting. During training, ranks may wait much longer for each other.
@@ -257,11 +258,11 @@ def _describe_server_error(host: str, port: int, error: Exception) -> str:
     # torch gives the reason only as text.
     if "address already in use" in str(error).lower():
         return (
-            f"port {port} is in use on {socket.gethostname()}, so the ranks cannot meet there; end the program that uses "
+            f"port {port} is in use on {socket.gethostname()}, so the ranks cannot connect; stop the program that uses "
             "it, or set MASTER_PORT to a free port for all ranks (torchrun: --master-port)"
         )
     return (
-        f"rank 0, on {socket.gethostname()}, cannot wait for the others at {host}:{port}: {error}; set MASTER_ADDR to "
+        f"rank 0, on {socket.gethostname()}, cannot listen for the others at {host}:{port}: {error}; set MASTER_ADDR to "
         "this machine and MASTER_PORT to a free port"
     )
 
@@ -293,7 +294,7 @@ def _check_equal_weights(model: nn.Module, world: World) -> None:
     if differing_names:
         raise UserError(
             f"the ranks start from different weights ({differing_names[0]} and {len(differing_names) - 1} more); "
-            "give all nodes the same files in model.init, or a folder that they share"
+            "put the same model.init files on all nodes, or use a shared folder"
         )
 
 

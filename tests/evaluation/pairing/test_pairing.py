@@ -151,7 +151,7 @@ def test_the_command_decides_each_pair_and_goes_on_where_it_ended(
     assert [row["outcome"] for row in rows] == ["kept", "failed", "rejected"]
     assert (rows[0]["video"], rows[0]["driving"]) == (str(tmp_path / "his.mp4"), str(tmp_path / "hers.mp4"))
     assert "is truncated" in rows[1]["message"]
-    assert rows[2]["message"] == "the faces look the same, by 1.00 (maximum 0.87)"
+    assert all(fact in rows[2]["message"] for fact in ("look the same", "1.00", "maximum 0.87"))
     boxes = np.reshape(rows[0]["video_boxes"], (-1, 4))
     assert len(boxes) == 7
     assert ((boxes[:, 2:] - boxes[:, :2]) > 30).all()

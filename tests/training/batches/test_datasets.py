@@ -243,9 +243,7 @@ def test_another_vae_is_refused_and_the_same_one_elsewhere_is_not(dataset: Path,
     recorded = codec.model_dump(mode="json", exclude={"device", "slicing", "tiling"})
     root = edited(dataset, tmp_path / "older", codec=recorded, codec_fingerprint=load_codec(codec).fingerprint)
     TrainingData([root], recipe(codec=codec.model_copy(update={"tiling": True})))
-    with pytest.raises(
-        UserError, match=r"encoded with other weights.*from .*ours.*than those of codec\.vae_model .*other"
-    ):
+    with pytest.raises(UserError, match=r"different weights.*from .*ours.*than those of codec\.vae_model .*other"):
         TrainingData([root], recipe(codec=codec.model_copy(update={"vae_model": str(other)})))
 
 
@@ -288,7 +286,7 @@ def test_a_layer_that_does_not_say_how_it_was_made_is_refused(dataset: Path, tmp
     root = edited(dataset, tmp_path)
     layer = LayerRecord.load(root, "latents", DatasetRecord.load(root))
     layer.model_copy(update={"config": {"codec": {"codec": "pixels"}}}).save(root)
-    with pytest.raises(UserError, match="does not say how it was made; encode it again"):
+    with pytest.raises(UserError, match="does not record how it was made; encode"):
         TrainingData([root], recipe())
 
 
@@ -302,7 +300,7 @@ def test_a_dataset_without_samples_is_named(tmp_path: Path) -> None:
     write_base(tmp_path / "empty", [(False,)])
     add_latents(tmp_path / "empty")
     for opened in (lambda: TrainingData([tmp_path / "empty"], recipe()), lambda: HeldOut(tmp_path / "empty", recipe())):
-        with pytest.raises(UserError, match="empty holds no sample"):
+        with pytest.raises(UserError, match="empty contains no sample"):
             opened()
 
 

@@ -86,7 +86,7 @@ def test_an_inert_weight_is_said_once_and_with_a_remedy(caplog: pytest.LogCaptur
     for _ in range(100):
         watch.see(8, 0.0)
     assert len(caplog.messages) == 1
-    assert "no cell of 200 samples" in caplog.text
+    assert "never exceeds 1 in 200 samples" in caplog.text
     assert "weight.variant is literal: try norm or delta" in caplog.text
 
 

@@ -71,7 +71,7 @@ def test_the_true_velocity_leads_to_the_true_latents(steps: int, scheduler: str)
 
 
 def test_a_scheduler_that_draws_noise_is_not_left_to_draw_it_anywhere() -> None:
-    with pytest.raises(ValueError, match="give a generator"):
+    with pytest.raises(ValueError, match="pass a generator"):
         sample(Oracle(normal(0, *SHAPE)), SCHEDULE | {"_class_name": "CogVideoXDPMScheduler"}, **inputs(), steps=4)
 
 

@@ -104,7 +104,7 @@ def test_bfloat16_latents_get_their_noise_where_diffusers_gives_them_none() -> N
 
 @pytest.mark.parametrize("key", ["snr_shift_scale", "beta_start", "prediction_type"])
 def test_a_config_that_leaves_a_value_to_diffusers_default_is_refused(key: str) -> None:
-    with pytest.raises(UserError, match=f"lacks {key}"):
+    with pytest.raises(UserError, match=f"is missing {key}"):
         NoiseSchedule({name: value for name, value in CONFIG_5B.items() if name != key})
 
 

@@ -118,7 +118,7 @@ def test_what_breaks_in_the_codec_may_be_the_workers_fault(base: Path, monkeypat
 
 
 def test_an_encoder_with_other_weights_than_the_commands_does_not_start(base: Path) -> None:
-    with pytest.raises(UserError, match="on this node and 0000"):
+    with pytest.raises(UserError, match="on this node but 0000"):
         SampleEncoder(str(base), EncodeConfig(), "mediapipe", "0" * 64)
 
 

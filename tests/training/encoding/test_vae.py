@@ -190,13 +190,13 @@ def test_another_grid_is_refused_with_the_reason(tmp_path, changes, reason):
 
 def test_a_missing_weight_is_refused_instead_of_drawn_at_random(tiny_vae, tmp_path):
     model = with_weights(tiny_vae, tmp_path / "vae", lambda weights: weights.pop(WEIGHT))
-    with pytest.raises(UserError, match=rf"lacks {WEIGHT} \(and 0 more\)[\s\S]*hf download"):
+    with pytest.raises(UserError, match=rf"is missing {WEIGHT} \(and 0 more\)[\s\S]*hf download"):
         VaeCodec(model, device="cpu")
 
 
 def test_a_weight_without_a_place_is_refused(tiny_vae, tmp_path):
     model = with_weights(tiny_vae, tmp_path / "vae", lambda weights: weights.update(stray=torch.zeros(1)))
-    with pytest.raises(UserError, match=r"does not fit its config\.json: stray"):
+    with pytest.raises(UserError, match=r"does not match its config\.json: stray"):
         VaeCodec(model, device="cpu")
 
 

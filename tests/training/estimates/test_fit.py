@@ -177,7 +177,7 @@ def test_a_run_names_the_command_that_uses_idle_gpus(run, smi, monkeypatch):
         (8, None, ("--ray", "--workers", 2), 2, "uses 2 of 8 GPUs; to use all, set --workers 8"),
         (8, None, ("--ray", "--workers", 16), 16, "the cluster has 8 GPUs; add nodes, or set --workers 8"),
         (6, None, (), 1, "uses 1 of 6 GPUs; to use 4, run: torchrun"),
-        (6, (4, 4), (), 4, "uses 4 of 6 GPUs; more cannot share batch.size 16"),
+        (6, (4, 4), (), 4, "uses 4 of 6 GPUs; batch.size 16 cannot be divided"),
         (8, (16, 8), (), 16, None),
         (8, (4, 2), (), 4, "uses 4 of 16 GPUs; to use all, start torchrun with --nproc-per-node 8"),
     ],

@@ -130,7 +130,7 @@ def test_the_table_has_a_column_a_stage_and_says_how_estimates_were_made(paper: 
     for text in ("motion", "identity", "joint", "5.589 B", "0.593 M", "18.145 M", "18279", "DDP", "FSDP"):
         assert text in said
     assert "512 samples per step: 32 GPUs × 16 micro-batches of 1" in said
-    assert f"{paper.days:.1f} days on 32 × A800, whose peak is 312 TFLOP/s. The MFU is a guess" in said
+    assert f"{paper.days:.1f} days on 32 × A800, whose peak is 312 TFLOP/s." in said
     assert "meta device" in said
 
 
@@ -182,7 +182,7 @@ def test_the_papers_stages_keep_what_fits(paper: TrainPlan, kind, gib, replicas,
     for stage in made.stages:
         assert stage.kept.attention == 42
         assert 0.8 * gib < stage.memory_total / 2**30 <= 0.85 * gib
-    assert re.search(rf"keep everything\W+{made.stages[0].kept.everything}\b", shown(made))
+    assert re.search(rf"keep all activations\W+{made.stages[0].kept.everything}\b", shown(made))
     assert f"fit 85% of {gib} GiB" in shown(made)
 
 

@@ -179,7 +179,7 @@ def test_anything_left_over_or_missing_is_refused_by_name(kind, change, message,
 def test_a_release_without_part_of_its_projector_is_refused(release, tmp_path):
     folder = shutil.copytree(release, tmp_path / "edited")
     edit_weights(folder / "transformer", remove("patch_embed.pose_proj.2.bias"))
-    with pytest.raises(UserError, match=r"lacks face.2.bias; get a new copy"):
+    with pytest.raises(UserError, match=r"is missing face.2.bias; download it again"):
         built(folder)
 
 
@@ -210,10 +210,10 @@ def test_damaged_and_missing_files_are_refused_by_name(base, tmp_path):
     folder = shutil.copytree(base, tmp_path / "damaged")
     weights = folder / "transformer" / WEIGHTS
     weights.write_bytes(weights.read_bytes()[:-100])
-    with pytest.raises(UserError, match=rf"cannot read .*{WEIGHTS}: .*; get a new copy of the checkpoint"):
+    with pytest.raises(UserError, match=rf"cannot read .*{WEIGHTS}: .*; download or copy the checkpoint again"):
         built(folder)
     weights.unlink()
-    with pytest.raises(UserError, match=rf"transformer lacks {WEIGHTS}"):
+    with pytest.raises(UserError, match=rf"transformer is missing {WEIGHTS}"):
         built(folder)
 
 

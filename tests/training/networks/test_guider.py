@@ -182,7 +182,7 @@ def test_the_guider_starts_as_the_releases_own_or_as_the_codecs_vae(vae, tmp_pat
 
 
 def test_a_guider_of_the_wrong_kind_is_refused_by_its_key(vae, tmp_path):
-    with pytest.raises(UserError, match=r"model.guider: .* no guider for the codec pixels; leave model.guider out"):
+    with pytest.raises(UserError, match=r"model.guider: .* no guider for the codec pixels; remove model.guider"):
         build_model(ModelConfig(init="scratch", guider=str(vae)), PIXELS, GRID, guider=True)
     codec = CodecConfig(codec="vae", vae_model=str(vae))
     with pytest.raises(UserError, match=r"model.guider: [\s\S]*--set model.guider=DIR"):

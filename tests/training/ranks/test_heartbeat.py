@@ -94,7 +94,7 @@ def test_a_rank_whose_process_is_stopped_is_named_by_the_others(tmp_path: Path) 
             clock.wait_for(lambda: clock.try_tick(without=1) or not ranks.processes[0].is_alive())
         ranks.processes[0].join(PATIENCE_S)
         assert ranks.processes[0].exitcode == HUNG_EXIT_CODE
-        assert re.search(rf"waits for rank 1 \(host .*, pid {stopped.pid}\).*silent", ranks.output(0))
+        assert re.search(rf"waiting for rank 1 \(host .*, pid {stopped.pid}\).*silent", ranks.output(0))
     finally:
         ranks.kill()
 
@@ -113,7 +113,7 @@ def test_a_rank_whose_main_loop_hangs_is_named(tmp_path: Path, s3: Endpoint, rem
         ranks.kill()
     for rank in range(3):
         output = ranks.output(rank)
-        assert re.search(r"waits for rank 1 .* in step 3, reading", output)
+        assert re.search(r"waiting for rank 1 .* in step 3, reading", output)
         assert "where the ranks are: step 3, reading: 1 (1); step 3, reducing: 2 (0, 2)" in output
         assert ("its stack traces follow" if rank == 1 else "its process is alive") in output
 

@@ -43,9 +43,9 @@ def describe_encoding_time(config: EncodeConfig, samples: int, resources: Mappin
     known_peaks = [(peak, kind) for kind in kinds if (peak := peak_flops(kind, "bf16"))]
     peak, kind = min(known_peaks, default=(peak_flops(_DEFAULT_GPU, "bf16") or 0.0, _DEFAULT_GPU))
     gpu_s = samples * flops / (peak * _UTILISATION)
-    basis = f"{flops / 1e12:.3g} TFLOP per sample, at a guessed {_UTILISATION:.0%} of the {kind}'s peak for bf16"
+    basis = f"{flops / 1e12:.3g} TFLOP per sample, assuming {_UTILISATION:.0%} of the {kind}'s bf16 peak"
     if not config.run.gpus:
-        return f"not known for CPUs; one GPU would need about {_format_time(gpu_s)} ({basis})"
+        return f"unknown for CPUs; one GPU would need about {_format_time(gpu_s)} ({basis})"
 
     # `run.gpus` is the GPU share of one worker. Workers may share a GPU, but each computes on at most one. The estimate
     # assumes bf16 without tiling, and is only a lower bound otherwise.

@@ -26,6 +26,6 @@ def describe_surplus(plan: EncodePlan, source: str | None) -> str | None:
         return None
     return (
         f"training with --config {source} reads only {num_samples_read:,} of these {plan.samples:,} samples; "
-        f"to save the rest, encode a selection: faceloom shards repack {quote_path(plan.dataset)} --out training --shuffle 0 "
-        f"--scope training --take {num_samples_read}samples"
+        f"to avoid encoding the rest, select a subset first: faceloom shards repack {quote_path(plan.dataset)} "
+        f"--out training --shuffle 0 --scope training --take {num_samples_read}samples"
     )

@@ -1,0 +1,74 @@
+"""A run says before training if it has too few people for a verdict, and then gives none."""
+
+import numpy as np
+import pytest
+
+from faceloom.config import load
+from faceloom.training._validating import cadence, headcount
+from faceloom.training._validating.headcount import Headcount
+from faceloom.training._validating.people import count_run_people
+from faceloom.training._validating.uses import conclude_preview, summarise_ratios
+from faceloom.training.config import TrainConfig
+from faceloom.training.job import Job
+from faceloom.training.run import train
+from faceloom.training.validation import Validation
+from tests.training import test_run
+from tests.training.datasets import add_latents, write_base
+
+
+@pytest.fixture(scope="module")
+def dataset(tmp_path_factory):
+    """Three videos whose faces were never compared."""
+    write_base(root := tmp_path_factory.mktemp("data") / "dataset", [(True, True, True)])
+    return add_latents(root)
+
+
+@pytest.mark.parametrize(
+    ("training", "held_out", "fraction", "facts"),
+    [
+        (4, 1, 0.1, ["8 people to train on and 12 held out", "has 4 and 1", "19 more people"]),
+        (36, 4, 0.1, ["has 36 and 4", "--hold-out-people 0.5"]),
+        (20, 11, 0.5, ["has 20 and 11", "add footage"]),
+        (7, 12, None, ["has 7 and 12", "--data"]),
+        (8, 11, None, ["has 8 and 11", "--held-out"]),
+        (None, 11, 0.1, ["12 held-out people", "has 11"]),
+    ],
+)
+def test_the_note_has_both_numbers_and_a_remedy(training, held_out, fraction, facts):
+    count = Headcount(training, held_out)
+    assert not count.is_enough
+    assert all(fact in count.describe(fraction) for fact in ["too few people to tell", *facts])
+
+
+def test_enough_people_get_a_note_only_if_their_number_is_a_guess():
+    assert Headcount(8, 12).is_enough
+    assert Headcount(8, 12).describe(0.5) is Headcount(None, 12).describe(None) is None
+    assert "one person per video" in Headcount(8, 12, is_estimate=True).describe(0.5)
+
+
+def test_videos_count_as_people_unless_the_split_knows_better(dataset, tmp_path):
+    job = Job(load(TrainConfig, "preview"), [dataset], tmp_path, dataset)
+    assert count_run_people(job, {}, {}, None) == Headcount(3, 3, is_estimate=True)
+    assert not count_run_people(job, {}, {}, "sources").is_enough
+    warp = Job(load(TrainConfig, "preview", ["model.scratch.warp=true"]), [dataset], tmp_path, dataset)
+    assert count_run_people(warp, {}, {}, None) is None
+
+
+@pytest.mark.parametrize(("needed", "measured"), [(4, [0]), (3, [0, 1, 2])])
+def test_a_run_is_judged_only_with_enough_people(dataset, tmp_path, monkeypatch, capfd, needed, measured):
+    for module in (cadence, headcount):
+        monkeypatch.setattr(module, "MIN_HELD_OUT_PEOPLE", needed)
+    calls = []
+    ignored = summarise_ratios(np.ones((3, 3)))
+    monkeypatch.setattr(Validation, "_measure_uses", lambda _, model, indices, others: calls.append(indices) or ignored)
+    assert train(test_run.job(dataset, tmp_path / "run", stages=[test_run.MOTION | {"steps": 1}], batch={"size": 1}))
+    output = capfd.readouterr().out
+    assert calls == [measured, measured]
+    assert ("too few people to tell" in output.partition("step 0:")[0]) == (needed == 4)
+    assert ("shows no use" in output) == (needed == 3)
+
+
+def test_the_preview_says_that_a_dataset_teaches_only_if_the_interval_excludes_1():
+    certain, noisy = (summarise_ratios(np.tile(np.array(ratios)[:, None], (6, 3))) for ratios in ([1.2, 1.3], [0.6, 2]))
+    assert conclude_preview(certain, 12).startswith("this dataset teaches lip motion: on 12 held-out people")
+    assert conclude_preview(noisy, 12).startswith("it is unclear")

@@ -1,0 +1,49 @@
+"""Count the people on whom a run trains and validates."""
+
+from pathlib import Path
+
+from faceloom.managing._sample_people import UNKNOWN_PREFIX, SamplePeople
+from faceloom.shards._reading.skipped import SkippedSamples
+from faceloom.training._validating.headcount import Headcount
+from faceloom.training.batches.opening import open_datasets
+from faceloom.training.job import Job
+
+_MAX_COUNTED_PEOPLE = 200
+"""Counting stops here, so that it does not open every shard of a large dataset. More people would change no advice."""
+
+
+def count_run_people(
+    job: Job, training_skipped: SkippedSamples, held_out_skipped: SkippedSamples, split_unit: str | None
+) -> Headcount | None:
+    """Count the people on whom a run trains and validates.
+
+    Args:
+        training_skipped: The samples that training skips.
+        held_out_skipped: The samples that validation skips.
+        split_unit: What the run has split its dataset by, if it has split one. Anything but ``people`` means that the
+            dataset shows one person.
+
+    Returns:
+        None if no number of people would give a verdict: without held-out data, and for the demo's warp model.
+
+    Raises:
+        UserError: If a dataset cannot be read.
+    """
+    if job.held_out is None or job.config.model.scratch.warp:
+        return None
+    is_preview = job.config.model.scratch.preview
+    if split_unit not in (None, "people"):
+        return Headcount(1 if is_preview else None, 0)
+
+    def list_people(root: Path, skipped: SkippedSamples) -> set[str]:
+        (dataset,) = open_datasets([root], ["meta.json"], job.config.data, skipped)
+        sample_ids = map(dataset.key, range(len(dataset)))
+        return {*SamplePeople(root).find_first_samples(sample_ids, _MAX_COUNTED_PEOPLE)}
+
+    held_out_people = list_people(job.held_out, held_out_skipped)
+    training_people = {person for root in job.data if is_preview for person in list_people(root, training_skipped)}
+    return Headcount(
+        len(training_people) if is_preview else None,
+        len(held_out_people),
+        any(person.startswith(UNKNOWN_PREFIX) for person in held_out_people | training_people),
+    )
