@@ -133,7 +133,7 @@ def test_weights_that_do_not_fit_name_the_folder_and_the_tensor(release, tmp_pat
 
     copy = shutil.copytree(release, tmp_path / "copy")
     edit_weights(copy / "transformer", lambda weights: weights.pop("patch_embed.pose_proj.2.bias"))
-    with pytest.raises(UserError, match=r"copy cannot be loaded: .*lacks face.2.bias.*; export it again"):
+    with pytest.raises(UserError, match=r"copy cannot be loaded: .*is missing face.2.bias.*; export it again"):
         load_model(find_checkpoint(copy), torch.float32)
     edit_weights(copy / "vae", lambda weights: weights.pop("decoder.conv_in.conv.bias"))
     with pytest.raises(

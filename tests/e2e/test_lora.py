@@ -94,4 +94,4 @@ def test_an_adapter_lowers_the_held_out_loss_and_animates_as_its_merged_export_d
     adapted, merged = (decode_video((tmp_path / f"{name}.mp4").read_bytes()) for name in ("adapted", "merged"))
     assert (adapted == merged).all()
     code, _, error = run("animate", "--checkpoint", "merged", "--adapter", "10", *pair, "--out", "twice.mp4")
-    assert (code, "merged is not the base of the adapter" in error) == (2, True)
+    assert (code, "merged is not the base model of the adapter" in error) == (2, True)

@@ -238,7 +238,7 @@ def test_every_launcher_shows_and_logs_what_a_single_process_prints(tmp_path, da
         status = "\n".join(describe_status(read_status(run.out)))
         for pattern in (
             "^note: .* shares ",
-            "^warning: .* no use of ",
-            f"^warning: {NEW_WARNINGS[0]} .*the last of 30",
+            "^note: too few people to tell ",
+            f"^warning: {NEW_WARNINGS[0]} .*the latest of 30",
         ):
             assert re.search(pattern, status, re.MULTILINE), status

@@ -223,7 +223,7 @@ def test_ray_starts_a_run_that_lost_a_rank_again_from_its_last_checkpoint(
         wait_for_step(out, 4, command, log)
         workers(command, "RayTrainWorker")[0].kill()
         assert command.wait(TIMEOUT_S) == 0, log.read_text()
-    assert "resumes from its last checkpoint (restart 1 of 3)" in log.read_text()
+    assert "resuming from its last checkpoint (restart 1 of 3)" in log.read_text()
     assert_same_training(out, undisturbed, exactly=False)
     assert re.match(r"faceloom train --ray (--address \S+ )?--workers 2 ", suggest_resume(out))
 
@@ -254,7 +254,7 @@ def test_a_run_that_lost_its_node_to_the_cloud_waits_for_another_and_goes_on(
             assert run.result(TIMEOUT_S)
     finally:
         cluster.shutdown()
-    assert "resumes from its last checkpoint (restart 1 of 3)" in caplog.text
+    assert "resuming from its last checkpoint (restart 1 of 3)" in caplog.text
     assert_same_training(out, undisturbed, exactly=False)
 
 
@@ -263,4 +263,4 @@ def test_ray_does_not_try_bad_input_again(settings: Path, tmp_path: Path, caplog
     refused = Job(load(TrainConfig, str(settings), ()), (tmp_path / "absent",), tmp_path / "run")
     with pytest.raises(UserError, match=f"^no readable dataset at {tmp_path / 'absent'}"):
         ray_launch.launch(refused, None, workers=1)
-    assert "resumes from its last checkpoint" not in caplog.text
+    assert "resuming from its last checkpoint" not in caplog.text
