@@ -164,7 +164,7 @@ def reshape(name: str):
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        (remove("proj_out.bias"), r"lacks transformer.proj_out.bias"),
+        (remove("proj_out.bias"), r"is missing transformer.proj_out.bias"),
         (add("lora.weight"), r"has the unknown tensor transformer.lora.weight"),
         (reshape("proj_out.bias"), r"wrong shape for transformer.proj_out.bias: \(3,\), not \(64,\)"),
     ],
