@@ -192,7 +192,7 @@ def _print_next_steps(out: Path, preview_folder: Path | None) -> None:
 
 
 def _choose_steps(run: Path) -> list[str]:
-    """Return the overrides that set the number of steps of each stage. A run that has begun keeps its recorded numbers."""
+    """Return the overrides that set the number of steps of each stage. A run that has started keeps its recorded numbers."""
     recorded_steps = {stage["name"]: stage["steps"] for stage in _read_recorded_config(run).get("stages", ())}
     return [f"stages.{name}.steps={recorded_steps.get(name, steps)}" for name, steps in _STEPS_BY_STAGE.items()]
 

@@ -53,6 +53,6 @@ def test_every_clip_is_told_by_its_name_and_in_words() -> None:
     assert outcome_lines(rows) == [
         "long.mp4  kept      2 samples",
         "two.mp4   kept      3 samples of 2 different people",
-        "s.mp4     rejected  lasts 1.0 s (minimum 2.7 s)",
+        "s.mp4     rejected  the video lasts 1.0 s (minimum 2.7 s)",
         "bad.mp4   failed    has zero bytes",
     ]

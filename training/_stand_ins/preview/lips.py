@@ -127,8 +127,10 @@ def warp_lips(
     painted = (sharpness * (below_upper - unpainted_px) + 0.5).clamp(0, 1)
     painted = (painted - (sharpness * below_lower + 0.5).clamp(0, 1)).clamp(min=0)
 
-    # Teeth hang from the middle of the upper lip, and are about as brightly lit as the face.
-    brightness = (portraits[:, 0].flatten(1).quantile(0.9, dim=1) / 2 + 0.5)[:, None, None, None].clamp(0, 1)
+    # Teeth hang from the middle of the upper lip, and are dimmed a little on a dark portrait. They must not follow it
+    # fully, because dark skin does not mean dim light.
+    face_brightness = (portraits[:, 0].flatten(1).quantile(0.9, dim=1) / 2 + 0.5).clamp(0, 1)
+    brightness = (0.6 + 0.4 * face_brightness)[:, None, None, None]
     teeth = _smoothstep(_TEETH_PX + 0.5 - below_upper) * _smoothstep(below_upper + 0.3)
     teeth = brightness * teeth * _smoothstep(1.5 - 2 * inner_position[..., None, :] ** 2)
     dark = painted * (1 - teeth)
