@@ -39,7 +39,7 @@ commands = typer.Typer()
 
 @commands.command(
     "train",
-    epilog="Example: faceloom train --data talks --hold-out-people 0.1 --out run   (or: torchrun … -m faceloom.training …)",
+    epilog="Example: faceloom train --data talks --hold-out-people 0.1 --out run",
 )
 def train(
     data: Annotated[
@@ -147,7 +147,7 @@ def train(
 
     With --config lora, this fine-tunes a trained model with a LoRA adapter, for which one GPU is enough.
     With --config preview, it trains a small model on a CPU, to check whether a dataset teaches lip motion.
-    Under torchrun, each process is one rank.
+    To use several GPUs, pass --ray, or start `torchrun -m faceloom.training` with the same options.
     On SIGTERM or Ctrl-C, the run saves a checkpoint and exits with code 143 or 130. With --ray, it exits without saving.
     """
     from faceloom.shards.dataset import RECORD_NAME
