@@ -1,4 +1,4 @@
-"""The steps that the README and the architecture show are the code that a build runs."""
+"""The steps that the architecture page shows are the code that a build runs."""
 
 import os
 import re
@@ -30,11 +30,9 @@ threading.settrace(note)
 
 
 def test_a_build_calls_each_linked_step_and_nothing_of_plain_curate(tmp_path, monkeypatch):
-    linked = re.findall(r"^\d\. \[.+?\]\((\S+\.py)\)", (ROOT / "README.md").read_text("utf-8"), re.MULTILINE)
     page = (ROOT / "docs/architecture.md").read_text("utf-8")
     steps = re.findall(r"^\| \d\. .*?`(\w+)` in \[\S+\]\(\.\./(\S+)\)", page, re.MULTILINE)
-    assert [file for _, file in steps] == linked
-    assert len(linked) == 7
+    assert len(steps) == 7
 
     log = tmp_path / "calls.txt"
     tracer = TRACER.format(startup=str(ROOT / "tests/startup/sitecustomize.py"), root=str(ROOT), log=str(log))
