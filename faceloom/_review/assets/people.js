@@ -3,7 +3,7 @@
 const faceOf = (lane) => server.address("face", lane, "still");
 
 const peopleView = {
-  cardWidth: 140,
+  cardWidth: 160,
   pictureShape: 1,
   textHeight: 65,
   nothing: "Nobody matches these filters.",
