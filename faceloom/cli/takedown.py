@@ -374,8 +374,8 @@ def _iter_person_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
 def _list_unreachable_places(all_findings: Sequence["Found"]) -> list[str]:
     """Return descriptions of the places that the user must clean by hand after a takedown from these datasets."""
     old_versions_template = (
-        f"if the bucket has versioning enabled: all old object versions under {0} and of the files next to it, "
-        f"including {0}/next"
+        "if the bucket has versioning enabled: all old object versions under {0} and of the files next to it, "
+        "including {0}/next"
     )
 
     # `shares_audio` means that samples stay in a file that loses footage, so their audio may have the removed person's

@@ -69,7 +69,7 @@ def test_a_folder_is_refused_as_such(named):
 
 def test_an_ambiguous_name_is_named_and_never_skipped(named, run):
     path = table(named, "video,caption\nAnna,x\n001.mp4,y")
-    with pytest.raises(UserError, match=r"line 3, .* fits 'id1/001.mp4' and 'id2/001.mp4'"):
+    with pytest.raises(UserError, match=r"line 3, .* matches 'id1/001.mp4' and 'id2/001.mp4'"):
         join_table(named, path, columns=["caption=mine"], skip_unknown=True)
     assert "1 row with an ambiguous name, such as '001.mp4' in line 3" in run("captions", named, "--table", path)[2]
     assert column(named, "caption") == ["x", None, None, None, None]
@@ -103,7 +103,7 @@ def test_a_table_corrects_a_table_and_counts_the_rows_without_effect(dataset, ru
     assert "3 samples have a new caption" in told
     for note in (
         "1 row where the existing caption from vlm was kept; to replace it, add --replace",
-        "1 row for nothing",
+        "1 row without a match",
         "is a copy",
     ):
         assert note in notes

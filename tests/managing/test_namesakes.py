@@ -153,7 +153,7 @@ def test_an_ambiguous_key_is_printed_and_accepted_with_its_dataset(tmp_path, run
     assert run("explain", root, "jan/2.mp4")[1].startswith("jan/2.mp4: 1 sample")
     assert run("explain", root, "feb/3.mp4")[1].startswith("3.mp4: 1 sample")
     assert kept_sample(root, "feb/2.mp4")["meta.json"]["dataset"] == "feb"
-    with pytest.raises(UserError, match=r"give one of feb/2\.mp4, jan/2\.mp4"):
+    with pytest.raises(UserError, match=r"pass one of feb/2\.mp4, jan/2\.mp4"):
         explain(root, "2.mp4")
 
     relate([root])

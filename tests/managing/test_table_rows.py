@@ -90,7 +90,7 @@ def read_captions(root, text):
         ("months", "video,{}\nD:\\feb\\raw2\\003.mp4,a\nD:\\jan\\raw2\\001.mp4,b", "b--", "different folder"),
         ("months", "folder,video,{}\n/old/feb/videos,001.mp4,a\n/old/feb/videos,003.mp4,b", "--a", "has the folder"),
         ("january", "video,{}\n/old/jan/videos/001.mp4,a\n/old/feb/videos/003.mp4,b", "a--", "different folder"),
-        ("january", "dataset,video,{}\njan,001.mp4,a\nfeb,001.mp4,b\nfeb,003.mp4,c", "a--", "2 rows for nothing"),
+        ("january", "dataset,video,{}\njan,001.mp4,a\nfeb,001.mp4,b\nfeb,003.mp4,c", "a--", "2 rows without a match"),
         ("parts", "video,{}\n/old/feb/part1/a.mp4,a\n/old/feb/part1/b.mp4,b", "-b", "different folder"),
         ("actors", "actor,video,{}\nActor_02,001.mp4,a\nActor_02,002.mp4,b", "--a", "unlike 'set/Actor_01/002.mp4'"),
         ("actors", "folder,video,{}\nactor 1,001.mp4,a\nActor_03,002.mp4,b", "a--", "has the folder 'Actor_03'"),

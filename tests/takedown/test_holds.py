@@ -86,7 +86,7 @@ def test_a_restored_backup_is_not_shown(root, tmp_path):
     backup = shutil.copytree(root, tmp_path / "backup")
     take([root])
     shutil.copytree(root / "takedowns", backup / "takedowns")
-    with pytest.raises(UserError, match="remove them first"):
+    with pytest.raises(UserError, match="remove it first"):
         write_page(backup, tmp_path / "page.html")
 
 
