@@ -6,7 +6,7 @@ comparing the loss with and without each of them.
 
 import math
 
-from faceloom.training._validating.headcount import MIN_HELD_OUT_PEOPLE
+from faceloom.managing._people_needed import MIN_HELD_OUT_PEOPLE
 from faceloom.training.config import StageConfig, ValidationConfig
 
 _FIRST_VERDICT_FRACTION = 0.2

@@ -1,31 +1,21 @@
 """Decide whether a run has enough people for a verdict on what its model has learned.
 
 The *verdict* is the statement whether the model uses an input, such as the drawn lips. It rests on a loss ratio that
-varies greatly from person to person. The thresholds come from ``python -m bench.learning --people``. This module does not
-import torch, so that other commands can use them cheaply.
+varies greatly from person to person.
 """
 
-import math
 from dataclasses import dataclass
 
 from faceloom.host._plural import pluralize
+from faceloom.managing._people_needed import (
+    MAX_HELD_OUT_FRACTION,
+    MIN_HELD_OUT_PEOPLE,
+    MIN_PREVIEW_PEOPLE,
+    MIN_TRAINING_PEOPLE,
+    suggest_held_out_fraction,
+)
 
-MIN_TRAINING_PEOPLE = 8
-"""The preview needs this many people to train on. With fewer, good landmarks may score no better than delayed ones."""
-MIN_HELD_OUT_PEOPLE = 12
-"""A verdict on any model needs this many held-out people."""
-MIN_PREVIEW_PEOPLE = 2 * MIN_HELD_OUT_PEOPLE
-"""A dataset needs this many people for the preview's verdict, because at most half of it can be held out."""
-_MAX_HELD_OUT_FRACTION = 0.5
-_FRACTION_MARGIN = 1.5
-"""A split holds out a fraction of the samples and not of the people, so advice aims for this many times the minimum."""
 _ESTIMATE_NOTE = "faces that have not been identified count as one person per video"
-
-
-def suggest_held_out_fraction(num_people: int) -> float:
-    """Return a value for ``--hold-out-people`` that is likely to hold out enough of ``num_people`` for a verdict."""
-    tenths = math.ceil(10 * _FRACTION_MARGIN * MIN_HELD_OUT_PEOPLE / max(num_people, 1))
-    return min(_MAX_HELD_OUT_FRACTION, tenths / 10)
 
 
 @dataclass(frozen=True)
@@ -81,7 +71,7 @@ class Headcount:
             )
         if num_people < MIN_PREVIEW_PEOPLE:
             return f"add footage of at least {pluralize(MIN_PREVIEW_PEOPLE - num_people, 'more person', 'more people')}"
-        if num_training >= MIN_TRAINING_PEOPLE and fraction < _MAX_HELD_OUT_FRACTION:
-            larger_fraction = min(_MAX_HELD_OUT_FRACTION, max(suggest_held_out_fraction(num_people), fraction + 0.1))
+        if num_training >= MIN_TRAINING_PEOPLE and fraction < MAX_HELD_OUT_FRACTION:
+            larger_fraction = min(MAX_HELD_OUT_FRACTION, max(suggest_held_out_fraction(num_people), fraction + 0.1))
             return f"start a new run with --hold-out-people {larger_fraction:g}"
         return "add footage of more people"
