@@ -128,7 +128,7 @@ def test_without_a_suitable_frame_the_most_frontal_found_one_is_taken():
 
 
 def test_a_clip_without_a_face_is_refused_by_name():
-    with pytest.raises(ValueError, match="clip 3f2a"):
+    with pytest.raises(ValueError, match="sample 3f2a"):
         identity.choose_frame("3f2a", "face", np.zeros(49, bool), np.zeros(49))
 
 
@@ -196,7 +196,7 @@ def test_a_checksum_knows_the_papers_weights_to_the_bit(tiny_siglip, tmp_path, m
 def test_weights_that_do_not_fit_their_configuration_are_refused(tiny_siglip, tmp_path):
     folder = shutil.copytree(tiny_siglip, tmp_path / "larger")
     SiglipVisionConfig(patch_size=14, **TINY | {"image_size": 98}).save_pretrained(folder)
-    with pytest.raises(UserError, match=r"position_embedding.weight has the shape \[36, .* asks for \[49, "):
+    with pytest.raises(UserError, match=r"position_embedding.weight has the shape \[36, .* specifies \[49, "):
         SiglipTokens(str(folder), "cpu")
 
 
@@ -265,9 +265,9 @@ def test_a_checkpoint_that_lacks_a_weight_is_refused_by_its_name(tmp_path):
     tower = SiglipVisionModel(SiglipVisionConfig(patch_size=14, **TINY))
     weights = {name: value for name, value in tower.state_dict().items() if "patch_embedding.bias" not in name}
     tower.save_pretrained(tmp_path, state_dict=weights)
-    with pytest.raises(UserError, match=r"lacks .*patch_embedding\.bias"):
+    with pytest.raises(UserError, match=r"missing .*patch_embedding\.bias"):
         SiglipTokens(str(tmp_path), "cpu")
-    with pytest.raises(UserError, match=r"lacks .*patch_embedding\.bias"):
+    with pytest.raises(UserError, match=r"missing .*patch_embedding\.bias"):
         identity.load_siglip(str(tmp_path))
 
 
