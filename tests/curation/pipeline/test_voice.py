@@ -233,7 +233,7 @@ def test_an_export_hears_what_the_sample_records(tmp_path, voice):
     [
         (lambda v: [[v, v]], "a man", None),
         (lambda v: [[v, NOTHING]], "a man", "has the voice only on the left channel"),
-        (lambda v: [[0.03 * v]], "a man", "has speech at -5"),
+        (lambda v: [[0.03 * v]], "a man", "has speech at only -5"),
         (
             lambda v: [[MUSIC, MUSIC], [v]],
             "a man",
