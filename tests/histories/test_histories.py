@@ -489,7 +489,7 @@ class History(RuleBasedStateMachine):
         self.told.append(file)
         assert "--repair" in self.studio.run("verify")[1]
         if lacking:
-            with pytest.raises(UserError, match=rf"lacks .*({keys}).*--forget shards"):
+            with pytest.raises(UserError, match=rf"repaired without .*({keys}).*--forget shards"):
                 self.studio.build(repair=True)
             self.succeed("verify", "--forget", "shards")
             self.stop_reading()
