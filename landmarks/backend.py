@@ -27,11 +27,12 @@ class LandmarksConfig(Section):
     """How the motion of a face is recorded and drawn (SkyReels-A1 §3.2)."""
 
     backend: BackendName = "mediapipe"
-    """``mediapipe``, or ``smirk``, which adds SMIRK's FLAME parameters to the record. You must supply SMIRK's files; see
-    `faceloom models list`."""
+    """The landmark model: ``mediapipe``, or ``smirk``, which also stores SMIRK's FLAME parameters. You must supply
+    SMIRK's files; see `faceloom models list`."""
     runtime: Runtime = Field("litert", exclude_if=lambda runtime: runtime == "litert")
-    """What runs MediaPipe's networks for landmarks. ``litert`` is faster, and agrees with Google's package to a thousandth of
-    the distance between the eyes. ``mediapipe`` is that package, which you must install; it sends usage metrics to Google."""
+    """The library that runs MediaPipe's landmark models. ``mediapipe`` is Google's package, which you must install, and
+    which sends usage metrics to Google. ``litert`` is faster, and its results agree with that package to a thousandth of
+    the distance between the eyes."""
 
 
 class Backend(Protocol):

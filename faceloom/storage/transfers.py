@@ -59,16 +59,18 @@ class StorageConfig(Section):
     """Remote storage: manifest, sources and output behind URLs. Credentials come from the environment."""
 
     tries: int = Field(8, ge=1)
-    """How often a transfer is tried if the storage is busy or the connection breaks. The waits grow from 1 to 60 s."""
+    """Maximum number of attempts per transfer if the storage is busy or the connection breaks. The delay between
+    attempts grows from 1 to 60 s."""
     wait_s: float = Field(21_600.0, ge=0, exclude_if=lambda wait_s: wait_s == 21_600.0)
-    """Seconds for which a run waits if a storage that has worked fails as a whole, or its credentials expire."""
+    """How many seconds a run waits if a storage that was working has an outage, or if its credentials expire."""
     scratch: str | None = None
-    """Folder for copies of remote files, on a disk of the node. By default the system's (``TMPDIR``)."""
+    """Folder on each node's own disk for local copies of remote files. The default is the system's temporary folder
+    (``TMPDIR``)."""
     source_mib: int = Field(4096, ge=1)
-    """Size in MiB of the largest remote source that is copied to the scratch folder. Each worker has one at a time."""
+    """Maximum size, in MiB, of a remote video. Each worker downloads one video at a time to the scratch folder."""
     kept_mib: int = Field(102_400, ge=0)
-    """MiB of remote sources that each node keeps in the scratch folder for the export of the same build. A tenth of the disk
-    stays free, and 20 GiB at least."""
+    """Size, in MiB, of each node's cache of remote videos in the scratch folder, which the same build's export reuses.
+    A tenth of the disk, and at least 20 GiB, is always left free."""
 
 
 class Attempts:
