@@ -25,6 +25,7 @@ from typing import ClassVar, Literal
 from pydantic import Field, field_validator, model_validator
 
 from faceloom.config import Section
+from faceloom.host._advice import Suggestion
 from faceloom.host.device import Device
 from faceloom.runtime.workers import WorkersConfig
 from faceloom.shards._reading.motion_weight import Variant
@@ -510,7 +511,7 @@ class TrainConfig(Section):
         is_preview = self.model.scratch.preview or self.model.scratch.warp or self.data._is_for_preview
         if is_preview and not all(requirements.values()):
             unmet_requirements = ", ".join(requirement for requirement, is_met in requirements.items() if not is_met)
-            raise ValueError(f"the preview needs {unmet_requirements}, as in --config preview")
+            raise ValueError(f"the preview needs {unmet_requirements}, as in: {Suggestion.TRAIN_PREVIEW.format()}")
         return self
 
     @property

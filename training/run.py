@@ -33,6 +33,7 @@ import torch
 import torch.distributed as dist
 
 from faceloom.errors import UserError
+from faceloom.host._advice import format_next
 from faceloom.host._commands import format_command
 from faceloom.host._gpu_errors import is_gpu_full
 from faceloom.host._launchers import detect_launcher
@@ -341,7 +342,7 @@ class _TrainingRun:
                     f"{_rehearsal.REHEARSAL_PASSED_MESSAGE}; the peak memory of each step is in {out / METRICS}"
                 )
             elif checkpoint is not None:
-                metrics.say(f"next: {suggest_export(checkpoint.path, config.lora.rank > 0)}")
+                metrics.say(format_next(suggest_export(checkpoint.path, config.lora.rank > 0)))
         return True
 
     def _count_people(self) -> Headcount | None:

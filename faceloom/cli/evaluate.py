@@ -20,6 +20,7 @@ from faceloom.cli.animate import AdapterOption, _adapter_setting, _animate_batch
 from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import AsJson, ConfigSource, Overrides, RayAddress, locate_dataset
 from faceloom.errors import CheckFailed, UserError
+from faceloom.host._advice import format_next
 from faceloom.host._commands import format_command, quote_path
 from faceloom.host._launchers import format_address_option
 from faceloom.host._plural import pluralize
@@ -210,7 +211,7 @@ def evaluate(
     modes: tuple[Mode, ...] = ("v2", "legacy") if mode == "both" else (mode,)
     _score(evaluation_pairs, modes, settings, out, model_note, as_json, concludes=True, num_people=num_people)
     if checkpoint and not as_json:
-        typer.echo(f"next: {suggest_animating(checkpoint, adapter)}")
+        typer.echo(format_next(suggest_animating(checkpoint, adapter)))
 
 
 def _score(
@@ -336,5 +337,5 @@ def _print_next_steps(
         f"motion={motion}",
     )
     typer.echo(f"{table}: {pluralize(num_samples, 'sample')}")
-    typer.echo(f"next: {format_command('animate', *animate_arguments, *extra_options)}")
+    typer.echo(format_next(format_command("animate", *animate_arguments, *extra_options)))
     typer.echo(f"then run this command again with: --results {quote_path(results)}")

@@ -51,7 +51,7 @@ ListColumns = Annotated[
     typer.Option(
         "--column",
         metavar="HEADING=MEANING",
-        help="When the input is a table of videos, specify what one of its columns contains. MEANING is path, start, "
+        help="When the input is a list of videos, specify what one of its columns contains. MEANING is path, start, "
         "end, duration, span, person, caption, licence, fps or label. Times can have a unit, as in start_ms or "
         "end_frame. Can be repeated.",
     ),

@@ -24,6 +24,7 @@ from faceloom import config
 from faceloom.cli.answers import text_console, warn_ignored_options
 from faceloom.cli.options import ConfigSource, Overrides, RayAddress, locate_dataset
 from faceloom.errors import CheckFailed, UserError
+from faceloom.host._advice import format_next
 from faceloom.host._commands import find_free_name, format_command
 from faceloom.host._launchers import RankLauncher, format_train_command
 from faceloom.storage.location import local_path, location
@@ -478,7 +479,7 @@ def export(
     )
     for line in (*result.notes, *([f"verified: {result.verified}"] if result.verified else [])):
         typer.echo(line)
-    typer.echo(f"next: {_suggest_use(checkpoint, out, layout == 'adapter')}")
+    typer.echo(format_next(_suggest_use(checkpoint, out, layout == "adapter")))
 
 
 def _suggest_use(checkpoint: Path, out: Path, is_adapter: bool) -> str:

@@ -195,7 +195,7 @@ def test_only_the_preview_continues_from_a_preview(run, pipeline):
     for source in ("preview", "demo"):
         config = load(TrainConfig, source, [f"model.init={run.parent / 'model'}", "data.shrink=1"])
         if source == "demo":
-            with pytest.raises(UserError, match="only --config preview"):
+            with pytest.raises(UserError, match="only with `faceloom train --config preview`"):
                 build_model(config.model, config.codec, config.data.grid, guider=True)
         else:
             model = build_model(config.model, config.codec, config.data.grid, guider=True)

@@ -13,6 +13,7 @@ from typing import Any
 from faceloom.config import differences, leaves, values
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
+from faceloom.host._advice import Suggestion
 from faceloom.training._model_tensors import iter_model_tensors
 from faceloom.training.config import TrainConfig
 from faceloom.training.networks.convert import kind_of
@@ -41,7 +42,8 @@ def find_base_model(config: TrainConfig) -> Path:
     if kind_of(init, read_json(transformer / CONFIG), shapes, (folder / "face_projector").is_dir()) == "base":
         raise UserError(
             f"model.init: {init} is a plain CogVideoX, which has no landmark or face inputs, so an adapter is not "
-            "enough; use the released SkyReels-A1 or an exported model, or train it fully with --config skyreels_a1"
+            "enough; use the released SkyReels-A1 or an exported model, or train it fully with: "
+            + Suggestion.TRAIN_FULL_MODEL.format()
         )
     if config.model.guider is not None:
         raise UserError("model.guider: an adapter must use the guider of its base model; remove model.guider")
@@ -87,8 +89,8 @@ def describe_mode_problem(mode: str) -> str | None:
         return None
     fault = "do not start in the portrait's pose" if mode == "self" else "do not line up with a moving face"
     return (
-        f"the adapter is trained on landmarks of mode {mode}, which {fault}; encode with --config lora --layer "
-        "latents-first, and start a new run with --set data.layer=latents-first"
+        f"the adapter is trained on landmarks of mode {mode}, which {fault}; run "
+        f"`{Suggestion.ENCODE_FOR_LORA.format('DATASET')}`, and start a new run with --set data.layer=latents-first"
     )
 
 

@@ -12,6 +12,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+from faceloom.host._advice import format_next
 from faceloom.host._commands import find_free_name, format_command
 from faceloom.host._launchers import RankLauncher, format_train_command
 from faceloom.host.terminal import printable
@@ -101,7 +102,7 @@ def describe_status(status: Mapping[str, Any]) -> Iterator[str]:
         yield f"validation videos: {status['videos']}"
     yield from _describe_warnings(status["warnings"])
     if status["complete"]:
-        yield f"next: {status['next']}"
+        yield format_next(status["next"])
         return
     launcher = status[LAUNCHER_KEY]
     if not launcher["recorded"]:

@@ -25,6 +25,7 @@ from diffusers.models.embeddings import get_3d_rotary_pos_embed
 from torch import Tensor, nn
 
 from faceloom.errors import UserError
+from faceloom.host._advice import Suggestion
 from faceloom.shards._reading.local_copy import local_model
 from faceloom.training._stand_ins.preview.guider import PreviewGuider
 from faceloom.training._stand_ins.preview.warp import WarpGuider, assemble_preview
@@ -379,7 +380,7 @@ def _build_stand_in(
     if is_stored and is_preview == (stored_class == PixelsGuider.__name__):
         raise UserError(
             f"model.init: {source} does not match this configuration; a preview model can be trained only with "
-            "--config preview, which cannot train any other model"
+            f"`{Suggestion.TRAIN_PREVIEW.format()}`, which cannot train any other model"
         )
     if is_stored and is_preview and stored_class != preview_class.__name__:
         raise UserError(
