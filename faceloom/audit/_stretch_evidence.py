@@ -132,7 +132,7 @@ def trace_cover(
     frames = frames[:: len(frames) // _MAX_OCCLUSION_FRAMES + 1]
     points = record.points[frames, :, :2] * [record.width, record.height]
     is_covered = [*map(cover.is_covered, map(finder.estimate, reader.frames(lane.sampling.indices[frames]), points))]
-    return _make_flag_evidence(frames, "1 where mouth or eyes are hidden", is_covered) if any(is_covered) else None
+    return _make_flag_evidence(frames, "1 where the mouth or eyes are covered", is_covered) if any(is_covered) else None
 
 
 def trace_windows(
@@ -156,7 +156,7 @@ def trace_windows(
         values[start:stop] = take_best(values[start:stop], float(evaluate(rule.value, statistics, config)))
     if np.isnan(values[frames]).all():
         values[:] = row["value"]
-        description = "the value that the ledger has for this time"
+        description = "the value that was recorded for this time span"
     return _make_limit_evidence(frames, description, values[frames], row["threshold"], rule.at_most)
 
 

@@ -54,7 +54,7 @@ class KeptTimeChange:
         yield describe_sample_change(samples, seconds, self.seconds_before)
         if rejected_s := self.seconds_of_looser_rules:
             yield (
-                f"rules that are now looser rejected {format_footage_duration(rejected_s, rejected_s)}; "
+                f"the filters that are now looser had rejected {format_footage_duration(rejected_s, rejected_s)}; "
                 "a new run may keep some of it"
             )
 

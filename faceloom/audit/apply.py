@@ -120,8 +120,8 @@ def apply(dataset: AnyPath, out: AnyPath, source: str | None = None, overrides: 
     new_ledger = redecided(ledger, result)
     if "kept" not in new_ledger["outcome"].unique().to_pylist():
         raise UserError(
-            f"no sample of {dataset} would be kept, and {pluralize(result.count(result.recompute), 'clip')} would have to "
-            "be curated again; run `faceloom what-if` to see why"
+            f"no sample of {dataset} would be kept, and {pluralize(result.count(result.recompute), 'video')} would have to "
+            "be processed again; run `faceloom what-if` to see why"
         )
 
     # Write the manifest first, because the work counts as done as soon as the new dataset exists.
@@ -146,7 +146,7 @@ def _check_changes(dataset: Path, result: WhatIf) -> None:
         )
     if not changes_by_kind.keys() - {"nothing"}:
         raise UserError(
-            f"{dataset} was already decided under these thresholds; change at least one, "
+            f"{dataset} was already filtered with these thresholds; change at least one, "
             "for example with --set motion.max_yaw_deg=35"
         )
 
@@ -210,8 +210,8 @@ def _write_recompute(
     is_taken_down = np.fromiter((is_clip_taken_down(clip, taken_down) for clip in _iter_clips(rows)), bool, len(rows))
     if is_taken_down.any():
         logger.warning(
-            "not listed, because a track was taken down from the source: %s",
-            pluralize(int(is_taken_down.sum()), "clip"),
+            "%s not listed for reprocessing, because a takedown removed somebody from the footage",
+            pluralize(int(is_taken_down.sum()), "video is", "videos are"),
         )
     rows = rows.filter(pa.array(~is_taken_down))
     if not len(rows):

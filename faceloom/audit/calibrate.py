@@ -42,14 +42,14 @@ from faceloom.storage.location import AnyPath, location
 PERCENTILES = (1, 5, 10, 25, 50, 75, 90, 95, 99)
 """The percentiles that are reported for each statistic."""
 _MIN_RELIABLE_CLIPS = 100
-"""With fewer clips than this, a note warns that the outer percentiles are single clips."""
+"""With fewer clips than this, a note warns that the outer percentiles are single values."""
 _FAILURE_CAUSE = "a failure"
 _STALE_CAUSE = "changed settings"
-_NO_VARIATION_MESSAGE = "these statistics have no limits that are on, or do not vary between clips"
-_REVIEWS_AGREE_MESSAGE = "the reviews do not ask for other limits"
+_NO_VARIATION_MESSAGE = "these statistics have no active thresholds, or do not vary between videos"
+_REVIEWS_AGREE_MESSAGE = "no other threshold agrees better with the marks"
 _NO_REVIEWS_MESSAGE = (
-    "no lower limit is within the noise, and percentiles do not say what good footage is; mark clips with `faceloom review`, "
-    "or on the audit page and give the saved table with --labels"
+    "no minimum is within the noise level, and percentiles alone cannot identify good footage; "
+    "mark samples in `faceloom review`, or mark examples on the audit page and pass the saved table with --labels"
 )
 _QUANTILE_REASON = "the requested quantile, regardless of quality"
 
@@ -135,10 +135,10 @@ def calibrate(
     unknown_names = [name for name in names if name not in known_statistics]
     if unknown_names:
         nearest_names = difflib.get_close_matches(unknown_names[0], known_statistics, n=1, cutoff=0.0)
-        raise UserError(f"unknown statistic {unknown_names[0]!r}; the nearest is {nearest_names[0]}")
+        raise UserError(f"unknown statistic {unknown_names[0]!r}; the most similar name is {nearest_names[0]}")
     if quantile is not None and not 0 < quantile < 0.5:
         raise UserError(
-            f"--quantile {quantile:g} must be between 0 and 0.5: it is the share of clips that a lower limit rejects"
+            f"--quantile {quantile:g} must be between 0 and 0.5: it is the fraction of videos that a minimum rejects"
         )
 
     # Compute the distributions.
@@ -147,7 +147,7 @@ def calibrate(
     is_counted = np.ones(len(rows), bool) if record.repacked else rows_of_manifest(rows)
     ledger = rows.filter(pa.array(is_counted))
     if not len(ledger):
-        raise UserError(f"{dataset} has no decided clips yet; try again when `faceloom curate` has decided some")
+        raise UserError(f"{dataset} has no results yet; try again when `faceloom curate` has processed some videos")
     statistics = [statistic for statistic in statistics if statistic.name in ledger.column_names]
 
     # The distributions use only the counted rows. Proposals from reviews also need the values of all kept samples.
@@ -179,8 +179,8 @@ def calibrate(
     # and only gets a note.
     proposals = [*against_noise([limit for limit in limits if limit.statistic in columns]), *mark_proposals]
     notes += [
-        f"{proposal.setting}={proposal.value:g} is not proposed, because only {proposal.corrects} reviewed "
-        f"{'clip asks' if proposal.corrects == 1 else 'clips ask'} for it; {LEAST_CORRECTED} are needed"
+        f"{proposal.setting}={proposal.value:g} is not proposed, because only {proposal.corrects} "
+        f"{'mark supports' if proposal.corrects == 1 else 'marks support'} it; {LEAST_CORRECTED} are needed"
         for proposal in proposals
         if not proposal.is_supported
     ]
@@ -255,10 +255,10 @@ def _iter_coverage_notes(
         (row.clips for row in calibrated if row.clips and row.statistic.scope != "flow"), default=_MIN_RELIABLE_CLIPS
     )
     if min_clips < _MIN_RELIABLE_CLIPS:
-        clips_text = pluralize(min_clips, "clip")
+        clips_text = pluralize(min_clips, "video")
         yield (
             f"some statistics are based on {clips_text}; "
-            f"with fewer than {_MIN_RELIABLE_CLIPS}, the outer percentiles are single clips"
+            f"with fewer than {_MIN_RELIABLE_CLIPS}, the outer percentiles are single values"
         )
 
     # A clip lacks statistics if a rule rejected it before they were measured, if it failed, or if they became stale.
@@ -280,9 +280,9 @@ def _iter_coverage_notes(
         causes_text = ", ".join(f"{rule} ({count})" for rule, count in cause_counts.items())
         num_known = num_clips - sum(cause_counts.values())
         note = (
-            f"{scope} statistics are known for {num_known} of {num_clips} clips; "
-            f"missing for the others because of {causes_text}"
+            f"{scope} statistics are known for {num_known} of {num_clips} videos; "
+            f"they are missing for the others because of {causes_text}"
         )
         if not has_all_statistics and {*cause_counts} - {_FAILURE_CAUSE, _STALE_CAUSE}:
-            note += "; to measure rejected clips in full, curate with --all-statistics"
+            note += "; to measure rejected videos in full, curate with --all-statistics"
         yield note

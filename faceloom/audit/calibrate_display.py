@@ -23,13 +23,13 @@ def calibration_lines(calibration: Calibration) -> Iterator[str]:
     """
     percentile_headings = "".join(f"{f'p{p}':>9}" for p in PERCENTILES)
     yield (
-        f"{'statistic':<26}{'unit':<9}{'clips':>8}{percentile_headings}{'noise':>9}  "
-        "current limit: share of clips that pass"
+        f"{'statistic':<26}{'unit':<9}{'videos':>8}{percentile_headings}{'noise':>9}  "
+        "current threshold: fraction that passes"
     )
     for row in calibration.statistics:
         yield _format_statistic_row(row)
     yield ""
-    yield f"based on {pluralize(calibration.clips, 'decided clip')} of the manifest, each with the window that was judged"
+    yield f"based on {pluralize(calibration.clips, 'processed video')}, each represented by one tested window"
     for note in calibration.notes:
         yield f"note: {note}"
     yield ""
@@ -48,9 +48,7 @@ def _format_brief_calibration(calibration: Calibration) -> Iterator[str]:
         if any(row.clips and (pass_fraction < 1 or cut is not None) for _, pass_fraction, cut in row.limits)
     )
     if num_hidden := len(rows) - len(shown_rows):
-        note = (
-            f"no clip fails on {pluralize(num_hidden, 'other statistic')}; --statistic NAME shows one, and --json all"
-        )
+        note = f"no video is rejected by {pluralize(num_hidden, 'other statistic')}; use --statistic NAME or --json"
         calibration = replace(calibration, statistics=shown_rows, notes=(*calibration.notes, note))
     yield from calibration_lines(calibration)
 
@@ -59,11 +57,11 @@ def _format_review_scores(calibration: Calibration) -> Iterator[str]:
     """Yield how many reviewed clips were classified correctly, and a table with each rule's precision and recall."""
     is_rightly_kept = [review.keep for outcome, _, review in calibration.reviewed if outcome == "kept"]
     is_rightly_rejected = [not review.keep for outcome, _, review in calibration.reviewed if outcome == "rejected"]
-    yield f"reviewed: {pluralize(len(calibration.reviewed), 'clip')}"
-    kept_text = pluralize(len(is_rightly_kept), "kept clip")
-    rejected_text = pluralize(len(is_rightly_rejected), "rejected clip")
+    yield f"reviewed: {pluralize(len(calibration.reviewed), 'example')}"
+    kept_text = pluralize(len(is_rightly_kept), "kept example")
+    rejected_text = pluralize(len(is_rightly_rejected), "rejected example")
     yield f"{sum(is_rightly_kept)} of {kept_text} and {sum(is_rightly_rejected)} of {rejected_text} were classified correctly"
-    yield f"{'rule':<26}{'rejected':>9}{'correct':>9}{'precision':>11}{'meant':>7}{'caught':>8}{'recall':>8}"
+    yield f"{'rule':<26}{'rejected':>9}{'correct':>9}{'precision':>11}{'bad':>7}{'caught':>8}{'recall':>8}"
 
     # `rightly` counts the rule's rejections with which the reviewer agrees. `meant` counts the clips that the reviewer
     # wants this rule to reject, and `caught` those of them that any rule rejected.
@@ -77,8 +75,8 @@ def _format_review_scores(calibration: Calibration) -> Iterator[str]:
         ).rstrip()
     if num_unnamed := calibration.unnamed:
         yield (
-            f"note: {pluralize(num_unnamed, 'clip')} should not have been kept, but no rule is named for them; "
-            "begin their notes with its name, such as `yaw: in profile`"
+            f"note: {pluralize(num_unnamed, 'sample')} should not have been kept, but no filter is named as the reason; "
+            "begin each note with a rule name, such as `yaw: in profile`"
         )
 
 

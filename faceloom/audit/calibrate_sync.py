@@ -99,7 +99,7 @@ def calibrate_sync(
     if speech_s < _MIN_SPEECH_S:
         raise UserError(
             f"the samples of {dataset} have {speech_s:.0f} s of speech, but a fit needs {_MIN_SPEECH_S:.0f} s, "
-            f"and is good from {ENOUGH_S:.0f} s on; curate more footage of people who talk, or use Faceloom's own fit"
+            f"and is reliable from {ENOUGH_S:.0f} s; curate more footage of people talking, or use the built-in fit"
         )
 
     # Score the fit by cross-validation, and the built-in model for comparison.

@@ -115,9 +115,9 @@ def inspect(
     ):
         yield from _write_kept_sheets(dataset, out, clip, by_source)
     elif not len(rejected_rows):
-        name_text = "" if clip is None else f" with the id or source key {clip}"
+        name_text = "" if clip is None else f" with the id or name {clip}"
         raise UserError(
-            f"{dataset} has no clip{name_text} that was rejected{' by ' + ' or '.join(rules or ()) if rules else ''}"
+            f"{dataset} has no video{name_text} that was rejected{' by ' + ' or '.join(rules or ()) if rules else ''}"
         )
     yield from _write_sheets(dataset, out, rejected_rows, stretches, by_source)
 
@@ -300,7 +300,7 @@ def _format_sheet_heading(meta: Mapping[str, Any]) -> Sequence[str]:
     person = ", ".join(filter(None, [meta["person_id"] or meta.get("person_name"), meta.get("person")]))
     return (
         f"licence {meta['licence']}   person {person or 'unknown'}   "
-        f"{meta['n_valid']} of {FRAMES} frames are from the clip, at {meta['fps']:.4g} fps",
+        f"{meta['n_valid']} of {FRAMES} frames are from the video, at {meta['fps']:.4g} fps",
         f"crop {w:g} × {h:g} at ({x:g}, {y:g}) of {meta['source_wh'][0]} × {meta['source_wh'][1]} px, "
         f"{meta['crop_mode']}{bars_note}",
     )
@@ -315,7 +315,7 @@ def _format_sheet_legend(meta: Mapping[str, Any], *, has_flow: bool) -> Sequence
     return (
         f"flow {flow['model']}, scale {flow['scale']:g}, {flow['iterations']} iterations, p99.5 {flow['p995']:.3g} px   "
         + tokens,
-        "first row: frames with landmarks; second row: the flow mask, which is what moves more than the frame's mean",
+        "first row: frames with landmarks; second row: the flow mask, marking pixels that move more than the frame's mean",
     )
 
 

@@ -57,7 +57,7 @@ def against_noise(limits: Sequence[Limit]) -> Iterator[Proposal]:
             yield Proposal(
                 limit.setting,
                 min_threshold,
-                f"noise alone moves a still face by {noise:g}; the limit is {NOISE_MARGIN:g} times that",
+                f"noise alone gives {noise:g} on a motionless face; the threshold is {NOISE_MARGIN:g} times that",
             )
 
 
@@ -148,11 +148,9 @@ def _propose_best_threshold(limit: Limit, sign: float, keep_badness: Values, rej
     if best_threshold is None or sum(count_errors(best_threshold)) >= sum(current_errors):
         return None
     new_errors = count_errors(best_threshold)
-    reason = f"would reject {new_errors[0]} of {len(keep_badness)} reviewed clips to keep (now {current_errors[0]})"
+    reason = f"would reject {new_errors[0]} of {len(keep_badness)} good examples (now {current_errors[0]})"
     if len(reject_badness):
-        reason += (
-            f", and let {new_errors[1]} of {len(reject_badness)} pass that it should reject (now {current_errors[1]})"
-        )
+        reason += f", and pass {new_errors[1]} of {len(reject_badness)} bad ones (now {current_errors[1]})"
     return Proposal(limit.setting, best_threshold, reason, sum(current_errors) - sum(new_errors))
 
 

@@ -16,8 +16,8 @@ subprocesses, because some crash the decoder.
   per-frame quantity. ``decided`` marks the frames that fail.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, fields
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import astuple, dataclass, fields
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -76,7 +76,7 @@ from faceloom.errors import UserError
 from faceloom.host._stderr import silence_stderr
 from faceloom.host.machine import cores
 from faceloom.landmarks.drawing import draw_on
-from faceloom.landmarks.landmarker import Box, landmarker_file
+from faceloom.landmarks.landmarker import Box, Face, landmarker_file
 from faceloom.runtime.subprocesses import apart
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._side_tables.receipts import KeptOut, kept_out, read_receipts, refuse_put_back
@@ -94,8 +94,8 @@ _OTHER_COLOUR = (225, 110, 40)
 _CROP_COLOUR = (240, 240, 240)
 _FAILURE_COLOUR = (200, 60, 30)
 _CLIP_FIELDS = [field.name for field in fields(Clip)]
-_DAMAGED_NOTE = "its frames are damaged or missing"
-_CHANGED_NOTE = "this time, it was decided before this rule: the source or the version has changed"
+_DAMAGED_NOTE = "the frames are damaged or missing"
+_CHANGED_NOTE = "the rejection could not be reproduced, because the video or Faceloom's version has changed"
 _SCOPE_BY_RULE = {rule.name: rule.scope for rule in RULES}
 
 
@@ -188,7 +188,7 @@ def _write_sheets(
             result = (
                 unavailable_note
                 or next(results)
-                or f"{row['path']}: its decoder crashed, or took more than {_DEADLINE_S:g} s"
+                or f"{row['path']}: the decoder crashed, or took more than {_DEADLINE_S:g} s"
             )
             for index, stretch in enumerate(stretches):
                 # A stretch takes only the identifying columns from its row, whose statistics belong to another window.
@@ -358,10 +358,14 @@ def _draw_cut_frames(cuts: Sequence[ShotBoundary], pipeline: ClipPipeline) -> Se
                     f"{cut.frame_time_s(frame_index):.2f} s, {side} the {cut.kind}",
                 )
             )
-    truncation_note = f" of the first {_MAX_CUTS_SHOWN}; `explain --json` has all times" * (len(cuts) > _MAX_CUTS_SHOWN)
+    truncation_note = f" (first {_MAX_CUTS_SHOWN} only; `explain --json` lists all)" * (len(cuts) > _MAX_CUTS_SHOWN)
     jump_cuts_s = [cut.span_s[0] for cut in cuts if cut.kind == "jump cut"]
     return Seen(
-        f"a frame from each side{truncation_note}", None, tuple(frames), [cut.span_s for cut in cuts], jump_cuts_s
+        f"the frames before and after each cut{truncation_note}",
+        None,
+        tuple(frames),
+        [cut.span_s for cut in cuts],
+        jump_cuts_s,
     )
 
 
@@ -386,12 +390,12 @@ def _draw_evidence(rule: str, rule_evidence: Evidence, trace: Trace, reader: Fra
         thumbnails.append((_annotate_thumbnail(image, int(frame_index), rule, trace), caption))
 
     note = (
-        f"{rule_evidence.what}; ! marks frames that fail the rule"
+        f"{rule_evidence.what}; ! marks frames that fail the filter"
         if rule_evidence.what
-        else "frames that the rule checked"
+        else "frames that the filter checked"
     )
     if rule_evidence.what == RuleCurve.WINDOWS:  # A marked frame itself may be fine.
-        note = f"{rule_evidence.what} (the title has one window's); ! marks frames that are in no window that passes"
+        note = f"{rule_evidence.what} (the title shows one window); ! marks frames for which every window fails"
     return Seen(note, _draw_chart(rule_evidence, times_s), tuple(thumbnails))
 
 
@@ -447,16 +451,34 @@ def _annotate_thumbnail(image: np.ndarray, frame_index: int, rule: str, trace: T
         for x0, y0, x1, y1 in np.reshape(trace.window.text_boxes or (), (-1, 4)).tolist():
             draw_box(Box(x0 * image_width, y0 * image_height, x1 * image_width, y1 * image_height), _OTHER_COLOUR)
 
-    # The census covers only some frames, so draw the faces of the nearest one.
+    # The census covers only some frames. Use the nearest one's faces, and move them to where they are in this frame.
     shows_census = trace.followed is None or _SCOPE_BY_RULE.get(rule, "window") in {"census", "track"}
     if trace.census is not None and shows_census and trace.sampling is not None:
         cast = trace.census.cast
-        census_index = int(np.argmin(np.abs(cast.times_s - trace.sampling.times_s[frame_index])))
-        if (main_face := cast.main[census_index]) is not None:
-            draw_box(main_face.box, _MAIN_COLOUR)
-        for face in cast.others[census_index]:
-            draw_box(face.box, _OTHER_COLOUR)
+        time_s = trace.sampling.times_s[frame_index]
+        by_distance = np.argsort(np.abs(cast.times_s - time_s), kind="stable")[:2]
+        nearest, second = by_distance[[0, -1]]
+        weight = (
+            0.0
+            if nearest == second
+            else (time_s - cast.times_s[nearest]) / (cast.times_s[second] - cast.times_s[nearest])
+        )
+        if (main_face := cast.main[nearest]) is not None:
+            draw_box(_interpolate_box(main_face, filter(None, [cast.main[second]]), weight), _MAIN_COLOUR)
+        for face in cast.others[nearest]:
+            draw_box(_interpolate_box(face, cast.others[second], weight), _OTHER_COLOUR)
     return thumbnail
+
+
+def _interpolate_box(face: Face, neighbours: Iterable[Face], weight: float) -> Box:
+    """Return the box of ``face``, moved by the fraction ``weight`` towards the same face in an adjacent census frame.
+
+    Args:
+        neighbours: The faces in that frame. If none of them continues ``face``, its box is returned unchanged.
+    """
+    start = face.box
+    end = next((other.box for other in neighbours if other.box.continues(start)), start)
+    return Box(*(first + weight * (last - first) for first, last in zip(astuple(start), astuple(end), strict=True)))
 
 
 def _draw_chart(rule_evidence: Evidence, times_s: np.ndarray) -> Picture | None:

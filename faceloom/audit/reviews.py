@@ -86,11 +86,11 @@ def read_reviews(path: AnyPath, option: str = "--labels", config: CurationConfig
             continue
         outcome = row.read("outcome", _parse_outcome)
         if outcome is None:
-            raise row.bad("outcome", "is empty; write kept or rejected, as the dataset decided")
+            raise row.bad("outcome", "is empty; write kept or rejected, as recorded in the dataset")
         review = _parse_review(row, outcome == "kept", is_right, rule_names)
         key = (review.clip_id, review.source, review.start_s)
         if reviews.setdefault(key, review).keep != review.keep:
-            raise row.bad("verdict", "contradicts that of an earlier row about the same clip; remove one of them")
+            raise row.bad("verdict", "contradicts that of an earlier row with the same id; remove one of them")
     if not reviews:
         raise UserError(
             f"{path} has no verdict; write right or wrong in the column verdict, or save it from the audit page"
@@ -131,14 +131,16 @@ def _parse_review(row: tables.Row, was_kept: bool, is_right: bool, rule_names: C
 def _parse_verdict(text: str) -> bool:
     """Return whether a verdict says that the outcome is right. Raise ``ValueError`` for an unknown word."""
     if text.lower() not in _VERDICTS:
-        raise ValueError("is not a verdict; write right if the clip was classified correctly, otherwise wrong")
+        raise ValueError(
+            "is not a verdict; write right if the footage was correctly kept or rejected, and wrong otherwise"
+        )
     return _VERDICTS[text.lower()]
 
 
 def _parse_outcome(text: str) -> str:
     """Return ``kept`` or ``rejected`` in lower case. Raise ``ValueError`` for any other outcome."""
     if text.lower() not in {"kept", "rejected"}:
-        raise ValueError("is not an outcome that can be judged; write kept or rejected")
+        raise ValueError("is not an outcome that can be reviewed; write kept or rejected")
     return text.lower()
 
 

@@ -120,7 +120,7 @@ def _execute_query(dataset: Path, query: str, manifest: Path | None = None) -> I
                 raise UserError(f"the query must be one SELECT, not: {query.strip() or 'nothing'}")
             yield connection.sql(statements[0])
         except duckdb.CatalogException as error:
-            hint = ("" if "manifest" in tables else "; manifest needs --manifest FILE") + format_people_hint(
+            hint = ("" if "manifest" in tables else "; the manifest view needs --manifest FILE") + format_people_hint(
                 sample_table, query
             )
             raise UserError(f"{error}\navailable views: {', '.join(tables)}, stretches, outcomes{hint}") from None

@@ -155,7 +155,7 @@ def test_the_new_dataset_is_what_the_same_question_makes_of_it(
         ([], "change at least one"),
         (["run.block_clips=7"], "change at least one"),
         (["motion.max_yaw_deg=25", "flow.scale=0.5"], "flow.scale: 1.0 → 0.5 changes the samples themselves"),
-        (["crop.mode=wide"], "no sample of .* would be kept, and 4 clips would have to be curated again"),
+        (["crop.mode=wide"], "no sample of .* would be kept, and 4 videos would have to be processed again"),
     ],
 )
 def test_what_cannot_be_applied_is_refused_without_a_trace(dataset: Path, overrides: list[str], message: str) -> None:

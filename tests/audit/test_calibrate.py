@@ -157,9 +157,9 @@ def notes_of(root: Path) -> str:
 
 def test_what_ended_clips_before_they_were_measured_is_told(corpus: Path) -> None:
     notes = notes_of(corpus)
-    assert "window statistics are known for 206 of 300 clips" in notes
-    assert "second_face (60), a failure (34); to measure rejected clips in full, curate with --all-statistics" in notes
-    assert "census statistics are known for 266 of 300 clips" in notes
+    assert "window statistics are known for 206 of 300 videos" in notes
+    assert "second_face (60), a failure (34); to measure rejected videos in full, curate with --all-statistics" in notes
+    assert "census statistics are known for 266 of 300 videos" in notes
     assert "fewer than 100" not in notes
 
 
@@ -173,7 +173,7 @@ def test_a_run_with_all_statistics_has_no_more_to_measure(tmp_path: Path) -> Non
 
 def test_few_clips_are_warned_of(tmp_path: Path) -> None:
     write(tmp_path, [Decision(clip(n), Kept(), {**GOOD, "yaw_p95_deg": float(n)}) for n in range(99)])
-    assert "based on 99 clips" in notes_of(tmp_path)
+    assert "based on 99 videos" in notes_of(tmp_path)
 
 
 def test_where_all_clips_are_alike_nothing_is_proposed(tmp_path: Path) -> None:
@@ -184,12 +184,12 @@ def test_where_all_clips_are_alike_nothing_is_proposed(tmp_path: Path) -> None:
 
 
 def test_what_cannot_be_calibrated_is_refused(corpus: Path, tmp_path: Path) -> None:
-    with pytest.raises(UserError, match="nearest is head_range_deg"):
+    with pytest.raises(UserError, match="similar name is head_range_deg"):
         calibrate(corpus, ["head_range"])
     with pytest.raises(UserError, match="must be between 0 and"):
         calibrate(corpus, quantile=0.5)
     record_with(0).save(tmp_path)
-    with pytest.raises(UserError, match="no decided clips yet"):
+    with pytest.raises(UserError, match="no results yet"):
         calibrate(tmp_path)
 
 
@@ -217,7 +217,9 @@ def test_statistics_that_changed_settings_made_stale_are_told_as_such(tmp_path: 
         row |= {"outcome": "unknown", "sharpness": None}
     pq.write_table(pa.Table.from_pylist(ledger, pq.read_schema(path)), path)
     (note,) = calibrate(whole, ["sharpness"]).notes
-    assert note.endswith("known for 150 of 200 clips; missing for the others because of changed settings (50)")
+    assert note.endswith(
+        "known for 150 of 200 videos; they are missing for the others because of changed settings (50)"
+    )
 
 
 def test_the_command_shows_only_statistics_that_reject_clips_unless_they_are_named(corpus, run):

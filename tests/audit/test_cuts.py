@@ -8,6 +8,7 @@ import pytest
 
 from faceloom.audit import rejected_sheet
 from faceloom.audit._cuts import look_up_cut_times
+from faceloom.audit._face_paths import look_up_face_paths
 from faceloom.audit.explain import explain
 from faceloom.audit.page.page import write_page
 from faceloom.curation import run as curation_run
@@ -17,11 +18,14 @@ from faceloom.curation._pipeline.judged import CuratedSource
 from faceloom.curation._time.words import describe_stretch_outcome
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.rules.outcome import Kept
 from faceloom.shards.index import read_layer_file
+from faceloom.shards.schema import encode_field
 from tests import videos
-from tests.curation.datasets import record_of
+from tests.curation.datasets import blank_sample, record_of
 from tests.curation.pipeline.test_edited_footage import FPS, settings, talk  # noqa: F401
 
+FILES = {"video.mp4": b"\0\0\0\x18ftyp", "face.jpg": b"\xff\xd8\xff", "reference.jpg": b"\xff\xd8\xff"}
 CONFIG = settings("window.frames=25", "window.min_frames=25", "flow.model=none", "people.find=false")
 
 
@@ -37,17 +41,22 @@ def edited(talk, task_file, tmp_path_factory):  # noqa: F811
     return curate_frames(frames, tmp_path_factory.mktemp("edited"))
 
 
-def curate_frames(frames, folder):
+def curate_frames(frames, folder, config=CONFIG):
     """Returns the clip of a video with these frames, and a dataset with its ledger and analysis."""
     clip, root = Clip("set", "a.mp4", str(videos.write(folder / "a.mp4", frames, rate=FPS))), folder / "dataset"
-    work = workers.FaceWork(CONFIG)
+    work = workers.FaceWork(config)
     first, *others = (decision for decision, _ in work.decide(clip))
     root.mkdir()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(curation_run.ray, "get", lambda value: value)
         decisions = [replace(first, _analysis=work._analysis), *others]
-        curation_run.write_block._function(str(root), 0, decisions, [], "run", CONFIG.storage)
-    record_of(1, config=CONFIG.model_dump(mode="json"), shards=(read_layer_file(root, 0),)).save(root)
+        samples = [
+            {name: encode_field(name, value) for name, value in (blank_sample(decision.clip) | FILES).items()}
+            for decision in decisions
+            if decision.outcome == Kept()
+        ]
+        curation_run.write_block._function(str(root), 0, decisions, samples, "run", config.storage)
+    record_of(1, config=config.model_dump(mode="json"), shards=(read_layer_file(root, 0),)).save(root)
     return clip, root
 
 
@@ -77,8 +86,15 @@ def test_a_jump_cut_that_leaves_time_over_is_named(talk, task_file, tmp_path, ru
     assert [stretch["jump_cuts_s"] for stretch in leftovers] == [[pytest.approx(2.8, abs=0.09)]] * len(leftovers)
     assert "a jump cut at 0:02.8" in " ".join(run("explain", root, "a.mp4")[1].split())
     monkeypatch.setattr("faceloom.audit.page._sources.apart", lambda work, items, *_: ["no frames"] * len(items))
+    monkeypatch.setattr("faceloom.audit.page.page.chart_rules", lambda *_: None)  # the samples are blank
     write_page(root, tmp_path / "audit.html")
     assert "a jump cut at 0:02.8" in (tmp_path / "audit.html").read_text()
+
+
+def test_a_face_is_located_in_a_video_with_cuts(edited):
+    clip, root = edited
+    (path,) = look_up_face_paths(root, 0, clip.clip_id)
+    assert path.locate_face(1.0) == pytest.approx(path.face, abs=0.1)
 
 
 def test_the_timeline_gives_them_too(edited, tmp_path, monkeypatch):

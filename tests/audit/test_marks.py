@@ -80,7 +80,12 @@ def test_the_newest_decision_in_force_counts_and_none_about_a_shot_or_person(tmp
     append_decisions(tmp_path, [*made, on("caption", rows[3], text="a cat"), on("drop", decided(99))])
     found = calibrate(tmp_path)
     assert marks(found) == [("kept", True), ("kept", False)]
-    for told in ("2 drops of a shot or a person", "1 reviewed clip is not in", "cover 2 of 4 samples", "as a hint"):
+    for told in (
+        "2 drops of a whole shot or person",
+        "1 mark refers to footage that is not in",
+        "cover 2 of 4 samples",
+        "rough guide",
+    ):
         assert told in "\n".join(found.notes)
 
 
@@ -107,7 +112,7 @@ def test_a_stretch_is_judged_by_its_own_value_and_not_by_the_row_that_holds_it(t
     assert found.cuts == {YAW: 50}
     assert {each.rule: (each.rejected, each.rightly) for each in found.scores} == {"yaw": (4, 1), "speed": (1, 1)}
     code, told, _ = run("calibrate", tmp_path)
-    assert (code, "max_yaw_deg: 50" in told, "another rule may reject them" in told) == (0, True, True)
+    assert (code, "max_yaw_deg: 50" in told, "another filter may still reject" in told) == (0, True, True)
 
 
 def test_after_another_cut_a_decision_is_one_mark_on_what_now_lies_there(tmp_path):
@@ -116,7 +121,7 @@ def test_after_another_cut_a_decision_is_one_mark_on_what_now_lies_there(tmp_pat
     append_decisions(tmp_path, made)
     found = calibrate(tmp_path)
     assert sorted(marks(found)) == [("kept", True), ("rejected", False)]
-    assert any("1 reviewed clip is not in" in note for note in found.notes)
+    assert any("1 mark refers to footage that is not in" in note for note in found.notes)
 
 
 def test_drops_without_a_rule_move_the_limit_that_explains_them(tmp_path):
@@ -129,7 +134,11 @@ def test_drops_without_a_rule_move_the_limit_that_explains_them(tmp_path):
     append_decisions(tmp_path, [on("keep", row) for row in rows[:20]])
     found = calibrate(tmp_path)
     assert found.cuts == {YAW: 35.9}
-    for told in ("6 dropped clips count against the rule yaw", "explain 1 dropped clip", "reject 9 of 31 samples"):
+    for told in (
+        "6 dropped samples are attributed to the filter yaw",
+        "explains 1 dropped sample",
+        "reject 9 of 31 samples",
+    ):
         assert told in "\n".join(found.notes)
 
 
@@ -158,12 +167,12 @@ def test_a_taken_mark_names_the_place_that_the_page_showed(tmp_path):
     bad = table(tmp_path / "a.csv", f"{rows[2].clip.clip_id},talk.mp4,4,8,kept,,wrong,'=a hand", "ff,x.mp4,,,kept,,ok,")
     said = []
     assert import_marks(tmp_path / "a", [bad], said.append) == 1
-    assert said == [f"1 reviewed clip is not in {tmp_path / 'a'}"]
+    assert said == [f"1 mark refers to footage that is not in {tmp_path / 'a'}"]
     (decision,) = read_decisions(tmp_path / "a")
     (place,) = decision.places
     assert (decision.text, place.t0_s, place.t1_s, place.face) == ("=a hand", 4, 8, FACES[1])
     assert dropped(tmp_path / "a") == {rows[2].clip.clip_id}
-    with pytest.raises(UserError, match="none of the clips"):  # without its id, it could be either of the two
+    with pytest.raises(UserError, match="none of the videos"):  # without its id, it could be either of the two
         import_marks(tmp_path / "a", [table(tmp_path / "b.csv", "1.2E+15,talk.mp4,4,8,kept,,wrong,")])
 
     (row,) = talk(tmp_path / "b", (0, 0, 2, "yaw"), (0, 2, 9, "speed"), (0, 9, 14, "yaw"))
@@ -181,7 +190,7 @@ def test_a_table_overrules_neither_an_undo_nor_a_drop(tmp_path):
     append_decisions(root, [on("drop", rows[1], "shot")])
     saved, said = reviewed(tmp_path / "reviews.csv", rows, {0: ""}), []
     assert import_marks(root, [saved], said.append) == 1
-    assert said == ["1 clip stays dropped although marked as good; a table restores nothing"]
+    assert said == ["1 sample stays dropped although marked as good; a table cannot undo a drop"]
     append_decisions(root, [ReviewDecision(action="undo", undoes=read_decisions(root)[-1].id)])
     assert import_marks(root, [saved]) == 0
     assert dropped(root) == {rows[1].clip.clip_id}

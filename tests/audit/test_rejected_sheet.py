@@ -107,7 +107,7 @@ def test_a_rejected_clip_is_drawn_with_its_frames_or_with_the_reason_why_not(
     assert Image.open(sheet).info["clip_id"] == Image.open(gone).info["clip_id"]
     drawn, blank = (cv2.imread(str(file)) for file in (sheet, gone))
     assert drawn.shape[0] > blank.shape[0] + 200
-    with pytest.raises(UserError, match="has no clip that was rejected by roll"):
+    with pytest.raises(UserError, match="has no video that was rejected by roll"):
         list(inspect(dataset, tmp_path / "out", rules=["roll"]))
 
 

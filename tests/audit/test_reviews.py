@@ -56,7 +56,7 @@ def test_a_table_is_read_as_other_programs_save_it(tmp_path: Path) -> None:
     ("rows", "reason"),
     [
         (["a1,a.mp4,,,kept,,maybe,"], r"line 2, column verdict: 'maybe' is not a verdict; write right"),
-        (["a1,a.mp4,,,failed,,right,"], "is not an outcome that can be judged"),
+        (["a1,a.mp4,,,failed,,right,"], "is not an outcome that can be reviewed"),
         (["a1,a.mp4,,,,,right,"], "column outcome is empty; write kept or rejected"),
         (["a1,a.mp4,,,kept,,right,", "a1,a.mp4,,,kept,,wrong,"], "line 3, column verdict: 'wrong' contradicts"),
         (["a1,a.mp4,,,kept,,,"], "has no verdict; write right or wrong"),
@@ -90,7 +90,7 @@ def test_reviews_score_the_rules_and_move_a_limit_no_further_than_they_ask(tmp_p
     assert (score.rule, score.rejected, score.rightly, score.meant, score.caught) == ("yaw", 5, 2, 2, 2)
     assert (score.precision, score.recall) == (0.4, 1.0)
     assert found.cuts == {"motion.max_yaw_deg": 47.3}
-    assert "would reject 0 of 8 reviewed clips to keep (now 3)" in found.reasons["motion.max_yaw_deg"]
+    assert "would reject 0 of 8 good examples (now 3)" in found.reasons["motion.max_yaw_deg"]
 
     stricter = calibrate(
         tmp_path / "set", labels=reviewed(tmp_path / "b.csv", decisions, dict.fromkeys((2, 3, 4), "yaw: away"))
@@ -101,13 +101,11 @@ def test_reviews_score_the_rules_and_move_a_limit_no_further_than_they_ask(tmp_p
 
     few = calibrate(tmp_path / "set", labels=reviewed(tmp_path / "few.csv", decisions, {5: "", 6: ""}))
     assert not few.cuts
-    assert (
-        "motion.max_yaw_deg=46.5 is not proposed, because only 2 reviewed clips ask for it; 3 are needed" in few.notes
-    )
+    assert "motion.max_yaw_deg=46.5 is not proposed, because only 2 marks support it; 3 are needed" in few.notes
 
     content = calibrate(tmp_path / "set", labels=reviewed(tmp_path / "c.csv", decisions, {}))
     assert not content.cuts
-    assert "nothing to propose: the reviews do not ask" in "\n".join(calibration_lines(content))
+    assert "nothing to propose: no other threshold agrees better" in "\n".join(calibration_lines(content))
 
 
 def test_a_lower_limit_moves_down_but_not_into_the_noise(tmp_path: Path) -> None:
@@ -124,7 +122,7 @@ def test_a_spreadsheet_that_spoilt_an_id_spoils_no_review(tmp_path: Path) -> Non
     rows = (f"1.23E+15,{n}.mp4,0,,rejected,yaw,{verdict}," for n, verdict in enumerate(("right", "wrong")))
     found = calibrate(tmp_path / "set", labels=table(tmp_path / "a.csv", *rows))
     assert [review.keep for _, _, review in found.reviewed] == [False, True]
-    with pytest.raises(UserError, match="is about none of the clips in"):
+    with pytest.raises(UserError, match="matches none of the videos"):
         calibrate(tmp_path / "set", labels=table(tmp_path / "b.csv", "ff,other.mp4,,,kept,,right,"))
 
 
@@ -135,7 +133,7 @@ def test_without_reviews_only_noise_is_a_reason(tmp_path: Path, monkeypatch: pyt
     write(tmp_path, spread)
     found = calibrate(tmp_path)
     assert not found.cuts
-    assert "nothing to propose: no lower limit is within the noise" in "\n".join(calibration_lines(found))
+    assert "nothing to propose: no minimum is within the noise" in "\n".join(calibration_lines(found))
     default = CurationConfig()
     low = default.model_copy(update={"motion": default.motion.model_copy(update={"min_head_range_deg": 2.0})})
     monkeypatch.setattr("faceloom.audit.calibrate.recorded_config", lambda _: low)

@@ -49,7 +49,7 @@ def test_the_index_joins_the_ledger_by_clip_part_and_position(dataset: Path) -> 
 def test_the_manifest_is_a_view_where_it_is_given_and_the_right_one(dataset: Path, tmp_path: Path) -> None:
     manifest = dataset.with_suffix(".parquet")
     assert ask(dataset, "SELECT count(*) FROM manifest ANTI JOIN ledger USING (clip_id)", manifest).rows == ((0,),)
-    with pytest.raises(UserError, match="manifest needs --manifest FILE"):
+    with pytest.raises(UserError, match="manifest view needs --manifest FILE"):
         ask(dataset, "SELECT * FROM manifest")
     other = tmp_path / "other"
     write_whole_dataset(other, [[decided(9)]])

@@ -99,9 +99,7 @@ def sample_spot_check(table: SampleTable, num_clips: int, rng: np.random.Generat
     chosen_moments = list(moments.values())[: math.ceil(rejected_s / np.mean(lengths_s))]
     ledger_rows = ClipTable(table.root).find(moment.stretch["clip_id"] for moment in chosen_moments)
     if not (len(samples) or chosen_moments):
-        raise UserError(
-            f"{table.root} has neither clips for training nor rejected footage, so there is nothing to check"
-        )
+        raise UserError(f"{table.root} has neither training samples nor rejected footage, so there is nothing to check")
 
     # Record what the items were drawn from. The dataset's checksum does not cover which samples training leaves out, so
     # these get their own hash.

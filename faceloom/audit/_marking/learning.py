@@ -47,15 +47,15 @@ def propose_limits_from_marks(
         reviews |= {index: replace(reviews[index], rule=limit.rule) for index in blamed_indices}
         num_unexplained -= len(blamed_indices)
         notes.append(
-            f"{pluralize(len(blamed_indices), 'dropped clip counts', 'dropped clips count')} against the rule {limit.rule}: "
-            f"{limit.statistic} tells them from the good clips, "
-            f"as chance would in at most {SIGNIFICANCE_LEVEL:.0%} of reviews; "
-            "check that this is what is wrong with them"
+            f"{pluralize(len(blamed_indices), 'dropped sample is', 'dropped samples are')} attributed to the filter "
+            f"{limit.rule}, because {limit.statistic} separates them from the good samples "
+            f"(p ≤ {SIGNIFICANCE_LEVEL:g}); "
+            "check that this is why they were dropped"
         )
     if num_unexplained:
         notes.append(
-            f"no limit is known to explain {pluralize(num_unexplained, 'dropped clip')}; "
-            "that takes more marks, of good clips too, or no rule measures their fault"
+            f"no threshold explains {pluralize(num_unexplained, 'dropped sample')}; "
+            "either more marks are needed, including on good samples, or no filter measures the problem"
         )
 
     # A proposal `is_supported` if it corrects enough of the marked clips.
@@ -78,7 +78,7 @@ def describe_mark_caveats(
         num_samples: The number of kept samples in the dataset.
     """
     if num_other_drops := sum(decision.action == "drop" and not is_mark(decision) for decision in decisions):
-        yield f"left out: {pluralize(num_other_drops, 'drop')} of a shot or a person, which cannot judge a threshold"
+        yield f"ignored {pluralize(num_other_drops, 'drop')} of a whole shot or person, which cannot calibrate a threshold"
     if not (num_from_decisions := sum(mark.table is None for mark in marks)):
         return
 
@@ -90,21 +90,21 @@ def describe_mark_caveats(
     if num_from_decisions == len(marks) and all(
         decision.places in spot_check_places for decision in decisions if is_mark(decision)
     ):
-        yield "all marks are from spot checks, which draw at random; the dataset's card has the shares with their intervals"
+        yield "all marks are from random spot checks; the dataset card lists the results with their confidence intervals"
     elif len(sample_verdicts) < num_samples:
         yield (
             f"marks cover {len(sample_verdicts)} of {pluralize(num_samples, 'sample')}, and not all were drawn at random; "
-            "so the shares below describe the marked clips, not the dataset"
+            "the figures below describe only the marked footage, not the whole dataset"
         )
     if len(marks) < _MIN_RELIABLE_MARKS:
-        yield f"with fewer than {_MIN_RELIABLE_MARKS} marks, a single one changes much; take what follows as a hint"
+        yield f"with fewer than {_MIN_RELIABLE_MARKS} marks, a single mark can change the result; treat it as a rough guide"
     if sample_verdicts and not any(sample_verdicts):
-        yield "no sample is marked as good, so nothing speaks against a stricter limit; mark good clips too"
+        yield "no sample is marked as good, so a stricter threshold always looks better; mark good samples too"
     if num_stretch_marks := sum(mark.row is None for mark in marks):
         yield (
-            f"{pluralize(num_stretch_marks, 'mark is', 'marks are')} on rejected stretches, "
-            "of which the ledger has only the value "
-            "that their rule measured; under a looser limit, another rule may reject them"
+            f"{pluralize(num_stretch_marks, 'mark is', 'marks are')} on rejected footage, "
+            "for which only the value of the rejecting filter is stored; "
+            "with a looser threshold, another filter may still reject it"
         )
 
 
@@ -132,5 +132,5 @@ def _describe_rejected_samples(
         if num_rejected := int(np.sum(badness > sign * proposed_values[setting])):
             yield (
                 f"{setting}={proposed_values[setting]:g} would reject {num_rejected} "
-                f"of {pluralize(len(badness), 'sample')}, marked or not"
+                f"of {pluralize(len(badness), 'sample')}, including unmarked ones"
             )

@@ -128,7 +128,7 @@ def read_marks(
     for table, table_reviews in reviews_by_table.items():
         if not (reviews_by_row := rows_of_reviews(subjects.rows, table_reviews)):
             raise UserError(
-                f"{table} is about none of the clips in {root}; review that dataset, or name the one it is from"
+                f"{table} matches none of the videos or samples in {root}; pass the dataset that it was saved from"
             )
         num_missing += len(table_reviews) - len(reviews_by_row)
         for row, review in reviews_by_row.items():
@@ -136,7 +136,11 @@ def read_marks(
             shown_subject = subjects.get_shown_subject(row)
             marks[shown_subject] = _merge_marks(marks[shown_subject], mark, root) if shown_subject in marks else mark
 
-    notes = [f"{pluralize(num_missing, 'reviewed clip is', 'reviewed clips are')} not in {root}"] if num_missing else []
+    notes = (
+        [f"{pluralize(num_missing, 'mark refers', 'marks refer')} to footage that is not in {root}"]
+        if num_missing
+        else []
+    )
     return [marks[subject] for subject in subjects.sort_subjects(marks)], notes
 
 
@@ -169,9 +173,9 @@ def _merge_marks(earlier: ReviewMark, mark: ReviewMark, root: Path) -> ReviewMar
     review = mark.review
     if earlier.review.keep != review.keep:
         raise UserError(
-            f"{mark.table} says that {source_text(review.source, review.start_s or 0.0, review.end_s)} (clip "
+            f"{mark.table} says that {source_text(review.source, review.start_s or 0.0, review.end_s)} (id "
             f"{review.clip_id}) should {'be' if review.keep else 'not be'} kept, which contradicts "
-            f"{earlier.table or root / DECISIONS_NAME}; remove that row, or leave the table out"
+            f"{earlier.table or root / DECISIONS_NAME}; remove that row, or do not pass this table"
         )
 
     # Keep the earlier origin, so that a decision still counts as a decision when a table repeats it.
@@ -194,7 +198,7 @@ def _read_source_rows(root: Path, sources: set[str], clip_ids: set[str], statist
         clip_source_keys = keys.filter(pc.is_in(batch["clip_id"], id_array)).combine_chunks()
         matching_batches.append(batch.filter(pc.or_(pc.is_in(keys, source_keys), pc.is_in(keys, clip_source_keys))))
     if not matching_batches:
-        raise UserError(f"{root} has no decided clips yet; try again when `faceloom curate` has decided some")
+        raise UserError(f"{root} has no results yet; try again when `faceloom curate` has processed some videos")
     return concat_ledger_rows(matching_batches)
 
 

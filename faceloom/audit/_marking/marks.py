@@ -41,7 +41,7 @@ def import_marks(root: Path, tables: Sequence[Path], say: Callable[[str], None] 
     usable_marks = [mark for mark in marks if mark.outcome in ("kept", "rejected")]
     if num_skipped := len(marks) - len(usable_marks):
         notes.append(
-            f"{pluralize(num_skipped, 'reviewed clip is', 'reviewed clips are')} neither kept nor rejected in {root}"
+            f"{pluralize(num_skipped, 'mark refers', 'marks refer')} to footage that is neither kept nor rejected in {root}"
         )
 
     known_ids = {decision.id for decision in read_decisions(root)}
@@ -56,7 +56,8 @@ def import_marks(root: Path, tables: Sequence[Path], say: Callable[[str], None] 
     ]
     if num_skipped := len(new_decisions) - len(accepted_decisions):
         notes.append(
-            f"{pluralize(num_skipped, 'clip stays', 'clips stay')} dropped although marked as good; a table restores nothing"
+            f"{pluralize(num_skipped, 'sample stays', 'samples stay')} dropped although marked as good; "
+            "a table cannot undo a drop"
         )
 
     try:

@@ -111,7 +111,7 @@ def reselect_block(
         for totals, _ in results:
             totals.damage.append(str(error))
 
-    for row in iter_with_progress(rows, len(rows), "clip"):
+    for row in iter_with_progress(rows, len(rows), "video"):
         if not (old_stretches := row.get("stretches")):
             continue  # The clip has failed, and would fail again.
         if old_stretches[0]["t1_s"] == PHOTO_DURATION_S:

@@ -106,7 +106,7 @@ def _iter_block_results(
     for block, result in zip(blocks, apart(work, blocks, num_workers, math.inf), strict=True):
         if not isinstance(result, list):
             raise UserError(
-                result or f"a process died at block {block.part} of {dataset}; free some memory, and try again"
+                result or f"a worker process died at block {block.part} of {dataset}; free some memory, and try again"
             )
         yield result
 

@@ -79,23 +79,24 @@ class SelectionReport:
             estimated_samples = round(totals.samples_after * result.scale)
             estimated_s = totals.seconds_after * result.scale
             yield (
-                f"this is from {format_footage_duration(total_s, total_s)} of footage, "
+                f"this covers {format_footage_duration(total_s, total_s)} of footage, "
                 f"in {result.blocks} of {result.of_blocks} blocks; "
-                f"all would give about {estimated_samples:,} ({format_footage_duration(estimated_s, estimated_s)}); "
-                "--hours takes more"
+                f"the estimate for the whole dataset is about {estimated_samples:,} samples "
+                f"({format_footage_duration(estimated_s, estimated_s)}); "
+                "increase --hours to cover more"
             )
 
         # `unsure` counts the samples that a measure has not seen, and `open_s` is the open footage that has no sample.
         if totals.unsure:
-            unsure_text = pluralize(totals.unsure, "of them has", "of them have")
+            unsure_text = pluralize(totals.unsure, "sample has", "samples have")
             yield (
-                f"open: {unsure_text} not been measured yet ({', '.join(sorted(totals.unseen))}), "
+                f"pending: {unsure_text} not been checked by all filters yet ({', '.join(sorted(totals.unseen))}), "
                 "and may still be rejected"
             )
         if round(totals.open_s, 1):
             yield (
-                f"open: {format_footage_duration(totals.open_s, total_s)} without a sample "
-                "were not analysed far enough to tell"
+                f"pending: {format_footage_duration(totals.open_s, total_s)} of footage was skipped by the analysis; "
+                "rebuild to find out whether it yields samples"
             )
 
         # Explain why nothing changes. `instead` has the rejected seconds that are now lost for another reason.
@@ -105,20 +106,21 @@ class SelectionReport:
                 for reason, reason_s in totals.instead.most_common(3)
                 if round(reason_s, 1)
             ]:
-                yield f"no sample changes, because the time is now lost for other reasons: {'; '.join(other_reasons)}"
+                yield f"no sample changes, because the footage now goes unused for other reasons: {'; '.join(other_reasons)}"
             elif not round(totals.open_s, 1):
-                yield "no sample changes, because all still pass, and what was lost still breaks the same rules"
+                yield "no sample changes, because all samples still pass, and rejected footage still fails the same filters"
 
         # `damage` has a message for each block whose analysis was unusable. Only the first is shown.
         yield from (f"note: {message}" for message in totals.damage[:1])
 
         for sample in self.first:
-            note = "  (open)" if sample.unseen else f": {sample.why}" if sample.why else ""
+            note = "  (pending)" if sample.unseen else f": {sample.why}" if sample.why else ""
             span = f"{format_video_time(sample.t0_s)} to {format_video_time(sample.t1_s)}"
             source_name = self.source_names.format_row(vars(sample))
-            yield f"  {sample.fate:4} {sample.clip_id}  {source_name}, {span}, lane {sample.lane}{note}"
+            change = "added" if sample.fate == "new" else "removed"
+            yield f"  {change:7} {sample.clip_id}  {source_name}, {span}, face {sample.lane}{note}"
         if (num_omitted := totals.fates["new"] + totals.fates["gone"] - len(self.first)) and self.first:
-            yield f"  and {num_omitted} more; --samples FILE lists all"
+            yield f"  and {num_omitted} more; pass --samples FILE to list all"
 
 
 def report_selection(

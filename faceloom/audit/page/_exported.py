@@ -58,5 +58,5 @@ def make_exported_preview(export: ExportLookup, row: Mapping[str, Any]) -> Previ
 def _find_video(export: ExportLookup, row: Mapping[str, Any]) -> Path:
     """Return the path of a sample's exported video, or raise ``FileNotFoundError`` if the export lacks it."""
     if (video := export.video(row["clip_id"], row[PART_COLUMN])) is None:
-        raise FileNotFoundError("the video of this clip is missing from the export")
+        raise FileNotFoundError("the clip of this sample is missing from the export")
     return video

@@ -151,18 +151,20 @@ def add_fallback_portraits(
     Args:
         people: The result of :meth:`PeopleGalleryBuilder.finish`, which is modified in place.
         stretch_frames: Pairs of a stretch and the JPEG of a frame in it. A stretch's ``face`` is the box
-            ``(x0, y0, x1, y1)`` as fractions of the frame.
+            ``(x0, y0, x1, y1)`` as fractions of the frame, or None if the frame does not show the face. ``is_located``
+            is False if that is only the lane's median box.
     """
     entries_without_picture = {entry["person"]: entry for entry in people["shown"] if not entry["picture"]}
     candidates = [
         (row, jpeg) for row, jpeg in stretch_frames if row["person"] in entries_without_picture and row["face"]
     ]
 
-    # Each person's last candidate wins. It has the tallest face, preferably from a stretch in which the face was not
-    # lost.
-    candidates.sort(
-        key=lambda candidate: (candidate[0]["rule"] != "face_lost", candidate[0]["face"][3] - candidate[0]["face"][1])
-    )
+    # Each person's last candidate wins. It has the tallest face, preferably one that was located in this very frame, and
+    # from a stretch in which the face was not lost.
+    def rank(stretch: Mapping[str, Any]) -> tuple[bool, bool, float]:
+        return stretch["is_located"], stretch["rule"] != "face_lost", stretch["face"][3] - stretch["face"][1]
+
+    candidates.sort(key=lambda candidate: rank(candidate[0]))
     for person, (face, jpeg) in {row["person"]: (row["face"], jpeg) for row, jpeg in candidates}.items():
         frame = _decode_jpeg(jpeg)
         assert frame is not None  # The page has encoded this JPEG itself.

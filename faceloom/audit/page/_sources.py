@@ -21,7 +21,7 @@ from faceloom.storage.location import is_remote, location
 _ItemT = TypeVar("_ItemT")
 _ResultT = TypeVar("_ResultT")
 
-WITHHELD_NOTE = "samples of this source were removed, perhaps by a takedown"
+WITHHELD_NOTE = "samples of this video were removed, perhaps by a takedown"
 """The note for a source whose frames are withheld. A frame shows everybody in it, including a person who was taken down
 (removed from the dataset on request).
 """
@@ -35,7 +35,7 @@ def explain_unreadable(path: str, label: str = "the source file") -> str:
     """
     container_path = get_container_path(path)
     if "://" in container_path and is_remote(location(container_path)):
-        return f"{label} is remote, and only local sources have pictures"
+        return f"{label} is remote, and frames are shown only for local videos"
     return "" if os.path.exists(container_path) else f"{label} no longer exists"  # noqa: PTH110  # a page asks 20 000 times
 
 
@@ -78,7 +78,7 @@ def read_in_subprocesses(
     else:
         results = readers.map([(initialise, read, item) for item in items], readers.count, deadline_s)
     for result in results:
-        yield f"its decoder crashed, or took more than {deadline_s:g} s" if result is None else result
+        yield f"the decoder crashed, or took more than {deadline_s:g} s" if result is None else result
 
 
 def format_error_note(error: Exception) -> str:

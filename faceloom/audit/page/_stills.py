@@ -183,7 +183,7 @@ def _decode_thumbnails(probed: Probe, plan: FrameReadPlan, deadline: float) -> S
     pending_times_s = deque(
         time_s for time_s in distinct_times_s if time_s <= frame_times_s[-1] + 1 / (probed.fps or 1)
     )
-    note = "" if len(pending_times_s) == len(distinct_times_s) else "the source ends before this time"
+    note = "" if len(pending_times_s) == len(distinct_times_s) else "the video ends before this time"
 
     # Each pass reads all remaining times. Another pass is needed only after a decoding error, which costs one time. A
     # time selects the last frame that starts at or before it, and the 1e-6 absorbs rounding.

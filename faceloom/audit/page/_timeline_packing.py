@@ -45,6 +45,10 @@ class TimelineSource:
     """Maps a stretch's index within this source to its thumbnail's time and its index in the page's list of images. The
     time is None for a thumbnail that was taken from a sample.
     """
+    boxes: dict[int, tuple[float, ...] | None] = field(default_factory=dict)
+    """Maps a stretch's index to the box of its face in its thumbnail, or to None if the face is not visible there. A
+    stretch is missing if the stored analysis was not available for it.
+    """
     cuts: dict[int, dict[str, Any]] = field(default_factory=dict)
     """Maps a stretch's index within this source to the additional keys that describe its cuts."""
 
@@ -147,7 +151,8 @@ def _pack_source(
     Returns:
         The source's entry in the page's list (dataset, name, and seconds by cause), and its timeline. There, each
         stretch is a list of its start, end, line, lane, cause, description, clip index, sample id, whether its position
-        is estimated, face box in thousandths of the frame, thumbnail time and thumbnail index.
+        is estimated, face box in thousandths of the frame, whether that box is the one in the thumbnail rather than
+        the lane's median, thumbnail time and thumbnail index.
     """
     # A row's `seconds` counts each instant of the source once, so it can be less than its length. `sample` is the id of
     # its sample, if any, and `estimated` marks a sample whose position in its clip is a guess.
@@ -159,6 +164,7 @@ def _pack_source(
         cause = cause_indices[row["outcome"], row["rule"] or ""]
         seconds_by_cause[cause] += row["seconds"]
         time_s, picture_index = source.frames.get(index, (None, None))
+        face = source.boxes.get(index, row["face"])
         review_note = "dropped in review" if row["sample"] in dropped_ids else ""
         stretches.append(
             [
@@ -167,7 +173,8 @@ def _pack_source(
                 if row["outcome"] == "kept"
                 else describe_stretch_outcome({**row, **source.cuts.get(index, {})}, config),
                 *(clip_indices.setdefault(row["clip_id"], len(clip_indices)), row["sample"], int(row["estimated"])),
-                row["face"] and [round(1000 * coordinate) for coordinate in row["face"]],
+                face and [round(1000 * coordinate) for coordinate in face],
+                int(index in source.boxes),
                 *(time_s, picture_index),
             ]
         )

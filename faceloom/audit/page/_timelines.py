@@ -23,6 +23,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.audit._cuts import REASONS_WITH_CUTS, add_cut_times
+from faceloom.audit._face_paths import match_face_path, read_face_paths
 from faceloom.audit.page._budget import DecodeBudget, FrameRequest
 from faceloom.audit.page._fields import SampleFieldReader
 from faceloom.audit.page._gallery import read_sample_thumbnail
@@ -90,6 +91,8 @@ starting with the first source. That takes about one CPU second per 300 s of foo
 """
 _MAX_CUT_LOOKUP_CLIPS = 100
 """The corresponding limit on the number of clips."""
+_FACE_LOOKUP_FOOTAGE_S = 10 * 3600.0
+"""The positions of faces are looked up in the stored analysis for about this much footage."""
 _READ_TIME_LIMIT_S = 30.0
 """How long thumbnails may be read from one source."""
 _NAMED_READ_TIME_LIMIT_S = 1800.0
@@ -291,6 +294,7 @@ def build_timelines(
         if budget and not is_remote(dataset)
         else {}
     )
+    _add_face_paths(wanted_stretches, dataset, config, ledger, people)
     plans = (
         _plan_budgeted_frames(wanted_stretches, breakdown, budget)
         if budget
@@ -298,6 +302,12 @@ def build_timelines(
     )
     time_limit_s = _NAMED_READ_TIME_LIMIT_S if named_clips else _READ_TIME_LIMIT_S
     pictures = _read_timeline_thumbnails(pictured_sources, plans, files, time_limit_s, budget, report_progress)
+    for source, stretches in zip(pictured_sources, wanted_stretches, strict=True):
+        source.boxes = {
+            index: path.locate_face(time_s)
+            for index, (time_s, _) in source.frames.items()
+            if (path := stretches[index].get("path")) and time_s is not None
+        }
     if people:
         add_fallback_portraits(people, _iter_pictured_stretches(sources, table, pictures))
     encoded_pictures = _merge_thumbnails(pictures, sample_thumbnails, pictured_sources)
@@ -367,13 +377,50 @@ def _list_wanted_stretches(
     ]
 
 
+def _add_face_paths(
+    wanted_stretches: _WantedStretches,
+    dataset: Path,
+    config: CurationConfig,
+    ledger: pa.Table,
+    people: Mapping[str, Any] | None,
+) -> None:
+    """Add the :class:`FacePath` of its lane to each stretch as ``path``, as far as the stored analysis has one.
+
+    A stretch also gets ``shown_s``, the part of its time span from which to take its thumbnail so that it shows the face.
+    A stretch in which the face was lost should show just that, unless it is needed for a portrait in ``people``.
+    """
+    # Start with the longest stretches, which are the first to get thumbnails.
+    stretches = [stretch for rows in wanted_stretches for stretch in rows.values() if stretch["face"]]
+    stretches.sort(key=lambda stretch: stretch["t0_s"] - stretch["t1_s"])
+    clip_ids = pa.array([stretch["clip_id"] for stretch in stretches], pa.string()).unique()
+    clips = ledger.take(np.array(_take_first_clips(ledger, clip_ids, _FACE_LOOKUP_FOOTAGE_S), np.int64))
+    paths_by_clip = read_face_paths(dataset, config, ({**row, "part": row[PART_COLUMN]} for row in clips.to_pylist()))
+
+    without_portrait = {entry["person"] for entry in people["shown"] if not entry["picture"]} if people else set()
+    for stretch in sorted(stretches, key=lambda stretch: stretch["rule"] == "face_lost"):
+        middle_s = (stretch["t0_s"] + stretch["t1_s"]) / 2
+        path = stretch["path"] = match_face_path(paths_by_clip.get(stretch["clip_id"], ()), stretch["face"], middle_s)
+        should_show_face = stretch["rule"] != "face_lost" or stretch.get("person") in without_portrait
+        if path and should_show_face and (visible_s := path.find_visible_span(stretch["t0_s"], stretch["t1_s"])):
+            stretch["shown_s"] = visible_s
+            without_portrait.discard(stretch.get("person"))
+
+
+def _get_shown_span(stretch: Mapping[str, Any]) -> tuple[float, float]:
+    """Return the time span from which a stretch's thumbnail should be taken."""
+    t0_s, t1_s = stretch.get("shown_s") or (stretch["t0_s"], stretch["t1_s"])
+    return t0_s, t1_s
+
+
 def _iter_pictured_stretches(
     sources: Sequence[TimelineSource], table: pa.Table, pictures: Sequence[bytes]
 ) -> Iterator[tuple[dict[str, Any], bytes]]:
-    """Yield the row and the JPEG of each stretch that the sources' ``frames`` list."""
+    """Yield the row and the JPEG of each stretch that the sources' ``frames`` list, with the face box for it."""
     for source in sources:
         for index, (_, picture_index) in source.frames.items():
-            yield table.slice(source.rows[index], 1).to_pylist()[0], pictures[picture_index]
+            (row,) = table.slice(source.rows[index], 1).to_pylist()
+            row |= {"face": source.boxes.get(index, row["face"]), "is_located": index in source.boxes}
+            yield row, pictures[picture_index]
 
 
 def _merge_thumbnails(
@@ -520,7 +567,7 @@ def _choose_pictured_sources(sources: Sequence[TimelineSource], table: pa.Table)
     chosen_sources: dict[int, TimelineSource] = {}
     covered_rules: set[str | None] = set()
     all_rules = table["rule"].to_pylist()
-    for index, source in enumerate(iter_with_progress(sources, len(sources), "source")):
+    for index, source in enumerate(iter_with_progress(sources, len(sources), "video")):
         rules = set(all_rules[source.rows.start : source.rows.stop])
         source.note = source.note or explain_unreadable(source.path)
         if not source.note and not rules <= covered_rules:
@@ -594,11 +641,11 @@ def _plan_middle_frames(
     for rows, quota in zip(
         wanted_stretches, frames_needed if is_unlimited else allocate_fairly(frames_needed, MOST_FRAMES), strict=True
     ):
-        time_by_index = {
-            index: time_s
-            for index, time_s in zip(rows, choose_frame_times([*rows.values()], quota), strict=True)
-            if time_s is not None
-        }
+        time_by_index = {}
+        for index, time_s in zip(rows, choose_frame_times([*rows.values()], quota), strict=True):
+            if time_s is not None:
+                t0_s, t1_s = _get_shown_span(rows[index])
+                time_by_index[index] = time_s if t0_s <= time_s < t1_s else (t0_s + t1_s) / 2
         yield [*time_by_index], [*time_by_index.values()]
 
 
@@ -623,7 +670,7 @@ def _plan_budgeted_frames(
     indices_by_source = [indices for indices, _ in _plan_middle_frames(wanted_stretches, is_unlimited=False)]
     for rows, indices in zip(wanted_stretches, indices_by_source, strict=True):
         requests = [
-            FrameRequest(rows[index]["t0_s"], rows[index]["t1_s"], rows[index] in important_stretches)
+            FrameRequest(*_get_shown_span(rows[index]), any(rows[index] is row for row in important_stretches))
             for index in indices
         ]
         yield (
@@ -656,7 +703,7 @@ def _read_timeline_thumbnails(
     results = iter_with_progress(
         read_thumbnails(files_and_plans, time_limit_s, budget.readers if budget else None),
         len(files_and_plans),
-        "source",
+        "video",
     )
     for num_done, ((source, stretch_indices, _), thumbnails) in enumerate(
         zip(planned_sources, results, strict=True), 1
@@ -668,5 +715,5 @@ def _read_timeline_thumbnails(
             index: (time_s, picture_index_by_time[time_s]) for index, time_s in times if time_s in picture_index_by_time
         }
         source.note = thumbnails.note
-        report_progress(f"frames of {num_done} of {len(planned_sources)} sources")
+        report_progress(f"reading frames from video {num_done} of {len(planned_sources)}")
     return pictures

@@ -31,6 +31,7 @@ from faceloom.audit.page.strata import Stratum
 from faceloom.audit.what_if import Columns, ledger_columns, needed_statistics
 from faceloom.curation._time.words import label_outcome
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.rules._descriptions import describe_statistic
 from faceloom.curation.rules.effects import effect_of
 from faceloom.curation.rules.expressions import (
     Expression,
@@ -53,11 +54,11 @@ _RANGE_STEPS = 200
 """The approximate number of steps of a slider."""
 _CONTROL_TITLES = {
     "window.min_frames": "shortest sample",
-    "window.min_take_frames": "shortest sample of a short take",
+    "window.min_take_frames": "shortest sample from a short video",
     "video.fps": "frame rate of the samples",
     "crop.max_upscale": label_outcome("rejected", "upscale"),
     "sound.min_speech_share": label_outcome("rejected", "no_speech"),
-    "motion.mode": "kinds of motion that are needed",
+    "motion.mode": "required kinds of motion",
     "motion.min_expression_activity": "expression changes too little",
     "motion.min_head_range_deg": "head moves too little",
     "motion.min_jaw_open_range": "jaw moves too little",
@@ -189,7 +190,7 @@ def _describe_chart(chart: _Chart, config: CurationConfig) -> dict[str, Any]:
     return {
         "title": describe(chart.value),
         "unit": statistics[0].unit if statistics else "",
-        "meaning": "; ".join(statistic.meaning for statistic in statistics),
+        "meaning": "; ".join(describe_statistic(statistic, config) for statistic in statistics),
         "scope": statistics[-1].scope if statistics else "",
         "histogram": None if chart.histogram is None else asdict(chart.histogram),
         "limits": [

@@ -92,7 +92,7 @@ def _make_sample_preview(
         ]
         return Preview(encode_video(pictures, round(meta["fps"]), _PREVIEW_CRF))
     except KeyError:
-        return Preview(None, f"{index_path(field_reader.dataset, part)} does not list this clip")
+        return Preview(None, f"{index_path(field_reader.dataset, part)} does not list this sample")
     except (DamageError, av.FFmpegError, ValueError) as error:
         return Preview(None, str(error))
 
@@ -164,7 +164,7 @@ def _make_source_preview(
         with source.open() as probed:
             span = in_span(probed.pts_s, clip.t0_s, clip.t1_s)
             if not len(span):
-                return Preview(None, "its span lies outside the video")
+                return Preview(None, "its time range is outside the video")
             frame_indices = span[sample_indices(probed.pts_s[span], _PREVIEW_FPS)]
 
             # The preview can start at any position from 0 to `num_spare` in the span's frames.
@@ -176,7 +176,7 @@ def _make_source_preview(
                     count_preroll_frames(probed), frame_indices[margin : num_spare - margin + 1]
                 )
             frames = FrameReader(shrink_photo(probed)).frames(frame_indices[first : first + max_frames])
-            note = "one frame; faceloom audit makes a video" if max_frames == 1 and num_spare else ""
+            note = "a single frame; run faceloom audit to get a video preview" if max_frames == 1 and num_spare else ""
             return Preview(
                 encode_video(_iter_annotated_frames(frames, _to_box_corners(text_boxes)), _PREVIEW_FPS, _PREVIEW_CRF),
                 note,

@@ -68,5 +68,5 @@ def test_rejected_clips_beyond_the_budget_show_one_frame(tmp_path, monkeypatch):
     for example, length in zip(examples, (1, 18), strict=True):
         with av.open(io.BytesIO(base64.b64decode(example["video"]))) as video:
             frames = videos.to_arrays(video.decode(video=0))
-        assert (len(frames), "one frame" in example["note"]) == (length, length == 1)
+        assert (len(frames), "a single frame" in example["note"]) == (length, length == 1)
         assert frames[0].mean() == pytest.approx(120, abs=4)

@@ -71,7 +71,7 @@ def test_a_picture_has_the_angle_of_its_label_and_a_cut_both_sides(dataset, task
 
 
 @pytest.mark.parametrize(
-    ("limit", "why"), [(40, "other reasons: 2.5 s head moves too fast (speed)"), (13, "same rules")]
+    ("limit", "why"), [(40, "other reasons: 2.5 s head moves too fast (speed)"), (13, "same filters")]
 )
 def test_what_if_says_why_no_sample_changes(dataset, limit, why):
     config = reconfigured(CONFIG, None, [f"motion.max_roll_deg={limit}"])

@@ -70,7 +70,7 @@ def test_the_first_screen_has_the_time_the_samples_and_a_frame_of_each_costly_re
         found = visit.page.locator
         assert found(".figure strong").all_inner_texts() == ["40.0 s", "10.0 s"]
         assert found(".reasons h3").all_inner_texts() == [
-            *("Head moves too fast", "Head turned to the side", "Face covered", "Still picture"),
+            *("Head moves too fast", "Head turned to the side", "Face covered", "Static image"),
             "Too short for another sample",
         ]
         assert found("p.lost").all_inner_texts() == ["12.0 s 30%", "8.0 s 20%", "4.0 s 10%", "3.0 s 7.5%", "2.0 s 5%"]
@@ -122,7 +122,7 @@ def test_the_kept_time_and_the_pictures_follow_a_slider(visit, page):
     found("#motion-max_yaw_deg").fill("25")
     settle(visit)
     # Two people share two of their seconds.
-    assert found(".samples span").first.inner_text() == "3 samples (10.0 s): 2 (6.0 s) passing, 1 breaking a rule."
+    assert found(".samples span").first.inner_text() == "3 samples (10.0 s): 2 (6.0 s) passing, 1 failing a filter."
     assert found(".samples span").first.inner_text() in found(".after strong").inner_text()
     assert found(".gallery .then").all_text_contents() == ["", "", "would be rejected: head turned to the side"]
     assert found(".time").bounding_box()["y"] + visit.page.evaluate("scrollY") == top
@@ -132,7 +132,7 @@ def test_a_reason_leads_to_its_slider_and_its_stretches_by_keyboard(visit, page)
     visit.open(page)
     visit.page.get_by_role("button", name="Adjust: head turned to the side").press("Enter")
     assert 100 < visit.page.locator(f"{YAW} input[type=range]:focus").bounding_box()["y"] < 900
-    visit.page.get_by_role("button", name="Show 1 source: static image").press("Enter")
+    visit.page.get_by_role("button", name="Show 1 video: static image").press("Enter")
     visit.wait_for("document.activeElement.textContent === 'Timelines'")
     assert visit.page.locator(".viewer h3").inner_text().startswith("static image")
     assert 0 < visit.page.locator(".viewer").bounding_box()["y"] < 300
@@ -165,7 +165,7 @@ def test_with_nothing_rejected_or_a_damaged_shard_it_says_so(visit, tmp_path):
     visit.open(file)
     kept, rest = visit.page.locator(".opening .empty").all_inner_texts()
     assert "reference.jpg is truncated" in kept
-    assert rest == "There is no rest: all footage is in samples."
+    assert rest == "All footage became samples."
     assert visit.page.locator(".thresholds .card:visible").count() == 0
 
 

@@ -253,7 +253,7 @@ def test_a_value_that_all_clips_share_is_no_range(visit: Visit, tmp_path: Path):
     ends = visit.page.locator("figure.chart figcaption").evaluate_all(
         "captions => captions.map(caption => [caption.firstChild.textContent, caption.lastChild.textContent])"
     )
-    assert ["0 in every clip", ""] in ends
+    assert ["0 in all footage", ""] in ends
     assert ["1E-9", "1.05E-9"] in ends
     assert ["29.97", "29.9702"] in [[end[:7] for end in pair] for pair in ends]
     assert not [end for end in ends if end[0] == end[1]]
@@ -311,7 +311,7 @@ def test_further_windows_are_samples_and_no_clips(visit: Visit, tmp_path: Path):
     visit.open(tmp_path / "audit.html", "motion.max_yaw_deg=20")
     result = what_if_of(root, overrides=["motion.max_yaw_deg=20"])
     assert_agrees(visit, result)
-    assert visit.page.locator(".facts").inner_text().startswith("400 clips: ")
+    assert visit.page.locator(".facts").inner_text().startswith("400 segments: ")
     assert f"in {np.sum(result.before.outcome == 0)} samples" in visit.page.locator(".figure.out").inner_text()
 
 
@@ -331,7 +331,7 @@ def test_a_ledger_of_failures_only_is_shown_too(visit: Visit, tmp_path: Path):
 def test_the_command_writes_the_page_and_says_how_large_it_is(dataset: Path, tmp_path: Path, run: Run):
     code, out, _ = run("audit", dataset, "--out", tmp_path / "audit.html")
     assert not code
-    assert "3,000 rows, 0 previews" in out
+    assert "3,000 ledger rows, 0 previews" in out
     assert (tmp_path / "audit.html").read_text("utf-8").startswith("<!doctype html>")
 
 
@@ -396,7 +396,7 @@ def test_of_a_large_ledger_it_decides_a_sample_and_says_so(visit: Visit, dataset
     error = number(visit.page.locator(".verdict .kept .error").inner_text().removeprefix("±"))
     assert 0 < error < 200
     assert abs(number(kept) - exact) < 2 * error
-    assert "sample" in visit.page.locator(".what-if > .note").inner_text()
+    assert "estimates changes from a random" in visit.page.locator(".what-if > .note").inner_text()
     assert f" samples: {kept} passing, ≈ " in visit.page.locator(".after").inner_text()
 
 
@@ -437,7 +437,7 @@ def test_clips_are_reviewed_with_keys_and_saved_as_a_table(
         row = ledger[clip]
         assert (review.source, review.start_s or 0, review.end_s) == (row["source_key"], row["t0_s"], row["t1_s"])
     code, out, _ = run("calibrate", dataset, "--labels", file)
-    assert (code, "reviewed: 3 clips" in out) == (0, True)
+    assert (code, "reviewed: 3 examples" in out) == (0, True)
 
     other.get_by_role("button", name="right").click()  # takes it back
     assert visit.page.locator(".reviews [role=status]").inner_text().startswith("2 of ")

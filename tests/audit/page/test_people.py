@@ -81,12 +81,14 @@ def test_a_crowd_shares_a_few_lines_and_the_gallery_has_those_with_most_time(vis
     assert max(line for line, _ in bars(page)) + 1 == 18
     assert len(bars(page)) == 301
     assert (
-        page.locator(".people .intro").inner_text().startswith("301 people, told apart by their faces; 1 with samples")
+        page.locator(".people .intro")
+        .inner_text()
+        .startswith("301 people, grouped by face recognition; 1 with samples")
     )
     assert page.locator(".people li:visible").count() == 12
     page.get_by_role("button", name="Show 8 more").click()
     assert page.locator(".people li code").all_inner_texts() == ["host", *(f"p{n}" for n in range(299, 280, -1))]
-    assert "the 20 with most time" in page.locator(".people .note").inner_text()
+    assert "the 20 people with the most" in page.locator(".people .note").inner_text()
 
 
 def test_the_opening_shows_everybody_before_anybody_twice(tmp_path):

@@ -62,28 +62,41 @@ def test_a_chart_has_the_seconds_at_their_values_and_the_pictures_nearest_to_the
     visit.open(write())
     compare_charts(visit, {"replayed": (18, 18), "yaw": (8, 20), "of_another_version": (2, 2)})
     found, yaw = visit.page.locator, visit.page.locator("[data-rule=yaw]").locator
-    assert found(".by-rule h3 code").all_inner_texts() == ["yaw", "replayed", "of_another_version", "motion"]
+    assert found(".by-rule h3 code").all_inner_texts() == ["replayed", "yaw", "of_another_version", "motion"]
     assert yaw("rect.once title").all_text_contents() == [
         *(f"{high - 2}° to {high}°: 4.0 s kept" for high in (10, 20, 30)),
-        *("46° to 48°: 2.0 s lost", "58° to 60°: 4.0 s lost", "70° to 72°: 2.0 s lost, 14.0 s counting each person"),
+        *(
+            "46° to 48°: 2.0 s rejected",
+            "58° to 60°: 4.0 s rejected",
+            "70° to 72°: 2.0 s rejected, 14.0 s counting each person",
+        ),
     ]
     assert brightness(yaw(".kept img")) == pytest.approx([170, 120], abs=2)
     assert yaw(".kept b").all_inner_texts() == ["30°: kept", "20°: kept"]
     assert (brightness(yaw(".lost img")) - 20) / 5 == pytest.approx([15, 18], abs=0.6)
     # Without an analysis, the value is not the picture's label.
-    assert yaw(".lost b").all_inner_texts() == ["lost", "lost"]
-    assert "46.5° in 0:14.0 to 0:16.0; not the deciding frame" in yaw(".lost figcaption").first.inner_text()
+    assert yaw(".lost b").all_inner_texts() == ["rejected", "rejected"]
+    assert "46.5° in 0:14.0 to 0:16.0; this frame may not show it" in yaw(".lost figcaption").first.inner_text()
     assert yaw(".chart b").inner_text() == "Turn to the side (°)"
     assert yaw(".watch code").all_inner_texts()[1:] == ["#sort=near:yaw", "#view=rejected&rule=yaw"]
     assert yaw(".advice code").inner_text().endswith("set --set motion.max_yaw_deg=56.3")
     assert [found(f"[data-rule=replayed] {each}").count() for each in ("svg", "img")] == [0, 1]
     assert found(".by-rule tbody tr").count() == len(RULES) - 3
     assert found("[type=range], .examples, .funnel").count() == 0
-    visit.page.get_by_role("button", name="See the rule: head turned to the side").press("Enter")
+    visit.page.get_by_role("button", name="See the filter: head turned to the side").press("Enter")
     assert found(":focus").get_attribute("data-rule") == "yaw"
     found(".by-rule summary").click()
     visit.page.set_viewport_size({"width": 360, "height": 800})
     assert visit.page.evaluate("document.documentElement.scrollWidth") == 360
+
+
+def test_the_reasons_are_sorted_by_the_figure_that_is_shown_first(write, visit):
+    visit.open(write())
+    found = visit.page.locator
+    assert found("p.lost strong").all_inner_texts() == ["18.0 s", "8.0 s", "2.0 s"]
+    assert found(".facts").first.inner_text() == "1 video: 1 with samples, 0 rejected, 0 failed"
+    found(".opening input[type=checkbox]").check()
+    assert found("p.lost strong").all_inner_texts() == ["20.0 s", "18.0 s", "2.0 s"]
 
 
 @pytest.mark.parametrize(
@@ -103,9 +116,9 @@ def test_without_its_source_a_lost_stretch_has_a_note_and_without_an_analysis_a_
     write_page(tmp_path / "set", page, _second_cuts=lambda count: [f"build {n}" for n in range(count)])
     visit.open(page)
     yaw = visit.page.locator("[data-rule=yaw]").locator
-    assert yaw(".side.lost").inner_text() == "No picture: the source file no longer exists."
+    assert yaw(".side.lost").inner_text() == "No image: the source file no longer exists."
     assert yaw(".kept img").count() == 2
-    assert yaw(".advice code").inner_text() == "build 0 --set motion.max_yaw_deg=56.3"
+    assert yaw(".advice code").inner_text() == "build 1 --set motion.max_yaw_deg=56.3"
 
 
 def test_no_picture_shows_a_dropped_sample_or_the_source_of_somebody_who_was_taken_down(write, visit, tmp_path):

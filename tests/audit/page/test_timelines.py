@@ -153,13 +153,13 @@ def test_of_many_sources_the_page_has_a_sample_and_those_that_were_named(visit, 
     monkeypatch.setattr(_timelines, "MAX_TIMELINE_SOURCES", 60)
     dataset = write_ledger(tmp_path / "set", with_stretches(made_up_ledger(200), 6))
     page = opened(visit, dataset, frames_of=["talk/0000123.mp4"])
-    assert "timelines 60 of them" in page.locator(".time .note").inner_text()
+    assert "only 60 have a timeline" in page.locator(".time .note").inner_text()
     assert page.locator(".timeline .source").first.inner_text() == "talk/0000123.mp4"
     for number in range(1, 8):
         page.get_by_role("button", name="Next").click()
         visit.wait_for(f"document.querySelector('.finder .unit').textContent.startsWith('{8 * number + 1} to')")
     last = page.locator(".timeline .source").last.inner_text()
-    page.get_by_label("Find a source").fill(last.upper())
+    page.get_by_label("Find a video").fill(last.upper())
     visit.wait_for("document.querySelectorAll('.timeline').length === 1")
     assert page.locator(".viewer .source").inner_text() == last
 
@@ -177,7 +177,11 @@ def test_sources_and_datasets_that_lose_most_come_first_also_if_the_page_has_few
     write_whole_dataset(tmp_path / "set", blocks)
     page = opened(visit, tmp_path / "set")
     assert page.locator(".timeline .source").all_inner_texts() == [f"{n}.mp4" for n in range(120, 112, -1)]
-    assert page.locator(".timeline header .unit").first.inner_text().startswith("2.0 min lost; 1.3 min of 3.3 min kept")
+    assert (
+        page.locator(".timeline header .unit")
+        .first.inner_text()
+        .startswith("2.0 min not kept; 1.3 min of 3.3 min kept")
+    )
     # 4 + 8 + … + 120 s, 3 + 7 + … + 119 s, and the rest
     assert [row.split("\t")[:2] for row in page.locator(".datasets tbody tr").all_inner_texts()] == [
         *(["set0", "0.52 h"], ["set3", "0.51 h"], ["2 other datasets", "0.99 h"])

@@ -30,6 +30,7 @@ import numpy as np
 import numpy.typing as npt
 
 from faceloom.audit._cuts import _read_shots, find_cuts
+from faceloom.audit._face_paths import FacePath
 from faceloom.audit._reselect.block import _CLIP_COLUMNS, _load_canonical_face
 from faceloom.audit._stretch_evidence import Row, evaluate_span_as_window, locate_stretch, narrow_evidence
 from faceloom.audit.evidence import Evidence, Trace, evidence
@@ -65,7 +66,7 @@ _OCCLUSION_RULE = "cover_on_face"
 _NUM_OCCLUSION_CANDIDATES = 10
 """The number of evenly spaced frames of a window in which a covered face is searched for."""
 _MAX_FACE_GAP_S = 0.5
-"""A face box from another frame is used only if that frame is at most this far away."""
+"""A tracked face's box from another frame is used only if that frame is at most this far away."""
 _MOUTH_AND_NOSE = [BELOW_NOSE_TIP, *INNER_LIP_MIDDLES, *MOUTH_CORNERS, CHIN]
 """The MediaPipe landmark indices of the nose, the lips, the mouth corners and the chin."""
 
@@ -213,7 +214,9 @@ class MomentFinder:
             )
 
         window = self._find_window(rule, stretch, lane, span) if rule.scope == "window" else None
-        moment = self._choose_moment(rule, stretch, lane, span, window) or guess_moment(rule, sum(span) // 2)
+        moment = self._choose_moment(rule, stretch, lane, span, window) or guess_moment(
+            rule, _choose_visible_frame(lane, span)
+        )
         crop = None
         if window is not None:
             x = window.crop.x
@@ -321,7 +324,7 @@ class MomentFinder:
         ):
             return _make_value_moment(rule, frame_evidence.frames, frame_evidence.values, value)
         if not (runs := runs_of(frame_evidence.decided)):
-            return EvidenceMoment("any", (sum(span) // 2,))
+            return EvidenceMoment("any", (_choose_visible_frame(lane, span),))
         start, stop = max(runs, key=lambda run: run[1] - run[0])
         return EvidenceMoment("value", (int(frame_evidence.frames[(start + stop) // 2]),))
 
@@ -421,24 +424,23 @@ def _list_occlusion_candidates(lane: AnalysedLane, window: Candidate) -> tuple[O
     )
 
 
-def _find_face_box(lane: AnalysedLane, frame: int) -> NormalisedBox | None:
-    """Return the box of a lane's face in ``frame``, or in the nearest frame in which it was found.
+def _choose_visible_frame(lane: AnalysedLane, span: Span) -> int:
+    """Return the middle frame of a lane's span. For an untracked face, use only the part of the span that shows it."""
+    middle = sum(span) // 2
+    if lane.followed is not None or (path := FacePath.from_lane(lane)) is None:
+        return middle
+    if (visible_s := path.find_visible_span(*map(lane.frame_time_s, span))) is None:
+        return middle
+    return min(range(*span), key=lambda frame: abs(lane.frame_time_s(frame) - sum(visible_s) / 2))
 
-    Returns None if that frame is too far away. A lane without tracking and census gives its own ``face``.
-    """
-    times_s = lane.sampling.times_s
-    if lane.followed is not None:
-        record = lane.followed.track.record
-        sightings = [(times_s[index], record.points[index]) for index in np.flatnonzero(record.found)]
-    elif lane.census is not None:
-        sightings = [
-            (seen_s, face.points)
-            for seen_s, face in zip(lane.census.cast.times_s, lane.census.cast.main, strict=True)
-            if face
-        ]
-    else:
-        return lane.face
-    time_s, points = min(sightings, key=lambda sighting: abs(sighting[0] - times_s[frame]), default=(np.inf, None))
-    return (
-        compute_bounding_box(points) if points is not None and abs(time_s - times_s[frame]) <= _MAX_FACE_GAP_S else None
-    )
+
+def _find_face_box(lane: AnalysedLane, frame: int) -> NormalisedBox | None:
+    """Return the box of a lane's face in ``frame``, or None if the face was not found in or near that frame."""
+    if lane.followed is None:
+        path = FacePath.from_lane(lane)
+        return None if path is None else path.locate_face(lane.frame_time_s(frame))
+
+    record = lane.followed.track.record
+    distances_s = np.where(record.found, np.abs(lane.sampling.times_s - lane.sampling.times_s[frame]), np.inf)
+    nearest = distances_s.argmin()
+    return compute_bounding_box(record.points[nearest]) if distances_s[nearest] <= _MAX_FACE_GAP_S else None

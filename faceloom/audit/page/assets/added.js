@@ -18,7 +18,7 @@ async function addedSection(added, examples) {
     for (let i = 0; i < added.rows; i++) count += active.every(([card, values]) => card.keeps(values[i]));
     const exact = added.rows === added.samples || !active.length;
     const staying = exact && !active.length ? added.samples : Math.round((count * added.samples) / (added.rows || 1));
-    stay.textContent = `${exact ? "" : "≈ "}${whole.format(staying)} of ${whole.format(added.samples)} samples stay` +
+    stay.textContent = `${exact ? "" : "≈ "}${whole.format(staying)} of ${whole.format(added.samples)} samples match` +
       (exact ? "" : ` (estimated from ${whole.format(added.rows)})`);
     const where = conditions.filter(Boolean).join(" AND ");
     const quoted = /["$`\\!]/.test(where) ? `'${where.replaceAll("'", "'\\''")}'` : `"${where}"`;
@@ -33,7 +33,7 @@ async function addedSection(added, examples) {
       [h("dt", {}, name), h("dd", {}, h("bdi", {}, kind === "number" ? formatted(values[i]) : String(values[i])))])));
   });
   return h("section", { class: "added" }, h("h2", {}, "Added columns"),
-    h("p", { class: "intro" }, "From ", h("code", {}, "faceloom measure"), ". Choose ranges and values to see how many samples stay. The same condition works for ", h("code", {}, "export-clips"), "."),
+    h("p", { class: "intro" }, "These columns were added by ", h("code", {}, "faceloom measure"), ". Choose ranges and values to see how many samples match. The same condition works for ", h("code", {}, "export-clips"), "."),
     added.notes.map((note) => h("p", { class: "note" }, note)),
     h("div", { class: "cards" }, cards.map(({ element }) => element)),
     cards.length ? h("footer", {}, h("p", { class: "stay" }, stay), h("p", { class: "copy" }, line, h("button", { type: "button", onclick: copy }, "Copy"), copied)) : null);

@@ -23,10 +23,10 @@ class Card {
       h("header", {},
         h("h3", {}, h("label", { for: id }, control.path.split(".").flatMap((word, i) => (i ? [h("wbr"), `.${word}`] : [word])))),
         this.inputs.field),
-      h("p", { class: "rules" }, rules.length > 1 ? "rules " : "rule ", rules.flatMap((rule, i) => [i ? ", " : "", term(rule.name, rule.asks)])),
-      control.effect === "threshold" ? null : h("p", { class: "rules" }, term("affects what is measured", [capital(control.why), "After a change, the clips concerned must be measured again. The ledger cannot tell what becomes of them."], "span")),
+      h("p", { class: "rules" }, rules.length > 1 ? "filters " : "filter ", rules.flatMap((rule, i) => [i ? ", " : "", term(rule.name, rule.asks)])),
+      control.effect === "threshold" ? null : h("p", { class: "rules" }, term("affects what is measured", [capital(control.why), "If you change this setting, the affected videos must be measured again, so their new outcome is unknown."], "span")),
       first,
-      more.length ? h("details", {}, h("summary", {}, `${more.length} more ${more.length > 1 ? "statistics" : "statistic"} with this limit`), more) : null);
+      more.length ? h("details", {}, h("summary", {}, `${more.length} more ${more.length > 1 ? "statistics" : "statistic"} with this threshold`), more) : null);
   }
 
   // What the setting's rules cost in the ledger.
@@ -34,7 +34,7 @@ class Card {
     const { causes, seconds, personSeconds, rows, free } = this.cost, [first] = causes;
     // A rule costs no footage where somebody else is kept meanwhile.
     const lost = free ? (this.control.value === null ? "off" : "rejects nothing")
-      : seconds ? amount(seconds) : personSeconds ? `${amount(personSeconds)} of people` : `${whole.format(rows)} rejected`;
+      : seconds ? amount(seconds) : personSeconds ? `${amount(personSeconds)} counting each person` : `${whole.format(rows)} rejected`;
     return h("p", { class: "cost" },
       first ? swatch(first) : null,
       h("span", { class: "label" }, capital(this.control.title)),

@@ -9,7 +9,7 @@ class Changes {
       made.element = h("section", { class: "list" }, h("h3", {}, title, " ", made.count), h("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": title }, made.items));
       return made;
     };
-    this.lists = { out: list("Would be rejected"), in: list("Would pass"), unknown: list("Undecided") };
+    this.lists = { out: list("Would be rejected"), in: list("Would pass"), unknown: list("Unknown") };
     this.others = h("output");
     this.line = h("input", { type: "text", readonly: true, "aria-label": "Command that tries these thresholds" });
     this.copied = h("span", { role: "status" });
@@ -24,7 +24,7 @@ class Changes {
         h("div", {},
           h("p", {}, "To try them on the command line:"),
           h("p", { class: "copy" }, this.line, h("button", { type: "button", onclick: () => this.#copy() }, "Copy"), this.copied),
-          h("p", {}, "As a configuration for ", h("code", {}, "faceloom curate --config audit.yaml"), ". It includes everything in which the ledger's own configuration differs from the defaults:"),
+          h("p", {}, "As a configuration for ", h("code", {}, "faceloom curate --config audit.yaml"), ". It also includes all of the dataset's other non-default settings:"),
           h("p", {}, this.download)),
         this.yaml));
   }
@@ -49,7 +49,7 @@ class Changes {
 
     const others = this.decider.countOtherWindows(chosen);
     this.others.textContent = others.count
-      ? `${counted(others)} of the rejected clips may pass with another window, which the ledger does not record.`
+      ? `${counted(others)} of the rejected ${entryNoun}s may pass with another candidate window, whose statistics were not stored.`
       : "";
     const { KEPT, WOULD_PASS, UNKNOWN } = this.decider.outcomes;
     const kinds = {

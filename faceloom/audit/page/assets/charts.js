@@ -7,7 +7,7 @@ class Chart {
     this.own = data.limits.map(({ threshold }) => own === null || settingsIn(threshold).has(own));
     this.histogram = data.histogram;
     this.lines = [];
-    this.element = this.histogram ? this.#drawn() : h("p", { class: "nothing" }, "No clip has this value yet.");
+    this.element = this.histogram ? this.#drawn() : h("p", { class: "nothing" }, "This value has not been measured yet.");
   }
 
   get low() { return this.histogram.low; }
@@ -43,7 +43,7 @@ class Chart {
     return h("figure", { class: "chart", role: "img", "aria-label": this.#spoken(measured) },
       picture,
       h("figcaption", {},
-        h("span", {}, `${below ? "≤ " : ""}${formatted(this.low, ends)}${single ? (others[0] ? " in every clip" : " in all that was kept") : ""}`),
+        h("span", {}, `${below ? "≤ " : ""}${formatted(this.low, ends)}${single ? (others[0] ? " in all footage" : " in all that was kept") : ""}`),
         readout,
         h("span", {}, single ? "" : `${above ? "≥ " : ""}${formatted(this.high - (one ? 1 : 0), ends)}`)));
   }
@@ -53,7 +53,7 @@ class Chart {
     const all = kept.map((n, i) => n + others[i]);
     let seen = 0;
     const middle = all.findIndex((n) => (seen += n) >= measured / 2);
-    return `${this.data.title}: ${whole.format(measured)} ${noun(measured, "clip")} measured, from ${formatted(this.low)} to ${formatted(this.high)} ` +
+    return `${this.data.title}: ${whole.format(measured)} ${noun(measured, "value")} measured, from ${formatted(this.low)} to ${formatted(this.high)} ` +
       `${this.data.unit}, half of them below about ${formatted(this.low + (middle + 1) * step)}`;
   }
 

@@ -16,9 +16,9 @@ function compositionSection(made) {
         others.distinct ? row(`${whole.format(others.distinct)} ${noun(others.distinct, "other")}`, others) : null))));
   const named = made.known.find(({ name }) => name === "named")?.share ?? 0;
   const recognised = made.known.find(({ name }) => name === "recognised");
-  const byFace = recognised ? `, and known by the face alone for ${percent.format(recognised.share)}` : "";
-  return h("section", { class: "composition" }, h("h2", {}, "What the dataset is made of"),
-    h("p", { class: "intro" }, `Shares of the ${time(made.seconds)} in ${whole.format(made.samples)} kept ${noun(made.samples, "sample")}. The person is named for ${percent.format(named)} of that time${byFace}.`),
+  const byFace = recognised ? `, and identified only by face recognition for ${percent.format(recognised.share)}` : "";
+  return h("section", { class: "composition" }, h("h2", {}, "Composition of the dataset"),
+    h("p", { class: "intro" }, `Breakdown of the ${time(made.seconds)} in ${whole.format(made.samples)} kept ${noun(made.samples, "sample")}. The person is named for ${percent.format(named)} of that time${byFace}.`),
     made.notes.map((note) => h("p", { class: "note" }, note[0].toUpperCase() + note.slice(1))),
     h("div", { class: "cards" }, cards));
 }

@@ -9,7 +9,7 @@ class Examples {
     contents.examples.forEach((example, i) => groups.set(example.rule, [...(groups.get(example.rule) ?? []), this.cards[i]]));
     this.element = h("section", { class: "examples" },
       h("header", {}, h("h2", {}, "Examples"), this.button),
-      h("p", { class: "intro" }, `Kept clips are shown from ${contents.exported ? "the export, with their prompts" : "their samples"}. For each rule, the rejected clip nearest to its threshold and some random ones are shown from their sources.`),
+      h("p", { class: "intro" }, `Kept footage is shown as ${contents.exported ? "exported clips, with their prompts" : "stored samples"}. For each filter, the page shows the rejected video that is nearest to the threshold, and some random ones.`),
       this.cards.length ? reviews.element : null,
       h("div", { class: "groups" }, [...groups].map(([rule, cards]) => h("section", {},
         rule < 0 ? h("h3", { class: "kept" }, "kept") : h("h3", {}, `${contents.rules[rule].label} `, term(contents.rules[rule].name, [contents.rules[rule].asks, ...contents.rules[rule].reads.map(meanings)])),
@@ -75,7 +75,7 @@ class Examples {
     this.cards.forEach((card, k) => {
       const then = this.decider.then[this.decider.firstExample + k];
       const kept = this.decider.examplesKept[k];
-      const text = kept && then < KEPT ? `would be rejected: ${rules[then].label}` : !kept && then === WOULD_PASS ? "would pass" : !kept && then === UNKNOWN ? "undecided" : "";
+      const text = kept && then < KEPT ? `would be rejected: ${rules[then].label}` : !kept && then === WOULD_PASS ? "would pass" : !kept && then === UNKNOWN ? "unknown" : "";
       card.then.textContent = text;
       card.element.classList.toggle("moves", text !== "");
     });

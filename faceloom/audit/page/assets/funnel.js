@@ -14,12 +14,12 @@ class Funnel {
     this.fold = h("button", { type: "button", class: "fold", "aria-expanded": "false", onclick: () => {
       this.fold.setAttribute("aria-expanded", this.fold.ariaExpanded !== "true");
       this.update(this.chosen);
-    } }, `${folded.length} ${folded.length < rows.length ? "other " : ""}${noun(folded.length, "rule")}`);
+    } }, `${folded.length} ${folded.length < rows.length ? "other " : ""}${noun(folded.length, "filter")}`);
     if (folded.length) rows.push({ outcome: folded.flatMap(({ outcome }) => outcome), name: this.fold, sum: true });
     const last = [
-      { outcome: [OTHER_RULE], name: "rule of another version", optional: true },
-      { outcome: [FAILED], name: term("failed", "An error occurred before any rule could decide. No threshold changes that.", "span") },
-      { outcome: [WOULD_PASS, UNKNOWN], name: term("to be curated again", "Clips that would pass, and undecided ones. `faceloom what-if` calls both unknown.", "span"), kind: "unknown" },
+      { outcome: [OTHER_RULE], name: "filter of another version", optional: true },
+      { outcome: [FAILED], name: term("failed", "An error occurred before the filters were applied, so no threshold changes this.", "span") },
+      { outcome: [WOULD_PASS, UNKNOWN], name: term("needs reprocessing", "Videos that would pass, and those whose outcome is unknown. `faceloom what-if` reports both as unknown.", "span"), kind: "unknown" },
       { outcome: [KEPT], name: "kept", kind: "kept" },
     ];
     this.rows = [...rows, ...last].filter(({ outcome, optional }) => !optional || decider.strata.some(({ now }) => outcome.includes(now)));
@@ -33,8 +33,8 @@ class Funnel {
         row.cells);
     }
     this.element = h("table", { class: "funnel" },
-      h("caption", {}, "Rules in the order in which they are applied; the first that fails decides. The bars show what remains, and what the rule rejects."),
-      h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "clips rejected by"), h("td", { class: "bar" }), ["before", "after", "change"].map((name) => h("th", { scope: "col", class: "number" }, name)))),
+      h("caption", {}, "The filters are listed in the order in which they are applied, and a video counts for the first one that it fails. Each bar shows what remains and what the filter rejects."),
+      h("thead", {}, h("tr", {}, h("th", { scope: "col" }, `${entryNoun}s rejected by`), h("td", { class: "bar" }), ["before", "after", "change"].map((name) => h("th", { scope: "col", class: "number" }, name)))),
       h("tbody", {}, this.rows.map(({ element }) => element)));
   }
 

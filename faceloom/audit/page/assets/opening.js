@@ -19,6 +19,14 @@ function howMany(number, one) {
   return `${whole.format(number)} ${noun(number, one)}`;
 }
 
+// What one entry of the manifest is called. It is set when the page starts.
+let entryNoun = "video";
+
+// The entries are whole videos, unless some are photos, or the list or the build has split videos into segments.
+function nameEntries({ sources, photos = 0 }, entries) {
+  return entries !== sources + photos ? "segment" : photos ? "file" : "video";
+}
+
 // Whether several datasets have a source with the same key. It is set when the page starts.
 let hasNamesakes = false;
 
@@ -33,16 +41,16 @@ function nameTag(source) {
 }
 
 function heading(contents) {
-  const sections = { ...(contents.people?.people ? { People: ".people" } : {}), Timelines: ".time", [contents.by_rule ? "Rules" : "Thresholds"]: ".what-if",
+  const sections = { ...(contents.people?.people ? { People: ".people" } : {}), Timelines: ".time", [contents.by_rule ? "Filters" : "Thresholds"]: ".what-if",
     ...(contents.examples.length ? { Examples: ".examples" } : {}) };
   return h("header", { class: "top" },
     h("h1", {}, contents.title),
-    h("p", { class: "provenance" }, `Faceloom ${contents.version} audit · ledger of ${contents.written} UTC · `,
-      term(`run ${contents.fingerprint.slice(0, 12) || "–"}`, "Fingerprint of the configuration that the clips were curated with.", "span")),
+    h("p", { class: "provenance" }, `Faceloom ${contents.version} audit · results as of ${contents.written} UTC · `,
+      term(`run ${contents.fingerprint.slice(0, 12) || "–"}`, "Fingerprint of the configuration that produced this dataset.", "span")),
     h("nav", { "aria-label": "Sections" }, Object.entries(sections).map(([text, section]) => link(text, () => goTo(section)))));
 }
 
-// Where several people are in view, what a cause cost all of them together. Otherwise empty.
+// Where several people are in view, the time of a cause with each of them counted separately. Otherwise empty.
 function eachPerson({ seconds, full_seconds: each }, total) {
   return each > seconds + 0.05 ? `${amount(each, total)} counting each person` : "";
 }
@@ -52,7 +60,7 @@ class Opening {
     Object.assign(this, { contents, time: contents.time, decider, causes: costs.causes, timelines, thresholds, remaining });
     this.samples = decider.countNow((now) => now === decider.outcomes.KEPT, () => true);
     this.after = h("p", { class: "after" });
-    this.tryOthers = link(contents.by_rule ? "See each rule and its limit" : "Try other thresholds", () => goTo(".what-if"));
+    this.tryOthers = link(contents.by_rule ? "See each filter and its threshold" : "Try other thresholds", () => goTo(".what-if"));
     this.after.append(this.tryOthers);
     this.total = h("div", { class: "total", "aria-hidden": "true" });
     this.counting = h("p", { class: "unit" });
@@ -61,12 +69,12 @@ class Opening {
     this.element = h("section", { class: "opening" },
       this.#warnings().map((text) => h("p", { class: "note" }, text)),
       contents.checks.map(([figure, ...more]) => h("p", { class: "note check" },
-        term("Spot check", "Made with faceloom review --spot-check. Ranges are 95 % confidence intervals. Whoever made the check decided what is fit.", "span"),
+        term("Spot check", "Made with faceloom review --spot-check. Ranges are 95 % confidence intervals. The reviewer decided what counts as usable.", "span"),
         ": ", h("strong", {}, figure), ` ${more.join(" ")}`)),
       h("div", { class: contents.gallery.length > 2 ? "yield" : "yield few" }, this.#figures(), this.#gallery()),
       this.total,
       h("header", {}, h("h2", {}, this.samples ? "Why the rest was not kept" : "Why nothing was kept"), this.counting,
-        h("label", { hidden: !this.causes.some((cost) => cost.full_seconds > cost.seconds + 0.01) }, each, " count each person")),
+        h("label", { hidden: !this.causes.some((cost) => cost.full_seconds > cost.seconds + 0.01) }, each, " count each person separately")),
       this.reasons);
     this.#account("seconds");
   }
@@ -74,9 +82,9 @@ class Opening {
   #warnings() {
     const { complete, clips, otherwise } = this.contents;
     return [
-      !complete && `The run is not finished: ${whole.format(this.decider.countNow(() => true))} of ${whole.format(clips)} clips are decided so far.`,
-      this.time.photos && `The footage has ${howMany(this.time.photos, "photo")}. This page is about clips: a photo adds no time, and counts as rejected even if it gave a still. To see the stills, use faceloom review.`,
-      otherwise && `This version's rules decide ${howMany(otherwise, "row")} differently from the ledger. “before” follows the ledger, “after” follows these rules.`,
+      !complete && `The run is not finished: ${whole.format(this.decider.countNow(() => true))} of ${whole.format(clips)} manifest entries have been processed so far.`,
+      this.time.photos && `The footage includes ${howMany(this.time.photos, "photo")}. This page covers only video, so a photo adds no time, and counts as rejected even if it became a still. To see the stills, use faceloom review.`,
+      otherwise && `This version's filters disagree with the stored outcome of ${howMany(otherwise, "row")}. “before” shows the stored outcomes, and “after” those of this version.`,
     ].filter(Boolean);
   }
 
@@ -96,40 +104,40 @@ class Opening {
       h("p", { class: `figure ${kind}` }, h("strong", {}, number), " ", h("span", { class: "word" }, word), h("small", {}, more));
     const known = failed && time.clips_of_unknown_length ? "what could be read" : "it";
     const share = time.seconds ? `${this.#share(time.kept_seconds / time.seconds)} of ${known}, in ` : "";
-    const guessed = `Kept time is estimated for ${howMany(time.estimated_samples, "sample")}, whose place the ledger does not record.`;
+    const guessed = `Kept time is estimated for ${howMany(time.estimated_samples, "sample")}, whose position in the video was not recorded.`;
     const { dropped, review } = this.contents, unmeasured = time.clips_of_unknown_length;
     return h("div", { class: "figures" },
-      figure("in", amount(time.seconds), "of footage", `in ${howMany(time.sources, "source")}`,
-        ...(unmeasured ? ["; ", term(`${howMany(unmeasured, "clip")} of unknown length`, "Clips that could not be opened add no time.", "span")] : [])),
+      figure("in", amount(time.seconds), "of footage", `in ${howMany(time.sources, "video")}`,
+        ...(unmeasured ? ["; ", term(`${howMany(unmeasured, entryNoun)} of unknown length`, "Videos that could not be opened add no time.", "span")] : [])),
       figure("out", `${time.estimated_samples ? "≈ " : ""}${amount(time.kept_seconds, time.seconds)}`, "kept", `${share}${howMany(this.samples, "sample")}`,
         ...(time.estimated_samples ? ["; ", term("estimated", guessed, "span")] : []),
-        ...(dropped ? [", of which ", term(`${whole.format(dropped)} ${dropped === 1 ? "was" : "were"} dropped in review`, "They reach no export and no new training run. The figures of this page count what the rules kept, so they include them.", "span")] : [])),
-      h("p", { class: "facts" }, `${howMany(all, "clip")}: `, part(kept, "kept"), ", ", part(all - kept - unknown - failed, "rejected"), ", ",
-        failed ? link(part(failed, "failed"), () => goTo(".failures")) : "0 failed", unknown ? [", ", part(unknown, "to be curated again")] : null),
+        ...(dropped ? [", of which ", term(`${whole.format(dropped)} ${dropped === 1 ? "was" : "were"} dropped in review`, "Dropped samples are excluded from exports and new training runs. This page counts what the filters kept, so its figures still include them.", "span")] : [])),
+      h("p", { class: "facts" }, `${howMany(all, entryNoun)}: `, part(kept, "with samples"), ", ", part(all - kept - unknown - failed, "rejected"), ", ",
+        failed ? link(part(failed, "failed"), () => goTo(".failures")) : "0 failed", unknown ? [", ", part(unknown, "to be processed again")] : null),
       this.contents.training.map((text) => h("p", { class: "facts training" }, `${text}.`)),
-      review && this.samples ? h("p", { class: "all", title: review }, "To see and hear all clips: ", h("code", {}, review)) : null,
+      review && this.samples ? h("p", { class: "all", title: review }, "To play all samples: ", h("code", {}, review)) : null,
       this.after);
   }
 
   #gallery() {
     const { gallery, exported, dropped } = this.contents;
     this.pictures = gallery.map(({ source, sample, prompt, picture, note }) => h("li", { title: `${source}, sample ${sample}${prompt ? `\n${prompt}` : ""}` },
-      picture ? h("img", { src: `data:image/jpeg;base64,${picture}`, alt: "A frame of a kept sample" }) : h("p", { class: "gone" }, `No picture: ${note}`),
+      picture ? h("img", { src: `data:image/jpeg;base64,${picture}`, alt: "A frame of a kept sample" }) : h("p", { class: "gone" }, `No image: ${note}`),
       nameTag(source), h("span", { class: "then" })));
     const list = h("ul", { class: gallery.length > 3 ? "gallery many" : "gallery" }, this.pictures);
     list.style.setProperty("--across", gallery.length > 8 ? 5 : Math.min(gallery.length, 4));
     const shown = gallery.some(({ picture }) => picture);
-    const [all, kind, how] = exported ? [exported, "exported clip", "as the trainer gets it"] : [this.samples - dropped, "sample", "cropped as in the shards"];
+    const [all, kind, how] = exported ? [exported, "exported clip", "as the trainer reads it"] : [this.samples - dropped, "sample", "cropped as in the shards"];
     const which = gallery.length < all ? `${gallery.length} random ${kind}s of ${whole.format(all)}, each` : `Every ${kind}${dropped && !exported ? " that was not dropped" : ""},`;
     const none = dropped ? "Nothing: every sample was dropped in review." : "Nothing: this dataset has no samples.";
     return h("div", {},
       h("header", {}, h("h2", {}, "What was kept"), shown ? h("p", { class: "unit" }, `${which} ${how}`) : null),
-      shown ? list : h("p", { class: "empty" }, gallery.length ? `No pictures: ${gallery[0].note}` : none));
+      shown ? list : h("p", { class: "empty" }, gallery.length ? `No images: ${gallery[0].note}` : none));
   }
 
-  // Draws the costs as `measure`: seconds, or full_seconds. The latter ranks them, as in the summary.
+  // Draws the causes by `measure`, which is seconds or full_seconds. The figure that is shown first also sorts them.
   #account(measure) {
-    const { causes } = this;
+    const causes = [...this.causes].sort((a, b) => (b.outcome === "kept") - (a.outcome === "kept") || b[measure] - a[measure]);
     const total = causes.reduce((sum, cause) => sum + cause[measure], 0);
     const lost = (cause) => (cause.outcome === "failed" && !cause.seconds ? ["length unknown", ""]
       : [amount(cause[measure], this.time.seconds), this.#share(cause[measure] / (total || 1))]);
@@ -142,15 +150,15 @@ class Opening {
     }));
     const kept = causes.find(({ outcome }) => outcome === "kept"), reasons = causes.filter((cause) => cause !== kept);
     this.counting.replaceChildren(...(measure === "seconds"
-      ? ["The costliest reasons first. Each ", term("second counts once", "A second is kept if anybody in it is kept. Otherwise it is split equally between the people who lose it.", "span"), "."]
-      : [`Each person's time counts in full: ${amount(kept?.[measure] ?? 0, this.time.seconds)} of ${amount(total, this.time.seconds)} are kept.`]));
-    if (!reasons.length) return this.reasons.replaceChildren(h("p", { class: "empty" }, this.time.sources ? "There is no rest: all footage is in samples." : "The footage has no video."));
+      ? ["Sorted by duration. Each ", term("second counts once", "A second is kept if anybody in it is kept. Otherwise it is split equally between the reasons of the people in it.", "span"), "."]
+      : [`Sorted by duration. Each person's time counts in full: ${amount(kept?.[measure] ?? 0, this.time.seconds)} of ${amount(total, this.time.seconds)} are kept.`]));
+    if (!reasons.length) return this.reasons.replaceChildren(h("p", { class: "empty" }, this.time.sources ? "All footage became samples." : "The footage has no video."));
 
     const first = reasons.slice(0, REASONS_PICTURED);
     const frames = first.map(({ example }) => example && stretchOf(example.stretch));
     const pictured = frames.some((stretch) => stretch && stretch.picture !== null);
     const entries = reasons.slice(REASONS_PICTURED).map((cause, at) =>
-      h("button", { type: "button", hidden: at >= REASONS_LISTED, title: `${cause.because || cause.outcome}, in ${howMany(cause.sources, "source")}`, onclick: () => this.#where(cause) },
+      h("button", { type: "button", hidden: at >= REASONS_LISTED, title: `${cause.because || cause.outcome}, in ${howMany(cause.sources, "video")}`, onclick: () => this.#where(cause) },
         swatch(cause), h("span", { class: "label" }, cause.name), h("span", { class: "number unit" }, [...lost(cause), people(cause)].filter(Boolean).join(" · "))));
     const note = first.find(({ example }) => example?.note)?.example.note;
     this.reasons.replaceChildren(
@@ -165,8 +173,8 @@ class Opening {
     const card = outcome === "rejected" && this.thresholds.cardOf(because);
     const [failure] = outcome === "failed" ? this.contents.failures.find(({ error }) => error === because)?.told ?? [] : [];
     const [source, why] = failure ? [failure.source, failure.message ?? because] : [example?.source, stretch?.why];
-    const show = `Show ${howMany(cause.sources, "source")}`;
-    const reach = this.contents.by_rule ? "See the rule" : "Adjust";
+    const show = `Show ${howMany(cause.sources, "video")}`;
+    const reach = this.contents.by_rule ? "See the filter" : "Adjust";
     const framed = stretch && stretch.picture !== null;
     const picture = framed
       ? h("div", { class: "screen", onclick: () => this.#where(cause) }, frameOf(stretch, this.time.pictures), nameTag(example.source))
@@ -195,11 +203,11 @@ class Opening {
     this.pictures.forEach((picture, k) => {
       const then = decider.then[decider.firstPicture + k];
       picture.classList.toggle("moves", then !== KEPT);
-      picture.lastChild.textContent = then === KEPT ? "" : then < KEPT ? `would be rejected: ${this.contents.rules[then].label}` : "undecided";
+      picture.lastChild.textContent = then === KEPT ? "" : then < KEPT ? `would be rejected: ${this.contents.rules[then].label}` : "unknown";
     });
     if (!changed) return this.after.replaceChildren(this.tryOthers);
     this.after.replaceChildren(
-      h("strong", {}, `Now, of ${this.remaining.tell()}`),
-      " The other figures here do not follow the sliders.");
+      h("strong", {}, `With the new thresholds, of ${this.remaining.tell()}`),
+      " The other figures here do not change with the sliders.");
   }
 }

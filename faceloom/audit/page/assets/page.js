@@ -9,6 +9,7 @@ async function start() {
   hasNamesakes = contents.has_namesakes;
   const columns = await unpackColumns(contents.packed.columns, contents.packed.statistics.length, contents.packed.rows);
   const decider = new Decider(contents, columns);
+  entryNoun = nameEntries(contents.time, decider.countNow(() => true));
   const statistics = new Map(contents.charts.map(({ title, unit, meaning }) => [title, `${title}: ${meaning} (${unit})`]));
   const meanings = (name) => statistics.get(name) ?? name;
 
@@ -67,12 +68,12 @@ async function makeSliders(contents, { decider, costs, timelines, examples, perD
   const rows = decider.strata.reduce((sum, { size, now }) => sum + (now === decider.outcomes.FAILED ? 0 : size), 0);
   const packed = decider.firstExample;
   const sampled = packed < rows
-    ? `This page estimates changes from a sample of ${whole.format(packed)} of ${whole.format(rows)} rows. Rare outcomes are sampled more densely. “before” and the histograms count all rows. ≈ marks an estimate, and ± its 95 % confidence interval. For exact numbers, use faceloom what-if.`
+    ? `This page estimates changes from a random ${whole.format(packed)} of ${whole.format(rows)} rows. Rows with rare outcomes are drawn more often. “before” and the histograms count all rows. ≈ marks an estimate, and ± its 95 % confidence interval. For exact numbers, use faceloom what-if.`
     : null;
 
   const rules = h("section", { class: "what-if" },
     h("h2", {}, "Thresholds"),
-    h("p", { class: "intro" }, "The costliest come first. Move one, and the page decides every clip of the ledger again. Footage that a looser threshold would add is not counted: that takes a new run."),
+    h("p", { class: "intro" }, "The thresholds that rejected the most footage come first. Move a slider to apply a new value to the stored statistics. Footage that a looser threshold would add is not counted, because that needs a new run."),
     h("p", { class: "legend" },
       h("span", { class: "kept" }, "kept"), h("span", { class: "others" }, "not kept"), h("span", { class: "limit" }, "threshold"), h("span", { class: "refused" }, "rejected range"),
       "Bar heights show the square root of the count."),

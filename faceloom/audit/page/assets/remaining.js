@@ -23,7 +23,7 @@ class Remaining {
     const { decider } = this, { KEPT } = decider.outcomes, seconds = this.seconds(dataset);
     const wasKept = (now) => now === KEPT, rows = (stratum) => dataset === null || stratum.dataset === dataset;
     const time = (at) => (seconds ? ` (${amount(seconds[at], seconds[0])})` : "");
-    const parts = [[wasKept, `${time(1)} passing`], [(then) => then < KEPT, " breaking a rule"], [(then) => then > KEPT, " undecided"]]
+    const parts = [[wasKept, `${time(1)} passing`], [(then) => then < KEPT, " failing a filter"], [(then) => then > KEPT, " unknown"]]
       .map(([then, words]) => [decider.count(wasKept, then, rows), words]).filter(([{ count }]) => count);
     return `${howMany(decider.countNow(wasKept, rows), "sample")}${time(0)}${parts.length ? ": " : ""}${parts.map(([found, words]) => counted(found) + words).join(", ")}.`;
   }

@@ -15,11 +15,11 @@ class Reviews {
     this.save = h("a", { class: "button", download: file }, "Save reviews");
     this.clear = h("button", { type: "button", onclick: () => this.#clear() }, "Clear");
     this.element = h("div", { class: "reviews" },
-      h("p", {}, "Mark below each clip whether it was classified correctly. If a kept clip should have been rejected, start the note with the rule that should have caught it, such as ", h("code", {}, "yaw: in profile"), ". Your marks stay in this browser until you clear them."),
-      h("p", { class: "keys" }, "On a selected clip: ", h("kbd", {}, "R"), " right, ", h("kbd", {}, "W"), " wrong, ", h("kbd", {}, "N"), " note, ", h("kbd", {}, "←"), " ", h("kbd", {}, "→"), " other clips."),
+      h("p", {}, "Mark each example as right or wrong, depending on whether it was correctly kept or rejected. If a kept sample should have been rejected, start the note with the name of the filter that should have caught it, such as ", h("code", {}, "yaw: in profile"), ". Your marks stay in this browser until you clear them."),
+      h("p", { class: "keys" }, "Keys for the selected example: ", h("kbd", {}, "R"), " right, ", h("kbd", {}, "W"), " wrong, ", h("kbd", {}, "N"), " note, ", h("kbd", {}, "←"), " ", h("kbd", {}, "→"), " previous and next."),
       h("p", { class: "saving" }, this.count, this.save, this.clear,
         h("span", { class: "next" }, "Then: ", h("code", {}, `faceloom calibrate ${contents.command} --labels ${file}`)),
-        contents.review ? h("span", { class: "next" }, "To drop the bad clips: ", h("code", {}, `${contents.review} --marks ${file}`)) : null));
+        contents.review ? h("span", { class: "next" }, "To drop the bad samples: ", h("code", {}, `${contents.review} --marks ${file}`)) : null));
     this.#tell();
   }
 
@@ -87,7 +87,7 @@ class Reviews {
   #tell() {
     const clips = new Set(this.examples.map(({ clip }) => clip));
     const marked = [...clips].filter((clip) => this.said[clip]?.verdict).length;
-    this.count.textContent = `${marked} of ${clips.size} ${noun(clips.size, "clip")} reviewed`;
+    this.count.textContent = `${marked} of ${clips.size} ${noun(clips.size, "example")} reviewed`;
     this.clear.disabled = !Object.keys(this.said).length;
     if (marked) this.save.href = `data:text/csv;charset=utf-8,${encodeURIComponent(this.#table())}`;
     else this.save.removeAttribute("href");

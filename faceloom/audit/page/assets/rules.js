@@ -8,6 +8,9 @@ function limitText({ limit, unit, at_most: atMost }) {
   return `${atMost ? "maximum" : "minimum"} ${withUnit(limit, unit)}`;
 }
 
+// The word for each side of a chart.
+const SIDE_NAMES = { kept: "kept", lost: "rejected" };
+
 // Seconds over a rule's value: kept ones above the axis, lost ones below it.
 // Each side has them by bin, counted once and for each person. The last bin has those without a value.
 function secondsChart(chart, total) {
@@ -20,7 +23,7 @@ function secondsChart(chart, total) {
   const bars = (side) => chart[side][0].slice(0, -1).flatMap((seconds, i) => {
     const each = chart[side][1][i], [from, to] = [i, i + 1].map((edge) => withUnit(low + edge * step, unit, 6));
     const span = chart.above && i === bins - 1 ? `${from} or more` : (chart.below || low + step === limit) && !i ? `up to ${to}` : `${from} to ${to}`;
-    const title = [`${span}: ${amount(seconds, total)} ${side}`, eachPerson({ seconds, full_seconds: each }, total)].filter(Boolean).join(", ");
+    const title = [`${span}: ${amount(seconds, total)} ${SIDE_NAMES[side]}`, eachPerson({ seconds, full_seconds: each }, total)].filter(Boolean).join(", ");
     return [[each, "each"], [seconds, "once"]].filter(([time]) => time).map(([time, kind]) => {
       const height = Math.max(1.2, time * scales[side]);
       return svg("rect", { class: `${side} ${kind}`, "data-seconds": time, x: 100 * (i + 0.06) / bins, width: 88 / bins, y: side === "kept" ? axis - height : axis, height }, svg("title", {}, title));
@@ -34,18 +37,18 @@ function secondsChart(chart, total) {
   const every = bins > 25 ? 10 : 5;
   const ticks = Array.from({ length: bins }, (_, i) => Math.round(low / step) + i).filter((n) => n % every === 0).map((n) => n * step);
   const name = `${capital(chart.axis)}${unit ? ` (${unit})` : ""}`;
-  const notes = ["kept", "lost"].filter((side) => chart[side][0][bins] >= 0.05).map((side) => ` No value for ${amount(chart[side][0][bins], total)} ${side}.`);
+  const notes = ["kept", "lost"].filter((side) => chart[side][0][bins] >= 0.05).map((side) => ` No value for ${amount(chart[side][0][bins], total)} ${SIDE_NAMES[side]}.`);
   return h("figure", { class: "chart seconds" },
     h("p", { class: "marks bound" }, placed(limitText(chart), "left", Math.max(8, Math.min(82, x(limit))))),
     h("div", { class: "plot" },
       up ? placed(amount(up, total), "top", 0) : null, down ? placed(amount(down, total), "bottom", 0) : null,
-      svg("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none", role: "img", "aria-label": `Seconds kept and lost. ${name}, ${limitText(chart)}` },
+      svg("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none", role: "img", "aria-label": `Seconds kept and rejected. ${name}, ${limitText(chart)}` },
         svg("rect", { class: "refused", x: atMost ? x(limit) : 0, width: Math.max(0, atMost ? 100 - x(limit) : x(limit)), height: 100 }),
         bars("kept"), bars("lost"),
         svg("line", { class: "axis", x1: 0, x2: 100, y1: axis, y2: axis }),
         svg("line", { class: "limit", x1: x(limit), x2: x(limit), y1: 0, y2: 100 }))),
     h("p", { class: "marks" }, ticks.map((value) => placed(formatted(unit === "%" ? 100 * value : value, 6), "left", x(value)))),
-    h("figcaption", {}, h("b", {}, name), chart.above ? "The last bar includes all above it." : "", notes));
+    h("figcaption", {}, h("b", {}, name), chart.above ? "The last bar includes all higher values." : "", notes));
 }
 
 // A stretch near a limit. Its value is the picture's label only if the picture shows it.
@@ -60,13 +63,13 @@ function nearFigure({ source_key: source, value, own, shows, pictures, at, t0_s:
     cut: `cut at ${clock(own ?? 0)}`,
     edge: "the face is lost in one of them",
     any: span,
-    unknown: told ? `${told} in ${span}; not the deciding frame` : span,
+    unknown: told ? `${told} in ${span}; this frame may not show it` : span,
   }[shows];
   const times = shows === "cut" ? ["before", "after"] : at.map((time) => clock(time));
   return h("figure", { title: `${source}, ${span}`, "data-shows": shows },
     pictures.map((picture, n) => h("div", { class: "view" },
       h("img", { src: `data:image/jpeg;base64,${picture}`, alt: `The frame at ${clock(at[n])}` }), h("span", {}, times[n]))),
-    h("figcaption", {}, h("b", {}, told && shows !== "unknown" ? `${told}: ` : "", kind), h("bdi", {}, shortName(source)), remark));
+    h("figcaption", {}, h("b", {}, told && shows !== "unknown" ? `${told}: ` : "", SIDE_NAMES[kind]), h("bdi", {}, shortName(source)), remark));
 }
 
 class RuleCards {
@@ -75,11 +78,11 @@ class RuleCards {
     this.cards = new Map(rules.cards.map((card) =>
       [card.name, this.#card(card, causes.find(({ outcome, because }) => outcome === "rejected" && because === card.name))]));
     this.element = h("section", { class: "what-if by-rule" },
-      h("h2", {}, "Rules"),
-      h("p", { class: "intro" }, "The costliest come first. A lost stretch counts for the first rule that it breaks, with the value of one window in it. ",
-        h("strong", {}, "Lost seconds may fail another rule, too"), ", so a looser limit may win less. The command under a chart finds out, and changes nothing here."),
-      h("p", { class: "legend" }, h("span", { class: "kept" }, "seconds kept"), h("span", { class: "others" }, "seconds lost to this rule"),
-        causes.some((cause) => eachPerson(cause)) ? h("span", { class: "each" }, "pale: counting each person") : null, h("span", { class: "limit" }, "limit"), "Each side of the axis has its own scale."),
+      h("h2", {}, "Filters"),
+      h("p", { class: "intro" }, "The filters that rejected the most footage come first. A rejected time span counts for the first filter that it fails, with the value of one candidate window in it. ",
+        h("strong", {}, "Rejected footage may also fail another filter"), ", so a looser threshold may recover less than the chart suggests. To find out, run the command under the chart; it does not change this dataset."),
+      h("p", { class: "legend" }, h("span", { class: "kept" }, "seconds kept"), h("span", { class: "others" }, "seconds rejected by this filter"),
+        causes.some((cause) => eachPerson(cause)) ? h("span", { class: "each" }, "pale: counting each person") : null, h("span", { class: "limit" }, "threshold"), "Each side of the axis has its own scale."),
       h("div", { class: "cards" }, [...this.cards.values()]),
       this.#others());
   }
@@ -95,11 +98,11 @@ class RuleCards {
     return h("article", { class: "card", "data-rule": name, tabindex: "-1" },
       h("header", {},
         h("h3", {}, cause ? swatch(cause) : null, capital(label), " ", h("code", {}, name)),
-        h("p", { class: "number" }, cause ? [h("strong", {}, amount(seconds, total)), " lost"] : "nothing lost",
+        h("p", { class: "number" }, cause ? [h("strong", {}, amount(seconds, total)), " rejected"] : "nothing rejected",
           h("small", {}, eachPerson({ seconds, full_seconds: each }, total)))),
       chart ? secondsChart(chart, total) : cause ? null : h("p", { class: "nothing" }, "No footage has this value."),
       this.#pictures(card),
-      part ? h("div", { class: "part" }, secondsChart(part, total), h("p", { class: "advice" }, "Below this minimum, other motion must make up for the lips.")) : null,
+      part ? h("div", { class: "part" }, secondsChart(part, total), h("p", { class: "advice" }, "If the lips move less than this minimum, a sample passes only if there is enough other motion.")) : null,
       this.#watching(card),
       this.#advice(card, cause));
   }
@@ -109,7 +112,7 @@ class RuleCards {
     const side = (kind, stretches) => {
       const shown = stretches.filter(({ pictures }) => pictures), note = stretches.find((each) => each.note)?.note;
       return h("div", { class: `side ${kind}` }, shown.map((stretch) => nearFigure(stretch, kind, chart)),
-        stretches.length && !shown.length ? h("p", { class: "nothing" }, `No picture${note ? `: ${note}` : " on this page"}.`) : null);
+        stretches.length && !shown.length ? h("p", { class: "nothing" }, `No image${note ? `: ${note}` : " on this page"}.`) : null);
     };
     if (!chart) return side("lost", lost);
     const sides = [side("kept", kept), side("lost", lost)];
@@ -118,19 +121,19 @@ class RuleCards {
 
   #watching({ name, chart, played, nearest: [kept] }) {
     const ends = [["kept", chart && kept.length, `#sort=near:${name}`], ["lost", played, `#view=rejected&rule=${name}`]].filter(([, has]) => has);
-    return ends.length ? h("p", { class: "watch" }, "To watch them, run ", h("code", {}, this.rules.review), " and end its address with ",
-      ends.flatMap(([kind, , end], at) => [at ? " or " : "", h("code", { class: kind }, end), ` (${kind})`]), ".") : null;
+    return ends.length ? h("p", { class: "watch" }, "To play these, run ", h("code", {}, this.rules.review), " and append to its URL ",
+      ends.flatMap(([kind, , end], at) => [at ? " or " : "", h("code", { class: kind }, end), ` (${SIDE_NAMES[kind]})`]), ".") : null;
   }
 
   // Where the analysis is missing, only a build can tell.
   #advice({ name, settings, length, analysed, build, chart }, cause) {
-    const command = (text, options, isKnown) => h("p", { class: "advice" }, text, isKnown || !build ? "" : " Only a build can tell, because the analysis is missing.",
+    const command = (text, options, isKnown) => h("p", { class: "advice" }, text, isKnown || !build ? "" : " The analysis skipped these frames, so rebuild to find out.",
       h("code", {}, `${isKnown || !build ? this.rules.command : build} ${options}`));
     const tried = cause ? this.tried.filter(({ rules }) => rules.includes(name)) : [];
     if (tried.length) return tried.map(({ result, options, is_sure: isSure }) => command([h("strong", {}, `try: ${result}`), "."], options, analysed || isSure));
-    if (settings.length) return command(`Try a ${cause ? "looser" : "stricter"} limit.`, settings.map((each) => `--set ${each}`).join(" "), analysed);
-    if (length) return h("p", { class: "advice" }, "The limit is the length of the trainer's clips. To try shorter ones, give faceloom what-if a smaller --frames.");
-    return chart && !cause ? h("p", { class: "advice" }, "No sample is near this limit.") : null;
+    if (settings.length) return command(`Try a ${cause ? "looser" : "stricter"} threshold.`, settings.map((each) => `--set ${each}`).join(" "), analysed);
+    if (length) return h("p", { class: "advice" }, "The threshold is the length of the exported clips. To try shorter ones, pass a smaller --frames to faceloom what-if.");
+    return chart && !cause ? h("p", { class: "advice" }, "No sample is near this threshold.") : null;
   }
 
   #others() {
@@ -139,7 +142,7 @@ class RuleCards {
       rule.off ? "off" : rule.limit === null ? "–" : limitText(rule),
       rule.range ? [...new Set(rule.range.map((value) => withUnit(value, rule.unit)))].join(" to ") : "–",
       h("code", {}, rule.settings.join(", "))]);
-    return h("details", { class: "folded" }, h("summary", {}, `${howMany(rows.length, "other rule")} cost no footage`),
-      table(["rule", "limit", "in what was kept", "setting"].map((text) => ({ text })), rows, { label: "Other rules" }));
+    return h("details", { class: "folded" }, h("summary", {}, `${howMany(rows.length, "other filter")} rejected no footage`),
+      table(["filter", "threshold", "range in kept footage", "setting"].map((text) => ({ text })), rows, { label: "Other filters" }));
   }
 }

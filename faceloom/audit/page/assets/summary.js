@@ -10,10 +10,10 @@ class Verdict {
     };
     this.now = h("span", { class: "now" });
     const cells = [
-      cell("kept", "kept", "Clips kept under the thresholds below, of those that the ledger kept."),
-      cell("out", "would be rejected", "The ledger kept these clips, but a rule would now reject them."),
-      cell("in", "would pass", "These clips are fully measured, and no rule would reject them. They have no samples yet, so they must be curated again."),
-      cell("unknown", "undecided", "No rule rejects these clips so far, but some statistics are missing: a rule rejected them before everything was measured, or a changed setting requires new measurements. Only curating them again can tell."),
+      cell("kept", "kept", "How many of the kept videos are still kept with the thresholds below."),
+      cell("out", "would be rejected", "These videos were kept, but a filter would now reject them."),
+      cell("in", "would pass", "These videos are fully measured, and no filter would reject them. They have no samples yet, so they must be processed again."),
+      cell("unknown", "unknown", "No filter rejects these videos so far, but some statistics are missing: either they were rejected before everything was measured, or a changed setting requires new measurements. Process them again to find out."),
     ];
     this.cells.kept[0].after(h("span", { class: "of" }, "of"), this.now);
     this.spoken = h("p", { class: "unseen", role: "status" });
@@ -24,7 +24,7 @@ class Verdict {
       cells,
       h("div", { class: "tools" }, datasets, this.reset),
       h("p", { class: "samples" }, this.samples, " ",
-        decider.strata.some(({ further }) => further) ? h("span", {}, "The other counts are of clips, each judged by its first sample.") : null),
+        decider.strata.some(({ further }) => further) ? h("span", {}, `The other figures count ${entryNoun}s, each represented by its first sample.`) : null),
       this.spoken);
   }
 

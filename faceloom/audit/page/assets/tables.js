@@ -1,21 +1,21 @@
 // Tables of failures, licences and datasets, and the statistics that no setting limits.
 
 function failuresSection(contents) {
-  if (!contents.failures.length) return h("section", { class: "failures" }, h("h2", {}, "Failures"), h("p", { class: "nothing" }, "No clip failed."));
+  if (!contents.failures.length) return h("section", { class: "failures" }, h("h2", {}, "Failures"), h("p", { class: "nothing" }, "No video failed."));
   const rows = contents.failures.map(({ stage, error, clips, told }) => [
     h("code", {}, error ?? "–"), stage ?? "–", whole.format(clips),
     h("ul", {}, told.map(({ source, message }) => h("li", {}, h("span", { class: "source" }, source), " ", h("span", { class: "message" }, message ?? "")))),
   ]);
   return h("section", { class: "failures" }, h("h2", {}, "Failures by cause"),
-    table([{ text: "error" }, { text: "stage" }, { text: "clips", number: true }, { text: "examples" }], rows, { label: "Failures by cause" }));
+    table([{ text: "error" }, { text: "stage" }, { text: `${entryNoun}s`, number: true }, { text: "examples" }], rows, { label: "Failures by cause" }));
 }
 
 function licencesSection(contents) {
   const outcomes = ["kept", "rejected", "failed", "unknown"].filter((outcome) => contents.licences.some((one) => one[outcome]));
-  const rows = contents.licences.map((one) => [one.licence, ...[one.clips, ...outcomes.map((outcome) => one[outcome] ?? 0)].map((n) => whole.format(n))]);
+  const rows = contents.licences.map((one) => [one.licence, ...outcomes.map((outcome) => whole.format(one[outcome] ?? 0))]);
+  const headings = outcomes.map((outcome) => (outcome === "kept" ? "samples" : `${outcome} ${entryNoun}s`));
   return h("section", {}, h("h2", {}, "Licences"),
-    h("p", { class: "intro" }, "A kept clip counts once for each of its samples."),
-    table([{ text: "licence" }, ...["clips", ...outcomes].map((text) => ({ text, number: true }))], rows, { label: "Licences" }));
+    table([{ text: "licence" }, ...headings.map((text) => ({ text, number: true }))], rows, { label: "Licences" }));
 }
 
 class Datasets {
@@ -31,7 +31,7 @@ class Datasets {
       return [name ?? howMany(others, "other dataset"), ...[lost, seconds - lost, seconds].map((each) => amount(each, total)), seconds ? percent.format(1 - lost / seconds) : "–",
         ...[all, clips.rejected, clips.failed, clips.kept].map((n) => whole.format(n ?? 0)), ...(contents.by_rule ? [] : [then])];
     });
-    const headings = ["lost time", "kept time", "footage", "share kept", "clips", "rejected", "failed", ...(contents.by_rule ? ["kept"] : ["kept before", "kept after"])];
+    const headings = ["time not kept", "time kept", "footage", "fraction kept", `${entryNoun}s`, "rejected", "failed", ...(contents.by_rule ? ["with samples"] : ["kept before", "kept after"])];
     this.element = h("section", { class: "datasets" }, h("h2", {}, "Datasets"),
       table([{ text: "dataset" }, ...headings.map((text) => ({ text, number: true }))], rows, { label: "Datasets" }));
   }

@@ -1,4 +1,4 @@
-// The cards of the settings, the costliest first. Those whose rules are off or reject nothing are folded away.
+// The cards of the settings, the costliest first. Those whose filters are off or reject nothing are folded away.
 class Thresholds {
   constructor(contents, state, costs) {
     this.state = state;
@@ -12,7 +12,7 @@ class Thresholds {
     this.free = free;
     const grid = (cards) => h("div", { class: "cards" }, cards.map(({ element }) => element));
     this.folded = h("details", { class: "folded", hidden: !free.length },
-      h("summary", {}, `${free.length} ${costly.length ? "more " : ""}${noun(free.length, "threshold")}, whose rules are off or reject nothing`), grid(free));
+      h("summary", {}, `${free.length} ${costly.length ? "more " : ""}${noun(free.length, "threshold")}, whose filters are off or reject nothing`), grid(free));
     this.element = h("div", { class: "thresholds" }, grid(costly), this.folded);
     this.#unfoldChanged();
     window.addEventListener("hashchange", () => this.#unfoldChanged());

@@ -17,14 +17,15 @@ function amount(seconds, total = seconds) {
 }
 
 // A stretch as _timelines.py packed it. `cause` and `clip` are positions.
-function stretchOf([t0, t1, line, lane, cause, why, clip, sample, estimated, face, at, picture]) {
-  return { t0, t1, line, lane, cause, why, clip, sample, estimated, face, at, picture };
+function stretchOf([t0, t1, line, lane, cause, why, clip, sample, estimated, face, located, at, picture]) {
+  return { t0, t1, line, lane, cause, why, clip, sample, estimated, face, located, at, picture };
 }
 
-// The frame of a stretch that has one of the `pictures`, with a box where its person's face usually is.
+// The frame of a stretch that has one of the `pictures`, with a box around its person's face.
+// If the face could not be `located` in this frame, the box is dashed, and marks where the face usually is.
 // Without a time, it is the cropped picture of the stretch's sample.
-function frameOf({ face, at, picture }, pictures) {
-  const box = face && at !== null ? h("span", { class: "face" }) : null;
+function frameOf({ face, located, at, picture }, pictures) {
+  const box = face && at !== null ? h("span", located ? { class: "face" } : { class: "face usual", title: "The face's usual position in this shot. It may be elsewhere in this frame." }) : null;
   if (box) Object.assign(box.style, { left: `${face[0] / 10}%`, top: `${face[1] / 10}%`, width: `${(face[2] - face[0]) / 10}%`, height: `${(face[3] - face[1]) / 10}%` });
   const image = h("img", { src: `data:image/jpeg;base64,${pictures[picture]}`, alt: at === null ? "A frame of the sample" : `The frame at ${clock(at)}` });
   const frame = h("span", { class: "frame" }, image, box, h("span", { class: "at" }, at === null ? "sample" : clock(at)));
@@ -52,17 +53,19 @@ class Timeline {
     this.picture = svg("svg", { height: this.lines * LINE_PX + AXIS_PX, "aria-hidden": "true", onclick: (event) => this.#click(event) },
       this.#bars(), this.axis, this.mark);
     this.track = h("div", {
-      class: "track", tabindex: "0", role: "application", "aria-label": `Timeline of ${source.key}. Arrow keys choose a stretch.`,
+      class: "track", tabindex: "0", role: "application", "aria-label": `Timeline of ${source.key}. Use the arrow keys to select a time span.`,
       onkeydown: (event) => this.#key(event),
       onfocus: () => { if (this.track.matches(":focus-visible")) this.select(this.chosen ?? this.stretches[0]); },
     }, this.picture);
     const zoom = (text, name, by) => h("button", { type: "button", "aria-label": `${name}: ${source.key}`, onclick: () => this.#zoomBy(by) }, text);
     this.buttons = [zoom("−", "Zoom out", 1 / 3), zoom("+", "Zoom in", 3)];
     const kept = source.seconds.get(causes.findIndex(({ outcome }) => outcome === "kept")) ?? 0;
+    this.forCause = h("span");
+    this.causes = causes;
     this.element = h("li", { class: "timeline" },
       h("header", {},
         h("bdi", { class: "source", title: source.key.startsWith(`${source.dataset}/`) ? source.key : `${source.dataset}: ${source.key}` }, source.key),
-        h("span", { class: "unit" }, source.total ? `${amount(source.total - kept, source.total)} lost; ${amount(kept, source.total)} of ${amount(source.total)} kept, ${percent.format(kept / source.total)}` : "length unknown"),
+        h("span", { class: "unit" }, this.forCause, source.total ? `${amount(source.total - kept, source.total)} not kept; ${amount(kept, source.total)} of ${amount(source.total)} kept, ${percent.format(kept / source.total)}` : "length unknown"),
         this.length > 30 ? h("span", { class: "zoom" }, this.buttons) : null),
       people ? h("div", { class: "lined" }, this.#names(people.slice(0, drawn.people.own), portraits), this.track) : this.track);
     this.#zoomBy(1);
@@ -87,7 +90,7 @@ class Timeline {
         y: (lines > 1 ? 0 : stretch.line) * LINE_PX + 1, height: lines * LINE_PX - 2,
       };
       const kind = `${stretch.cause.colour}${stretch.estimated ? " guessed" : ""}`;
-      stretch.bar = svg("rect", { ...stretch.box, class: kind }, svg("title", {}, `${clock(stretch.t0)} ${stretch.cause.label}`));
+      stretch.bar = svg("rect", { ...stretch.box, class: kind }, svg("title", {}, [`${clock(stretch.t0)} ${stretch.cause.label}`, stretch.why].filter((text) => text && text !== stretch.cause.label).join(": ")));
       group.append(stretch.bar);
     }
     return group;
@@ -174,8 +177,10 @@ class Timeline {
 
   unselect() { this.mark.setAttribute("hidden", ""); }
 
-  // Fades all bars but those of `cause`; none if it is null.
+  // Fades all bars but those of `cause`; none if it is null. The list is then sorted by that cause's time, so it is shown first.
   stress(cause) {
+    const { seconds, total } = this.source;
+    this.forCause.textContent = cause && total ? `${cause.label}: ${amount(seconds.get(this.causes.indexOf(cause)), total)} · ` : "";
     for (const stretch of this.stretches) stretch.bar.classList.toggle("faded", cause !== null && stretch.cause !== cause);
   }
 }

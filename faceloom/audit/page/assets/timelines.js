@@ -13,7 +13,7 @@ class Timelines {
     this.cause = null;
     this.shown = [];
     this.turn = 0;
-    this.search = h("input", { type: "text", placeholder: "Find a source", "aria-label": "Find a source", oninput: () => this.show(0) });
+    this.search = h("input", { type: "text", placeholder: "Find a video", "aria-label": "Find a video", oninput: () => this.show(0) });
     this.count = h("span", { class: "unit", role: "status" });
     this.pages = [["Previous", -1], ["Next", 1]].map(([text, by]) => h("button", { type: "button", onclick: () => this.show(this.page + by) }, text));
     this.list = h("ol", { class: "sources" });
@@ -22,14 +22,14 @@ class Timelines {
       type: "button", hidden: at >= COLOURS_SHOWN, onclick: () => this.choose(this.cause === cause ? null : cause),
     }, swatch(cause), cause.name));
     this.element = h("section", { class: "time" },
-      h("header", {}, h("h2", {}, "Timelines"), h("p", { class: "intro" }, "Sources that lose most seconds come first. Choose a reason to see only where it applies, and again to see everything.")),
+      h("header", {}, h("h2", {}, "Timelines"), h("p", { class: "intro" }, "The videos with the most unused footage come first. Click a reason to see only where it applies, and click it again to see everything.")),
       h("div", { class: "colours" }, this.entries, moreButton(this.entries)),
-      listed.length < time.sources ? h("p", { class: "note" }, `The totals cover all sources, the timelines ${whole.format(listed.length)} of them: the worst of all, and the worst by each reason. For another one, add --frames-of SOURCE to faceloom audit.`) : null,
+      listed.length < time.sources ? h("p", { class: "note" }, `The totals cover all videos, but only ${whole.format(listed.length)} have a timeline: those with the most unused footage, overall and for each reason. To see another one, pass --frames-of VIDEO to faceloom audit.`) : null,
       h("div", { class: "beside" },
         h("div", {},
           h("div", { class: "finder", hidden: listed.length <= SOURCES_A_PAGE }, this.search, this.count, this.pages),
           this.list,
-          h("p", { class: "unit keys" }, people ? "Each main person of a source has a line, and the others share some." : "Each person in the picture has a line.", " Click a stretch, or use ", ["←", "→", "↑", "↓"].map((key) => h("kbd", {}, key)), "; ", h("kbd", {}, "+"), h("kbd", {}, "−"), " zoom.")),
+          h("p", { class: "unit keys" }, people ? "Each main person in a video has their own row, and the others share rows." : "Each person in the frame has their own row.", " Click a time span, or use ", ["←", "→", "↑", "↓"].map((key) => h("kbd", {}, key)), "; ", h("kbd", {}, "+"), h("kbd", {}, "−"), " zoom.")),
         this.viewer));
   }
 
@@ -60,7 +60,7 @@ class Timelines {
     this.list.replaceChildren(...this.shown.map(({ element }) => element));
     this.entries.forEach((entry, i) => entry.setAttribute("aria-pressed", i === at));
     if (cause) this.entries[at].hidden = false;
-    this.count.textContent = found.length ? `${whole.format(first + 1)} to ${whole.format(first + sources.length)} of ${whole.format(found.length)}` : "No source matches.";
+    this.count.textContent = found.length ? `${whole.format(first + 1)} to ${whole.format(first + sources.length)} of ${whole.format(found.length)}` : "No video matches.";
     [this.pages[0].disabled, this.pages[1].disabled] = [page === 0, first + SOURCES_A_PAGE >= found.length];
     // Start with what tells most: a long stretch that has a frame.
     const wanted = cause ?? this.causes[0];
@@ -80,19 +80,19 @@ class Timelines {
     if (picture !== null) {
       frame = frameOf(stretch, this.time.pictures);
     } else if (timeline.note || t1 <= t0) {
-      frame = h("p", { class: "gone" }, `No frame: ${timeline.note || "the clip could not be opened"}.`);
+      frame = h("p", { class: "gone" }, `No frame: ${timeline.note || "the video could not be opened"}.`);
     } else {
-      frame = h("div", { class: "gone" }, h("p", {}, "This page has no frame of this stretch. For one that has, run:"),
+      frame = h("div", { class: "gone" }, h("p", {}, "This page has no frame of this time span. To write a page that includes it, run:"),
         h("code", {}, `faceloom audit ${this.time.dataset} --frames-of ${stretch.clip} --out frames.html`));
     }
-    const person = stretch.person === undefined && lane !== null && face && timeline.lines > 1 ? ` · person ${lane + 1}` : "";
+    const person = stretch.person === undefined && lane !== null && (face || stretch.located) && timeline.lines > 1 ? ` · person ${lane + 1}` : "";
     this.viewer.replaceChildren(h("div", { class: "screen" }, frame), h("figcaption", {},
       h("h3", {}, swatch(cause), cause.label, " ", cause.because ? h("code", {}, cause.because) : null),
       stretch.why && stretch.why !== cause.label ? h("p", { class: "reason" }, stretch.why) : null,
       h("p", { class: "when" }, t1 > t0 ? `${clock(t0)} to ${clock(t1)} · ${amount(t1 - t0)}${person}` : "length unknown"),
       stretch.person ? h("p", { class: "who" }, stretch.person.name === null ? "person" : h("bdi", {}, stretch.person.name), " ", h("code", {}, stretch.person.id)) : null,
-      stretch.estimated ? h("p", { class: "unit" }, "The ledger does not record where this sample lies; its place is a guess.") : null,
+      stretch.estimated ? h("p", { class: "unit" }, "The position of this sample in the video was not recorded, so it is estimated.") : null,
       h("p", { class: "unit" }, h("bdi", { class: "source" }, timeline.source.key)),
-      h("p", { class: "unit" }, stretch.sample ? "sample " : "clip ", h("code", {}, stretch.sample ?? stretch.clip))));
+      h("p", { class: "unit" }, stretch.sample ? "sample " : "video id ", h("code", {}, stretch.sample ?? stretch.clip))));
   }
 }
