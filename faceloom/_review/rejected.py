@@ -69,8 +69,8 @@ class RejectedStretches:
         return self.get_row(int(name) if name.isdecimal() and len(name) < 12 else -1)
 
     def list_reasons(self) -> list[dict[str, Any]]:
-        """Return each ``rule`` with its ``label`` and its ``count`` of stretches, starting with the rule that lost most
-        footage.
+        """Return each ``rule`` with its ``label`` and its ``count`` of stretches, sorted by that count, and then by the
+        footage lost.
         """
         # The lost footage is measured in seconds, counting each person in view separately, and time without anybody
         # once.
@@ -82,5 +82,7 @@ class RejectedStretches:
                 "label": label_outcome(totals["outcome_min"], totals["rule"], self._config),
                 "count": totals["count_all"],
             }
-            for totals in totals_by_rule.drop_null().sort_by([("full_sum", "descending")]).to_pylist()
+            for totals in totals_by_rule.drop_null()
+            .sort_by([("count_all", "descending"), ("full_sum", "descending")])
+            .to_pylist()
         ]

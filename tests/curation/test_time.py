@@ -127,7 +127,7 @@ def built(tmp_path):
     return tmp_path / "dataset"
 
 
-SPENT = {"kept": 50, "yaw": 24, "no_face": 30, "frozen": 10, "limit": 6, "EmptyFileError": 0}
+SPENT = {"kept": 50, "no_face": 30, "yaw": 24, "frozen": 10, "limit": 6, "EmptyFileError": 0}
 
 
 def test_a_source_is_counted_as_a_whole_however_far_apart_its_clips_are(built, monkeypatch):

@@ -161,7 +161,7 @@ def test_without_the_hub_the_demo_says_that_it_uses_the_stand_in(ended: Demo) ->
 
 def test_the_audit_page_shows_the_run_and_a_clip_of_every_outcome(demo: Path, visit: Visit) -> None:
     visit.open(demo / "audit.html")
-    assert f"{sum(clip.outcome == 'kept' for clip in DEMO)} kept" in visit.page.locator(".figures").inner_text()
+    assert f"{sum(clip.outcome == 'kept' for clip in DEMO)} with samples" in visit.page.locator(".figures").inner_text()
     shown = set(visit.page.locator(".timeline .source").all_inner_texts())
     assert {clip.name for clip in DEMO if clip.outcome == "rejected"} <= shown
     failed = [clip.name for clip in DEMO if clip.outcome == "failed"]

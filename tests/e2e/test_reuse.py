@@ -86,7 +86,7 @@ def test_what_if_takes_another_trainer_and_does_not_trust_a_damaged_analysis(old
     out = run(*asked)[1]
     assert out.startswith("samples: 0 (0.0 s) before, 0 (")
     assert f"note: {table} is not the file" in out
-    assert "were not analysed far enough to tell" in out
+    assert "was skipped by the analysis" in out
 
 
 def test_a_changed_source_and_a_damaged_analysis_are_analysed_again(old, tmp_path):

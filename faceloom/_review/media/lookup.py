@@ -24,6 +24,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom._review.media.jobs import FileVersion, MediaRequest, read_file_version
+from faceloom.audit._face_paths import FacePath, look_up_face_paths, match_face_path
 from faceloom.audit.page._sources import WITHHELD_NOTE, explain_unreadable, get_container_path
 from faceloom.audit.page._timelines import flag_removed_samples
 from faceloom.curation._analyse.combs import detect_interlacing_around
@@ -208,6 +209,21 @@ class MediaLookup:
             if is_same_face and lane["best_box"] and t0_s <= lane["best_s"] < (t1_s or math.inf):
                 return lane["best_s"], lane["best_box"]
         return None
+
+    def find_face_path(self) -> FacePath | None:
+        """Return the positions of the item's face over time, or None if the stored analysis does not have them."""
+        item = self.job.item
+        t0_s, t1_s = self.span
+        if item.face is None or t1_s is None:
+            return None
+        paths = _read_face_paths(self.job.dataset, item.part, item.clip_id, self._ledger_version)
+        return match_face_path(paths, item.face, (t0_s + t1_s) / 2)
+
+    def find_visible_span(self) -> tuple[float, float | None]:
+        """Return the longest part of the item's time span that shows its face, or the whole span if none is known."""
+        t0_s, t1_s = self.span
+        path = self.find_face_path()
+        return (path.find_visible_span(t0_s, t1_s) if path and t1_s is not None else None) or (t0_s, t1_s)
 
     def find_exported_video(self) -> Path | None:
         """Return a local path of the sample's exported video, or None. Raise :class:`UserError` if a link leads out of
@@ -432,6 +448,12 @@ def _read_analysed_lanes(root: Path, part: int, _: FileVersion) -> dict[str, lis
             for lane in analysis.read_columns(root, EMBEDDINGS_TABLE, part, record, columns).to_pylist():
                 lanes_by_clip.setdefault(lane["clip_id"], []).append(lane)
     return lanes_by_clip
+
+
+@lru_cache(maxsize=256)
+def _read_face_paths(root: Path, part: int, clip_id: str, _: FileVersion) -> list[FacePath]:
+    """Read the positions of all faces in one clip from the stored analysis."""
+    return look_up_face_paths(root, part, clip_id)
 
 
 @lru_cache(maxsize=1)

@@ -236,7 +236,7 @@ def _make_thumbnail(lookup: MediaLookup) -> bytes:
         video = lookup.find_exported_video() or lookup.copy_sample_video()
         return encode_thumbnail(next(FrameReader(probe(str(video))).frames([0])))
     probed = lookup.open_showable_source()
-    _, middle_frame = _select_frames(probed, *lookup.span)
+    _, middle_frame = _select_frames(probed, *lookup.find_visible_span())
     return encode_thumbnail(
         next(_iter_boxed_frames(lookup, probed, np.array([middle_frame]), middle_frame, _PREVIEW_SIDE_PX))
     )
@@ -272,11 +272,7 @@ def _make_portrait(lookup: MediaLookup) -> bytes:
 
     # Prefer the box of a single frame. A lane has one box for all its time, which misses a person who moves.
     best_look = lookup.find_best_look()
-    span, face = (
-        ((best_look[0], best_look[0]), best_look[1])
-        if best_look
-        else (lookup.span, [*(lookup.job.item.face or (0, 0, 1, 1))])
-    )
+    span = (best_look[0], best_look[0]) if best_look else lookup.find_visible_span()
     try:
         probed = lookup.open_showable_source()
         _, middle_frame = _select_frames(probed, *span)
@@ -285,6 +281,10 @@ def _make_portrait(lookup: MediaLookup) -> bytes:
         if (sample_id := lookup.find_overlapping_sample()) is None:
             raise
         return _make_portrait_from_sample(lookup, sample_id)
+
+    face_path = None if best_look else lookup.find_face_path()
+    located_face = face_path and face_path.locate_face(probed.pts_s[middle_frame] - probed.pts_s[0])
+    face = best_look[1] if best_look else [*(located_face or lookup.job.item.face or (0, 0, 1, 1))]
 
     # Cut a square around the face, shifted and shrunk as necessary to stay within the frame.
     frame_wh = np.array(frame.shape[1::-1])
@@ -363,8 +363,11 @@ def _iter_boxed_frames(
         longest_px: The maximum length of the longer side.
     """
     scaled_probe = _scale_probe(lookup.decomb(probed, frame_indices), middle_frame, longest_px)
-    face = lookup.job.item.face
-    for frame in FrameReader(scaled_probe).frames(frame_indices):
+    face_path = lookup.find_face_path()
+    times_s = probed.pts_s[frame_indices] - probed.pts_s[0]
+    for frame, time_s in zip(FrameReader(scaled_probe).frames(frame_indices), times_s, strict=False):
+        # The item's own box is the median of its shot, which misses a person who moves.
+        face = face_path.locate_face(time_s) if face_path else lookup.job.item.face
         if face is None:
             yield frame
         else:

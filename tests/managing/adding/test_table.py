@@ -274,7 +274,7 @@ def test_the_page_counts_what_its_command_keeps(scored, tmp_path, visit, run, mo
         shutil.rmtree("NEW", ignore_errors=True)
         assert run(*shlex.split(page.input_value("#added-line"))[1:])[0] == 0
         clips = clips_of(tmp_path / "NEW")
-        assert page.inner_text("#added-stay") == f"{len(clips)} of 5 samples stay"
+        assert page.inner_text("#added-stay") == f"{len(clips)} of 5 samples match"
         return sorted(map(IDS.index, clips))
 
     assert kept() == [0, 1, 3, 4, 5]
