@@ -79,7 +79,7 @@ def test_what_if_takes_another_trainer_and_does_not_trust_a_damaged_analysis(old
     assert (code, out.startswith("samples: 0 (0.0 s) before, 1 (")) == (0, True)
     assert "--for musubi --frames 49" in out.splitlines()[-1]
     out = run(*("auto" if word == "49" else word for word in asked))[1]
-    assert ("after: 0 new" in out, "--for musubi --frames auto" in out) == (False, True)
+    assert ("after: 0 added" in out, "--for musubi --frames auto" in out) == (False, True)
 
     table = dataset / "analysis/tracks/part-00000.parquet"
     table.write_bytes(table.read_bytes()[:-1] + b"0")
