@@ -170,5 +170,5 @@ def test_arguments_without_an_effect_get_a_note(studio, capsys):
     assert notes == ["window.stride", "flow.scale"]
     code, told = studio.run("what-if", "--set", "window.stride=4", "--set=window.stride=5", "--hours=2", "--hours", 1)
     notes = [line.removeprefix("note: ") for line in told.splitlines() if "no effect" in line or "2 times" in line]
-    assert [" ".join(note.split()[:2]) for note in notes] == ["--hours is", "--set window.stride", "window.stride has"]
+    assert [" ".join(note.split()[:2]) for note in notes] == ["--hours was", "--set window.stride", "window.stride has"]
     assert code == 0

@@ -238,7 +238,9 @@ def test_failed_downloads_and_unread_photos_are_named_and_remembered(built, caps
 
     built.put("broken", 4, 5)
     built.build(quiet=False)
-    assert "broken.mp4: could not be searched when a person" in " ".join("".join(capsys.readouterr()).split())
+    assert "broken.mp4: this video could not be searched when a person" in " ".join(
+        "".join(capsys.readouterr()).split()
+    )
     assert "broken.mp4 could not be searched when" in take_down(built, "--person", person)
     assert read_verdicts(built) == [(False, {"unsearched": 2})]
 
