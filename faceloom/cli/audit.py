@@ -459,7 +459,7 @@ def inspect(
     clip: Annotated[
         str | None,
         typer.Argument(
-            metavar="[VIDEO]", help="A video's name or path, or the id of a video or sample. Default: all samples."
+            metavar="VIDEO", help="A video's name or path, or the id of a video or sample. Default: all samples."
         ),
     ] = None,
     rejected: Annotated[
