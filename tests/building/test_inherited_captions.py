@@ -35,7 +35,7 @@ def test_a_caption_follows_its_face_and_its_time(tmp_path, texts, source, own, e
     new = captioned(tmp_path / "new", [Role("anna", samples=3), Role("bo", lane=1)], "....", own)
     said = "".join(inherit_captions(new, old))
     assert "".join(faceloom.open(new).samples()["caption"].to_pylist()) == expected
-    assert f"fits {lacking} samples" in said if lacking else "note" not in said
+    assert f"no matching caption for {lacking} samples" in said if lacking else "note" not in said
     assert "copied" not in "".join(inherit_captions(new, old))
 
 

@@ -132,5 +132,5 @@ def test_samples_and_photos_that_declare_to_be_generated_are_counted(tmp_path):
     write_whole_dataset(tmp_path / "some", [rows])
     write_whole_dataset(tmp_path / "none", [rows[:2]])
     (told,) = describe_generated_footage(tmp_path / "some")
-    assert "1 sample and 1 photo, for example in 2.mp4" in told
+    assert "1 sample and 1 photo as wholly or partly generated, for example in 2.mp4" in told
     assert not list(describe_generated_footage(tmp_path / "none"))

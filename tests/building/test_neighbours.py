@@ -107,7 +107,7 @@ def test_a_text_file_with_the_name_of_a_video_is_its_caption(anywhere):
     anywhere.write({"b.txt": "the farther name", "empty.txt": "", "._a.txt": b"\0\5\x16\7"})
     assert anywhere.build().splitlines() == [
         "captions: from text files for 7 of 10 samples",
-        "not used: b.txt: its video has a second file",
+        "not used: b.txt: its video has a second file of this kind; keep only one",
         "not used: empty.txt: it is empty; write a description of what the video shows",
     ]
     assert anywhere.captions == {video: f"shows {video}" for video in named}
@@ -131,7 +131,7 @@ def test_a_table_wins(here, run):
     here.write({"l.csv": "video,Caption\na.mp4,of the list\nb.mp4,\nc.mp4,\n", "t.csv": "source,caption\nb.mp4,later"})
     assert "not used: a.txt: the caption in your table" in here.build(here.folder / "l.csv")
     assert run("captions", here.dataset, "--table", here.folder / "t.csv")[0] == 0
-    assert "not used: a.txt, b.txt: your table" in here.build(here.folder / "l.csv")
+    assert "not used: a.txt, b.txt: the caption in your table" in here.build(here.folder / "l.csv")
     assert here.captions == {"a.mp4": "of the list", "b.mp4": "later", "c.mp4": "of the file"}
 
 
@@ -342,7 +342,7 @@ def test_unused_files_are_listed_by_kind_in_a_few_lines(here):
         "not used: b.mp4.part: this download is incomplete",
         "not used: lone.WAV: this audio file matches no video",
         "not used: notes.txt: no video in its folder has the same name",
-        "not used: stills/000.jpg, stills/001.jpg and 298 more: images are not read",
+        "not used: stills/000.jpg, stills/001.jpg and 298 more: images are not read by default",
         "not used: 100 other files (2 .1, 1 .10, 1 .11, 1 .12, 1 .13, 1 .14, …)",
     ]
 

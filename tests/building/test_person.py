@@ -107,7 +107,7 @@ def test_the_user_settles_a_doubt(tmp_path, distances, message):
 def test_a_photo_of_somebody_who_looks_alike_is_named(tmp_path):
     out = built(tmp_path, video("a.mp4", Seen(face("carl")), Seen(away(0.55, 0), lane=1)))
     told = choose(out, photos=[away(0.2, 1), away(0.55, 0), away(0.2, 2)])
-    assert "note: 1.jpg seems to show a different person" in told
+    assert "note: 1.jpg was ignored, because it seems to show a different person" in told
     assert [row["lane"] for row in read_people(out / "dataset").to_pylist() if row["chosen"]] == [0]
 
 

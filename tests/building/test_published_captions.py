@@ -151,9 +151,17 @@ def test_in_a_bucket(tmp_path):
         ({"l.csv": "video,text\na.mp4,x\nb.mp4,y", "b.txt": "z"}, ["x", "z"], "videos that have a text file"),
         ({"l.csv": "video,text\na.mp4,x", "metadata.csv": "video,text\na.mp4,y"}, ["y", None], "l.csv: its captions"),
         ({"x/c.mp4": "c", "x/metadata.csv": "video,text\na.mp4,x"}, [None] * 3, "not used: x/metadata.csv"),
-        ({"a.json": '{"text": "Hello.", "segments": [], "language": "en"}'}, [None, None], "a.json: 'text' is not"),
-        ({"a.json": '{"title": "x", "description": "Subscribe"}'}, [None, None], "a.json: 'description' is not"),
-        ({"a.json": '{"text": "Prices rose.", "chunks": []}'}, [None, None], "a.json: 'text' is not"),
+        (
+            {"a.json": '{"text": "Hello.", "segments": [], "language": "en"}'},
+            [None, None],
+            "a.json: the key 'text' was not",
+        ),
+        (
+            {"a.json": '{"title": "x", "description": "Subscribe"}'},
+            [None, None],
+            "a.json: the key 'description' was not",
+        ),
+        ({"a.json": '{"text": "Prices rose.", "chunks": []}'}, [None, None], "a.json: the key 'text' was not"),
         ({"a.json": json.dumps({"captions": SUBTITLES})}, [None, None], "a.json: 'captions' has times"),
         ({"l.csv": "video,text,text\na.mp4,x,y"}, [None, None], "several columns 'text'"),
         ({"a.txt": "x", "a.mp4.json": '{"fps": 25}'}, ["x", None], "a.mp4.json: it was not searched for a caption"),
@@ -201,7 +209,7 @@ def test_sentences_under_an_unknown_heading_are_named(here, given, heading, text
 def test_captions_of_videos_in_parquet(here, columns):
     texts, told = here.read({"0.parquet": parquet(mp4=[MP4 + b"a", MP4 + b"b"], **columns)})
     assert texts == [A, B]
-    assert ("the first is used" in told) == ("left out" in told) == ("captions" in columns)
+    assert ("the first is used" in told) == ("skipped" in told) == ("captions" in columns)
 
 
 @pytest.mark.parametrize(
@@ -216,7 +224,7 @@ def test_captions_of_videos_in_parquet(here, columns):
 def test_the_caption_of_an_absent_file_goes_to_no_namesake(here, tables):
     texts, told = here.read({"train/1.mp4": "a", "train.csv": "video,text\n1.mp4,right", **tables})
     assert texts == ["right"]
-    assert "not used" in told
+    assert "not used" in told or "whose file name matches no video" in told
 
 
 @pytest.mark.parametrize(

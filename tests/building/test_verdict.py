@@ -39,7 +39,7 @@ def test_json_has_the_figures_of_the_text_and_nothing_else_is_on_standard_output
     code, out, text = build("--json")
     summary = json.loads(out)
     assert (code, summary["error"], "nothing to curate" in text) == (0, None, True)
-    assert f"in {summary['samples']} samples" in text
+    assert f" {summary['samples']} samples in " in text
     assert summary["export"]["clips"] == len([*Path(summary["paths"]["export"]).glob("videos/*.mp4")]) > 0
     assert f"{summary['export']['left_out']} excluded, {summary['export']['failed']} failed" in text
     assert summary["clips"] == summary["kept"] + summary["rejected"] + summary["failed"]

@@ -41,14 +41,14 @@ def crash(_):
 @pytest.mark.usefixtures("task_file")
 def test_doctor_tries_video_and_faces(run):
     code, out, _ = run("doctor", "--json")
-    assert (code, json.loads(out)["works"]) == (0, ["writing and reading video", "the face network"])
+    assert (code, json.loads(out)["works"]) == (0, ["writing and reading video", "the face landmark model"])
 
 
 def test_doctor_says_what_it_could_not_try(run, broken, tmp_path):
     broken.setenv("XDG_CACHE_HOME", str(tmp_path))
     broken.delenv("FACELOOM_MODELS", raising=False)
     code, out, _ = run("doctor")
-    assert (code, "the face network was not tried" in out) == (0, True)
+    assert (code, "the face landmark model was not tested" in out) == (0, True)
 
 
 @pytest.mark.usefixtures("task_file")

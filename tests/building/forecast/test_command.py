@@ -128,7 +128,7 @@ def test_an_export_counts_and_what_does_not_is_named(plan, monkeypatch):
 
 def test_clips_that_were_not_read_count_like_the_others(plan, monkeypatch):
     monkeypatch.setattr(_setup, "_PLANNED_FILES", 1)
-    assert re.fullmatch(r"12 s, .*assumed for 1 clip", row(plan(), "footage"))
+    assert re.fullmatch(r"12 s, .*assumed for 1 video", row(plan(), "footage"))
 
 
 def test_footage_that_cannot_be_read_has_no_forecast(plan, tmp_path):
@@ -154,7 +154,7 @@ def test_remote_storage_counts_and_a_plan_stores_nothing(plan, footage, s3, monk
     told = plan("--out", "s3://footage/out", "--machine", f"{NODE},nodes=16", "--hours", 10_000, of="s3://footage/in")
     assert all(part in row(told, "breakdown") for part in ("listing", "lengths", "final steps"))
     assert "writers" in row(told, "busy")
-    assert row(told, "assumed").endswith("of footage")
+    assert row(told, "assumed").endswith("of footage to download")
     assert not s3.objects("out")
 
 
@@ -220,7 +220,7 @@ def test_the_yield_is_stated_beside_a_low_one(plan):
     told = plan("--machine", NODE, "--hours", 1000)
     samples = int(row(told, "samples").replace(",", ""))
     percent = int(re.search(r"(\d+) %", row(told, "yield"))[1])
-    low_samples = int(re.search(r"at 1 %.*: ([\d,]+) samples", row(told, "low yield"))[1].replace(",", ""))
+    low_samples = int(re.search(r"only 1 %.*: ([\d,]+) samples", row(told, "low yield"))[1].replace(",", ""))
     assert percent == pytest.approx(100 * samples * 49 / 12 / 3.6e6, rel=0.03)
     assert low_samples == pytest.approx(samples / percent, rel=0.05)
     assert row(told, "low yield").endswith("face workers")

@@ -66,7 +66,7 @@ def test_the_cuda_of_torch_is_the_one_it_was_built_with():
         ("13.0", "580.65.06", None),
         ("12.8", "550.54", None),
         ("13.0", None, None),
-        ("13.0", "570.124", "driver, 570.124, is too old for this torch, whose CUDA 13.0 needs 580"),
+        ("13.0", "570.124", "driver, 570.124, is too old for the installed torch, whose CUDA 13.0 needs 580"),
         (None, "580.65.06", "built without CUDA"),
     ],
 )

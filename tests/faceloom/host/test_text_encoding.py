@@ -36,4 +36,4 @@ def test_characters_that_the_output_s_encoding_lacks_are_escaped(footage: Path, 
     done = faceloom(
         "ingest", "folder", "--root", footage, "--out", manifest, environment={"PYTHONIOENCODING": "latin-1"}
     )
-    assert r"a\u2013b.parquet: 1 clip," in done.stdout
+    assert r"a\u2013b.parquet: 1 video," in done.stdout
