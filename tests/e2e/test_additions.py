@@ -56,7 +56,7 @@ def test_new_clips_are_added_and_the_rest_stays_as_it_is(footage: dict[str, Clip
     assert {name for name in before if after.get(name) != before[name]} == RECORDS
     assert {"a", "b"} < {*grown.licences}
     assert grown.continues == (record.checksum,)
-    assert "nothing to do: all 5 clips" in faceloom(*curate_arguments(manifest, out)).stdout
+    assert "nothing to do: all 5 videos" in faceloom(*curate_arguments(manifest, out)).stdout
     with pytest.raises(UserError, match=r"videos were added to .* run the same `faceloom encode .*` command again"):
         ShardedDataset(out, LATENTS)
 

@@ -97,7 +97,7 @@ def test_cuts_are_made_resumed_inherited_undone_and_taken_down(tmp_path, run, mo
     *_, refused, outdated, uncaptioned = update_export(dataset, out / "export")
     assert "measures/marks was joined before" in outdated
     assert "may have captions for 2 new samples" in uncaptioned
-    assert "a.mp4 at 1.0 s cannot be followed" in refused
+    assert "a.mp4 at 1.0 s cannot be applied" in refused
 
     *staying, own, small = list_exported(out)
     assert [(row["t0_s"], row["text"], row["video"].read_bytes()) for row in staying] == before[:-1]
