@@ -60,4 +60,4 @@ def unlearned(run: AnyPath) -> list[str]:
             f"the model hardly uses its landmarks: the held-out loss is {last_validation['held_out']:.4f}, and only "
             f"{last_validation['held_out_other_landmarks']:.4f} with the landmarks of another clip"
         )
-    return [*messages, *describe_unused_inputs(last_validation, ["head", "lips"])]
+    return [*messages, *describe_unused_inputs(last_validation, ["head", "lips"], "in the validation videos")]
