@@ -22,6 +22,10 @@ _MIN_LIP_AMPLITUDE = 0.25
 """Lips that open by less than this fraction of the driver's opening only partly follow, however well they correlate."""
 _MIN_EYE_GAP_RANGE = 0.1
 """Eyes count as moving if their gap varies by this fraction of their width, which a blink exceeds."""
+_MIN_EYE_AMPLITUDE = 0.05
+"""Eyes that move less than this fraction of the driver's motion score 0. The tracker drifts even on a still image, and
+that drift may correlate by chance.
+"""
 _FOLLOWING_HEAD_ERROR = 0.5
 _IGNORING_HEAD_ERROR = 0.9
 """This and the previous threshold are fractions of the still error."""
@@ -85,7 +89,8 @@ def _judge_eyes(reports: Sequence[VideoReport]) -> _Finding:
     moving = [report for report in reports if _measure_range(report.curves["driver_eye_gap"]) >= _MIN_EYE_GAP_RANGE]
     if not moving:
         return None, "they hardly move in the driving videos"
-    correlation = float(np.mean([_regress(report, "eye_gap")[0] for report in moving]))
+    fits = [_regress(report, "eye_gap") for report in moving]
+    correlation = float(np.mean([value if abs(slope) >= _MIN_EYE_AMPLITUDE else 0.0 for value, slope in fits]))
     return _qualify(_grade_correlation(correlation), f"correlation {correlation:.2f}", len(moving), len(reports))
 
 
