@@ -30,10 +30,8 @@ _MAX_INTERPOLATED_GAP_S = 1.4
 """The box is interpolated between two detections that are at most this far apart. Footage with only small faces is
 sampled as rarely as every 4/3 s. Over a longer gap, the face counts as lost.
 """
-_MAX_HOLD_S = 0.25
-"""How long a detection's box stays valid where there is no other one to interpolate with."""
-_SPAN_MARGIN_S = 0.1
-"""How far a frame that is chosen to show a face may lie outside a run of detections. A fast face moves even in that time."""
+_MAX_HOLD_S = 0.1
+"""How long a detection's box stays valid where there is no other one to interpolate with. The face may move fast."""
 _FACE_TOLERANCE = 0.002
 """The tolerance for comparing median boxes, which the ledger stores rounded."""
 _UNNEEDED_TABLES = ("tracks", "measures")
@@ -76,11 +74,9 @@ class FacePath:
         return tuple(self.boxes[nearest].tolist()) if abs(self.times_s[nearest] - time_s) <= _MAX_HOLD_S else None
 
     def find_visible_span(self, t0_s: float, t1_s: float) -> tuple[float, float] | None:
-        """Return the longest part of a time span in which the face's position is known well, or None if there is none."""
+        """Return the longest part of a time span in which :meth:`locate_face` has a box, or None if there is none."""
         runs = np.split(self.times_s, np.flatnonzero(np.diff(self.times_s) > _MAX_INTERPOLATED_GAP_S) + 1)
-        spans = (
-            (max(t0_s, float(run[0]) - _SPAN_MARGIN_S), min(t1_s, float(run[-1]) + _SPAN_MARGIN_S)) for run in runs
-        )
+        spans = ((max(t0_s, float(run[0]) - _MAX_HOLD_S), min(t1_s, float(run[-1]) + _MAX_HOLD_S)) for run in runs)
         start_s, end_s = max(spans, key=lambda span: span[1] - span[0])
         return (start_s, end_s) if start_s < end_s else None
 

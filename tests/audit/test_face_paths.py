@@ -90,5 +90,5 @@ def test_the_box_in_a_reviews_thumbnail_is_on_the_face(walk, tmp_path):
 
 def test_there_is_no_box_while_the_face_is_lost():
     path = FacePath((0, 0, 1, 1), (0, 9), np.array([1.0, 2.0, 6.0]), np.array([[0.0] * 4, [0.5] * 4, [0.9] * 4]))
-    assert [path.locate_face(time_s) for time_s in (0.5, 1.5, 4.0, 6.2)] == [None, (0.25,) * 4, None, (0.9,) * 4]
+    assert [path.locate_face(time_s) for time_s in (0.5, 1.5, 4.0, 6.05)] == [None, (0.25,) * 4, None, (0.9,) * 4]
     assert [path.find_visible_span(*span) for span in ((0, 9), (3, 5), (3, 6.1))] == [(0.9, 2.1), None, (5.9, 6.1)]

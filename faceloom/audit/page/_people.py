@@ -34,6 +34,8 @@ _PORTRAIT_PX = 128
 _JPEG_QUALITY = 75
 _PORTRAIT_FACE_RATIO = 1.5
 """The side of a portrait that is cropped from a frame, as a multiple of the longer side of the face box."""
+_HIDDEN_FACE_RULES = ("face_lost", "cover_on_face", "occluded", "hand")
+"""The rules whose rejected stretches make poor portraits."""
 _LANE_COLUMNS = ["person", "person_name", "track", "source_key", "dataset", "t0_s", "t1_s", "chosen"]
 """The columns that are read from the dataset's table of people, which has one row per lane. ``chosen`` is False if the
 lane's samples must reach no export and no training run.
@@ -160,9 +162,9 @@ def add_fallback_portraits(
     ]
 
     # Each person's last candidate wins. It has the tallest face, preferably one that was located in this very frame, and
-    # from a stretch in which the face was not lost.
+    # from a stretch in which the face was neither lost nor covered.
     def rank(stretch: Mapping[str, Any]) -> tuple[bool, bool, float]:
-        return stretch["is_located"], stretch["rule"] != "face_lost", stretch["face"][3] - stretch["face"][1]
+        return stretch["is_located"], stretch["rule"] not in _HIDDEN_FACE_RULES, stretch["face"][3] - stretch["face"][1]
 
     candidates.sort(key=lambda candidate: rank(candidate[0]))
     for person, (face, jpeg) in {row["person"]: (row["face"], jpeg) for row, jpeg in candidates}.items():
