@@ -2,7 +2,7 @@
 # It checks whether a dataset teaches lip motion, and does not indicate the quality of the full-size model.
 #
 # `faceloom demo` adds `model.scratch.warp: true`, which moves the lips by a geometric warp and learns only its strength.
-# That variant follows the landmarks just as well after training on delayed ones, so it cannot check a dataset.
+# That variant follows the landmarks about as well after training on delayed ones, so it cannot check a dataset.
 curate:
   flow: {model: none}
   face: {encoder: none}

@@ -15,7 +15,7 @@ PREVIEW_NOTE = (
 
 WARP_NOTE = (
     "this is the demo's warp model: a geometric warp moves the lips, and only its strength is learned. It follows the "
-    "landmarks just as well after training on delayed ones, so the result is not evidence of learning. Nor does it "
+    "landmarks about as well after training on delayed ones, so the result is not evidence of learning. Nor does it "
     "indicate the quality of the full-size model"
 )
 """The note that commands show about the warp model."""

@@ -4,7 +4,7 @@ The demo's two people are too few for the preview to learn a mouth from. This mo
 geometric warp (:mod:`faceloom.training._stand_ins.preview.lips`), of which training learns only the strength. The
 preview's networks move just the eyes and brows.
 
-The warp follows the landmarks just as well after training on drawings that lag behind the frames. Unlike the preview,
+The warp follows the landmarks about as well after training on drawings that lag behind the frames. Unlike the preview,
 this model therefore cannot show whether a dataset teaches lip motion.
 
 *Views*, *changes* and the *guider* are explained in :mod:`faceloom.training._stand_ins.preview.model`.
