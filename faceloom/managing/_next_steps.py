@@ -70,7 +70,7 @@ def advise_on_preparing(
     notes = []
     if config_name in _SMALL_CONFIGS:
         notes.append(
-            f"note: {config_name} is a small model for CPUs; to train the full model, run this on a machine with GPUs: "
+            f"note: {config_name} is a small model for CPUs; for the full model, run this instead on a machine with GPUs: "
             + suggest_full_model(dataset, reserved=[_choose_layer(dataset, config_name)])
         )
     if config_name == "preview" and (num_people := _count_people(dataset)) < MIN_PREVIEW_PEOPLE:

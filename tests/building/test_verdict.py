@@ -13,6 +13,7 @@ from faceloom.building import _run
 from faceloom.building._exporting import ExportSummary
 from faceloom.building._reporting.verdict import BuildSuccessLimits
 from faceloom.building._result import BuildResult
+from faceloom.building._steps import BuildStep
 from faceloom.errors import UserError
 from faceloom.runtime import logs
 from faceloom.shards._contents.erasing import _mentions_any
@@ -51,7 +52,7 @@ def test_json_has_the_figures_of_the_text_and_nothing_else_is_on_standard_output
     assert [note.partition("\n")[0] for note in summary["notes"]] == notes != []
 
     lines = parse(LOG.read_text())
-    assert [line["step"] for line in lines if "step started" in line["message"]] == re.findall(
+    assert [BuildStep(line["step"]).label for line in lines if "step started" in line["message"]] == re.findall(
         r"^step \d+ of \d+: (.*)", text, re.MULTILINE
     )
     assert (lines[-1]["level"], lines[-1]["samples"]) == ("info", summary["samples"])

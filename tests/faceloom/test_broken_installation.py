@@ -71,7 +71,7 @@ def test_doctor_names_the_library(run, broken, patch, told):
 def test_doctor_outlives_a_library_that_crashes(run, monkeypatch):
     monkeypatch.setattr(doctor, "_try_libraries", crash)
     code, _, error = run("doctor")
-    assert (code, "has crashed" in error) == (1, True)
+    assert (code, "library crashed" in error) == (1, True)
 
 
 def test_no_build_and_no_worker_starts(run, broken, tmp_path):

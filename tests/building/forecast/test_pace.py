@@ -114,7 +114,10 @@ def test_stills_and_the_files_of_an_export_count_and_no_cluster_removes_the_driv
     plain = overhead.RunSize(1e6, 0, 1e6, 5e6, 1e4, 1e13)
     full = replace(plain, clips=5e6, is_precut=True).with_stills(20)
     assert (full.stills, plain.with_stills(20, chosen=2).stills) == (100_000, 40)
-    least_s = {"stills": 100_000 * overhead.DRIVER_S_PER_STILL, "the export's files": 5e6 * overhead.LISTS_S_PER_CLIP}
+    least_s = {
+        "stills": 100_000 * overhead.DRIVER_S_PER_STILL,
+        "moving the export's files": 5e6 * overhead.LISTS_S_PER_CLIP,
+    }
     none, one, many = (overhead.estimate_overhead(*each) for each in ((plain, 1, 8), (full, 1, 8), (full, 999, 1e5)))
     for part, seconds in least_s.items():
         assert none.added_s[part] == 0 < seconds < many.added_s[part] < one.added_s[part] / 2
