@@ -142,6 +142,7 @@ def demo(
     else:
         note = "note: the warp model cannot train on latents with these encode settings, so nothing is animated"
         console.print(note, soft_wrap=True)
+    evaluation_page = _evaluate_astronaut(preview_folder, out / "videos") if preview_folder and long else None
 
     console.print()
     for line in outcome_lines(ClipTable(dataset).read().to_pylist()):
@@ -157,8 +158,8 @@ def demo(
         descriptions_by_path[preview_folder / _SIDE_BY_SIDE_NAME] = (
             "a photo of the astronaut, animated with the man's motion"
         )
-    if preview_folder and long:
-        descriptions_by_path[_evaluate_astronaut(preview_folder, out / "videos")] = (
+    if evaluation_page:
+        descriptions_by_path[evaluation_page] = (
             "measurements of this one video, whose driving video is in the training data"
         )
     width = max(len(str(path)) for path in descriptions_by_path)
