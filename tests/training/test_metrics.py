@@ -188,7 +188,7 @@ def test_a_terminal_shows_a_bar_a_stage(tmp_path: Path) -> None:
 def test_wandb_is_asked_for_by_name_and_its_absence_is_said(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
     with pytest.raises(
-        UserError, match=r"metrics\.wandb is 'faces', but the package wandb is not installed; pip install"
+        UserError, match=r"metrics\.wandb is 'faces', but the package wandb is not installed; .*pip install"
     ):
         metrics(tmp_path, rank=3, wandb="faces")
 

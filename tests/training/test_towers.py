@@ -86,7 +86,7 @@ def edited(model, folder, **changes):
 
 
 def test_two_towers_are_refused_before_anything_is_written(made, tmp_path):
-    message = f"of {made}/of-a come from {made}/a .*of {made}/of-b from {made}/b .*faceloom add {made}/of-b face-tokens"
+    message = f"of {made}/of-a come from {made}/a .*of {made}/of-b .*{made}/b .*faceloom add {made}/of-b face-tokens"
     with pytest.raises(UserError, match=message):
         train(job(tmp_path / "run", made / "of-a", made / "of-b"))
     assert not (tmp_path / "run").exists()

@@ -275,4 +275,4 @@ def test_a_resumed_run_tells_of_added_and_of_replaced_samples(growing, tmp_path)
     test_replaced.grow(growing)
     added, kept = LeftOutSamples.from_job(run).note.splitlines()
     assert "samples that were added" in added
-    assert "keeps 2 samples" in kept
+    assert "still uses 2 samples" in kept

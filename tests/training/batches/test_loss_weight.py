@@ -87,7 +87,7 @@ def test_an_inert_weight_is_said_once_and_with_a_remedy(caplog: pytest.LogCaptur
         watch.see(8, 0.0)
     assert len(caplog.messages) == 1
     assert "never exceeds 1 in 200 samples" in caplog.text
-    assert "weight.variant is literal: try norm or delta" in caplog.text
+    assert "weight.variant is literal; try norm or delta" in caplog.text
 
 
 def test_few_cells_above_1_are_nothing_to_speak_of(caplog: pytest.LogCaptureFixture) -> None:

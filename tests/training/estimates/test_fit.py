@@ -152,7 +152,7 @@ def test_the_papers_run_on_one_of_eight_gpus_is_told_all_before_anything_is_ther
     assert (code, "days on 1 × NVIDIA A800-SXM4-80GB" in told) == (0, True)
     assert re.search(r"uses 1 of 8 GPUs; to use all, run: torchrun .*--nproc-per-node 8 .*/no/vae", warned)
     # 5.7 billion parameters of 16 bytes, and 36 GiB besides.
-    assert re.search(r"stage joint cannot fit: .* 84\.\d of them .* has 80\.0; it would fit on 4 GPUs", warned)
+    assert re.search(r"stage joint cannot fit: .* 84\.\d of them .* has 80\.0 GiB; it would fit on 4 GPUs", warned)
     missing = re.findall(r"^missing: .*?(/no/\w+|talks|others)", told, re.MULTILINE)
     assert missing == ["/no/CogVideoX", "/no/vae", "talks", "others"]
 

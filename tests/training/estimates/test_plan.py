@@ -183,7 +183,7 @@ def test_the_papers_stages_keep_what_fits(paper: TrainPlan, kind, gib, replicas,
         assert stage.kept.attention == 42
         assert 0.8 * gib < stage.memory_total / 2**30 <= 0.85 * gib
     assert re.search(rf"keep all activations\W+{made.stages[0].kept.everything}\b", shown(made))
-    assert f"fit 85% of {gib} GiB" in shown(made)
+    assert f"fit in 85% of {gib} GiB" in shown(made)
 
 
 @pytest.mark.parametrize(("kind", "gib"), [("rtx4090", 24), ("NVIDIA A100-SXM4-40GB", 40), ("Voodoo 2", 0)])
