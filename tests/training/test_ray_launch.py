@@ -180,7 +180,7 @@ def test_a_wait_says_what_it_lacks_a_dozen_times_an_hour(wait: Callable[[float],
     caplog.set_level(NOTE, "faceloom")
     wait(3599)
     assert set(caplog.messages) == {
-        "waiting to start the ranks: they need 8 GPU, but the cluster has 8, and other jobs hold 6 of them"
+        "waiting to start the ranks: they need 8 GPU, but the cluster has 8, and other jobs are using 6 of them"
     }
     assert 6 < len(caplog.messages) < 12
 
