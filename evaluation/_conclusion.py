@@ -79,7 +79,7 @@ def _judge_lips(reports: Sequence[VideoReport]) -> _Finding:
     verdict = _grade_correlation(correlation)
     text = f"correlation {correlation:.2f}, where an untrained model scores about 0"
     if correlation >= _FOLLOWING_CORRELATION and amplitude < _MIN_LIP_AMPLITUDE:
-        verdict = "partly follow the driver"
+        verdict = "partly follow the driving video"
         text = f"correlation {correlation:.2f}, but they open only {amplitude:.0%} as far"
     return _qualify(verdict, text, len(moving), len(reports))
 
@@ -102,9 +102,13 @@ def _judge_head(reports: Sequence[VideoReport]) -> _Finding:
         return None, "it hardly turns in the driving videos"
     error = _average(moving, "relative_pose_deg")
     still_error = np.mean([still_errors[report] for report in moving])
-    verdict = "follows the driver" if error <= _FOLLOWING_HEAD_ERROR * still_error else "partly follows the driver"
+    verdict = (
+        "follows the driving video"
+        if error <= _FOLLOWING_HEAD_ERROR * still_error
+        else "partly follows the driving video"
+    )
     if error >= _IGNORING_HEAD_ERROR * still_error:
-        verdict = "does not follow the driver"
+        verdict = "does not follow the driving video"
     text = f"rotation error {error:.1f}°, where a motionless head scores {still_error:.1f}°"
     return _qualify(verdict, text, len(moving), len(reports))
 
@@ -142,8 +146,10 @@ def _describe_lag(reports: Sequence[VideoReport]) -> str:
 def _grade_correlation(correlation: float) -> str:
     """Return the verdict on the lips or the eyes for their mean correlation with the driver's."""
     if correlation >= _FOLLOWING_CORRELATION:
-        return "follow the driver"
-    return "partly follow the driver" if correlation >= _IGNORING_CORRELATION else "do not follow the driver"
+        return "follow the driving video"
+    return (
+        "partly follow the driving video" if correlation >= _IGNORING_CORRELATION else "do not follow the driving video"
+    )
 
 
 def _qualify(verdict: str, text: str, num_measured: int, num_videos: int) -> _Finding:

@@ -19,7 +19,7 @@ def test_the_layer_of_the_readme_stores_the_gap_between_the_lips(tmp_path, monke
     unpack(ROOT / "tests/released/c807b59b.tar.xz", tmp_path)
     monkeypatch.chdir(tmp_path)
     Path("reviewed").rename("talks")
-    Path("lips.py").write_text(re.findall(r"```python\n(.*?)```", readme, re.DOTALL)[1])
+    Path("my_layer.py").write_text(re.findall(r"```python\n(.*?)```", readme, re.DOTALL)[1])
 
     dataset, layer = re.search(r"`faceloom add (\S+) (\S+)`", readme).groups()
     command.faceloom("add", tmp_path / dataset, tmp_path / layer)

@@ -121,7 +121,7 @@ def _list_unused_lines(result: BuildResult, config: CurationConfig) -> list[str]
         duration = format_footage_duration(sum(reason.seconds for reason in row_reasons), total_s)
         per_person_duration = format_footage_duration(sum(reason.full_seconds for reason in row_reasons), total_s)
         if per_person_duration != duration:
-            text += f" ({per_person_duration} if each person is counted separately)"
+            text += f" ({per_person_duration} summed over all people in view)"
         return f"{duration:>{_LABEL_WIDTH - 2}}  {text}"
 
     lines = ["Not used:"] if reasons else []

@@ -73,7 +73,8 @@ _PLANNED_FILES = 1000
 
 _NOT_SMIRK_NOTE = (
     "note: this build uses MediaPipe's landmarks, which are suitable for training a new model. To fine-tune the "
-    "released SkyReels-A1 weights, build with --set landmarks.backend=smirk instead; this cannot be changed later"
+    "released SkyReels-A1 weights, build with --set landmarks.backend=smirk instead. SMIRK is another face tracker, "
+    "whose files you must download yourself (see `faceloom models list`). The tracker cannot be changed later"
 )
 
 

@@ -123,7 +123,8 @@ def build(
         typer.Option(
             "--person",
             metavar="WHO",
-            help="Export and train on this person only. Pass a photo, a folder of photos, a name from your list of "
+            help="Use only this person's samples in exports and in training; the others stay in the dataset. Pass a "
+            "photo, a folder of photos, a name from your list of "
             "videos, or an id from `faceloom people`. Can be repeated. The selection is saved for later runs; "
             "pass `all` to clear it.",
         ),
@@ -212,8 +213,8 @@ def build(
         list[str] | None,
         typer.Option(
             metavar="KEY",
-            help="Restore the samples that were made from video KEY before its file was overwritten. KEY is the "
-            "video's name as the build prints it. Can be repeated.",
+            help="If a video file changes, the next build replaces its samples. This option brings back the earlier "
+            "samples of video KEY, where KEY is the video's name as the build prints it. Can be repeated.",
         ),
     ] = None,
     fps: Fps = None,
@@ -249,10 +250,12 @@ def build(
     """Turn videos of people into a training dataset, or into clips for another trainer.
 
     Tracks every face, rejects unusable footage, and writes the rest as samples of about four seconds, each cropped to one
-    person. A sample holds video, audio, facial landmarks, optical flow and face tokens (image embeddings of the face).
+    person. A sample holds an MP4 video (with audio, if there is any), facial landmarks, optical flow and face tokens
+    (image embeddings of the face).
 
     Run the same command again to resume an interrupted build, or to add new and changed videos. The default settings are
-    adapted to your hardware; `faceloom settings build` prints them.
+    adapted to your hardware; `faceloom settings build` prints them. Add --plan to estimate the time and storage
+    that a build will need.
     """
     from faceloom.building._reporting.verdict import BuildSuccessLimits
     from faceloom.building._request import BuildRequest

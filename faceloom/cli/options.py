@@ -52,8 +52,9 @@ ListColumns = Annotated[
         "--column",
         metavar="HEADING=MEANING",
         help="When the input is a list of videos, specify what one of its columns contains. MEANING is path, start, "
-        "end, duration, span, person, caption, licence, fps or label. Times can have a unit, as in start_ms or "
-        "end_frame. Can be repeated.",
+        "end, duration, span (start and end in one column), person, caption, licence, fps or label (stored as "
+        "metadata). A time's MEANING can end in a unit, as in --column t0=start_ms or --column last=end_frame. Can be "
+        "repeated.",
     ),
 ]
 RayAddress = Annotated[
@@ -110,7 +111,8 @@ NewDataset = Annotated[
 ]
 TRAINERS_HELP = (
     f"{', '.join(list_target_names())}. Use webdataset for tar shards, and folder for a trainer that is not listed. "
-    "If you omit :MODEL, the named trainers default to Wan's image-to-video and text-to-video models, except for ltx2."
+    "Without :MODEL, the clips are for Wan's image-to-video and text-to-video models, except that ltx2 is for LTX-2. "
+    "As a MODEL, animate is Wan-Animate, s2v is Wan's speech-to-video model, and h3 is MiniMax-H3."
 )
 """The part of the help of ``--for`` that lists the supported trainers."""
 TrainerOption = Annotated[

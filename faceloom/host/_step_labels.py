@@ -11,7 +11,7 @@ _LABELS_BY_STEP_NAME = {
     "making the cuts from the review": "cutting the samples requested in review",
     "updating the transcripts": "transcribing speech",
     "extending the vectors for search": "computing embeddings for search",
-    "reading the files beside the videos": "reading sidecar files",
+    "reading the files beside the videos": "reading captions and licences from files next to the videos",
     "sorting faces into people": "clustering faces by identity",
     "choosing people": "selecting people",
     "describing the samples": "generating captions",

@@ -70,13 +70,14 @@ def advise_on_preparing(
     notes = []
     if config_name in _SMALL_CONFIGS:
         notes.append(
-            f"note: {config_name} is a small model for CPUs; for the full model, run this instead on a machine with GPUs: "
+            f"note: the next step prepares the data for `{config_name}`, a small test model that trains on a CPU. To "
+            "prepare it for the full model, run this on a machine with GPUs: "
             + suggest_full_model(dataset, reserved=[_choose_layer(dataset, config_name)])
         )
     if config_name == "preview" and (num_people := _count_people(dataset)) < MIN_PREVIEW_PEOPLE:
         notes.append(
-            f"note: with only {pluralize(num_people, 'person', 'people')}, the preview cannot tell whether this dataset "
-            f"teaches lip motion; it will train, but a verdict needs at least {MIN_PREVIEW_PEOPLE} people"
+            f"note: you can train that model, but with only {pluralize(num_people, 'person', 'people')}, there are too few "
+            f"people to tell whether this dataset teaches lip motion; that check needs at least {MIN_PREVIEW_PEOPLE}"
         )
     return [*notes, format_next(_format_preparing(dataset, config_name, source, has_gpus, address))]
 

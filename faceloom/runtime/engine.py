@@ -101,7 +101,7 @@ _UNREACHABLE_TIMEOUT_S = 120.0
 """How long a worker may be unreachable before its node counts as lost."""
 _FINAL_WRITE_TIMEOUT_S = 30.0
 """How long an engine that is stopping waits for the blocks that are being written."""
-_LOADING_MESSAGE = "it is loading its models, or other jobs are using the cluster"
+_LOADING_MESSAGE = "it is still loading its models; on a shared cluster, it may also be waiting for resources"
 
 ItemT_contra = TypeVar("ItemT_contra", contravariant=True)
 

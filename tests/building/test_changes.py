@@ -84,7 +84,7 @@ def test_a_rule_that_loses_one_of_two_people_is_tried(monkeypatch):
     lost = [SimpleNamespace(name="yaw", seconds=0, full_seconds=9)]
     result = SimpleNamespace(seconds_in=9, seconds_out=9, reasons=lost)
     told, _ = advice._suggest_best_changes(request, request.recipe.make_config(), result, 1)
-    assert told.endswith("about 8.0 s (counting each person separately):")
+    assert told.endswith("about 8.0 s (summed over all people in view):")
 
 
 def test_a_dataset_that_lost_short_takes_offers_them(monkeypatch):

@@ -18,7 +18,7 @@ def test_the_advice_after_a_build_is_accepted_in_the_printed_order(footage, tmp_
     options = ("--config", "demo", "--set", "window.most=1", "--set", "run.face.workers=1", *BARE)
     build = ("build", footage["talking_man.mp4"].path, "--out", tmp_path / "my build", *options)
     summary = faceloom(*build, environment={"CUDA_VISIBLE_DEVICES": ""}).stdout
-    assert "with only 1 person, the preview cannot tell" in summary
+    assert "with only 1 person, there are too few people to tell" in summary
 
     monkeypatch.chdir(tmp_path)
     assert run(*find_command("people", summary))[0] == 0

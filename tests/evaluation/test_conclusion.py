@@ -38,7 +38,7 @@ def test_a_delay_that_the_metrics_forgive_is_named(seen):
 
 def test_lips_that_hardly_open_only_partly_follow(seen):
     faint = replace(seen, lip_gap_cm=0.1 * seen.lip_gap_cm)
-    assert "lips partly follow the driver (correlation 1.00, but they open only 10%" in conclude(
+    assert "lips partly follow the driving video (correlation 1.00, but they open only 10%" in conclude(
         [report(faint, seen)] * 4
     )
 

@@ -82,7 +82,11 @@ _SHORTER_CLIP_FRACTION = 0.6
 """A suggested shorter clip has at most about this fraction of the current length."""
 _SHORT_TAKE_FRAMES = 17
 """The suggested minimum length for videos that are too short for a full sample, as in the config ``skyreels_a1``."""
-_GAIN_TEMPLATES = ("would add about {}", "may add up to {} that has not been analysed yet", "may add roughly {}")
+_GAIN_TEMPLATES = (
+    "would add about {}",
+    "may add at most {}, which the other filters have not checked",
+    "may add roughly {}",
+)
 """The wording for each field of a :class:`GainEstimate`, in order.
 
 These are the seconds that reselecting has shown to be gained (``sure_s``), those that may pass but lack the analysis
@@ -207,7 +211,7 @@ def _suggest_best_changes(
             reason.seconds for reason in result.reasons if reason.name in change.rules
         )
         result_text = (
-            f"{change.words} {', and '.join(gain_phrases)}{' (counting each person separately)' * counts_each_person}"
+            f"{change.words} {', and '.join(gain_phrases)}{' (summed over all people in view)' * counts_each_person}"
         )
         options = "--set " * ("=" in change.words) + change.words
         is_sure = gains[change].sure_s > min_gain_s

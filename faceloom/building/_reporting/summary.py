@@ -35,6 +35,7 @@ from faceloom.curation._audio.said import TRANSCRIPT_MEASURE
 from faceloom.errors import UserError
 from faceloom.exports._updating.differences import compare_counts
 from faceloom.host._advice import format_next
+from faceloom.host._commands import format_command
 from faceloom.host._plural import pluralize
 from faceloom.managing._other_voices import describe_other_voices
 from faceloom.shards._contents.table import SampleTable
@@ -211,6 +212,7 @@ def format_build_summary(
         *updated.people,
         *notes.prompts,
         format_summary_line("Report", str(result.audit)),
+        format_summary_line("Details", format_command("explain", result.dataset, "VIDEO")),
         "",
         *left_out_lines,
         *notes.quality,
