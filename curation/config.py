@@ -86,7 +86,7 @@ class ClipPoolConfig(PoolConfig):
     """A worker whose resident memory exceeds this many MiB is restarted after its current video, because decoders and
     models leak memory."""
     recycle_clips: int = Field(1000, ge=1)
-    """A worker is restarted after processing this many videos."""
+    """A worker is restarted after processing this many input videos or segments (the "clips" of the name)."""
 
     @property
     def needs(self) -> dict[str, float]:
@@ -142,10 +142,10 @@ class RunConfig(Section):
     face: FacePoolConfig = FacePoolConfig()
     flow: FlowPoolConfig = FlowPoolConfig()
     block_clips: int = Field(0, ge=0)
-    """Number of manifest entries per block. A block is committed as a unit, and its samples form one shard. With 0, it
-    is 8 to 256, depending on the size of the manifest, so that the first samples are written soon. With
-    ``video.piece_s``, a block also ends after the duration of 2 to 8 segments or, in a large dataset, after up to an
-    hour of footage."""
+    """Number of manifest entries (input videos or segments, the "clips" of the name) per block. A block is committed as
+    a unit, and its samples form one shard. With 0, it is 8 to 256, depending on the size of the manifest, so that the first
+    samples are written soon. With ``video.piece_s``, a block also ends after the duration of 2 to 8 segments or, in a
+    large dataset, after up to an hour of footage."""
     held_mib: int = Field(4096, ge=1)
     """Memory budget, in MiB, for samples that are in progress or waiting to be written. While it is used up, no new
     block starts. One block (on a cluster, two per node) may always run, however much memory it needs."""

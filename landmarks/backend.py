@@ -27,8 +27,9 @@ class LandmarksConfig(Section):
     """How the motion of a face is recorded and drawn (SkyReels-A1 §3.2)."""
 
     backend: BackendName = "mediapipe"
-    """The landmark model: ``mediapipe``, or ``smirk``, which also stores SMIRK's FLAME parameters. You must supply
-    SMIRK's files; see `faceloom models list`."""
+    """The landmark model: ``mediapipe``, or ``smirk``, which also stores SMIRK's FLAME parameters in each sample.
+    The released SkyReels-A1 weights were trained on SMIRK's landmarks. You must supply SMIRK's files; see
+    `faceloom models list`."""
     runtime: Runtime = Field("litert", exclude_if=lambda runtime: runtime == "litert")
     """The library that runs MediaPipe's landmark models. ``mediapipe`` is Google's package, which you must install, and
     which sends usage metrics to Google. ``litert`` is faster, and its results agree with that package to a thousandth of

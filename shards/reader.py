@@ -46,7 +46,7 @@ import torch
 from faceloom.errors import UserError
 from faceloom.host._files import read_into
 from faceloom.host._system import WINDOWS
-from faceloom.shards._format.own_arrays import EXTENSION_BY_DTYPE
+from faceloom.shards._format.own_arrays import EXTENSION_BY_DTYPE, OWN_PREFIX
 from faceloom.shards._format.unfinished import warn_of_missing_steps
 from faceloom.shards._reading import skipped
 from faceloom.shards._reading.files import UNNAMED, DatasetFiles
@@ -548,7 +548,7 @@ class ShardedDataset:
         names = []
         with contextlib.suppress(DamageError):  # With a damaged index, their number is still known.
             for (key, layer), _ in zip(self.excluded(), range(_MAX_NAMED_SAMPLES), strict=False):
-                names.append(f"{key} (not in {layer})")
+                names.append(f"{key} (the layer {layer.removeprefix(OWN_PREFIX)} failed on it or skipped it)")
         if len(names) < self.excluded_count:
             names.append("…")
         logger.warning(

@@ -27,8 +27,8 @@ class WindowConfig(Section):
 
     most: int = Field(4, ge=1)
     """Maximum number of samples per manifest entry. The windows with the most motion are chosen. This keeps one long
-    video from outweighing many short ones. Four samples cover 8 to 16 s, and the samples of 256 videos then fill
-    ``run.held_mib``."""
+    video from outweighing many short ones. By default, `faceloom curate` keeps 4, which cover 8 to 16 s, and a build
+    sets no practical limit."""
     tile: bool = Field(False, exclude_if=lambda tile: not tile)
     """Whether to place windows one after another without overlap, so that as much footage as possible becomes samples.
     Each shot is then filtered separately. If you turn this on, also raise ``most``."""
@@ -46,8 +46,8 @@ class WindowConfig(Section):
     export-clips` uses it to cut longer clips from the source video. The whole span must pass all filters. 0 turns this
     off."""
     frames: int = Field(FRAMES, ge=2, le=_MAX_WINDOW_FRAMES, exclude_if=lambda frames: frames == FRAMES)
-    """Number of frames in a window. The filters check all of them, and an export may use all of them. The sample
-    contains the first 49."""
+    """Number of frames in a window (a candidate sample). If it is above 49, the filters check all the frames and an
+    export can use them all, but the stored sample keeps only the first 49."""
     min_frames: int = Field(33, ge=2, le=_MAX_WINDOW_FRAMES)
     """Minimum number of frames that a time span needs to become a sample. A sample with fewer than 49 is padded by
     repeating its last frame, and ``n_valid`` records how many frames are real."""

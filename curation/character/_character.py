@@ -65,9 +65,9 @@ class CharacterConfig(Section):
     """A second face also counts as a second person in the shot if its area is at least this fraction of the frame's
     area."""
     max_contested_share: float = 0.05
-    """Maximum fraction of the face detection frames (see ``census.fps``) that may show a second person. If more do, the
-    parts that show that person are cut out. With ``each``, as in a build, crops exclude other people instead, and the
-    filter ``second_face`` rejects nothing."""
+    """This has no effect with ``each``, as in a build, where crops exclude other people. Otherwise it is the maximum
+    fraction of the face detection frames (see ``census.fps``) that may show a second person. If more do, the parts that
+    show that person are cut out (filter ``second_face``)."""
     max_contested_run: int = 2
     """Maximum number of consecutive face detection frames that may show a second person. If there are more, the parts
     that show that person are cut out."""

@@ -34,7 +34,8 @@ class IdentityCheckConfig(Section):
     min_similarity: float = Field(0.35, ge=-1, le=1)
     """Minimum cosine similarity between each face in a window and the median face of its shot. SFace's authors treat
     0.363 or more as the same person; for ArcFace within one video, 0.5 is usual. If ``model`` is not set, a new build
-    compares the embeddings of ``people.find`` on SFace's scale instead, and a failure rejects the whole shot."""
+    uses the face embeddings that it computes to group people (``people.find``). Their similarities are rescaled to match
+    SFace's, so the same threshold applies, and a failure rejects the whole shot."""
 
 
 _DEG_PER_BLENDSHAPE_UNIT = 5.0

@@ -40,8 +40,8 @@ class CropConfig(Section):
     """Maximum height of the face in ``portrait`` mode, as a fraction of the crop's height. The fraction is drawn
     uniformly between the minimum and the maximum."""
     max_upscale: float = Field(4 / 3, gt=0)
-    """Maximum upscaling factor, in output pixels per source pixel. With the default, the source video must be at least
-    360p."""
+    """Maximum upscaling factor, in output pixels per source pixel. A sample is 480 px high, so the source video must be
+    at least 360 px high at a factor of 1.333, and 320 px at 1.5."""
     max_pad_share: float = 0.5
     """Maximum fraction of the output's width that may be padded with black bars."""
     max_outside_share: float = 0.1

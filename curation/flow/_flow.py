@@ -65,8 +65,8 @@ class FlowConfig(Section):
         "raft-large"
     )
     """The RAFT model that computes optical flow. With ``none``, no flow is computed, and `faceloom add` can add it
-    later. The ``…-torchvision`` values select torchvision's port, which has its own fingerprint; an error message tells
-    you if you need it."""
+    later. The ``…-torchvision`` values use torchvision's copy of the weights, which counts as a different model.
+    Choose one only if the original weights cannot be downloaded and the error message suggests it."""
     scale: float = Field(default=1.0, gt=0, le=1)
     """Factor by which frames are downscaled for RAFT. The flow is scaled back to the full frame."""
     iterations: int = Field(default=12, ge=1)

@@ -95,8 +95,8 @@ class SoundConfig(Measure):
     SyncNet's confidence."""
     own_turns: bool = Field(False, exclude_if=lambda own_turns: not own_turns)
     """Whether the statistics cover only the person's own speaking turn instead of the whole shot, so that the turns of
-    a dialogue pass. A window that contains another voice then has only ``speech_share``; filter such windows with the
-    measure ``speaker``."""
+    a dialogue pass. For a window that contains another voice, only the fraction of speech (``speech_share``) is then
+    measured, and lip sync is not. To reject such windows, add the measure ``speaker``."""
     allow_silent: bool = Field(False, exclude_if=lambda allow_silent: not allow_silent)
     """Whether a window passes if the person is silent or only listening. Such a window has no ``sound`` statistics, and
     is exempt from ``measures.speaker.max_listening_s``. ``build --silent-share`` turns this on."""

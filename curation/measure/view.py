@@ -64,13 +64,13 @@ class Window(ABC):
         """
 
     def face_tokens(self, fingerprint: str) -> np.ndarray | None:
-        """Return the stored face tokens, float16 ``[729, 1152]``, or None unless this is a sample with tokens of that
-        encoder.
+        """Return the stored face tokens, float16 ``[729, 1152]``, or None if there are none.
 
-        Face tokens are an image encoder's output for one aligned face of the sample.
+        Face tokens are an image encoder's output for one aligned face of the sample. They are available only for the
+        samples of a finished dataset, and only if the encoder that ``fingerprint`` identifies computed them.
 
         Args:
-            fingerprint: The fingerprint of the image encoder.
+            fingerprint: The hash that identifies the image encoder, such as ``fingerprints.face_tokens`` in ``dataset.json``.
         """
         return None
 

@@ -11,7 +11,7 @@ are.
 """
 
 import difflib
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from importlib import import_module
 from typing import Any
 
@@ -48,6 +48,8 @@ class SampleDecoder:
         stored: The stored fields that samples can have.
         keys: The keys of ``meta.json`` that can be requested, each with the value that replaces null.
         audio_rate: The sample rate of decoded audio, in Hz.
+        list_present: Returns the stored fields that the samples really have, if these may differ from ``stored``. It is
+            called only for an error message.
 
     Attributes:
         fields: The requested fields, without duplicates.
@@ -59,7 +61,13 @@ class SampleDecoder:
     """
 
     def __init__(
-        self, root: object, fields: Sequence[str], stored: Collection[str], keys: Mapping[str, Any], audio_rate: int
+        self,
+        root: object,
+        fields: Sequence[str],
+        stored: Collection[str],
+        keys: Mapping[str, Any],
+        audio_rate: int,
+        list_present: Callable[[], Collection[str]] | None = None,
     ) -> None:
         if not isinstance(audio_rate, int) or audio_rate < 1:
             raise UserError(f"audio_rate={audio_rate!r}: pass the sample rate in Hz, such as 16000")
@@ -79,12 +87,16 @@ class SampleDecoder:
         for field in (field for field in fields if "." not in field and field not in sources):
             if field in _DRAWN_FIELDS:
                 raise UserError(f"{root} has no {field}; create an export with --control {_DRAWN_FIELDS[field]}")
-            suggestion = "".join(f" (did you mean {match}?)" for match in difflib.get_close_matches(field, sources, 1))
+            present = (list_present and list_present()) or stored
+            choices = [name for name, source in builtin_sources.items() if source in present]
+            choices += [name for name in present if name not in stored]
+            nearest = difflib.get_close_matches(field, [*choices, *keys], 1)
+            suggestion = f" (did you mean {nearest[0]}?)" if nearest else ""
             other_choices = (
                 "a column of samples()" if _QUANTISED_LANDMARKS_FIELD in stored else f"a key of its {META_FIELD}"
             )
             raise UserError(
-                f"{root} has no field {field!r}{suggestion}; pass one of {', '.join(builtin_sources)}, or {other_choices}"
+                f"{root} has no field {field!r}{suggestion}; pass one of {', '.join(choices)}, or {other_choices}"
             )
 
         self._root = str(root)

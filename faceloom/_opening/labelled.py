@@ -36,6 +36,7 @@ from faceloom.host._commands import quote_path
 from faceloom.shards._contents.table import META_JSON_COLUMNS, SampleTable, Scope
 from faceloom.shards._decisions.left_out import group_ids_by_part
 from faceloom.shards._reading import skipped
+from faceloom.shards._reading.own_fields import list_stored_fields
 from faceloom.shards.cache import FetchError, ShardCache, shared_cache
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.reader import _MAX_CACHED_INDEXES, ShardedDataset
@@ -62,7 +63,14 @@ def make_decoder(table: SampleTable, fields: Sequence[str], audio_rate: int) -> 
         elif pa.types.is_floating(column_type) or pa.types.is_integer(column_type) or pa.types.is_boolean(column_type):
             keys[column.name] = math.nan
     stored_fields = [field.name for field in layer_fields(BASE_LAYER, FIELDS)]
-    return SampleDecoder(table.root, fields, stored_fields, keys | _STORED_META_KEYS, audio_rate)
+    return SampleDecoder(
+        table.root,
+        fields,
+        stored_fields,
+        keys | _STORED_META_KEYS,
+        audio_rate,
+        lambda: list_stored_fields(str(table.root)),
+    )
 
 
 def open_clips(

@@ -31,7 +31,6 @@ import pyarrow.compute as pc
 
 from faceloom._arrow.id_index import is_among
 from faceloom._opening.notebook import NotebookSample
-from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
 from faceloom.shards._contents.stored_layer import _read_verified_bytes
 from faceloom.shards._contents.table import META_JSON_COLUMNS, SampleTable, Scope
@@ -41,7 +40,7 @@ from faceloom.shards._format.own_layers import iter_own_records, list_arrays
 from faceloom.shards._reading.files import index_of
 from faceloom.shards._reading.gaps import TakedownGaps, find_matching_keys, read_first_available
 from faceloom.shards._reading.join import FieldName
-from faceloom.shards._reading.own_fields import resolve_own_field
+from faceloom.shards._reading.own_fields import make_unknown_field_error, resolve_own_field
 from faceloom.shards._reading.ranges import TarMember, coalesce_members, read_adjacent_members
 from faceloom.shards._reading.watch import TakedownWatcher
 from faceloom.shards.dataset import DatasetRecord, LayerFile
@@ -272,7 +271,7 @@ class SelectedSamples:
             own_field = resolve_own_field(str(self.root), field, has_layer)
             names[field] = own_field or FieldName._resolve(field, lambda layer: layer in added_layers)
             if names[field].layer == BASE_LAYER and names[field].field not in stored_fields:
-                raise UserError(f"{self.root} has no field {field!r}; it has: {', '.join(stored_fields)}")
+                raise make_unknown_field_error(str(self.root), field)
 
         # Flow from an added layer comes with its own metadata, which `_read_sample` merges into `meta.json`.
         if any(name.layer == FLOW_LAYER for name in names.values()):

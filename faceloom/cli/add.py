@@ -40,11 +40,11 @@ def add(
         typer.Option(
             "--replace",
             help="Delete the stored arrays of your own layer and compute them again. Required after you change its "
-            "code or settings.",
+            "code or settings, unless it has no stored arrays yet. It also retries a layer that failed.",
         ),
     ] = False,
 ) -> None:
-    """Add a layer (extra arrays for each sample) to a finished dataset: your own, optical flow or face tokens.
+    """Add a layer of extra arrays to each sample: optical flow, face tokens (SigLIP features), or your own layer.
 
     To add your own layer, subclass faceloom.Layer. For example, save this as colour.py:
 
@@ -61,19 +61,20 @@ def add(
 
     The class is called once per sample. `window` also has `landmarks(per_s=None)` and `audio()`; `per_s=None` means
     every frame. In a shape, "frames" stands for the number of frames. To use a model, return it from a method
-    `load(self, device)` and access it as `self.loaded`. Annotated attributes are settings, which you can change with
-    --set layers.NAME.KEY=VALUE. For details, see `help(faceloom.Layer)` or docs/guides/features.md.
+    `load(self, device)` and access it as `self.loaded`. Class attributes with a type annotation, such as
+    `scale: float = 1.0`, are settings, which you can change with --set layers.NAME.KEY=VALUE. For details, see
+    `help(faceloom.Layer)` or docs/guides/features.md.
 
-    The built-in layers are `flow` (optical flow) and `face-tokens` (SigLIP features of the face). They use the settings
-    of `faceloom curate`. As in `faceloom build`, the number of workers and the defaults for a new flow layer depend on
-    the hardware.
+    The built-in layers are `flow` (optical flow) and `face-tokens` (SigLIP features of the face). Configure them with
+    the settings flow.* and face.*, which `faceloom settings curate` describes. By default, the number of workers and the
+    settings of a new flow layer are chosen to suit your hardware.
 
     `search` stores embeddings for searching the samples by text, and later builds keep them up to date. Its model is
-    set by measures.search.model. The workers for `search` and for your own layers are configured by run.face.* and
-    run.measure.gpus.
+    set by measures.search.model. Both `search` and your own layers run in the worker pool called `face`, so pass
+    --set run.face.workers=N to choose the number of workers, and --set run.measure.gpus=1 to give each one a GPU.
 
-    Everything is computed from the dataset's shards, so the source videos are not needed. To resume an interrupted run,
-    or to process samples that were added later, run the same command again.
+    The dataset must be finished. Everything is computed from its shards, so the source videos are not needed. To resume
+    an interrupted run, or to process samples that were added later, run the same command again.
     """
     from faceloom.building._adding import AddRequest, run_add
 

@@ -29,9 +29,9 @@ def captions(
         typer.Option(
             metavar="FILE",
             parser=local_path,
-            help="Import captions from a CSV, Excel, JSON or Parquet table that has a caption column, and a video "
-            "or clip_id column. They replace existing captions, except those written by a --model or a "
-            "reviewer.",
+            help="Import captions from a CSV, Excel, JSON or Parquet table that has a caption column, and a column "
+            "`video` (the video's name) or `clip_id` (the sample's id). They replace existing captions, except those "
+            "written by a --model or a reviewer.",
         ),
     ] = None,
     endpoint: Annotated[

@@ -56,12 +56,12 @@ def verify(
         list[str] | None,
         typer.Option(
             metavar="NAME",
-            help="Instead of verifying, accept the loss of a file or folder of the dataset, such as decisions.jsonl. "
-            "Samples that this file excluded from training are included again. Some names have a special "
-            "effect: `shards` removes all samples of the damaged shards; `layers`, `analysis` and "
-            "`dataset.json` delete the damaged files; `layers/NAME` and `measures/NAME` delete that whole layer "
-            "or measure; `derivatives` removes the records of exports, repacks and training runs that no longer "
-            "exist.",
+            help="Instead of verifying, stop expecting a lost file or folder of the dataset. For example, if you forget "
+            "decisions.jsonl, the samples that were dropped in review are used for training again. The following names "
+            "delete data. `shards` removes all samples of the damaged shards. `layers`, `analysis` (the stored shots, "
+            "faces and landmarks) and `dataset.json` delete the damaged files. `layers/NAME` and `measures/NAME` delete "
+            "that whole layer or measure. `derivatives` removes the records of exports, repacks and training runs that "
+            "no longer exist.",
         ),
     ] = None,
     address: RayAddress = None,

@@ -69,8 +69,9 @@ def demo(
         typer.Option(
             "--set",
             metavar="PART.A.B=C",
-            help="Override a setting. PART is the part of the demo that it applies to: curate, encode, train (the test of "
-            "the training stages), preview (the training of the model that animates the portrait) or animate.",
+            help="Override a setting. PART is the part of the demo that it applies to: curate, encode, train (a short test "
+            "run of the trainer with a toy model), preview (training of the small model that animates the portrait) or "
+            "animate.",
         ),
     ] = None,
     long: Annotated[

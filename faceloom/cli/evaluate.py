@@ -132,7 +132,8 @@ def evaluate(
     It writes metrics.parquet, curves.parquet, summary.json, and evaluation.html, which shows the videos with charts.
     Each PATH is a folder or a single file.
     A result that is missing, is unreadable or shows several videos side by side is reported as failed, with the reason.
-    With --address, the cluster animates the held-out samples, and this machine scores them.
+    With --held-out and --checkpoint, the command first animates held-out samples, and then scores the results.
+    If you also pass --address, the animation runs on that cluster, and the scoring on this machine.
     The exit code is 1 if no video could be measured.
     """
     from faceloom.evaluation.config import EvaluateConfig

@@ -54,9 +54,11 @@ def _make_ingest_command(dataset: Dataset) -> Callable[..., None]:
         root_option = typer.Option(
             "--table", metavar="FILE", parser=parse_root, help=f"The video list: {dataset.layout}."
         )
+    elif dataset is DEMO:
+        root_option = typer.Option("--root", metavar="DIR", parser=parse_root, help="Folder to download the videos to.")
     else:
         root_option = typer.Option(
-            "--root", metavar="DIR", parser=parse_root, help=f"The dataset's folder. Layout: {dataset.layout}."
+            "--root", metavar="DIR", parser=parse_root, help=f"Folder of the source videos. Layout: {dataset.layout}."
         )
 
     def command(
@@ -98,8 +100,8 @@ def _make_ingest_command(dataset: Dataset) -> Callable[..., None]:
             bool,
             typer.Option(
                 "--all-shapes",
-                help="Also read archives, HLS playlists and videos without a file extension. By default, these are "
-                "read only if there are no other videos.",
+                help="Also read videos that are stored in other forms: archives, HLS playlists and files without an "
+                "extension. By default, these are read only if there are no other videos.",
             ),
         ] = False,
         frames_fps: Annotated[

@@ -10,7 +10,7 @@ from typing import Annotated
 import typer
 
 from faceloom.cli.answers import text_console
-from faceloom.cli.options import ConfigSource, DatasetFolder, LogFile, MeasuresOption, Overrides, PlanOnly, RayAddress
+from faceloom.cli.options import MEASURES_HELP, ConfigSource, DatasetFolder, LogFile, Overrides, PlanOnly, RayAddress
 from faceloom.errors import UserError
 from faceloom.storage.location import local_path
 
@@ -20,7 +20,15 @@ commands = typer.Typer()
 @commands.command("measure", epilog="Example: faceloom measure talks --measure my_file.py:Brightness")
 def measure(
     dataset: DatasetFolder,
-    measures: MeasuresOption = None,
+    measures: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--measure",
+            metavar="FILE.py:CLASS",
+            help="Run this measure on every sample, and store its statistics as columns. No sample is removed. "
+            + MEASURES_HELP,
+        ),
+    ] = None,
     source: ConfigSource = None,
     overrides: Overrides = None,
     table: Annotated[
@@ -28,9 +36,9 @@ def measure(
         typer.Option(
             metavar="FILE",
             parser=local_path,
-            help="Join this table (CSV, Excel, JSON or Parquet) to the dataset. It needs a column video or clip_id, "
-            "and its other columns are added. A plain list of names adds one boolean column, which is true for "
-            "the listed videos.",
+            help="Join this table (CSV, Excel, JSON or Parquet) to the dataset. It needs a column `video` (the "
+            "video's name) or `clip_id` (the sample's id), and its other columns are added. A text file with one video "
+            "name per line adds one boolean column, which is true for the listed videos.",
         ),
     ] = None,
     name: Annotated[
@@ -60,9 +68,9 @@ def measure(
     address: RayAddress = None,
     log_file: LogFile = None,
 ) -> None:
-    """Add columns to a finished dataset, by running a measure on its samples or by joining a table.
+    """Add per-sample statistics to a finished dataset, from a scoring plug-in (a measure) or from your own table.
 
-    A measure is a plug-in that computes statistics of each sample. The new columns are added to the ledger, the table of
+    The statistics become new columns of the ledger, the table of
     per-video results. You can use them in `audit sql`, on the audit page, and in the --where option of `shards repack` and
     `export-clips`. Measures use the settings measures.* and run.face.* of `faceloom curate`. To resume an interrupted run,
     run the same command again.

@@ -34,8 +34,10 @@ ConfigSource = Annotated[
     typer.Option(
         "--config",
         metavar="FILE",
-        help="A YAML file of settings, or the name of a built-in config: build, quick, cpu, cluster, demo, preview, "
-        "stand_in, lora, skyreels_a1, skyreels_a1_mediapipe. To list all settings, run `faceloom settings COMMAND`.",
+        help="A YAML file of settings, or the name of a built-in config. For making datasets: build (a build's "
+        "defaults), quick (faster on CPUs), cpu (cheaper optical flow), cluster (CPU and GPU nodes). For training: "
+        "skyreels_a1 (as in the paper), skyreels_a1_mediapipe (without SMIRK), lora (LoRA fine-tuning), preview (a small "
+        "model for CPUs), demo and stand_in (tiny test models). To list all settings, run `faceloom settings COMMAND`.",
     ),
 ]
 Overrides = Annotated[
@@ -141,15 +143,18 @@ PairsOption = Annotated[
         help="The file of sample pairs that `faceloom pairs` writes. Required for Wan-Animate 2.",
     ),
 ]
+MEASURES_HELP = (
+    "Pass your own subclass of faceloom.Measure, or a built-in one: `words` (compare with a text description), `speaker` "
+    "(detect who is speaking), `acoustics` (detect music and noise) or `transcript` (transcribe speech). Configure it "
+    "with --set measures.NAME.KEY=VALUE. Can be repeated."
+)
+"""The part of the help of ``--measure`` that lists its values."""
 MeasuresOption = Annotated[
     list[str] | None,
     typer.Option(
         "--measure",
         metavar="FILE.py:CLASS",
-        help="Add a measure: a plug-in that scores candidate samples and can reject them. Pass your own subclass of "
-        "faceloom.Measure, or a built-in one: `words` (filter by a text description), `speaker` (detect who is "
-        "speaking), `acoustics` (detect music and noise) or `transcript` (transcribe speech). Configure it with "
-        "--set measures.NAME.KEY=VALUE. Can be repeated.",
+        help=f"Add a measure: a plug-in that scores candidate samples and can reject them. {MEASURES_HELP}",
     ),
 ]
 SizeOption = Annotated[

@@ -68,6 +68,9 @@ def settings(
     Each line shows one setting as KEY=VALUE, in the form that --set accepts. The values are the defaults, unless you
     change them with --config or --set. For `build`, they are the values that a new build with the same options would use
     on this machine, or on the cluster at --address.
+
+    In the descriptions, a window is a candidate sample: about 4 s of one person, which becomes a sample if it passes the
+    filters and is chosen. In the names of settings, such as run.block_clips, "clips" means input videos or segments.
     """
     if measures and command not in ("build", "curate"):
         raise UserError("--measure adds settings to build and curate only; run: faceloom settings build --measure …")

@@ -80,7 +80,12 @@ def shards_stats(dataset: DatasetFolder, as_json: AsJson = False) -> None:
     console = text_console()
     for layer in layers:
         state = "complete" if layer.complete else "unfinished"
-        console.print(f"{layer.layer}: {state}, fingerprint {layer.fingerprint[:12]}", highlight=False)
+        origin = " (the fields that were written when the samples were made)" if layer is layers[0] else ""
+        console.print(
+            f"layer {layer.layer}{origin}: {state}, settings hash {layer.fingerprint[:12]}",
+            highlight=False,
+            soft_wrap=True,
+        )
         spread_text = f"{layer.shard_samples_min} / {layer.shard_samples_median:g} / {layer.shard_samples_max}"
         size_text = f"{layer.bytes / 1e6:.1f} MB in {layer.shards} of {pluralize(layer.parts, 'shard')}"
         console.print(
@@ -98,13 +103,11 @@ def shards_stats(dataset: DatasetFolder, as_json: AsJson = False) -> None:
     if analysis is not None:
         size_text = f"{sum(analysis.tables.values()) / 1e6:.1f} MB"
         console.print(
-            f"analysis: {size_text} for {analysis.blocks} of {pluralize(layers[0].parts, 'block')}", highlight=False
+            f"analysis: {size_text} for {analysis.blocks} of {pluralize(layers[0].parts, 'block')} of videos (the shots, "
+            "faces and landmarks that `build --reuse` and `what-if` use; --json lists the size of each table)",
+            highlight=False,
+            soft_wrap=True,
         )
-        table = Table("  table", box=None, header_style="bold")
-        table.add_column("MB", justify="right")
-        for name, nbytes in analysis.tables.items():
-            table.add_row(f"  {name}", f"{nbytes / 1e6:.1f}")
-        console.print(table)
     if note := SampleTable(dataset).describe_training_subset():
         console.print(f"note: {note}", highlight=False, soft_wrap=True)
 
@@ -286,7 +289,8 @@ def shards_export(
             metavar="N",
             help="Number of frames per clip. Samples that are too short are excluded. If you pass several lengths, "
             "such as 49,81, or auto, each clip gets the longest one that fits. Default: the length that the dataset "
-            "was built for, or else the longest that fits into a full-length sample. With --check, the default is the "
+            "was built for, or else the largest number of frames that the model accepts and that fits into a 4 s sample. "
+            "With --check, the default is the "
             "length that the folder was exported with, or else the model's usual length.",
         ),
     ] = None,

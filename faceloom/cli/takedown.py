@@ -100,9 +100,9 @@ def takedown(
         list[str] | None,
         typer.Option(
             "--same-person-as",
-            metavar="CLIP",
+            metavar="VIDEO",
             help="Remove all videos that may show the same person as this one, including everybody else in them. "
-            "Pass an id or a source key. Run `faceloom copies` first.",
+            "Pass its source key or the id of one of its samples. Run `faceloom copies` first.",
         ),
     ] = None,
     reason: Annotated[
@@ -137,15 +137,17 @@ def takedown(
         bool,
         typer.Option(
             "--checked",
-            help="Record that you have manually checked the footage that could not be searched, and found nothing "
-            "to remove.",
+            help="A takedown warns about footage that it could not search for the person, such as videos that failed to "
+            "process. Check that footage yourself, then pass this option to record that you found nothing to remove.",
         ),
     ] = False,
 ) -> None:
     """Permanently delete the samples of a video, person, face track or licence, and block that footage in later runs.
 
-    Run it with --plan first to see what would be deleted. If you do not select anything to remove, all earlier takedowns
-    of any of the listed datasets are applied to all of them.
+    Run it with --plan first to see what would be deleted.
+
+    Without --source, --person, --licence, --same-person-as or --track, the command repeats earlier takedowns: footage that
+    was taken down in one of the listed datasets is deleted from the others too.
     """
     from faceloom._takedown.derivatives.reach import TakedownReach
     from faceloom._takedown.derivatives.takedown import TakedownPlan

@@ -75,23 +75,23 @@ class WeightsConfig(Section):
     """The version of each of Faceloom's own weights. A dataset keeps the versions that it was started with."""
 
     jumps: int = _declare_version()
-    """The weights that detect jump cuts, for ``edits.recheck``."""
+    """Version of the bundled weights that detect jump cuts, for ``edits.recheck``."""
     laid_text: int = _declare_version()
-    """The weights that distinguish overlaid captions from text in the scene, for ``overlays.thorough``."""
+    """Version of the bundled weights that distinguish overlaid captions from text in the scene, for ``overlays.thorough``."""
     patches: int = _declare_version()
-    """The weights that detect overlays and insets in a crop, for ``overlays.probe``."""
+    """Version of the bundled weights that detect overlays and insets in a crop, for ``overlays.probe``."""
     covers: int = _declare_version()
-    """The weights that detect occlusion of the mouth or eyes, for the measure ``cover``."""
+    """Version of the bundled weights that detect occlusion of the mouth or eyes, for the measure ``cover``."""
     company: int = _declare_version()
-    """The weights that detect people in the background, for the measure ``company``."""
+    """Version of the bundled weights that detect people in the background, for the measure ``company``."""
     picture: int = _declare_version()
-    """The weights that rate detail and compression artefacts, for the measure ``picture``."""
+    """Version of the bundled weights that rate detail and compression artefacts, for the measure ``picture``."""
     music: int = _declare_version()
-    """The weights that detect music, for the measure ``acoustics``."""
+    """Version of the bundled weights that detect music, for the measure ``acoustics``."""
     lip_sync: int = _declare_version()
-    """The weights that measure lip sync, for ``sound`` and the measure ``speaker``."""
+    """Version of the bundled weights that measure lip sync, for ``sound`` and the measure ``speaker``."""
     drawn_captions: int = _declare_version()
-    """The text embeddings that a build uses to warn about drawn or animated faces."""
+    """Version of the bundled text embeddings that a build uses to warn about drawn or animated faces."""
 
     @field_validator("*")
     @classmethod

@@ -88,7 +88,7 @@ def test_samples_that_a_layer_lacks_are_named_and_not_counted(layered: Path, cap
     other = "latents-other/reference_moments.safetensors"
     with caplog.at_level(logging.WARNING):
         samples = ShardedDataset(layered, ["pose.npy", other])
-    assert f"1 of 4 samples are excluded: {KEYS[0]} (not in latents-other)" in caplog.text
+    assert f"1 of 4 samples are excluded: {KEYS[0]} (the layer latents-other failed on it" in caplog.text
     assert (len(samples), samples.shard_sizes, samples.excluded_count) == (3, (1, 2, 0), 1)
     assert list(samples.excluded()) == [(KEYS[0], "latents-other")]
     for sample in samples:
@@ -165,7 +165,7 @@ def test_short_reads_are_continued(dataset: Path, monkeypatch: pytest.MonkeyPatc
 @pytest.mark.parametrize(
     ("fields", "message"),
     [
-        (["depth.npy"], "layer 'base' has no such field; it has: video.mp4, "),
+        (["depth.npy"], "has no field 'depth.npy'; it has: video.mp4, "),
         (["latents/flow.npy"], "layer 'latents' has no such field; it has: video_moments.safetensors, "),
         (["masks/face.npy"], "unknown layer 'masks'"),
         (["latents-fp32/video_moments.safetensors"], "has no layer 'latents-fp32' (it has: latents, latents-other)"),
@@ -184,6 +184,10 @@ def test_an_optional_field_that_the_samples_lack_is_refused(tmp_path: Path, monk
     root = build_dataset(tmp_path / "dataset")
     with pytest.raises(UserError, match=r"part-00000.base.parquet: its samples have no field 'smirk.npy'"):
         ShardedDataset(root, ["pose.npy", "smirk.npy"])
+
+    # Nor are such fields offered in place of an unknown one.
+    with pytest.raises(UserError, match=r"it has: .*pose\.npy, flow\.npy"):
+        ShardedDataset(root, ["depth.npy"])
 
 
 def test_a_layer_of_another_fingerprint_is_refused_with_both(layered: Path) -> None:

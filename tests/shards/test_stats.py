@@ -70,7 +70,7 @@ def test_the_command_prints_every_field_and_the_state(layered: Path, capsys: pyt
         main(["shards", "stats", str(layered)])
     assert end.value.code == 0
     out = capsys.readouterr().out
-    assert "latents: complete, fingerprint eeeeeeeeeeee" in out
+    assert "latents: complete, settings hash eeeeeeeeeeee" in out
     assert "landmarks.u16.npy" in out
     assert "0 / 1 / 2 (min / median / max)" in out
 

@@ -146,10 +146,22 @@ def test_a_mask_is_a_small_file_that_numpy_reads(added):
 def test_an_unknown_array_or_layer_is_named(added):
     opened = faceloom.open(added[0])
     for read in (opened.torch, opened.webdataset):
-        with pytest.raises(UserError, match=re.escape(f"its layer grey has: {', '.join(NAMES)}")):
+        with pytest.raises(UserError, match=f"has no field 'grey.depth'.*; it has: .*{', '.join(NAMES)}"):
             read(["grey.depth"])
         with pytest.raises(UserError, match="add your own layer speech with: faceloom add"):
             read(["speech.features"])
+
+
+@pytest.mark.parametrize("misspelt", ["Grey.luma", "gray.luma", "grey.lumen", "grey_luma"])
+def test_an_unknown_field_lists_only_the_stored_ones_and_suggests_the_nearest(added, misspelt):
+    opened = faceloom.open(added[0])
+    for read in (opened.torch, opened.webdataset, lambda names: ShardedDataset(added[0], names)):
+        with pytest.raises(UserError, match=re.escape("(did you mean grey.luma?)")) as error:
+            read([misspelt])
+        choices = str(error.value).partition("?)")[2]
+        assert all(name in choices for name in ("video", *NAMES))
+        assert "moments" not in choices
+        assert "faceloom add" not in choices
 
 
 def test_an_altered_byte_is_found_by_verify_and_by_readers(dataset):
@@ -227,7 +239,7 @@ def test_a_layer_that_always_fails_is_an_error_and_its_fix_needs_no_flag(dataset
     source = "import faceloom\nclass One(faceloom.Layer):\n    arrays = {'x': ('int64', (1,), '')}\n"
     (file := tmp_path / "one.py").write_text(f"{source}    def __call__(self, window): return {{'x': [0.5]}}\n")
     for _ in range(2):
-        with pytest.raises(UserError, match="the layer one has no samples, because they failed"):
+        with pytest.raises(UserError, match="the layer one failed on every sample"):
             add(dataset, str(file))
     file.write_text(file.read_text().replace("0.5", "window.length"))
     add(dataset, str(file))

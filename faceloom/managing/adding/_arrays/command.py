@@ -107,6 +107,6 @@ def _report_outcomes(plan: OwnLayerPlan, console: Console, new_parts: Sequence[i
     console.print("\n".join(lines), highlight=False, soft_wrap=True)
     if num_failed and not has_samples:
         raise UserError(
-            f"the layer {plan.name} has no samples, because they failed; fix its code and run the same command again, "
-            "or pass --replace if the cause was not in the code"
+            f"the layer {plan.name} failed on every sample that it did not skip; fix its code and run the same command "
+            "again, or add --replace to retry with unchanged code"
         )

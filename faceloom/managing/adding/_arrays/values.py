@@ -99,7 +99,12 @@ def encode_arrays(layer: Layer, results: object, num_frames: int) -> dict[str, b
         try:
             values = _to_numpy(results[array])
             if list(values.shape) != expected_shape:
-                raise ValueError(f"expected the shape {expected_shape}, got {list(values.shape)}")
+                length_note = (
+                    f" (this sample has {num_frames} frames before padding)"
+                    if "frames" in shape and num_frames < FRAMES
+                    else ""
+                )
+                raise ValueError(f"expected the shape {expected_shape}, got {list(values.shape)}{length_note}")
             values = _cast(values, dtype)
         except (TypeError, ValueError) as error:
             raise ArrayError(f"{name}.{array}: {error}") from None
