@@ -144,7 +144,7 @@ def outcome_table(ledger: pa.Table) -> Table:
     for column in ("outcome", "filter or error"):
         table.add_column(column)
     has_further_windows = len(ledger) > sum(clips_by_reason.values())
-    for column in ("videos", "additional windows") if has_further_windows else ("videos",):
+    for column in ("videos", "additional samples") if has_further_windows else ("videos",):
         table.add_column(column, justify="right")
     for outcome, reason, count in row_counts:
         num_clips = clips_by_reason.get((outcome, reason), 0)
@@ -175,7 +175,7 @@ def _build_time_table(breakdown: TimeBreakdown) -> Table:
     has_several_people = any(cost.full_seconds > cost.seconds + 0.01 for cost in breakdown.costs)
     has_failures = any(cost.outcome == "failed" for cost in breakdown.costs)
     percent_heading = "% of\nreadable" if has_failures and breakdown.unmeasured else "% of\ntotal"
-    for column in ("footage", percent_heading, *(["summed\nover people"] if has_several_people else [])):
+    for column in ("footage", percent_heading, *(["time summed\nover people"] if has_several_people else [])):
         table.add_column(column, justify="right", no_wrap=True)
 
     for cost in breakdown.costs:
@@ -218,4 +218,4 @@ def _format_source(row: Mapping[str, Any]) -> str:
     """Return the source key of a ledger row. For a further window, append its number and time span."""
     if row.get("of_clip") is None:
         return str(row["source_key"])
-    return f"{row['source_key']}, window {row['window']}, {row['t0_s']:.2f} to {row['t1_s']:.2f} s"
+    return f"{row['source_key']}, additional sample {row['window']}, {row['t0_s']:.2f} to {row['t1_s']:.2f} s"

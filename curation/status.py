@@ -164,7 +164,7 @@ class Status:
         ]
         lines += [job.describe() for job in self._jobs]
         if not self.record.complete:
-            lines.append(f"blocks: {self.blocks} of {manifest.blocks} committed")
+            lines.append(f"blocks of videos: {self.blocks} of {manifest.blocks} saved")
             if self.record.continues:  # It lists the dataset's earlier checksums, so the dataset was complete before.
                 lines.append(
                     "until all new videos are processed, readers see the dataset as it was before they were added"
@@ -293,10 +293,7 @@ def _describe_driver(driver: Sighting) -> list[str]:
         return [headline, *waiting_lines]
     if not driver.at_work:
         state["clips_per_s"] = None
-    clips_text = (
-        f"{state['decided']} of {pluralize(state['clips'], 'video')} processed, including those in uncommitted blocks"
-    )
-    blocks_text = (
-        f"{pluralize(state['blocks_committed'], 'block')} committed by this run, {state['blocks_open']} in progress"
-    )
+    clips_text = f"{state['decided']} of {pluralize(state['clips'], 'video')} processed, including those not saved yet"
+    saved_text = pluralize(state["blocks_committed"], "block")
+    blocks_text = f"{saved_text} of videos saved by this run, {state['blocks_open']} in progress"
     return [headline, *waiting_lines, *(f"  {line}" for line in [clips_text, *describe(state), blocks_text])]

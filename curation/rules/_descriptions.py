@@ -30,7 +30,8 @@ DESCRIPTIONS = {
     "swapped_colours": "1 if the largest face in the shot has red and blue swapped (needs video.vet)",
     "bars_share": "fraction of the frame that is filled by constant bars at its edges",
     "inset": "visible fraction of the faintest edge of a picture-in-picture inset around the face",
-    "face_run_s": "longest time for which face detection sees the main face, ignoring single missed detections",
+    "face_run_s": "longest time for which face detection sees the main face, ignoring single missed detections, "
+    "plus one detection interval at each end (so it can exceed the video's length)",
     "contested_share": "fraction of sampled frames with a second face that is large enough to count",
     "contested_run": "longest run of sampled frames with a second face that is large enough to count",
     "clear_run_s": "longest time without a second face, or the whole duration if that face is tolerated",

@@ -11,7 +11,7 @@ input clip. A kept stretch has the id of its ``sample``, and a rejected one has 
 """
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -43,7 +43,7 @@ _Stretch = Mapping[str, Any]
 
 
 def render_short_explanation(
-    story: Story, config: CurationConfig, dataset: Path, clip_name: str
+    story: Story, config: CurationConfig, dataset: Path, clip_name: str, advise_check: Callable[[Sequence[str]], str]
 ) -> Iterator[RenderableType]:
     """Yield a one-screen summary of a clip: its samples, its stretches, and advice on the rules that rejected footage.
 
@@ -51,6 +51,7 @@ def render_short_explanation(
         story: What the dataset knows about the clip.
         config: The configuration with which the dataset was curated.
         clip_name: The name by which the user referred to the clip.
+        advise_check: Takes the suggested settings as ``KEY=VALUE``, and returns a line that says how to try them.
     """
     clip = story.clip
     outcome = story.outcome
@@ -105,7 +106,7 @@ def render_short_explanation(
             _iter_advice(
                 [stretch for stretch in rejected_stretches if stretch not in watermarked_stretches],
                 config,
-                dataset,
+                advise_check,
                 bool(watermarked_stretches),
             ),
         )
@@ -136,7 +137,8 @@ def _render_stretches(story: Story, config: CurationConfig, clip_name: str) -> I
         # Label a stretch with its person's name if there is one. With several lanes, fall back on the person's id, and
         # then on the lane's number.
         lane_label = f"face {stretch['lane']}" if has_several_lanes and stretch["lane"] is not None else None
-        person_label = stretch.get("person_name") or (lane_label and stretch.get("person")) or lane_label
+        id_label = f"person {stretch['person']}" if lane_label and stretch.get("person") else None
+        person_label = stretch.get("person_name") or id_label or lane_label
 
         # `estimated` marks a sample whose position in its clip is a guess.
         time_range = (
@@ -150,7 +152,7 @@ def _render_stretches(story: Story, config: CurationConfig, clip_name: str) -> I
         )
     yield table
     if num_omitted := len(story.stretches) - len(listed_stretches):
-        yield Text(f"  and {pluralize(num_omitted, 'shorter time span')}")
+        yield Text(f"  and {pluralize(num_omitted, 'shorter time span')}, which --all lists")
 
 
 def _describe_stretch(stretch: _Stretch, story: Story, config: CurationConfig) -> str:
@@ -177,19 +179,21 @@ def _describe_stretch(stretch: _Stretch, story: Story, config: CurationConfig) -
 
 
 def _iter_advice(
-    rejected_stretches: Sequence[_Stretch], config: CurationConfig, dataset: Path, has_watermark: bool = False
+    rejected_stretches: Sequence[_Stretch],
+    config: CurationConfig,
+    advise_check: Callable[[Sequence[str]], str],
+    has_watermark: bool = False,
 ) -> Iterator[str]:
-    """Yield advice for each rule that rejected a stretch, and then a ``what-if`` command that tries all suggested
-    settings.
+    """Yield advice for each rule that rejected a stretch, and then on how to try all suggested settings.
 
     Args:
         has_watermark: Also advise switching off the watermark check. The caller leaves the stretches that this concerns
             out of ``rejected_stretches``.
     """
     changes = []
-    arguments = ["--set", WITHOUT_WATERMARKS] if has_watermark else []
+    overrides = [WITHOUT_WATERMARKS] if has_watermark else []
     if has_watermark:
-        yield f"to pass overlay: {' '.join(arguments)} (a watermark was found on the face)"
+        yield f"to pass the filter overlay (a watermark on the face): --set {WITHOUT_WATERMARKS}"
 
     for rule_name in dict.fromkeys(stretch["rule"] for stretch in rejected_stretches):
         if rule := find_rule(rule_name, config):
@@ -200,13 +204,15 @@ def _iter_advice(
                 changes.append(suggestion)
                 path, value = suggestion
                 suggestion = f"--set {path}={value:g}{_describe_disabling_limit(rule, value, config)}"
-            yield f"to pass {rule_name}: {suggestion}"
+                if path == "character.min_face_px":
+                    suggestion += " (parts in which the face is smaller need a lower value)"
+            yield f"to pass the filter {rule_name} ({label_outcome('rejected', rule_name, config)}): {suggestion}"
 
     # If two rules suggest values for the same setting, keep the looser one, which is further from the current value.
     loosest_values = dict(sorted(changes, key=lambda change: abs(change[1] - (read_setting(config, change[0]) or 0))))
-    arguments += (argument for path, value in loosest_values.items() for argument in ("--set", f"{path}={value:g}"))
-    if arguments:
-        yield f"Another filter may still reject it. To find out, run: {format_command('what-if', dataset, *arguments)}"
+    overrides += (f"{path}={value:g}" for path, value in loosest_values.items())
+    if overrides:
+        yield advise_check(overrides)
 
 
 def _suggest_setting(rule: Rule, rejected_values: Sequence[float], config: CurationConfig) -> tuple[str, float] | str:
@@ -223,6 +229,11 @@ def _suggest_setting(rule: Rule, rejected_values: Sequence[float], config: Curat
     # The settings to try are those in the rule's threshold or, if it has none, those in its value.
     value = rounded(max(rejected_values), math.ceil) if rule.at_most else rounded(min(rejected_values), math.floor)
     setting_paths = sorted(settings_in(rule.threshold) or settings_in(rule.value))
+
+    # The value of this rule is a ratio of statistics to their thresholds, so scaling all of them by it just passes.
+    if rule.name == "motion" and value > 0:
+        threshold_paths = [path for path in setting_paths if path != "motion.mode"]
+        return f"multiply each of these settings by {value:g}: {', '.join(threshold_paths)}"
 
     # For a rule on the minimum length, the values are durations in seconds. Suggest the frames of the longest one.
     if "window.min_frames" in setting_paths:
@@ -268,7 +279,7 @@ def _describe_disabling_limit(rule: Rule, limit: float, config: CurationConfig) 
     # A duration within a window cannot exceed the length of that window.
     if units == {"s"} and rule.at_most and rule.scope == "window":
         if limit * config.video.fps >= config.window.frames:
-            return " (this is the length of a whole sample, so it turns the filter off)"
+            return " (this is at least as long as a whole sample, so it turns the filter off)"
         if limit * config.video.fps >= config.window.min_frames:
             return " (this turns the filter off for samples up to that length)"
     return ""

@@ -161,8 +161,14 @@ def story_tables(story: Story, config: CurationConfig | None = None) -> Iterator
     if len(story.stretches) > 1:
         yield _make_stretches_table(story, config)
 
+    is_kept = story.outcome["outcome"] == "kept"
+    title_suffix = f", for sample {story.clip['clip_id']} only" if is_kept else ", for only one of the time spans above"
     rules_table = Table(
-        title="filters, for the window of this id only" if len(story.stretches) > 1 else "filters", title_justify="left"
+        title="filters" + title_suffix * (len(story.stretches) > 1),
+        title_justify="left",
+        caption="The scope is the step that measures the value: reading the file (probe), face detection (census), face "
+        "tracking (track) or testing a candidate sample (window). The statistics table has the units and meanings.",
+        caption_justify="left",
     )
     for column in ("rule", "scope", "verdict"):
         rules_table.add_column(column)
@@ -238,7 +244,7 @@ def _iter_clip_facts(story: Story, config: CurationConfig | None) -> Iterator[tu
     clip = story.clip
     outcome = story.outcome
     yield "id", clip["clip_id"]
-    yield "video", f"{clip['source_key']} of {clip['dataset']}"
+    yield "video", f"{clip['source_key']} (input dataset: {clip['dataset']})"
     yield "file", clip["path"]
     yield "span", span(clip)
     if clip.get("person"):

@@ -11,6 +11,7 @@ these terms:
 
 import sys
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -131,8 +132,8 @@ def calibrate(
     quantile: Annotated[
         float | None,
         typer.Option(
-            help="Propose thresholds by quantile: each minimum rejects this fraction of the videos, "
-            "and each maximum a tenth of this fraction."
+            help="Propose thresholds by quantile. For example, with 0.1, each minimum is set to reject 10 % of the "
+            "videos, and each maximum to reject 1 %."
         ),
     ] = None,
     labels: Annotated[
@@ -246,8 +247,9 @@ def what_if(
 ) -> None:
     """Predict which samples other settings would produce, without decoding any video.
 
-    For a build, the samples are selected again from the stored analysis (shots, faces and landmarks). For other
-    datasets, the new thresholds are applied to the statistics in the ledger, the table of per-video results.
+    For a build, the samples are selected again from the stored analysis (shots, faces and landmarks). Footage that
+    was rejected before it was fully analysed cannot be predicted, and is reported as pending. If a dataset has no
+    stored analysis, the new thresholds are applied to the statistics in the ledger, the table of per-video results.
     The settings are the dataset's own, or those of --config, with the changes from --set.
     """
     from faceloom.audit._what_if_report import make_what_if_report
@@ -326,7 +328,9 @@ def explain(
     clip: Annotated[
         str,
         typer.Argument(
-            metavar="VIDEO", help="A video's name, dataset/name or path, or the id of a video, sample or still."
+            metavar="VIDEO",
+            help="A video's name or path, or the id of a video, a sample or a still (a single image for training). "
+            "If several input datasets have a video of that name, put the input dataset's name first: feb/001.mp4.",
         ),
     ],
     as_json: AsJson = False,
@@ -342,6 +346,7 @@ def explain(
     from faceloom.audit._stills import describe_still_attempts, find_still_attempts
     from faceloom.audit.display import story_as_json, story_tables
     from faceloom.audit.explain import explain as story_of
+    from faceloom.building._reporting.what_if import advise_check
     from faceloom.curation.config import recorded_config
     from faceloom.shards.dataset import DatasetRecord
     from faceloom.storage._reading_once import cache_reads
@@ -360,10 +365,11 @@ def explain(
     # An attempt without a time comes from a photo, to which the rules for clips do not apply.
     if story and all(attempt["time_s"] is not None for attempt in still_attempts):
         dataset_config = recorded_config(DatasetRecord.load(dataset).config)
+        advise = partial(advise_check, dataset, story.part, story.clip["of_clip"] or story.clip["clip_id"])
         for renderable in (
             story_tables(story, dataset_config)
             if everything
-            else render_short_explanation(story, dataset_config, dataset, clip)
+            else render_short_explanation(story, dataset_config, dataset, clip, advise)
         ):
             text_console().print(renderable, highlight=False, soft_wrap=isinstance(renderable, Text))
     for line in describe_still_attempts(dataset, still_attempts):
@@ -391,8 +397,9 @@ def audit_sql(
 ) -> None:
     """Query a dataset's results, sample index and timings with SQL.
 
-    Queries are read-only, and can access only these views: ledger (results and statistics, with one row per video and
-    per further sample), outcomes (the ledger without replaced rows), stretches (the outcome of each time span),
+    Queries are read-only, and can access only these views: ledger (results and statistics, with one row for each video
+    or segment, and one more for each of its samples after the first), outcomes (the ledger without the old rows of
+    videos that were processed again), stretches (the outcome of each time span),
     samples (one row per field of a sample), copies (duplicate footage), people (one row per face track),
     telemetry (timings) and manifest (the input list). To list the columns of a view, run a query such as
     `DESCRIBE ledger`.
@@ -428,8 +435,9 @@ def audit_apply(
 ) -> None:
     """Apply other thresholds to a dataset, and write the samples that still pass to a new one.
 
-    NEW gets those samples with their layers, and the updated results. Videos that must be processed again are listed in
-    a manifest. DATASET is not changed.
+    NEW gets those samples with their layers, and the updated results. DATASET is not changed. Looser thresholds add
+    no samples here: videos that may now pass must be processed again. They are listed in NEW.recompute.parquet, and the
+    command that processes them is printed.
     """
     from faceloom.audit.apply import apply
 
@@ -468,7 +476,10 @@ def inspect(
     rule: Annotated[
         list[str] | None,
         typer.Option(
-            "--rule", metavar="NAME", help="Draw the footage that this filter rejected, such as yaw. Can be repeated."
+            "--rule",
+            metavar="NAME",
+            help="Draw the footage that one filter rejected. NAME is the filter's rule name, such as yaw, as shown by "
+            "`faceloom status`. Can be repeated.",
         ),
     ] = None,
     limit: Annotated[int | None, typer.Option(min=1, metavar="N", help="Draw only the first N rejections.")] = None,

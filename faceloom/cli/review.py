@@ -25,7 +25,8 @@ def review(
         list[Path] | None,
         typer.Option(
             metavar="FILE",
-            help="Before the review starts, import a file of marks that was saved from audit.html as review decisions.",
+            help="Before the review starts, import the good and bad labels that you saved from audit.html. "
+            "They become review decisions.",
         ),
     ] = None,
     update: Annotated[

@@ -367,7 +367,11 @@ def _format_work(state: State) -> str:
     """
     if state["workers"] and not any(state["workers"].values()):
         return "loading models" if state["decided"] < state["clips"] and not state["waiting"] else ""
-    parts = [f"{count} in the {_get_pool_name(state, pool)} pool" for pool, count in state["in_work"].items() if count]
+    parts = [
+        f"{count} in progress in the {_get_pool_name(state, pool)} stage"
+        for pool, count in state["in_work"].items()
+        if count
+    ]
     oldest = state["oldest"]
     if oldest is not None:
         parts.append(_format_slowest(oldest))

@@ -27,7 +27,9 @@ def compare_places(dataset, page, run, visit, folder):
         assert all(f"{label} ({rule}): " in text for text in (told, sheets)), (rule, told, sheets)
         assert re.search(rf"^\| {rule} \|.*\| {re.escape(label)} \|$", (dataset / "README.md").read_text(), re.M)
         assert label in visit.page.locator(f".card[data-rule={rule}] h3").text_content().lower()
-        if (found := re.search(rf"to pass {rule}: --set (\S+)=", told)) and not found[1].startswith("window.min_"):
+        if (found := re.search(rf"to pass the filter {rule} \({re.escape(label)}\): --set (\S+)=", told)) and not found[
+            1
+        ].startswith("window.min_"):
             assert f"{found[1]}=" in " ".join(visit.page.locator(f"[data-rule={rule}] .advice").all_text_contents())
             reason = re.search(rf"\({rule}\): (.*?imum .*?\))", told)[1]
             assert all(reason in text for text in (sheets, cards))

@@ -87,7 +87,7 @@ def test_clips_are_counted_once_and_their_further_windows_beside_them(two_sample
 def test_a_further_window_is_listed_by_its_number_and_span(two_samples: Path) -> None:
     console = Console(file=io.StringIO(), width=200)
     print_clips(read_ledger(two_samples), console)
-    assert "long.mp4, window 2, 20.50 to 24.50 s" in console.file.getvalue()
+    assert "long.mp4, additional sample 2, 20.50 to 24.50 s" in console.file.getvalue()
 
 
 def test_the_status_counts_clips_of_the_manifest_and_samples(two_samples: Path, run: Run) -> None:

@@ -132,7 +132,7 @@ def test_progress_speaks_of_flow_only_if_there_is_some(tmp_path: Path, model: st
     progress.in_work, progress.oldest = {"flow": 2}, Oldest("a.mp4", "id", "flow", 3.0)
     state = read_state(progress.state())
     assert state is not None
-    assert describe(state) == [f"2 in the {name} pool, slowest: a.mp4, 3 s so far"]
+    assert describe(state) == [f"2 in progress in the {name} stage, slowest: a.mp4, 3 s so far"]
     assert state["in_work"] == {"flow": 2}
 
 

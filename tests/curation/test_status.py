@@ -51,7 +51,7 @@ def test_without_a_driver_it_tells_what_is_committed_and_how_to_go_on(dataset: P
     first, job, blocks = status_of(dataset).lines()
     assert first.endswith("2 of 6 videos processed, 1 sample; stopped")
     assert job == "build or curate: stopped; run the same command to resume it"
-    assert blocks == "blocks: 1 of 3 committed"
+    assert blocks == "blocks of videos: 1 of 3 saved"
 
 
 def test_a_driver_at_work_is_told_with_its_pace_its_oldest_clip_and_its_blocks(dataset: Path) -> None:
@@ -63,10 +63,10 @@ def test_a_driver_at_work_is_told_with_its_pace_its_oldest_clip_and_its_blocks(d
     assert "1 sample; running" in lines
     assert "running: faceloom curate on" in lines
     assert "last seen 0 s ago" in lines
-    assert "4 of 6 videos processed, including those in uncommitted blocks" in lines
+    assert "4 of 6 videos processed, including those not saved yet" in lines
     assert "12 videos/min, 10 s left" in lines
     assert "slowest: c.mp4, 1 min 15 s so far" in lines
-    assert "0 blocks committed by this run, 2 in progress" in lines
+    assert "0 blocks of videos saved by this run, 2 in progress" in lines
     told = status.as_json()
     assert told["blocks"] == {"all": 3, "committed": 1}
     (driver,) = told["drivers"]

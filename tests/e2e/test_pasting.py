@@ -33,7 +33,7 @@ def test_the_commands_of_build_and_explain_can_be_pasted(run, tmp_path, monkeypa
     commands = find_commands(said + told + run("explain", out, "--", video)[1] + run("explain", out, "nobody")[2])
     assert {words[0] for words in commands} >= {"build", "status", "what-if", "inspect"}
     for words in dict.fromkeys(tuple(words) for words in commands if words[0] != "build"):
-        code, answer, error = run(*words)
+        code, answer, error = run(*(f"{footage}/{video}" if word == "VIDEO" else word for word in words))
         assert code == 0, (words, error)
         for offered in find_commands(answer) if words[0] == "what-if" else ():
             assert run(*offered, "--plan")[0] == 0
@@ -44,7 +44,9 @@ def test_the_commands_of_build_and_explain_can_be_pasted(run, tmp_path, monkeypa
     assert (run(*later["people"])[0], later["encode"][1]) == (0, f"{out}-2/dataset")
 
     # Only the suggested setting is given, and without the others the face is too small.
-    code, _, error = run("build", footage, "--out", out, "--set", re.search(r"to pass roll: --set (\S+)", told)[1])
+    code, _, error = run(
+        "build", footage, "--out", out, "--set", re.search(r"to pass the filter roll .*: --set (\S+)", told)[1]
+    )
     (words,) = find_commands(error)
     assert (code, words[4:6], Path(words[3]).exists()) == (2, ["--reuse", out], False)
     faceloom(*words)
@@ -57,3 +59,19 @@ def test_one_setting_of_the_flow_does_not_bring_the_full_size_flow_into_the_next
     said = faceloom("build", long_man(tmp_path, 1), "--out", tmp_path / "out", *given).stdout
     words = next(words for words in find_commands(said) if words[0] == "build")
     assert [word for word in words if word.startswith("flow.")] == ["flow.every=2"]
+
+
+def test_explain_suggests_a_rebuild_if_what_if_cannot_predict(run, tmp_path):
+    """A face that is far too small is never tracked, so the stored analysis has no samples to select from."""
+    video, out = long_man(tmp_path, 1), tmp_path / "out"
+    faceloom("build", video, "--out", out, *BARE, *sets("character.min_face_px=150"))
+    told = run("explain", out, video.name)[1]
+    setting = re.search(r"--set (character.min_face_px=\S+)", told)[1]
+    assert " 0 added" in run("what-if", out, "--set", setting)[1]
+
+    assert "stored analysis" in told
+    rebuild, inspect = find_commands(told)
+    assert (rebuild[0], inspect[0]) == ("build", "inspect")
+    assert rebuild[2:6] == ["--out", f"{out}-2", "--reuse", str(out)]
+    assert setting in rebuild
+    assert run(*rebuild, "--plan")[0] == 0

@@ -93,12 +93,12 @@ def test_its_analysis_gives_the_same_verdicts_without_the_footage(answers, task_
 def test_explain_names_the_search_that_found_its_watermark(run):
     told = " ".join(done(run("explain", DATASET, "watermark.mp4")).split())
 
-    assert "to pass overlay: --set overlays.watermarks=false" in told
+    assert "overlay (a watermark on the face): --set overlays.watermarks=false" in told
     assert f"what-if {DATASET} --set overlays.watermarks=false" in told
     assert "overlays.max_share" not in told
 
     shutil.rmtree(DATASET / "analysis")
-    assert "to pass overlay: --set overlays.max_share=" in done(run("explain", DATASET, "watermark.mp4"))
+    assert "): --set overlays.max_share=" in done(run("explain", DATASET, "watermark.mp4"))
 
 
 def test_the_audit_page_names_that_search_too():

@@ -95,8 +95,8 @@ class SelectionReport:
             )
         if round(totals.open_s, 1):
             yield (
-                f"pending: {format_footage_duration(totals.open_s, total_s)} of footage was skipped by the analysis; "
-                "rebuild to find out whether it yields samples"
+                f"pending: {format_footage_duration(totals.open_s, total_s)} of footage was skipped by the analysis, "
+                "so the counts above omit any samples that it would add; rebuild to find out"
             )
 
         # Explain why nothing changes. `instead` has the rejected seconds that are now lost for another reason.

@@ -7,10 +7,13 @@ A *recipe* is the set of command-line options of a build, such as ``--for`` (``t
 follow.
 """
 
+from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from faceloom._takedown.beside import BuildOutputs
+from faceloom.audit._reselect.block import ReselectionBlock, ReselectionQuery, reselect_block
 from faceloom.audit._reselect.dataset import can_reselect
 from faceloom.audit._reselect.report import SelectionReport, report_selection
 from faceloom.building._changes import (
@@ -21,8 +24,13 @@ from faceloom.building._changes import (
     resolve_recipe_config,
 )
 from faceloom.building._recipe import BuildRecipe
-from faceloom.curation.config import reconfigured, recorded_config
+from faceloom.curation.config import CurationConfig, reconfigured, recorded_config
+from faceloom.curation.ledger import SCHEMA
 from faceloom.errors import UserError
+from faceloom.host._commands import format_command
+from faceloom.shards._contents.looking_up import ClipFinder
+from faceloom.shards._side_tables.analysis import list_analysed_parts
+from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards.dataset import DatasetRecord
 
 
@@ -77,20 +85,7 @@ def predict_rebuild(
     if not (changes_export or asked.config or asked.overrides or samples):
         return None
 
-    # A dataset in a build folder has a manifest beside it, and also an export if it was built for a trainer
-    # (``export.seconds`` is then not 0). Its recipe can then be recovered. For any other dataset, plain overrides are
-    # applied directly to its recorded settings.
-    outputs = BuildOutputs.from_dataset(dataset)
-    recipe = None
-    is_build = outputs.manifest is not None and (outputs.export is not None or not old_config.export.seconds)
-    if changes_export or asked.config or is_build:
-        recipe = recover_recipe(dataset, old_config)
-        if asked.config:
-            recipe = replace_config(recipe, asked.config)
-        recipe = override_recipe(recipe, asked.target, asked.frames, asked.size, asked.framing, asked.overrides)
-    config = (
-        reconfigured(old_config, None, asked.overrides) if recipe is None else resolve_recipe_config(recipe, old_config)
-    )
+    config, command = _plan_rebuild(dataset, old_config, asked)
 
     # The analysis is stored per *piece*, a part of a long clip, so it applies only if clips are split into the same
     # pieces. A ``piece_frames`` of 0 sets no exact length. Shots must also be filled with windows, as opposed to taking
@@ -106,10 +101,54 @@ def predict_rebuild(
                 "(video.piece_s), or if only the best windows of each video are kept (window.tile=false)"
             )
         return None
-    report = report_selection(dataset, config, hours * 3600, limit, samples)
-    return SecondCut(
-        report,
-        format_rebuild_command(outputs.manifest, outputs.manifest.parent, recipe)
-        if recipe and outputs.manifest
-        else None,
+    return SecondCut(report_selection(dataset, config, hours * 3600, limit, samples), command)
+
+
+def advise_check(dataset: Path, part: int, clip_id: str, overrides: Sequence[str]) -> str:
+    """Return the line of ``faceloom explain`` that says how to find out whether looser settings keep more of a clip.
+
+    It suggests ``what-if``, unless that would find no new sample only because the stored analysis is incomplete.
+
+    Args:
+        part: The number of the block that holds the clip.
+        clip_id: The id of a clip of the manifest.
+        overrides: The looser settings, as ``KEY=VALUE``.
+    """
+    record = DatasetRecord.load(dataset)
+    old_config = recorded_config(record.config)
+    arguments = [word for override in overrides for word in ("--set", override)]
+    with suppress(UserError):  # `what-if` reports such a problem itself, and `explain` must not fail over its advice.
+        if can_reselect(dataset, old_config):
+            config, command = _plan_rebuild(dataset, old_config, BuildRecipe(overrides=overrides))
+            rows = ClipFinder(dataset, record, SCHEMA).find_rows([clip_id], "clip_id")
+            block = ReselectionBlock(part, rows, part in list_analysed_parts(dataset))
+            ((totals, _),) = reselect_block(dataset, block, [ReselectionQuery(config)], kept_out(dataset))
+            if round(totals.open_s, 1) and not totals.fates["new"]:
+                return (
+                    "Another filter may still reject it, and the stored analysis of this footage is too incomplete to "
+                    "predict that. To find out, "
+                    + (f"rebuild: {command}" if command else f"process the video again with {' '.join(arguments)}")
+                )
+    return f"Another filter may still reject it. To find out, run: {format_command('what-if', dataset, *arguments)}"
+
+
+def _plan_rebuild(dataset: Path, old_config: CurationConfig, asked: BuildRecipe) -> tuple[CurationConfig, str | None]:
+    """Return the settings of a rebuild with ``asked`` on top of ``old_config``, and its command if that is known."""
+    # A dataset in a build folder has a manifest beside it, and also an export if it was built for a trainer
+    # (``export.seconds`` is then not 0). Its recipe can then be recovered. For any other dataset, plain overrides are
+    # applied directly to its recorded settings.
+    outputs = BuildOutputs.from_dataset(dataset)
+    recipe = None
+    is_build = outputs.manifest is not None and (outputs.export is not None or not old_config.export.seconds)
+    if any((asked.target, asked.frames, asked.size, asked.framing, asked.config, is_build)):
+        recipe = recover_recipe(dataset, old_config)
+        if asked.config:
+            recipe = replace_config(recipe, asked.config)
+        recipe = override_recipe(recipe, asked.target, asked.frames, asked.size, asked.framing, asked.overrides)
+    config = (
+        reconfigured(old_config, None, asked.overrides) if recipe is None else resolve_recipe_config(recipe, old_config)
     )
+
+    if recipe and outputs.manifest:
+        return config, format_rebuild_command(outputs.manifest, outputs.manifest.parent, recipe)
+    return config, None

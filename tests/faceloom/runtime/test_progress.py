@@ -89,7 +89,7 @@ def test_all_that_matters_is_told_in_a_few_lines() -> None:
     assert describe(progress.state()) == [
         "2 videos/s (1.75 videos/s since the start), 5 min left",
         "90 kept, 191 rejected, 20 failed; main reasons: motion 150, yaw 40, EmptyFileError 20",
-        "8 in the face pool, slowest: hdtf:a.mp4, 1 min 15 s so far",
+        "8 in progress in the face stage, slowest: hdtf:a.mp4, 1 min 15 s so far",
         "3 workers lost (face: WorkerDied 2, flow: DeadlineExceeded 1), 2 retries, 4 workers recycled",
         "no flow worker yet: it needs 1 GPU, but the cluster has 0",
     ]
