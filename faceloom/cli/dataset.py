@@ -232,7 +232,14 @@ def status(
             help="Folder or URL of a build, a dataset, an export or a training run.",
         ),
     ],
-    clips: Annotated[bool, typer.Option("--clips", help="List every input video or segment with its outcome.")] = False,
+    clips: Annotated[
+        bool,
+        typer.Option(
+            "--clips",
+            help="List every input video or segment with its outcome, and any samples after its first. "
+            "This does not list exported clips.",
+        ),
+    ] = False,
     as_json: AsJson = False,
 ) -> None:
     """Show the state and progress of a build, an export or a training run.

@@ -205,7 +205,8 @@ def shards_repack(
         str,
         typer.Option(
             metavar="not_dropped|training",
-            help="Which samples to copy. not_dropped omits those that were dropped in review or replaced. training "
+            help="Which samples to copy. not_dropped omits those that were dropped in review, or replaced "
+            "when their video was processed again. training "
             "also omits duplicates and people whom --person did not select, adds the caption and person to "
             "meta.json, and omits the face-recognition embeddings. Use training for shards that will be read "
             "without Faceloom.",
