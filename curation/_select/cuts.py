@@ -203,7 +203,7 @@ def _find_frames(lane: AnalysedLane, bounds: CutBounds, place: FaceSpan, config:
     if (
         shortest_span := next((span for span in spans if holds_clip(*span)), None)
     ) is None and frames == bounds.lengths[0]:
-        raise UserError("this shot is slightly too short for the shortest clip")
+        raise UserError("this shot is slightly too short for the shortest sample")
     return shortest_span or (0, num_lane_frames)
 
 

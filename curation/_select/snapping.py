@@ -25,8 +25,8 @@ Size = tuple[int, int]
 UNCUTTABLE_REASONS = {
     "no_face": "no face was found here",
     "damaged": "the video is damaged here",
-    "shot_too_short": "the shots here are shorter than the shortest clip",
-    "too_short": "the video is shorter than the shortest clip",
+    "shot_too_short": "the shots here are shorter than the shortest sample",
+    "too_short": "the video is shorter than the shortest sample",
 }
 """The rules that make it impossible to cut a time span without a lane, each with the message for the reviewer."""
 _MIN_CROP_PX = 16
@@ -80,7 +80,7 @@ class CutBounds:
             fitting_lengths := tuple(length for length in lengths if (length - 1) / fps + last_frame_s <= t1_s - t0_s)
         ):
             raise UserError(
-                f"this shot shows the face for {t1_s - t0_s:.1f} s, which is too short for a clip of {lengths[0]} frames"
+                f"this shot shows the face for {t1_s - t0_s:.1f} s, which is too short for a sample of {lengths[0]} frames"
             )
         return cls(t0_s, t1_s, fps, fitting_lengths, tuple(export.sizes) or ((WIDTH, HEIGHT),))
 

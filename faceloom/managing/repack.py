@@ -260,7 +260,7 @@ def rewrite(dataset: AnyPath, out: AnyPath, ledger: pa.Table, config: Mapping[st
         rows = stored_base.rows
         part_of_row = stored_base.part
         if not ledger["clip_id"].combine_chunks().equals(rows["clip_id"].combine_chunks()):
-            raise ValueError("the new ledger does not have the same clips in the same order")
+            raise ValueError("the new ledger does not have the same rows in the same order")
         was_kept, is_kept = (pc.equal(table["outcome"], "kept").to_numpy() for table in (rows, ledger))
         base = StoredLayer(dataset, BASE_LAYER, record, "kept", ledger, part_of_row)
         base_parts = [np.flatnonzero(part_of_row == part_number) for part_number in range(record.manifest.blocks)]
@@ -333,7 +333,7 @@ def _load_ledgers(root: Path, record: DatasetRecord, layers: Sequence[LayerRecor
     for layer in other_layers:
         if not layer.rows["clip_id"].equals(base.rows["clip_id"]) or not np.array_equal(layer.part, base.part):
             folder = root / LAYERS_FOLDER / layer.name
-            raise DamageError(f"{folder}: does not list the kept clips of the base in the same order")
+            raise DamageError(f"{folder}: does not list the samples of the base in the same order")
     return [base, *other_layers]
 
 

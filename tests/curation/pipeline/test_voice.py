@@ -225,7 +225,7 @@ def test_an_export_hears_what_the_sample_records(tmp_path, voice):
     assert db(sound) == pytest.approx(db(expected), abs=0.3)
     write(audio, [quiet], frames=None)
     (row,), _ = export(dataset, tmp_path / "later", "ltx2", 49, size="96x64")
-    assert "a.mka is not the audio that was curated" in row["message"]
+    assert "a.mka is not the audio file" in row["message"]
 
 
 @pytest.mark.parametrize(

@@ -40,7 +40,7 @@ def test_a_cut_gets_a_length_of_the_trainer_within_its_lane(tmp_path, samples, g
     assert snap_cut(wish, find_cut_bounds(tmp_path, wish.places[0], with_lengths(48, 80))).places[0].span_s == snapped
 
 
-@pytest.mark.parametrize(("span", "reason"), [((0, 4), "too short for a clip of 80"), ((6, 11), "not found")])
+@pytest.mark.parametrize(("span", "reason"), [((0, 4), "too short for a sample of 80"), ((6, 11), "not found")])
 def test_what_cannot_be_cut_is_refused(tmp_path, samples, span, reason):
     with pytest.raises(UserError, match=reason):
         find_cut_bounds(tmp_path, cut(samples[-1], *span).places[0], with_lengths(80))

@@ -185,7 +185,7 @@ def test_all_copies_name_the_best_one_and_the_dataset_keeps_them(tmp_path, run):
     answer = ask(root, "SELECT source_key, better_source FROM copies ORDER BY 1").rows
     assert answer == (("a_proxy.mp4", "camera.mp4"), ("camera.mp4", None), ("tiny.mp4", "camera.mp4"))
     assert "is a copy of camera.mp4" in " ".join(run("explain", root, "tiny.mp4")[1].split())
-    assert "better copy" not in run("explain", root, "camera.mp4")[1]
+    assert "is a copy of" not in run("explain", root, "camera.mp4")[1]
     everything, best = (ShardedDataset(root, ["meta.json"], leave_out=each) for each in (False, True))
     assert (len(everything), len(best), everything.digest == best.digest) == (3, 1, False)
 
