@@ -15,7 +15,8 @@ def paragraphs(plain: str) -> Iterable[str]:
     """The paragraphs of ``plain``, with one sentence per line. An indented one with an import is Python code."""
     for paragraph in plain.split("\n\n"):
         if all(line.startswith("    ") for line in paragraph.splitlines()) and "import " in paragraph:
-            yield f"```python\n{dedent(paragraph)}\n```"
+            # In a block that is marked as Python, ruff would insert blank lines, and the page would be out of date.
+            yield f"```text\n{dedent(paragraph)}\n```"
         else:
             yield re.sub(r"(?<=\.) (?=[A-Z`-])", "\n", text(paragraph))
 

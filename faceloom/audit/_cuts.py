@@ -223,6 +223,9 @@ def _read_shots(
 
     # `source` identifies the bytes of the clip's file.
     for source, part in stored_parts:
+        if "duration_s" not in part.statistics:  # A photo has no duration, and no shots.
+            continue
+
         # A clip that as a whole is too short for a full sample may have a lower minimum length.
         clip_config = config._fit_to_take(part.statistics["duration_s"]) if len(stored_parts) == 1 else config
         clock = StepClock()

@@ -114,12 +114,12 @@ def test_added_footage_reaches_dataset_and_export_and_the_rest_stays(built):
     told = faceloom("build", folder, "--out", folder / "out", "--for", "musubi", "--limit", "4").stdout
     (folder / "unwanted.mp4").unlink()
     assert "without --limit to process the remaining 1 video" in told
-    assert "in 4 videos" in told  # the exported videos are no footage
-    assert "in 4 samples" in told
+    assert "Input:    4 videos" in told  # the exported videos are no footage
+    assert "Output:   4 samples" in told
     assert "not used: starts.txt: no video" in told  # and nothing in the output
     assert "not used: 1 other file (1 .py)" in told
     assert "too_short.mp4: the video lasts 1 s (minimum 5 s)" in told
-    assert "(TruncatedVideoError) in 1 video" in told
+    assert "1 video (TruncatedVideoError)" in told
     assert {path: path.stat().st_mtime_ns for path in before} == before
     lengths = []
     for path in videos.glob("*.mp4"):

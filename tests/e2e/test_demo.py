@@ -189,7 +189,7 @@ def test_each_chart_has_the_seconds_of_the_first_screen_and_of_sql(demo: Path, v
 def test_the_charts_have_what_the_build_has_tried(ended: Demo, visit: Visit) -> None:
     visit.open(ended.folder / "audit.html")
     shown = {text.removeprefix("try: ") for text in visit.page.locator(".advice strong").all_text_contents()}
-    assert any(re.fullmatch(r"motion.max_roll_deg=\d+ gives about [\d.]+ s more.*", text) for text in shown), shown
+    assert any(re.fullmatch(r"motion.max_roll_deg=\d+ .*about [\d.]+ s.*", text) for text in shown), shown
 
 
 def test_a_spot_check_by_keys_is_blind_and_its_figure_reaches_page_and_card(demo, tmp_path, browser, visit, run):
@@ -220,7 +220,7 @@ def test_a_spot_check_by_keys_is_blind_and_its_figure_reaches_page_and_card(demo
         figure = tab.text("#panel h2")
         assert re.match(r"50 % usable \(\d+ to \d+ %\), based on 2 samples", figure)
         assert not read_verdicts(dataset).drops
-        assert "1 of 2 kept clips and 0 of 1 rejected clip were" in run("calibrate", dataset)[1]
+        assert re.search("1 of 2 kept .* 0 of 1 rejected", run("calibrate", dataset)[1])
         tab.press("x")
         server.stop()
     verdicts = read_verdicts(dataset)

@@ -455,7 +455,7 @@ def test_voices_are_refused_where_they_cannot_be_had(tmp_path, footage):
     DatasetRecord.load(dataset).model_copy(update={"config": {}}).save(dataset)
     with pytest.raises(UserError, match="--measure speaker"):
         prepare(dataset, tmp_path / "new", "ltx2", 9, CAPTION, voice_references=True)
-    for target, words in ((None, "pass --for TRAINER"), ("musubi", "not musubi")):
+    for target, words in ((None, "pass --for TRAINER"), ("musubi", "not with musubi")):
         request = BuildRequest(footage, tmp_path / "new", target, voice_references=True)
         with pytest.raises(UserError, match=f"--voice-references.* {words}"):
             request.make_export_options(request.recipe.make_config())

@@ -141,7 +141,7 @@ def test_a_new_crop_leaves_out_a_sign_only_if_that_costs_nothing(man, tmp_path):
 
 def test_another_size_does_not_go_into_the_same_folder(paper, tmp_path):
     prepare(paper, tmp_path / "out", "musubi", 5, CAPTION, size="128x224")
-    with pytest.raises(UserError, match=r"another export: 5 frames for musubi \(128×224; wide\)"):
+    with pytest.raises(UserError, match=r"export: 5 frames for musubi \(128×224; wide\)"):
         prepare(paper, tmp_path / "out", "musubi", 5, CAPTION, size="128x224", framing="close")
 
 

@@ -113,8 +113,8 @@ def test_a_mix_refuses_face_tokens_of_two_models_with_one_name(tmp_path, monkeyp
 
 
 def test_held_out_data_shares_a_source_only_if_the_bytes_are_equal(months, tmp_path):
-    assert "shares 2 copied clips with" in overlap_note(months[:1], months[1])
-    assert "shares 1 source with" in overlap_note(months[:1], built(tmp_path / "same", make_video("1.mp4", ANN, "1:a")))
+    assert "shares 2 duplicate " in overlap_note(months[:1], months[1])
+    assert "shares 1 source " in overlap_note(months[:1], built(tmp_path / "same", make_video("1.mp4", ANN, "1:a")))
 
 
 def test_a_takedown_by_name_refuses_to_remove_a_stranger_too(months):

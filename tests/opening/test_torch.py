@@ -217,7 +217,7 @@ def test_a_stream_decodes_a_field_that_the_user_adds_by_its_extension(show):
 def test_mixed_shapes_need_the_sampler_or_a_collation_of_their_own(export):
     clips = faceloom.open(export).torch(["video", "landmarks"])
     assert clips.shapes == Counter(SHAPES.values())
-    with pytest.raises(UserError, match=r"batch_sampler=clips.sampler\(2\)"):
+    with pytest.raises(UserError, match=r"batch_sampler=samples.sampler\(2\)"):
         list(DataLoader(clips, 2))
     assert len(list(DataLoader(clips, 2, collate_fn=list))) == 6
     assert sorted("".join(take_batches(DataLoader(clips, batch_sampler=clips.sampler(2)), 99))) == list(SHAPES)

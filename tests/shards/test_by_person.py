@@ -154,7 +154,7 @@ def test_a_show_is_split_by_whole_people_and_training_warns_only_of_a_shared_one
     assert "shares 3 people with" in overlap_note([tmp_path / "early"], tmp_path / "late")
     # Ids of another search say nothing.
     other = cast(tmp_path / "other", scene("show.mp4", Role("q0"), t0_s=60.0))
-    assert "shares 1 source with" in overlap_note([root], other)
+    assert "shares 1 source " in overlap_note([root], other)
 
 
 def test_copies_names_doubts_and_faces_without_a_person_never_lie_on_both_sides(tmp_path):

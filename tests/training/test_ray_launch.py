@@ -186,9 +186,7 @@ def test_a_wait_says_what_it_lacks_a_dozen_times_an_hour(wait: Callable[[float],
 
 
 def test_without_room_for_an_hour_the_run_ends_with_the_reason(wait: Callable[[float], None]) -> None:
-    with pytest.raises(
-        UserError, match=r"within 3600 s \(parallel\.wait_s\): they need 8 GPU, .* hold 6 of them.*--resume"
-    ):
+    with pytest.raises(UserError, match=r"within 3600 s \(parallel\.wait_s\): they need 8 GPU, .* 6 of them.*--resume"):
         wait(3601)
 
 

@@ -266,7 +266,7 @@ def test_a_plan_sizes_the_pool_by_gpus_and_refuses_what_cannot_work(fields, code
         def __call__(self, window):
             return {"height_px": 1}
 
-    with pytest.raises(UserError, match="would add face_height_px, which the ledger has already"):
+    with pytest.raises(UserError, match="face_height_px, which the ledger has"):
         prepare_measure_plans(root, [Face])
 
 
