@@ -620,8 +620,11 @@ class _TrainingRun:
             release_memory(self._world.device)
             metrics.log_validation(position.step, values)
 
+            # The run may read fewer people than the tables list, because of damage or of footage that was added later.
+            has_people = has_verdict and Headcount(None, len(uses_clips)).is_enough
+
             # Judge the use of the inputs only once the stage has had enough steps to teach it.
-            if has_verdict and position.stage_step >= find_first_verdict_step(stage.config):
+            if has_people and position.stage_step >= find_first_verdict_step(stage.config):
                 for line in self._iter_verdict_lines(values, trained_inputs, position, len(uses_clips)):
                     metrics.say(line)
 

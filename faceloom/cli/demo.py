@@ -137,7 +137,9 @@ def demo(
         console.print("training the model that animates the portrait", highlight=False)
         preview_run = preview_folder / "run"
         new_overrides = [*warp_overrides, *preview_overrides]
-        resume_overrides = [*_keep_model(preview_run), *preview_overrides]
+        resume_overrides = (
+            [*_keep_model(preview_run), *preview_overrides] if _read_recorded_config(preview_run) else None
+        )
         _train(dataset, preview_run, "preview", new_overrides, console, resume_overrides)
         _animate_astronaut(preview_folder, out / "videos", animate_config, console)
     else:

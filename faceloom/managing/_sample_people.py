@@ -1,6 +1,6 @@
 """Find the different people among some samples of a dataset."""
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from pathlib import Path
 
 import pyarrow as pa
@@ -50,11 +50,15 @@ class SamplePeople:
         )
         self._person_by_id = dict(zip(rows["clip_id"].to_pylist(), people.to_pylist(), strict=True))
 
-    def find_first_samples(self, sample_ids: Iterable[str], max_people: int | None = None) -> dict[str, int]:
+    def list_people(self, skipped_ids: Container[str]) -> set[str]:
+        """Return the people who have a sample that is not among ``skipped_ids``."""
+        return {person for sample_id, person in self._person_by_id.items() if person and sample_id not in skipped_ids}
+
+    def find_first_samples(self, sample_ids: Iterable[str | None], max_people: int | None = None) -> dict[str, int]:
         """Map each person to the position of their first sample in ``sample_ids``. Stop after ``max_people``."""
         positions: dict[str, int] = {}
         for position, sample_id in enumerate(sample_ids):
-            if person := self._person_by_id.get(sample_id):
+            if sample_id and (person := self._person_by_id.get(sample_id)):
                 positions.setdefault(person, position)
             if len(positions) == max_people:
                 break

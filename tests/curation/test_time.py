@@ -168,7 +168,7 @@ def test_a_build_ends_with_the_same_account_by_video(built):
         "Not used:",
         r" +30\.0 s  No face.* \(no_face\), 1 video",
         r" +e\.g\. \[b\]title\.mp4: .*61 s.*45 s.*",
-        r" +24\.0 s  Head turned.* \(yaw\), 1 video \(64\.0 s if each person .*",
+        r" +24\.0 s  Head turned.* \(yaw\), 1 video \(64\.0 s .*people.*",
         r" +e\.g\. talk\.mp4 at 0:20\.0: .*61°.*45°.*",
         r" +10\.0 s  .* \(frozen\), 1 video \(20\.0 s if each person .*",
         r" +e\.g\. talk\.mp4 at 0:40\.0: .*6100.*4500.*",

@@ -1,9 +1,12 @@
 """A run says before training if it has too few people for a verdict, and then gives none."""
 
+import shutil
+
 import numpy as np
 import pytest
 
 from faceloom.config import load
+from faceloom.shards.reader import ShardedDataset
 from faceloom.training._validating import cadence, headcount
 from faceloom.training._validating.headcount import Headcount
 from faceloom.training._validating.people import count_run_people
@@ -52,6 +55,15 @@ def test_videos_count_as_people_unless_the_split_knows_better(dataset, tmp_path)
     assert not count_run_people(job, {}, {}, "sources").is_enough
     warp = Job(load(TrainConfig, "preview", ["model.scratch.warp=true"]), [dataset], tmp_path, dataset)
     assert count_run_people(warp, {}, {}, None) is None
+
+
+def test_people_are_counted_without_the_shards_and_without_skipped_samples(dataset, tmp_path):
+    root = shutil.copytree(dataset, tmp_path / "damaged")
+    skipped = {"checksum": {"0": ShardedDataset(root, ["meta.json"]).key(0)}}
+    for tar in (root / "shards").glob("*.tar"):
+        tar.unlink()
+    job = Job(load(TrainConfig, "preview"), [root], tmp_path / "run", root)
+    assert count_run_people(job, {}, skipped, None) == Headcount(3, 2, is_estimate=True)
 
 
 @pytest.mark.parametrize(("needed", "measured"), [(4, [0]), (3, [0, 1, 2])])

@@ -24,7 +24,7 @@ class Headcount:
 
     Attributes:
         training: The number of people to train on if the model is the preview, and otherwise None.
-        held_out: The number of held-out people. Counting may have stopped once there were enough.
+        held_out: The number of held-out people.
         is_estimate: Whether some faces were not identified, and count as one person per video.
     """
 

@@ -5,17 +5,13 @@ from pathlib import Path
 from faceloom.managing._sample_people import UNKNOWN_PREFIX, SamplePeople
 from faceloom.shards._reading.skipped import SkippedSamples
 from faceloom.training._validating.headcount import Headcount
-from faceloom.training.batches.opening import open_datasets
 from faceloom.training.job import Job
-
-_MAX_COUNTED_PEOPLE = 200
-"""Counting stops here, so that it does not open every shard of a large dataset. More people would change no advice."""
 
 
 def count_run_people(
     job: Job, training_skipped: SkippedSamples, held_out_skipped: SkippedSamples, split_unit: str | None
 ) -> Headcount | None:
-    """Count the people on whom a run trains and validates.
+    """Count the people on whom a run trains and validates. This reads the datasets' tables, but none of their shards.
 
     Args:
         training_skipped: The samples that training skips.
@@ -36,9 +32,10 @@ def count_run_people(
         return Headcount(1 if is_preview else None, 0)
 
     def list_people(root: Path, skipped: SkippedSamples) -> set[str]:
-        (dataset,) = open_datasets([root], ["meta.json"], job.config.data, skipped)
-        sample_ids = map(dataset.key, range(len(dataset)))
-        return {*SamplePeople(root).find_first_samples(sample_ids, _MAX_COUNTED_PEOPLE)}
+        skipped_ids = {
+            sample_id for ids_by_part in skipped.values() for ids in ids_by_part.values() for sample_id in ids.split()
+        }
+        return SamplePeople(root).list_people(skipped_ids)
 
     held_out_people = list_people(job.held_out, held_out_skipped)
     training_people = {person for root in job.data if is_preview for person in list_people(root, training_skipped)}

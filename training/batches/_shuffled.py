@@ -37,7 +37,7 @@ class ShuffledHeldOut(HeldOut):
         """Return the reference frame of the sample at a shuffled index, as uint8 RGB ``[480, 720, 3]``."""
         return super().reference(self._order[number])
 
-    def _read_id(self, number: int) -> str:
+    def _read_id(self, number: int) -> str | None:
         """Return the id of the sample at a shuffled index."""
         return super()._read_id(self._order[number])
 

@@ -37,6 +37,7 @@ from faceloom.landmarks.backend import Backend, BackendName, load_backend
 from faceloom.shards._reading.files import load_records
 from faceloom.shards._reading.skipped import SkippedSamples
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LayerRecord, layer_record_path
 from faceloom.shards.loader import Loader, _list_nonempty_datasets
 from faceloom.shards.plan import DatasetShape, Plan
@@ -318,9 +319,12 @@ class HeldOut:
         frames = decode_video(self._dataset.read_file(number, "video.mp4"))
         return np.asarray(frames[self._read_reference_index(number)])
 
-    def _read_id(self, number: int) -> str:
-        """Return the id of sample ``number``."""
-        return self._dataset.key(number)
+    def _read_id(self, number: int) -> str | None:
+        """Return the id of sample ``number``, or None if its shard is damaged."""
+        try:
+            return self._dataset.key(number)
+        except DamageError:
+            return None
 
     def _read_reference_index(self, number: int) -> int:
         """Return the index of the frame that serves as the reference of sample ``number``."""

@@ -294,7 +294,8 @@ def build_timelines(
         if budget and not is_remote(dataset)
         else {}
     )
-    _add_face_paths(wanted_stretches, dataset, config, ledger, people)
+    if not is_remote(dataset):  # Reading the stored analysis would cost several requests per block.
+        _add_face_paths(wanted_stretches, dataset, config, ledger, people)
     plans = (
         _plan_budgeted_frames(wanted_stretches, breakdown, budget)
         if budget

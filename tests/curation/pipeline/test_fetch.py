@@ -133,7 +133,7 @@ def test_a_source_larger_than_the_scratch_names_the_limit(s3: Endpoint, stage: C
     put(s3, bytes((1 << 20) + 1))
     outcome = failure(stage(source_mib=1).decide(REMOTE))
     assert (outcome.stage, outcome.error) == ("fetch", "TooLargeError")
-    assert "storage.source_mib, 1" in outcome.message
+    assert "storage.source_mib (1 MiB)" in outcome.message
     assert outcome.error in BAD_FILE_ERRORS, "it is the file's own fault"
 
 
