@@ -170,7 +170,7 @@ def test_a_build_ends_with_the_same_account_by_video(built):
         r" +e\.g\. \[b\]title\.mp4: .*61 s.*45 s.*",
         r" +24\.0 s  Head turned.* \(yaw\), 1 video \(64\.0 s .*people.*",
         r" +e\.g\. talk\.mp4 at 0:20\.0: .*61°.*45°.*",
-        r" +10\.0 s  .* \(frozen\), 1 video \(20\.0 s if each person .*",
+        r" +10\.0 s  .* \(frozen\), 1 video \(20\.0 s .*people.*",
         r" +e\.g\. talk\.mp4 at 0:40\.0: .*6100.*4500.*",
         r" +6\.0 s  .* \(limit\), 1 video",
         r" +limited by window\.most=4",
