@@ -27,4 +27,4 @@ def test_the_site_has_a_search_and_all_that_its_pages_refer_to(tmp_path):
             assert not anchor or f'id="{anchor}"' in pages[target], (page.name, link)
 
     index = json.loads((tmp_path / "searchindex.js").read_text("utf-8").removeprefix("Search.setIndex(")[:-1])
-    assert {index["docnames"][page] for page in index["terms"]["xenna"]} >= {"README", "bench/README"}
+    assert {index["docnames"][page] for page in index["terms"]["pyscenedetect"]} >= {"README", "bench/README"}

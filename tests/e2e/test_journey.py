@@ -111,7 +111,7 @@ def test_from_footage_to_a_checkpoint(tmp_path, man, run):
 
     # Only the speakers are exported, and audio that is late is moved.
     told = faceloom(*for_ltx2).stdout
-    assert "transcribing" not in told
+    assert "transcribing the samples" not in told
     assert committed(done) == done
     left, right, alone, late = (
         samples()[key] for key in (("call.mp4", 0), ("call.mp4", 1), ("alone.mp4", 0), ("late.mp4", 0))

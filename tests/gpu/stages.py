@@ -65,7 +65,7 @@ class Trial:
         """The counts of a held-out loss and a video."""
         config = self.settings.validation.model_copy(update={"timesteps": (500,), "video_steps": 1})
         decode = whole_frames if self.blocks == BLOCKS else _first_frames
-        no_video = mock.patch.multiple(validation_video, encode_video=lambda *_: b"", whole_frames=decode)
+        no_video = mock.patch.multiple(validation_video, encode_video=lambda *_, **__: b"", whole_frames=decode)
         with with_blocks(self.blocks), with_vae(), no_video, self._begun() as (stage, world, watch):
             validation = Validation(config, _OneClip(self.settings), SCHEDULER, world, stage.dtype, out)
             validation.losses(stage.model)

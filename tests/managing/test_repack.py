@@ -265,7 +265,7 @@ def test_under_another_ledger_the_parts_stay_and_hold_fewer_samples(source: Path
 
 
 def test_a_ledger_of_other_clips_is_refused(source: Path, tmp_path: Path) -> None:
-    with pytest.raises(ValueError, match="not have the same clips"):
+    with pytest.raises(ValueError, match="not have the same rows"):
         rewrite(source, tmp_path / "new", without(source).slice(1), {})
     assert list(tmp_path.iterdir()) == []
 

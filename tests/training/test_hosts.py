@@ -96,7 +96,7 @@ def train_another_version(wanted):
 
 def test_another_version_is_named(root):
     told = end_of(root, train_another_version, job(root / "data", root / "run"))
-    assert told.startswith("w1 (rank 1) has Faceloom 9.1, rank 0 9.0; install")
+    assert told.startswith("w1 (rank 1) has Faceloom 9.1, but rank 0 has 9.0; install")
 
 
 def meet_a_release():

@@ -135,7 +135,7 @@ def test_no_command_writes_over_a_file_that_it_did_not_make(
     before = {path: path.read_bytes() for path in files.rglob("*") if path.is_file()}
     code, _, error = run(*command)
     assert code == 2
-    assert re.search(r"exists and was not written by this command|is not a folder; name a checkpoint", error)
+    assert re.search(r"exists and was not written by this command|is not a folder; .*checkpoint", error)
     assert {path: path.read_bytes() for path in files.rglob("*") if path.is_file()} == before
 
 
