@@ -51,6 +51,9 @@ def test_an_empty_build_says_why_and_what_would_gain_most(old, run):
     was = run("settings", "build", *CHEAP, *sets("motion.max_roll_deg=22"))[1].splitlines()
     assert [line for line in asked if line not in was and not line.startswith(("run.", "flow."))] == []
 
+    faceloom(*command[1:])
+    assert kept(build.with_name(f"{build.name}-2")) != kept(build) == []
+
 
 def test_a_second_cut_is_foreseen_survives_a_kill_and_has_the_bytes_of_a_fresh_build(old, run, tmp_path):
     footage, build, _ = old
