@@ -40,7 +40,7 @@ from faceloom.host._launchers import detect_launcher
 from faceloom.host._old_gpus import is_old_gpu
 from faceloom.host.device import gpu_fault
 from faceloom.managing._lineage.recording import record_run
-from faceloom.managing._sample_people import SamplePeople
+from faceloom.managing._sample_people import find_first_samples
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.loader import resume
 from faceloom.storage._whole_files import file_names, remove_folder
@@ -582,7 +582,7 @@ class _TrainingRun:
             indices = [*range(min(config.samples, len(held_out)))]
             if has_verdict:
                 sample_ids = map(held_out._read_id, range(len(held_out)))
-                indices = [*SamplePeople(root).find_first_samples(sample_ids, count_verdict_samples(config)).values()]
+                indices = [*find_first_samples(root, sample_ids, count_verdict_samples(config)).values()]
             return indices, pair_with_other_people(root, held_out, indices)
 
         def open_clips() -> tuple[Validation, list[int], dict[int, int]]:

@@ -22,7 +22,7 @@ from faceloom.evaluation._held_out.folder import FOLDER as FOLDER
 from faceloom.evaluation.pairs import VIDEOS, Pair, _list_files_by_stem
 from faceloom.host._commands import quote_path
 from faceloom.managing._lineage.originals import register_evaluation
-from faceloom.managing._sample_people import SamplePeople
+from faceloom.managing._sample_people import find_first_samples
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._reading.skipped import LEFT_OUT_KEY, SkippedSamples
@@ -135,7 +135,7 @@ def _drop_padding(video_bytes: bytes, meta: Mapping[str, Any]) -> bytes:
 def count_portrait_people(dataset: Path, names: Collection[str]) -> int:
     """Return the number of different people in the portraits of the pairs that :func:`write_inputs` wrote."""
     portrait_ids = (name.partition(DRIVEN_BY_SEPARATOR)[0] for name in names)
-    return len(SamplePeople(find_dataset(dataset)).find_first_samples(portrait_ids))
+    return len(find_first_samples(find_dataset(dataset), portrait_ids))
 
 
 def pair_results(results: Path, folder: Path, names: Collection[str]) -> list[Pair]:

@@ -24,10 +24,10 @@ from faceloom.host._commands import find_free_name, format_command, format_set_o
 from faceloom.host._launchers import RankLauncher, format_address_option, format_train_command, list_usable_ranks
 from faceloom.host._plural import pluralize
 from faceloom.inputs._spelled import resolve_raw_settings
-from faceloom.managing._people_needed import MIN_PREVIEW_PEOPLE, suggest_held_out_fraction
+from faceloom.managing._people_needed import MAX_COUNTED_PEOPLE, MIN_PREVIEW_PEOPLE, suggest_held_out_fraction
+from faceloom.managing._sample_people import list_people
 from faceloom.managing._splitting.earlier import HELD_OUT_SUFFIX
 from faceloom.managing._splitting.in_place import split_in_place
-from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._side_tables.people_of_samples import has_people
 from faceloom.shards._side_tables.sides import read_split_sides
 from faceloom.shards.dataset import DatasetRecord
@@ -47,10 +47,6 @@ _ENCODING_DEFAULTS = {"codec.codec": "pixels", "landmarks.style": "a1_3d", "layo
 reason.
 """
 _SMALL_CONFIGS = ("preview", "stand_in")
-_PERSON_COLUMNS = ("person_name", "person_id", "person")
-"""The columns that identify a person, by precedence: a reviewer's name, the manifest's id, and the cluster of faces."""
-_MAX_COUNTED_PEOPLE = 1000
-"""Counting stops at about this many people, because more would not change any advice."""
 _MIN_GPUS_PER_REPLICA = 8
 """A replica of a sharded model takes whole nodes with at least this many GPUs in total. With fewer, the paper's last
 stage needs far more memory.
@@ -74,7 +70,7 @@ def advise_on_preparing(
             "prepare it for the full model, run this on a machine with GPUs: "
             + suggest_full_model(dataset, reserved=[_choose_layer(dataset, config_name)])
         )
-    if config_name == "preview" and (num_people := _count_people(dataset)) < MIN_PREVIEW_PEOPLE:
+    if config_name == "preview" and (num_people := len(list_people(dataset))) < MIN_PREVIEW_PEOPLE:
         notes.append(
             f"note: you can train that model, but with only {pluralize(num_people, 'person', 'people')}, there are too few "
             f"people to tell whether this dataset teaches lip motion; that check needs at least {MIN_PREVIEW_PEOPLE}"
@@ -178,23 +174,6 @@ def _choose_layer(dataset: Path, config_name: str, reserved: Collection[str] = (
     stem = f"{LATENTS_LAYER}-{'vae' if wanted['codec.codec'] == 'vae' else 'pixels'}"
     names = chain([LATENTS_LAYER, stem], (f"{stem}-{number}" for number in count(2)))
     return next(name for name in names if name not in (*existing_layers, *reserved))
-
-
-def _count_people(dataset: Path) -> int:
-    """Count the people that training gets, up to about :data:`_MAX_COUNTED_PEOPLE`.
-
-    Faces that have not been identified count as one person per video.
-    """
-    table = SampleTable(dataset)
-    people: set[object] = set()
-    columns = [name for name in (*_PERSON_COLUMNS, "dataset", "source_key") if name in table.schema.names]
-    for batch in table.iter_batches(columns):
-        for row in batch.group_by(columns).aggregate([]).to_pylist():
-            person = next(filter(None, map(row.get, _PERSON_COLUMNS)), None)
-            people.add(person or (row.get("dataset"), row.get("source_key")))
-        if len(people) >= _MAX_COUNTED_PEOPLE:
-            break
-    return len(people)
 
 
 def suggest_training(
@@ -352,7 +331,7 @@ def _suggest_split_options(dataset: Path, run_folder: Path, is_preview: bool) ->
         default_fraction = 0.1 if is_small else 0.02
 
         # The preview gives its verdict only if enough people are held out.
-        if is_preview and MIN_PREVIEW_PEOPLE <= (num_people := _count_people(dataset)) < _MAX_COUNTED_PEOPLE:
+        if is_preview and MIN_PREVIEW_PEOPLE <= (num_people := len(list_people(dataset))) < MAX_COUNTED_PEOPLE:
             default_fraction = suggest_held_out_fraction(num_people)
 
         # Reuse the fraction of an earlier split, because people stay on their side only if the fraction is the same.

@@ -12,6 +12,8 @@ MIN_HELD_OUT_PEOPLE = 12
 """A verdict on any model needs this many held-out people."""
 MIN_PREVIEW_PEOPLE = 2 * MIN_HELD_OUT_PEOPLE
 """A dataset needs this many people for the preview's verdict, because at most half of it can be held out."""
+MAX_COUNTED_PEOPLE = 1000
+"""Counting may stop at this many people, because more would change neither a verdict nor any advice."""
 MAX_HELD_OUT_FRACTION = 0.5
 _FRACTION_MARGIN = 1.5
 """A split holds out a fraction of the samples and not of the people, so advice aims for this many times the minimum."""

@@ -1,19 +1,27 @@
-"""Find the different people among some samples of a dataset."""
+"""Find the different people among the samples of a dataset.
 
-from collections.abc import Container, Iterable
+A person is known by their name, or else by the id from clustering the faces. Unknown faces count as one person per group
+that ``faceloom copies`` has found, or else per source video. All functions read the dataset's tables and none of its
+shards, and raise :class:`UserError` if a table cannot be read.
+"""
+
+from collections.abc import Iterable
 from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.managing._people_needed import MAX_COUNTED_PEOPLE
 from faceloom.managing._splitting.ties import _qualify_with_dataset, name_sources
 from faceloom.managing.relations import find_relations
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.tracks import get_track_ids
+from faceloom.shards._reading.skipped import SkippedSamples
 from faceloom.shards._side_tables.relations import related
 
 _COLUMNS = (
     "clip_id",
+    "part",
     "track",
     "of_clip",
     "dataset",
@@ -27,39 +35,59 @@ UNKNOWN_PREFIX = "unknown:"
 """The start of the label of a person whose face has not been identified."""
 
 
-class SamplePeople:
-    """Says who is in each sample of the dataset ``root``.
+def list_people(root: Path, skipped: SkippedSamples | None = None) -> set[str]:
+    """Return the people in the dataset ``root``. Reading stops once at least ``MAX_COUNTED_PEOPLE`` have been found.
 
-    A person is known by their name, or else by the id from clustering the faces. Unknown faces count as one person per
-    group that ``faceloom copies`` has found, or else per source video.
-
-    Raises:
-        UserError: If the dataset's tables cannot be read.
+    Args:
+        skipped: The samples to ignore. By default, these are the samples that a new training run would skip.
     """
+    table = SampleTable(root)
+    relations = find_relations(root)
+    people: set[str] = set()
+    for batch in table.iter_batches(_list_columns(table), "training" if skipped is None else "stored"):
+        # A split makes validation skip nearly all samples, so unpack only the ids in this batch's parts (blocks of
+        # clips).
+        skipped_ids = [
+            sample_id
+            for part in batch["part"].unique().to_pylist()
+            for ids_by_part in (skipped or {}).values()
+            for sample_id in ids_by_part.get(str(part), "").split()
+        ]
+        is_skipped = pc.is_in(batch["clip_id"], pa.array(skipped_ids, pa.string()))
+        people.update(_label_people(batch, relations).filter(pc.invert(is_skipped)).drop_null().unique().to_pylist())
+        if len(people) >= MAX_COUNTED_PEOPLE:
+            break
+    return people
 
-    def __init__(self, root: Path) -> None:
-        table = SampleTable(root)
-        rows = table.read([name for name in _COLUMNS if name in table.schema.names], "stored")
-        fallback = name_sources(rows)
-        if (relations := find_relations(root)) is not None:
-            groups = related(pa.table({"clip_id": get_track_ids(rows)}), relations)["person_group"]
-            fallback = pc.coalesce(groups.cast(pa.string()), fallback)
-        people = pc.coalesce(
-            _qualify_with_dataset(rows, "person_name", "person_id", "person"),
-            pc.binary_join_element_wise(UNKNOWN_PREFIX, fallback, ""),
-        )
-        self._person_by_id = dict(zip(rows["clip_id"].to_pylist(), people.to_pylist(), strict=True))
 
-    def list_people(self, skipped_ids: Container[str]) -> set[str]:
-        """Return the people who have a sample that is not among ``skipped_ids``."""
-        return {person for sample_id, person in self._person_by_id.items() if person and sample_id not in skipped_ids}
+def find_first_samples(root: Path, sample_ids: Iterable[str | None], max_people: int | None = None) -> dict[str, int]:
+    """Map each person to the position of their first sample in ``sample_ids``. Stop after ``max_people``."""
+    table = SampleTable(root)
+    rows = table.read(_list_columns(table), "stored")
+    labels = _label_people(rows, find_relations(root))
+    person_by_id = dict(zip(rows["clip_id"].to_pylist(), labels.to_pylist(), strict=True))
 
-    def find_first_samples(self, sample_ids: Iterable[str | None], max_people: int | None = None) -> dict[str, int]:
-        """Map each person to the position of their first sample in ``sample_ids``. Stop after ``max_people``."""
-        positions: dict[str, int] = {}
-        for position, sample_id in enumerate(sample_ids):
-            if sample_id and (person := self._person_by_id.get(sample_id)):
-                positions.setdefault(person, position)
-            if len(positions) == max_people:
-                break
-        return positions
+    positions: dict[str, int] = {}
+    for position, sample_id in enumerate(sample_ids):
+        if sample_id and (person := person_by_id.get(sample_id)):
+            positions.setdefault(person, position)
+        if len(positions) == max_people:
+            break
+    return positions
+
+
+def _list_columns(table: SampleTable) -> list[str]:
+    """Return the columns to read. An older dataset, or one whose faces were not clustered, lacks some."""
+    return [name for name in _COLUMNS if name in table.schema.names]
+
+
+def _label_people(rows: pa.Table, relations: pa.Table | None) -> pa.ChunkedArray:
+    """Return a label for the person in each row. ``relations`` is the result of ``faceloom copies``, if there is one."""
+    fallback = name_sources(rows)
+    if relations is not None:
+        groups = related(pa.table({"clip_id": get_track_ids(rows)}), relations)["person_group"]
+        fallback = pc.coalesce(groups.cast(pa.string()), fallback)
+    return pc.coalesce(
+        _qualify_with_dataset(rows, "person_name", "person_id", "person"),
+        pc.binary_join_element_wise(UNKNOWN_PREFIX, fallback, ""),
+    )

@@ -6,6 +6,8 @@ import numpy as np
 import pytest
 
 from faceloom.config import load
+from faceloom.managing import _sample_people
+from faceloom.shards._contents import table
 from faceloom.shards.reader import ShardedDataset
 from faceloom.training._validating import cadence, headcount
 from faceloom.training._validating.headcount import Headcount
@@ -34,6 +36,7 @@ def dataset(tmp_path_factory):
         (20, 11, 0.5, ["has 20 and 11", "add footage"]),
         (7, 12, None, ["has 7 and 12", "--data"]),
         (8, 11, None, ["has 8 and 11", "--held-out"]),
+        (1234, 11, None, ["has at least 1,000 and 11", "--held-out"]),
         (None, 11, 0.1, ["12 held-out people", "has 11"]),
     ],
 )
@@ -64,6 +67,17 @@ def test_people_are_counted_without_the_shards_and_without_skipped_samples(datas
         tar.unlink()
     job = Job(load(TrainConfig, "preview"), [root], tmp_path / "run", root)
     assert count_run_people(job, {}, skipped, None) == Headcount(3, 2, is_estimate=True)
+
+
+def test_counting_stops_reading_once_it_has_enough_people(tmp_path, monkeypatch):
+    write_base(root := tmp_path / "dataset", [(True, True)] * 4)
+    skipped = {"checksum": {"1": ShardedDataset(root, ["meta.json"]).key(2)}}
+    monkeypatch.setattr(table, "_MAX_BATCH_PARTS", 1)
+    assert len(_sample_people.list_people(root, skipped)) == 7
+
+    monkeypatch.setattr(_sample_people, "MAX_COUNTED_PEOPLE", 4)
+    max((root / "ledger").glob("*.parquet")).write_bytes(b"damaged")
+    assert len(_sample_people.list_people(root, skipped)) == 5
 
 
 @pytest.mark.parametrize(("needed", "measured"), [(4, [0]), (3, [0, 1, 2])])

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from faceloom.host._plural import pluralize
 from faceloom.managing._people_needed import (
+    MAX_COUNTED_PEOPLE,
     MAX_HELD_OUT_FRACTION,
     MIN_HELD_OUT_PEOPLE,
     MIN_PREVIEW_PEOPLE,
@@ -20,7 +21,7 @@ _ESTIMATE_NOTE = "faces that have not been identified count as one person per vi
 
 @dataclass(frozen=True)
 class Headcount:
-    """How many different people a run trains and validates on.
+    """How many different people a run trains and validates on. A count of ``MAX_COUNTED_PEOPLE`` or more is a lower bound.
 
     Attributes:
         training: The number of people to train on if the model is the preview, and otherwise None.
@@ -57,8 +58,9 @@ class Headcount:
         else:
             shortage = (
                 f"whether this dataset teaches lip motion: that needs {MIN_TRAINING_PEOPLE} people to train on and "
-                f"{MIN_HELD_OUT_PEOPLE} held out, and this run has {self.training} and {self.held_out}. The model is still "
-                f"trained, but not judged; for a verdict, {self._suggest_remedy(self.training, fraction)}"
+                f"{MIN_HELD_OUT_PEOPLE} held out, and this run has {_format_count(self.training)} and "
+                f"{_format_count(self.held_out)}. The model is still trained, but not judged; for a verdict, "
+                f"{self._suggest_remedy(self.training, fraction)}"
             )
         return f"too few people to tell {shortage}" + (f" ({_ESTIMATE_NOTE})" if self.is_estimate else "")
 
@@ -75,3 +77,8 @@ class Headcount:
             larger_fraction = min(MAX_HELD_OUT_FRACTION, max(suggest_held_out_fraction(num_people), fraction + 0.1))
             return f"start a new run with --hold-out-people {larger_fraction:g}"
         return "add footage of more people"
+
+
+def _format_count(num_people: int) -> str:
+    """Format a number of people, and say so if counting may have stopped early."""
+    return f"at least {MAX_COUNTED_PEOPLE:,}" if num_people >= MAX_COUNTED_PEOPLE else str(num_people)

@@ -1,8 +1,6 @@
 """Count the people on whom a run trains and validates."""
 
-from pathlib import Path
-
-from faceloom.managing._sample_people import UNKNOWN_PREFIX, SamplePeople
+from faceloom.managing._sample_people import UNKNOWN_PREFIX, list_people
 from faceloom.shards._reading.skipped import SkippedSamples
 from faceloom.training._validating.headcount import Headcount
 from faceloom.training.job import Job
@@ -30,12 +28,6 @@ def count_run_people(
     is_preview = job.config.model.scratch.preview
     if split_unit not in (None, "people"):
         return Headcount(1 if is_preview else None, 0)
-
-    def list_people(root: Path, skipped: SkippedSamples) -> set[str]:
-        skipped_ids = {
-            sample_id for ids_by_part in skipped.values() for ids in ids_by_part.values() for sample_id in ids.split()
-        }
-        return SamplePeople(root).list_people(skipped_ids)
 
     held_out_people = list_people(job.held_out, held_out_skipped)
     training_people = {person for root in job.data if is_preview for person in list_people(root, training_skipped)}
