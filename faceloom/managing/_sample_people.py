@@ -83,6 +83,9 @@ def _list_columns(table: SampleTable) -> list[str]:
 
 def _label_people(rows: pa.Table, relations: pa.Table | None) -> pa.ChunkedArray:
     """Return a label for the person in each row. ``relations`` is the result of ``faceloom copies``, if there is one."""
+    # A dataset that a user's program has written may have only the ids of its samples, and then names nobody.
+    if "dataset" not in rows.column_names:
+        rows = rows.append_column("dataset", pa.repeat("", len(rows)))
     fallback = name_sources(rows)
     if relations is not None:
         groups = related(pa.table({"clip_id": get_track_ids(rows)}), relations)["person_group"]
