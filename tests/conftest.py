@@ -68,12 +68,14 @@ def pytest_runtest_call(item: pytest.Function) -> Iterator[None]:
     """A cluster that was started in ``tmp_path`` ends with its test, because no worker can start in a removed folder."""
     import ray
 
+    from faceloom.runtime._nodes.disconnecting import disconnect
+
     was_up = ray.is_initialized()
     try:
         return (yield)
     finally:
         if not was_up and ray.is_initialized() and item.funcargs.get("tmp_path") in (Path.cwd(), *Path.cwd().parents):
-            ray.shutdown()
+            disconnect()
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -81,13 +83,14 @@ def _ray(request: pytest.FixtureRequest) -> Iterator[None]:
     """A cluster that a command starts in this process serves the other tests of the file, and ends with them."""
     import ray
 
+    from faceloom.runtime._nodes.disconnecting import disconnect
     from tests.clusters import lean
     from tests.e2e.command import stop_clusters
 
     with lean():
         yield
     if ray.is_initialized():
-        ray.shutdown()
+        disconnect()
     if request.path.parent.name != "e2e":  # there, the next file needs one, too
         stop_clusters()
 

@@ -20,6 +20,7 @@ from ray.util.placement_group import PlacementGroup, placement_group_table, remo
 
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host._launchers import RankLauncher
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime._nodes.needs import NodeRequirement, requirement_scope
 from faceloom.runtime._nodes.roster import watch_nodes
 from faceloom.runtime.cluster import connect
@@ -117,7 +118,7 @@ def _launch(job: Job, address: str | None, workers: int | None) -> None:
         ):
             _run_to_the_end(job, num_ranks, "GPU" if num_gpus else "CPU")
     finally:
-        ray.shutdown()
+        disconnect()
 
 
 def _run_to_the_end(job: Job, num_ranks: int, device: Literal["CPU", "GPU"]) -> None:

@@ -51,6 +51,7 @@ from faceloom.curation.preflight import PoolSizes, pool_sizes, prepare
 from faceloom.curation.run import Runner
 from faceloom.curation.workers import FaceWork, FlowWork
 from faceloom.errors import UserError
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.engine import Engine
 from faceloom.shards._format.writer import write_layer
@@ -179,7 +180,7 @@ def ray_run(settings: CurationConfig, manifest: Path, out: Path) -> tuple[Timing
         runner.run()
         ended = time.perf_counter()
     finally:
-        ray.shutdown()
+        disconnect()
     return Timing(runner.ready_at - began, ended - runner.ready_at), sizes
 
 

@@ -46,6 +46,7 @@ from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.workers import FlowWork
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime.cluster import connect
 
 DEADLINE_S, MEMORY_MIB = 60.0, 1536
@@ -137,7 +138,7 @@ def curate(folder: Path, workers: int) -> tuple[Any, float]:
         progress = run.Runner(plan, pool_sizes(settings.run, resources), lambda _progress: None).run()
     finally:
         done.set()
-        ray.shutdown()
+        disconnect()
     return progress, largest[0]
 
 

@@ -47,6 +47,7 @@ from faceloom.managing._people import index
 from faceloom.managing._people import run as sorting
 from faceloom.managing._stills import runner as stills
 from faceloom.managing._stills.needs import StillsPlanner
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._decisions import decisions, places
 from faceloom.shards._format import aside
@@ -112,7 +113,7 @@ def _start_nodes(count: int) -> Iterator[str]:
             add_node(cluster, cpus)
         yield cluster.address
     finally:
-        ray.shutdown()
+        disconnect()
         cluster.shutdown()
 
 

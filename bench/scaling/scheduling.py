@@ -35,6 +35,7 @@ from faceloom.curation.manifest.clips import Clip, record_batches, write_batches
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.curation.workers import FaceWork, FlowWork
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.memory_limit import resident_mib
 from faceloom.runtime.progress import Progress
@@ -152,7 +153,7 @@ def _drive(folder: Path, workers: int) -> Measured:
         last_mib,
         resident_mib(),
     )
-    ray.shutdown()
+    disconnect()
     return measured
 
 

@@ -15,6 +15,7 @@ import ray
 
 from faceloom.host._system import refuse_windows
 from faceloom.host.terminal import PlainConsole
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime._nodes.needs import requirement_scope
 from faceloom.storage.location import is_remote, location
 
@@ -59,4 +60,4 @@ def api_call_context(quiet: bool) -> Iterator[PlainConsole]:
             yield PlainConsole(markup=False, emoji=False, stderr=True, quiet=quiet, **console_options)
     finally:
         if not was_connected:
-            ray.shutdown()
+            disconnect()

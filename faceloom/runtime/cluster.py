@@ -3,6 +3,7 @@
 The *driver* is the process that connects and hands out the work. This module also sets the environment of its workers.
 """
 
+import atexit
 import json
 import os
 import signal
@@ -22,6 +23,7 @@ from ray.exceptions import AuthenticationError
 from faceloom.errors import UserError
 from faceloom.host._files import MAX_SOCKET_PATH_BYTES
 from faceloom.runtime._nodes.closed_node import restrict_node_access
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime._nodes.lean_node import use_lean_startup
 from faceloom.runtime._nodes.node_size import find_limits_ray_misses
 from faceloom.runtime._nodes.outside import explain_external_driver, refuse_external_driver
@@ -92,6 +94,10 @@ def connect(address: str | None) -> dict[str, float]:
         except (ConnectionError, ValueError) as error:
             # Ray also raises these errors if the cluster exists but has no node on this machine.
             raise explain_external_driver(address, error) or _make_no_cluster_error(address, error) from None
+
+        # Ray's own exit handler can crash the process. This one is newer, so it runs first and leaves nothing for it to do.
+        atexit.unregister(disconnect)
+        atexit.register(disconnect)
     return dict(ray.cluster_resources())
 
 

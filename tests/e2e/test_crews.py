@@ -13,6 +13,7 @@ from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.run import Runner
 from faceloom.exports.run import _count_workers
 from faceloom.runtime._dealing.crew import MAX_TURN_S
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.workers import WorkersConfig
@@ -32,7 +33,7 @@ def resources():
             add_node(cluster, cpus)
         yield connect(cluster.address)
     finally:
-        ray.shutdown()
+        disconnect()
         cluster.shutdown()
 
 

@@ -19,6 +19,7 @@ from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.run import Runner
 from faceloom.curation.workers import FaceWork
 from faceloom.errors import UserError
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime.pool import Pool
 from tests import videos
 from tests.clusters import add_node
@@ -68,7 +69,7 @@ def clip(man, tmp_path_factory):
     add_node(cluster, 1, num_gpus=1)
     ray.init(cluster.address, log_to_driver=False, logging_level="error")
     yield Clip("test", "man", str(path))
-    ray.shutdown()
+    disconnect()
     cluster.shutdown()
 
 

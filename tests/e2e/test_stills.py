@@ -18,6 +18,7 @@ from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sam
 from faceloom.managing._stills import runner
 from faceloom.managing._stills.checks import StillChecker
 from faceloom.managing._stills.frames import StillCandidateFinder
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.shards._decisions.decisions import TAKEDOWN_DOUBT_RULE, ReviewDecision, append_decisions
 from faceloom.shards._decisions.places import choose_anchor_spans, get_face_span
 from faceloom.shards._decisions.stills import (
@@ -72,7 +73,7 @@ def out(once, tmp_path):
 @pytest.fixture
 def build(once, out, run, monkeypatch):
     """Runs the build again. It fails if it starts Ray."""
-    ray.shutdown()  # the first build may have run in this process, and workers would not see what a test patches
+    disconnect()  # the first build may have run in this process, and workers would not see what a test patches
     monkeypatch.delattr(ray, "init")
     footage = once("stills", make_build) / "footage"
     return lambda *more: done(run("build", footage, "--out", out, "--for", "musubi", *CHEAP, *more))

@@ -6,9 +6,9 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-import ray
 
 from faceloom.audit.sql import ask
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime.cluster import connect
 from faceloom.shards._decisions.decisions import read_decisions
 from tests.e2e.command import shared_cluster
@@ -55,7 +55,7 @@ def command(run):
 
     connect(shared_cluster()["RAY_ADDRESS"])
     yield command
-    ray.shutdown()
+    disconnect()
 
 
 def test_no_trace_is_left_and_none_comes_back(tmp_path, footage, command):

@@ -21,6 +21,7 @@ from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.run import Runner
 from faceloom.curation.workers import FaceWork, FlowWork
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.progress import Progress
 from faceloom.shards.verify import verify
@@ -51,7 +52,7 @@ class _FlowWork(FlowWork):
 def no_ray_left() -> Iterator[None]:
     """The session's process is connected to no cluster afterwards."""
     yield
-    ray.shutdown()
+    disconnect()
 
 
 def _run(manifest: Path, out: Path, *more: str) -> Progress:

@@ -9,7 +9,6 @@ from unittest.mock import patch
 
 import numpy as np
 import pytest
-import ray
 
 from faceloom.building._recipe import BuildRecipe
 from faceloom.curation.manifest.clips import Clip
@@ -24,6 +23,7 @@ from faceloom.exports.cutting import ClipCutter
 from faceloom.exports.plan import prepare
 from faceloom.exports.targets import CAPTION, TARGETS
 from faceloom.runtime import lease
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime.cluster import connect
 from faceloom.shards._side_tables.analysis import write_analysis
 from faceloom.shards.schema import decode_field
@@ -198,6 +198,6 @@ def test_a_block_costs_the_driver_one_call_and_workers_cut_only_the_rest(make, t
         plan = prepare(mixed, mixed.with_name("export"), "musubi", 45, CAPTION)
         (again := run.ExportRunner(plan, lambda _: None, ExportChecksums.load(mixed))).run(resources)
     finally:
-        ray.shutdown()
+        disconnect()
     assert (calls, runner.progress.outcomes) == ({"tasks": 3}, {"exported": 6})
     assert (again.progress.outcomes, len(list(tmp_path.rglob("*.mp4")))) == ({"exported": 2}, 8)

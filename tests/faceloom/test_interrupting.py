@@ -47,8 +47,9 @@ main()
 """
 
 _ON_RAY = """
-import ray, signal
+import signal
 from ray._private import worker
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime.cluster import connect
 
 def connect_terminated(*arguments, before=worker.connect, **named):
@@ -59,7 +60,7 @@ signal.signal(signal.SIGTERM, lambda *_: print("handled", flush=True))
 worker.connect = connect_terminated
 connect(None)
 signal.raise_signal(signal.SIGTERM)
-ray.shutdown()
+disconnect()
 signal.raise_signal(signal.SIGTERM)
 """
 

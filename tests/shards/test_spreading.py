@@ -10,6 +10,7 @@ from faceloom._takedown import takedown
 from faceloom.errors import UserError
 from faceloom.managing import repack as repacking
 from faceloom.managing.repack import repack
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.shards._format import spreading
 from faceloom.shards.verify import verify
 from tests.shards.test_analysis import flip
@@ -49,7 +50,7 @@ def test_only_large_work_starts_a_cluster_which_gives_the_same(source, tmp_path,
         assert tasks.call_count >= 8
     finally:
         if not was_connected:
-            ray.shutdown()
+            disconnect()
 
 
 def test_a_repack_into_a_bucket_can_be_repeated_and_overwrites_nothing(source, tmp_path, s3, run, monkeypatch):

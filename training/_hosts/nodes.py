@@ -16,6 +16,7 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 from faceloom.errors import UserError
 from faceloom.host._old_gpus import is_old_gpu_name
 from faceloom.host._plural import pluralize
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime._nodes.needs import NodeRequirement, requirement_scope
 from faceloom.runtime._nodes.placing import make_exclusion_selector
 from faceloom.runtime._nodes.roster import check_nodes, list_barred_nodes
@@ -92,7 +93,7 @@ def survey_cluster(address: str, job: Job, workers: int | None, out: Path | None
     except UserError as error:  # Users may plan a run before they start its cluster.
         survey.fault = str(error)
     finally:
-        ray.shutdown()
+        disconnect()
     return survey
 
 

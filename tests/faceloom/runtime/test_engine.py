@@ -20,6 +20,7 @@ from faceloom.curation._planning import lengths
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.runtime._keepers import cache_sources_on_nodes, find_cached_sources
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.failures import machine_is_at_fault
 from faceloom.runtime.pool import Pool, PoolSpec
@@ -38,7 +39,7 @@ def _cluster() -> Iterator[None]:
     add_node(cluster, 2)
     ray.init(cluster.address, log_to_driver=False, logging_level="error")
     yield
-    ray.shutdown()
+    disconnect()
     cluster.shutdown()
 
 

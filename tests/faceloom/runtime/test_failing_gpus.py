@@ -10,6 +10,7 @@ from ray.cluster_utils import Cluster
 
 from faceloom.errors import UserError
 from faceloom.runtime._gpus import make_gpu_actor
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.pool import PoolSpec
 from faceloom.runtime.progress import Progress
@@ -25,7 +26,7 @@ def _cluster():
     add_node(cluster, 1, num_gpus=2)
     ray.init(cluster.address, log_to_driver=False, logging_level="error")
     yield
-    ray.shutdown()
+    disconnect()
     cluster.shutdown()
 
 

@@ -15,6 +15,7 @@ from faceloom.building._hardware import GPU_FLOW_SETTINGS, ClusterHardware
 from faceloom.building._recipe import BuildRecipe
 from faceloom.errors import UserError
 from faceloom.runtime._nodes import losses, roster
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime._nodes.needs import RequirementScope, requirement_scope
 from tests.clusters import add_node
 from tests.waiting import wait_for
@@ -32,7 +33,7 @@ def cluster():
     add_node(cluster, 1, _system_config={"health_check_initial_delay_ms": 0, "health_check_period_ms": 200})
     ray.init(address=cluster.address, log_to_driver=False, logging_level="error")
     yield cluster
-    ray.shutdown()
+    disconnect()
     cluster.shutdown()
 
 

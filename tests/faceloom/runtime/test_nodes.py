@@ -12,6 +12,7 @@ from ray.cluster_utils import Cluster
 
 from bench.faults.fuzz_parsers import pack_tar
 from faceloom.host._waiting import list_wait_reasons
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.engine import _WRITER_OPTIONS
 from faceloom.runtime.progress import Progress
@@ -32,7 +33,7 @@ def cluster() -> Iterator[Cluster]:
     add_node(cluster, 0, include_dashboard=False, _system_config=_QUICK)
     ray.init(address=cluster.address, log_to_driver=False, logging_level="error")
     yield cluster
-    ray.shutdown()
+    disconnect()
     cluster.shutdown()
 
 

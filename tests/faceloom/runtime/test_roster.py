@@ -18,6 +18,7 @@ from faceloom.errors import UserError
 from faceloom.runtime import engine
 from faceloom.runtime._nodes import bars, foreseen, room, roster
 from faceloom.runtime._nodes.check import ScratchSpace
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime._nodes.needs import NodeRequirement, requirement_scope
 from faceloom.runtime._nodes.placing import apply_placement, prefer_node
 from faceloom.runtime._tasks import map_tasks
@@ -52,7 +53,7 @@ def hosts(tmp_path_factory):
     ray.init(address=made.cluster.address, log_to_driver=False, logging_level="error")
     with chdir(made.root / "head"):
         yield made
-    ray.shutdown()
+    disconnect()
     made.cluster.shutdown()
 
 

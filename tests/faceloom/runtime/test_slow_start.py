@@ -9,6 +9,7 @@ from unittest.mock import Mock
 import ray
 
 from faceloom.runtime._nodes import slow_start
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime.cluster import connect
 from tests.waiting import wait_for
 
@@ -39,7 +40,7 @@ def test_a_cluster_starts_before_its_agents_and_works_when_they_are_there(tmp_pa
         assert ray.get(answer, timeout=300) == "300000"
     finally:
         (tmp_path / "go").touch()
-        ray.shutdown()
+        disconnect()
 
 
 def test_the_settings_of_the_user_win_and_nothing_stays_changed(monkeypatch):

@@ -26,6 +26,7 @@ from faceloom.landmarks.record import quantise
 from faceloom.managing.adding._columns.plan import prepare_measure_plans
 from faceloom.managing.adding._columns.stored_window import StoredWindow, iter_stored_samples
 from faceloom.managing.repack import rewrite
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.shards._deriving import layer_ledger
 from faceloom.shards._deriving.layer_work import Encoded
 from faceloom.shards._format.writer import write_layer
@@ -229,7 +230,7 @@ def test_a_killed_run_resumes_to_the_same_bytes_and_later_takes_added_samples(me
         assert "samples to measure: 2 of 6" in run(*command, "--plan")[1]
         assert run(*command)[0] == 0
     finally:
-        ray.shutdown()
+        disconnect()
     assert lumas(root)[4:] == pytest.approx([60, 20], abs=2)
     assert (first.stat().st_mtime_ns, verify(root)) == (written, [])
 

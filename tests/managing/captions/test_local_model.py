@@ -5,7 +5,6 @@ from itertools import pairwise
 
 import numpy as np
 import pytest
-import ray
 import torch
 from safetensors.torch import load_file, save_file
 from tokenizers import Tokenizer, models, pre_tokenizers
@@ -26,6 +25,7 @@ from transformers import (
 from faceloom.errors import UserError
 from faceloom.managing.captions.local_model import of_local_model
 from faceloom.managing.captions.sources import Sample
+from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.shards.schema import FRAMES
 from faceloom.shards.video import encode_video
 from tests.e2e.command import shared_cluster
@@ -110,7 +110,7 @@ def test_the_command_asks_a_model_on_a_cluster(folder, dataset, run, monkeypatch
     try:
         code, told, _ = run(*command, "--prompt", "Describe it", "--max-tokens", 4)
     finally:
-        ray.shutdown()
+        disconnect()
     assert (code, told) == (0, "2 samples have a caption: 1 see, 1 label\n")
     assert of_ledger(dataset)[::2] == (("talk.mp4", "A man talks", "see"), ("smile.mp4", "Ann smiles", "label"))
 
