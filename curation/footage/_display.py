@@ -6,11 +6,12 @@ properties, so a file that was made from MP4 segments carries them in a metadata
 
 import re
 from fractions import Fraction
-from typing import Any
 
 import av
 import numpy as np
 from av.sidedata.sidedata import Type
+
+from faceloom.curation.footage._side_data import read_side_data
 
 _DISPLAY_TAG = "faceloom_display"
 """The name of the metadata tag. Its value is eight integers: the rotation, the mirroring flag, the numerator and
@@ -33,7 +34,7 @@ def read_orientation(stream: av.VideoStream, first_frame: av.VideoFrame) -> tupl
     return (
         (tag_values[0] % 360, bool(tag_values[1]))
         if tag_values
-        else (first_frame.rotation % 360, _is_mirrored(first_frame))
+        else (first_frame.rotation % 360, _is_mirrored(stream, first_frame))
     )
 
 
@@ -55,13 +56,9 @@ def _read_display_tag(stream: av.VideoStream) -> list[int]:
     return [*map(int, text.split())] if re.fullmatch(r"(\d{1,9} ){7}\d", text) else []
 
 
-def _is_mirrored(frame: av.VideoFrame) -> bool:
+def _is_mirrored(stream: av.VideoStream, frame: av.VideoFrame) -> bool:
     """Return whether the frame's display matrix mirrors the image, as in selfies. Its determinant is then negative."""
-    try:
-        side_data: Any = frame.side_data
-        matrix = side_data.get(Type.DISPLAYMATRIX)
-    except ValueError:  # PyAV does not know all types of side data
-        return False
+    matrix = read_side_data(stream, frame, Type.DISPLAYMATRIX)
     if matrix is None:
         return False
     a, b, _, c, d = np.frombuffer(matrix, np.int32)[:5].astype(float)

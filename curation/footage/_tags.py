@@ -1,13 +1,13 @@
 """Derive statistics from a video's metadata tags: its playback speed, whether it is 3D, and whether it is generated."""
 
 from contextlib import suppress
-from typing import Any
 
 import av
 import numpy as np
 from av.sidedata.sidedata import Type
 
 from faceloom.curation.footage._provenance import declares_generated
+from faceloom.curation.footage._side_data import read_side_data
 
 GENERATED_STATISTIC = "declared_generated"
 """The name of the statistic that is 1 if a file's metadata declares it as generated, and 0 otherwise."""
@@ -43,7 +43,7 @@ def read_tags(stream: av.VideoStream, first_frame: av.VideoFrame, pts_s: np.ndar
     return {
         "slowed_by": max(1.0, 1 / speed),
         "sped_up_by": max(1.0, speed),
-        "stereo_3d": float(_has_two_views(first_frame, tags.get("stereo_mode"))),
+        "stereo_3d": float(_has_two_views(stream, first_frame, tags.get("stereo_mode"))),
         GENERATED_STATISTIC: float(declares_generated(container.name, tag_items)),
     }
 
@@ -72,7 +72,7 @@ def _find_speed(capture_fps: float, intervals_s: np.ndarray, has_audio: bool) ->
     return 1.0 if ratio < _MAX_DRIFT_RATIO or is_explained else fps / capture_fps
 
 
-def _has_two_views(frame: av.VideoFrame, stereo_mode: str | None) -> bool:
+def _has_two_views(stream: av.VideoStream, frame: av.VideoFrame, stereo_mode: str | None) -> bool:
     """Return whether the frames hold both views of a 3D video, according to the ``stereo_mode`` tag or else the side
     data.
 
@@ -80,8 +80,5 @@ def _has_two_views(frame: av.VideoFrame, stereo_mode: str | None) -> bool:
     """
     if stereo_mode:
         return not stereo_mode.startswith(("mono", "block"))
-    with suppress(ValueError):  # PyAV does not know all types of side data
-        side_data: Any = frame.side_data
-        if (stereo := side_data.get(Type.STEREO3D)) is not None:
-            return int(np.frombuffer(stereo, np.int32, 1)[0]) in _PACKED_STEREO_TYPES
-    return False
+    stereo = read_side_data(stream, frame, Type.STEREO3D)
+    return stereo is not None and int(np.frombuffer(stereo, np.int32, 1)[0]) in _PACKED_STEREO_TYPES
