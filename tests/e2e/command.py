@@ -13,9 +13,11 @@ from functools import partial
 from hashlib import sha256
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from unittest.mock import patch
 
 import psutil
 from ray.cluster_utils import Cluster
+from ray.util import get_node_ip_address
 
 import faceloom as package
 from tests import STARTUP
@@ -55,10 +57,20 @@ def _cluster() -> str:
     passing = ("PYTEST_", "RAY_", "COLUMNS")
     environment = frozenset(item for item in os.environ.items() if not item[0].startswith(passing))
     if environment not in _CLUSTERS:
+        # If this process is connected to a cluster of its own, the new one would take over its loopback address, which
+        # other processes cannot join.
+        with patch("ray._private.worker._global_node", None):
+            host = get_node_ip_address()
+
         cluster = Cluster()
         # Workers that start in advance have no runtime_env, so that no command could use them.
         with chdir(_ROOT):  # it outlives the folder of this test
-            add_node(cluster, os.cpu_count() or 1, _system_config={"prestart_worker_first_driver": False})
+            add_node(
+                cluster,
+                os.cpu_count() or 1,
+                node_ip_address=host,
+                _system_config={"prestart_worker_first_driver": False},
+            )
         _CLUSTERS[environment] = cluster
     return str(_CLUSTERS[environment].address)
 
