@@ -7,8 +7,9 @@ FFmpeg's PNG decoders give metadata to one type of entry, the ICC profile, so th
 from typing import Any
 
 import av
-from av.filter import Graph
 from av.sidedata.sidedata import Type
+
+from faceloom.curation.footage.fields import _build_filter_graph
 
 _CODECS_WITH_NAMED_PROFILES = ("png", "apng")
 
@@ -16,7 +17,7 @@ _CODECS_WITH_NAMED_PROFILES = ("png", "apng")
 def read_side_data(stream: av.VideoStream, frame: av.VideoFrame, kind: Type) -> bytes | None:
     """Return the side data of type ``kind`` that a frame of ``stream`` carries, or None if it has none that can be read."""
     if stream.codec_context.name in _CODECS_WITH_NAMED_PROFILES:
-        frame = _remove_icc_profile(stream, frame)
+        frame = _remove_icc_profile(frame)
     try:
         entries: Any = frame.side_data
     except ValueError:  # PyAV does not know all types of side data.
@@ -24,13 +25,8 @@ def read_side_data(stream: av.VideoStream, frame: av.VideoFrame, kind: Type) -> 
     return bytes(entries[kind]) if kind in entries else None
 
 
-def _remove_icc_profile(stream: av.VideoStream, frame: av.VideoFrame) -> av.VideoFrame:
+def _remove_icc_profile(frame: av.VideoFrame) -> av.VideoFrame:
     """Return a new frame with the same pixels and side data, apart from any ICC profile."""
-    graph = Graph()
-    graph.link_nodes(
-        graph.add_buffer(width=frame.width, height=frame.height, format=frame.format, time_base=stream.time_base),
-        graph.add("sidedata", mode="delete", type="ICC_PROFILE"),
-        graph.add("buffersink"),
-    ).configure()
+    graph = _build_filter_graph(frame, "sidedata=mode=delete:type=ICC_PROFILE")
     graph.vpush(frame)
     return graph.vpull()
