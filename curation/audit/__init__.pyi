@@ -1,1 +1,0 @@
-"""Stubs of former paths. The code is in ``faceloom/audit``."""

@@ -1,2 +1,0 @@
-# A former name, for type checkers: they cannot see faceloom._compat.names.
-from faceloom.runtime.cluster import *  # noqa: F403
