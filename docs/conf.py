@@ -13,7 +13,7 @@ _ROOT = Path(__file__).parents[1]
 project = html_title = "Faceloom"
 extensions = ["myst_parser"]
 root_doc = "README"
-include_patterns = ["README.md", "CONTRIBUTING.md", "docs/**.md", "bench/**.md"]
+include_patterns = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "docs/**.md", "bench/**.md"]
 # Sphinx walks every folder that is not excluded, also .venv and datasets.
 exclude_patterns = [path.name for path in _ROOT.iterdir() if path.is_dir() and path.name not in ("docs", "bench")]
 myst_heading_anchors = 4

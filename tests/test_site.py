@@ -16,6 +16,7 @@ def test_the_site_has_a_search_and_all_that_its_pages_refer_to(tmp_path):
 
     pages = {path.resolve(): path.read_text("utf-8") for path in tmp_path.rglob("*.html")}
     assert 'href="docs/guides/stills.html"' in (tmp_path / "index.html").read_text("utf-8")  # only in the sidebar
+    assert 'href="../../CHANGELOG.html"' in (tmp_path / "docs/guides/stills.html").read_text("utf-8")  # likewise
     for page, html in pages.items():
         for tag, link in set(re.findall(r'<(\w+)\b[^<>]*? (?:href|src)="([^"]+)"', html)):
             if "//" in link:

@@ -27,7 +27,7 @@ Change one with `--set KEY=VALUE`, or put it under the command's name in a YAML 
 `build` reads the section `curate`:
 
 ```yaml
-extends: cpu            # optional: a packaged config from configs/
+extends: cpu            # optional: a packaged config from faceloom/configs/
 curate:
   motion:
     max_yaw_deg: 35
