@@ -46,9 +46,6 @@ from faceloom.training.run_folder import _FROM_RELEASE_KEY, BASE, CHECKPOINT_REC
 from faceloom.training.run_folder import RECORD as RUN_RECORD
 from faceloom.weights.models import file_sha256
 
-PIPELINE = "SkyReelsA1ImagePoseToVideoPipeline"
-"""The pipeline class that ``model_index.json`` names, in the release and in exports with its layout."""
-
 SIGLIP = str(FaceConfig.model_fields["siglip_model"].default)
 """The Hugging Face id of the default SigLIP model, which the paper uses."""
 

@@ -14,8 +14,6 @@ from faceloom.storage.location import AnyPath, location
 
 COLUMNS = ("portrait", "driving")
 """The columns that the table must have."""
-OPTIONAL = ("name", "seed")
-"""The columns that the table may have."""
 _COLUMN_ALIASES: tables.Columns = {
     "portrait": ("image", "source_image", "reference"),
     "driving": ("driving_video", "driver"),

@@ -17,7 +17,7 @@ import pyarrow.parquet as pq
 
 from faceloom.shards.dataset import SHARD_FOLDER, LayerFile, index_path, tar_path
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.storage._whole_files import parquet_source, read_bytes, read_range, write_atomic
+from faceloom.storage._whole_files import parquet_source, read_bytes, read_range
 from faceloom.storage.location import AnyPath, location
 
 INDEX_SCHEMA = pa.schema(
@@ -92,11 +92,6 @@ class LayerIndex:
     def entry(self, key: str, field: str) -> Entry:
         """Return the entry of one field of the sample with the clip id ``key``. Raise ``KeyError`` if the tar lacks it."""
         return self._entries_by_name[key, field]
-
-
-def write_index(path: AnyPath, index: LayerIndex) -> None:
-    """Write ``index`` as Parquet, atomically. It is not compressed, so its bytes do not depend on a codec's version."""
-    write_atomic(location(path), _encode_index(index))
 
 
 def _encode_index(index: LayerIndex) -> bytes:

@@ -171,7 +171,7 @@ def test_a_contact_sheet_is_never_written_outside_its_folder(escaping, tmp_path,
     monkeypatch.setattr(inspect, "draw_sheet", lambda _sample: np.zeros((8, 8, 3), np.uint8))
     before = {path for path in tmp_path.rglob("*") if path.is_file()}
     with pytest.raises(UserError, match="has a different id"):
-        inspect.write_contact_sheets(escaping, tmp_path / "a" / "b" / "sheets")
+        list(inspect.inspect(escaping, tmp_path / "a" / "b" / "sheets", by_source=False))
     assert {path for path in tmp_path.rglob("*") if path.is_file()} == before
 
 

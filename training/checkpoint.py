@@ -63,7 +63,6 @@ from faceloom.training.run_folder import CHECKPOINT_RECORD
 
 logger = logging.getLogger(__name__)
 
-RECORD = CHECKPOINT_RECORD
 INTERIM = "interim"
 """The key in a checkpoint's facts that marks it as interim: it only limits the work that a crash destroys. The next
 checkpoint replaces it, and it does not count towards ``checkpoint.keep``.
@@ -110,7 +109,7 @@ def read_checkpoint(path: AnyPath) -> Checkpoint:
     """
     path = location(path)
     try:
-        record = json.loads(read_bytes(path / RECORD))
+        record = json.loads(read_bytes(path / CHECKPOINT_RECORD))
         checkpoint = Checkpoint(path, record["step"], record["facts"], record["files"])
         sizes = file_sizes(path)
         for name, file in checkpoint.files.items():
@@ -119,13 +118,15 @@ def read_checkpoint(path: AnyPath) -> Checkpoint:
             if sizes[name] != file["bytes"]:
                 raise UserError(f"{path / name} is truncated, so {path} is not a complete checkpoint")
     except FileNotFoundError:
-        raise UserError(f"{path / RECORD} is missing, so {path} is not a complete checkpoint") from None
+        raise UserError(f"{path / CHECKPOINT_RECORD} is missing, so {path} is not a complete checkpoint") from None
     except (ValueError, KeyError, TypeError, NotADirectoryError) as error:
-        raise UserError(f"{path / RECORD} cannot be read ({error}), so {path} is not a complete checkpoint") from None
+        raise UserError(
+            f"{path / CHECKPOINT_RECORD} cannot be read ({error}), so {path} is not a complete checkpoint"
+        ) from None
     except OSError as error:
         if is_remote(path):
             raise
-        raise _UnreadableError(f"{path / RECORD} cannot be read ({error}); fix this and try again") from None
+        raise _UnreadableError(f"{path / CHECKPOINT_RECORD} cannot be read ({error}); fix this and try again") from None
     return checkpoint
 
 
@@ -421,7 +422,8 @@ class Checkpoints:
         if self._rank != 0:
             return
         record = {"format": _FORMAT_VERSION, "torch": torch.__version__, "step": step, "facts": facts, "files": files}
-        write_atomic((target if is_remote(target) else staging_folder) / RECORD, json.dumps(record, indent=1).encode())
+        record_folder = target if is_remote(target) else staging_folder
+        write_atomic(record_folder / CHECKPOINT_RECORD, json.dumps(record, indent=1).encode())
         if not is_remote(target):
             if target.exists():
                 _discard(target, self._folder / f".{target.name}.replaced.tmp")
@@ -468,7 +470,7 @@ class Checkpoints:
             return
         if is_remote(self._folder):
             for path in _list_checkpoint_folders(self._folder):
-                if RECORD not in file_names(path):
+                if CHECKPOINT_RECORD not in file_names(path):
                     _discard(path, _get_temporary_path(path))
             return
         make_folder(self._folder)
@@ -721,7 +723,7 @@ def _discard(path: Path, temporary_path: Path) -> None:
 
 def _delete_remote_checkpoint(path: Path) -> None:
     """Delete a remote checkpoint, starting with the record, without which the folder no longer counts."""
-    (path / RECORD).unlink(missing_ok=True)
+    (path / CHECKPOINT_RECORD).unlink(missing_ok=True)
     remove_folder(path)
 
 

@@ -71,12 +71,6 @@ from faceloom.training.run_folder import RECORD as RUN_RECORD
 
 Layout = Literal["release", "diffusers", "adapter"]
 
-RECORD = EXPORT_RECORD
-"""The name of the file that describes an export. It has the step, the configuration, and whether the weights are the
-moving average. ``drawings`` says how the landmarks were drawn in training
-(:attr:`faceloom.training.batches.datasets.TrainingData.drawings`), ``fps`` is the frame rate, and ``siglip`` lists the
-towers that made the face tokens. The order of the frames is in ``config``, as ``data.layout``.
-"""
 
 _FILE_SIZE = "5GB"
 """The maximum size of one safetensors file."""
@@ -170,7 +164,7 @@ def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = Fal
     if layout == "adapter":
         with _create_folder_atomically(out) as folder:
             write_adapter(folder, config.lora, weights)
-            _write_json(folder / RECORD, record | {BASE: read_record(run)["deciding"][BASE]})
+            _write_json(folder / EXPORT_RECORD, record | {BASE: read_record(run)["deciding"][BASE]})
             verification = _compare(read_adapter(folder).items(), weights) if verify else None
         animate_command = format_command("animate", "--checkpoint", config.model.init, "--adapter", out)
         return Export(
@@ -204,7 +198,7 @@ def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = Fal
             if layout == "release"
             else ()
         )
-        _write_json(folder / RECORD, record)
+        _write_json(folder / EXPORT_RECORD, record)
         verification = _verify_export(folder, model, config) if verify else None
     num_parameters = sum(parameter.numel() for parameter in model.parameters())
     return Export(out, stored_checkpoint.step, num_parameters, num_trained, drawing_settings, notes, verification)

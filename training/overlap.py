@@ -34,7 +34,6 @@ from faceloom.shards._format.source_identity import identify_sources
 from faceloom.shards._side_tables.people_of_samples import has_people
 from faceloom.shards._side_tables.signatures import gathered
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.storage.location import AnyPath, location
 
 _SPLIT_ADVICE = "build one dataset from all the footage, and split it with --hold-out-people"
 
@@ -68,20 +67,6 @@ class _ClipSet:
             record = DatasetRecord.load(self.root)
             return {*list_state_ids(record), *list_original_states(record.config)}
         return set()
-
-
-def overlap_note(data: Sequence[AnyPath], held_out: AnyPath) -> str | None:
-    """Check whether a held-out dataset shares people, sources or footage with the training datasets.
-
-    Args:
-        data: The training datasets.
-        held_out: The validation dataset. Only its kept clips are compared.
-
-    Returns:
-        A note for the user if the datasets overlap, or if their faces could not be compared. Otherwise None.
-    """
-    val_set, *train_sets = (_load_dataset_clips(location(root)) for root in (held_out, *data))
-    return _describe_overlap(val_set, train_sets, "the training data", _SPLIT_ADVICE)
 
 
 def _list_lineage_notes(run: Path, data: Sequence[Path], held_out: Path | None) -> list[str]:

@@ -95,7 +95,6 @@ from faceloom.training.networks.model import PortraitModel, build_model, load_sc
 from faceloom.training.networks.pretrained import fetch_pipeline
 from faceloom.training.overlap import _list_lineage_notes
 from faceloom.training.position import Position
-from faceloom.training.ranks._together import T as T  # a released name
 from faceloom.training.ranks._together import raise_on_all_ranks, run_on_all_ranks, run_on_rank_zero
 from faceloom.training.ranks.heartbeat import Heartbeat
 from faceloom.training.ranks.parallel import World, finish, start

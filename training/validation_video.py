@@ -20,22 +20,6 @@ from faceloom.training.encoding.decoding import whole_frames
 _CAPTION_HEIGHT_PX = 32
 
 
-def write_comparison(
-    path: AnyPath, codec: Codec, held_out: HeldOut, number: int, landmarks: Tensor, latents: Tensor, scale: float
-) -> None:
-    """Write a video with four captioned 480×720 panels: the reference, the landmarks, the true and the generated clip.
-
-    Latents that were downscaled with ``data.shrink`` are enlarged again.
-
-    Args:
-        number: The index of the clip in ``held_out``.
-        landmarks: The model's input: scaled latents ``[1, F, 16, h, w]``, or drawings as uint8 ``[1, 49, 480, 720, 3]``.
-        latents: The model's output, float32 ``[1, F, 16, h, w]``.
-        scale: The factor by which the model's latents are larger than the codec's.
-    """
-    _write_panels(path, _make_panels(codec, held_out, number, number, landmarks, latents, scale))
-
-
 def _make_panels(
     codec: Codec,
     held_out: HeldOut,

@@ -52,7 +52,7 @@ class Case:
 
 CASES = {
     "curate": Case((f"ingest folder --root {_VIDEOS} --out manifest.parquet", f"{_CURATE} {_TINY_FLOW}")),
-    "box": Case((f"ingest list --table {_BOXES} --out manifest.parquet", f"{_CURATE} {_BARE}")),
+    "box": Case((f"ingest table --table {_BOXES} --out manifest.parquet", f"{_CURATE} {_BARE}")),
     "build": Case((_PLAIN,)),
     "musubi": Case((f"{_BUILD} --for musubi",)),
     "ltx2": Case((f"{_BUILD} --for ltx2 {_WHISPER}",)),

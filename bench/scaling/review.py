@@ -36,8 +36,8 @@ from bench.scaling.ledgers import _fragments
 from faceloom.exports.outcomes import SCHEMA, fragment_path
 from faceloom.exports.plan import RECORD, ExportRecord
 from faceloom.exports.targets import CAPTION
-from faceloom.managing.captions.store import Caption, write_captions
 from faceloom.shards._decisions.places import iter_ledger_fragments
+from faceloom.shards._side_tables.captions import Caption, write_captions
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import write_table
 from tests import fetched, videos

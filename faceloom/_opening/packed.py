@@ -44,7 +44,7 @@ from faceloom.shards.reader import ShardedDataset, _OpenShard
 from faceloom.storage._threads import map_ahead
 from faceloom.storage.storage_errors import scrubbed
 
-logger = logging.getLogger("faceloom.shards.reader")
+logger = logging.getLogger(__name__)
 
 _NAMED_SHARDS = 256
 """The maximum number of shards for which a reader of the whole export records the clip ids of its runs.

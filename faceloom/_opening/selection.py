@@ -51,7 +51,7 @@ from faceloom.storage._threads import map_ahead
 from faceloom.storage._whole_files import read_range
 from faceloom.storage.location import is_remote
 
-logger = getLogger("faceloom.shards.reader")
+logger = getLogger(__name__)
 
 _META_FIELD = "meta.json"
 _FLOW_META_FIELD = "flow.json"

@@ -37,7 +37,7 @@ from faceloom.shards._side_tables.people import EMBEDDINGS_TABLE
 from faceloom.shards.dataset import LEDGER_FOLDER, ledger_path
 from faceloom.storage._whole_files import part_numbers, read_bytes, remove_files, remove_temporaries
 
-logger = getLogger("faceloom.shards.takedown")
+logger = getLogger(__name__)
 
 ClipIdsByBlock = Mapping[int, Collection[str]]
 """Maps the number of a block to the ids of some of its clips."""

@@ -51,7 +51,7 @@ from faceloom._takedown.parts import PartWriter
 from faceloom._takedown.survey import TakedownSurvey
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.managing.relations import RELATIONS_NAME, find_relations
+from faceloom.managing.relations import find_relations
 from faceloom.shards._contents.erasing import DatasetErasure, erase_rows, read_table_for_takedown
 from faceloom.shards._contents.kinds import find_file_kind
 from faceloom.shards._decisions.decisions import DECISIONS_NAME, write_decisions
@@ -65,6 +65,7 @@ from faceloom.shards._repairing.discarding import _remove_unfinished_blocks
 from faceloom.shards._side_tables.captions import CAPTIONS_FOLDER, captions_file
 from faceloom.shards._side_tables.people import read_people, write_people
 from faceloom.shards._side_tables.receipts import Receipt, key_of, write_receipt
+from faceloom.shards._side_tables.relations import RELATIONS_NAME
 from faceloom.shards._side_tables.reviewed_people import revert_review
 from faceloom.shards._side_tables.worse_copies import get_base_checksum
 from faceloom.shards.dataset import (

@@ -105,7 +105,7 @@ from faceloom.storage._whole_files import file_names
 
 __all__ = ["Findings", "Found", "FoundSource", "Request", "find", "reserved", "take_down"]
 
-logger = getLogger("faceloom.shards.takedown")
+logger = getLogger(__name__)
 
 _TIME_FORMAT = "%Y-%m-%dT%H:%M:%SZ"
 

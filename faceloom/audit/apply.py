@@ -49,7 +49,7 @@ from faceloom.storage._whole_files import make_folder, write_atomic
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 
-logger = getLogger("faceloom.curation.audit.apply")
+logger = getLogger(__name__)
 
 
 @dataclass(frozen=True)

@@ -169,21 +169,6 @@ def _find_rejected(
     return pa.Table.from_batches(rows, schema), stretches_per_row
 
 
-def write_contact_sheets(dataset: AnyPath, out: AnyPath, clip: str | None = None) -> list[Path]:
-    """Write ``out/<clip_id>.png`` for every kept clip, and return the paths.
-
-    Args:
-        clip: Draw only the clips with this id or source key.
-
-    Raises:
-        UserError: If there is no such clip, if it was not kept, if a shard is damaged, or if another file has the name
-            of a sheet.
-    """
-    dataset = find_dataset(dataset)
-    out = location(out)
-    return [*_write_kept_sheets(dataset, out, clip, by_source=False)]
-
-
 def _write_kept_sheets(dataset: Path, out: Path, clip: str | None, by_source: bool) -> Iterator[Path]:
     """Write the sheets of all kept clips, or of those with the id or source key ``clip``, and yield their paths.
 

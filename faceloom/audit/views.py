@@ -20,17 +20,15 @@ import pyarrow.fs
 import pyarrow.parquet as pq
 
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
-from faceloom.curation.ledger import TELEMETRY_FOLDER, TELEMETRY_SCHEMA
+from faceloom.curation.ledger import TELEMETRY_SCHEMA
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.errors import UserError
-from faceloom.managing.captions import store as captions
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.places import list_committed_parts
 from faceloom.shards._selecting.sample_view import SampleView, list_visible_columns
-from faceloom.shards._side_tables import relations
+from faceloom.shards._side_tables import captions, relations
 from faceloom.shards._side_tables.measures import mentions_columns
-from faceloom.shards.dataset import LEDGER_FOLDER, SHARD_FOLDER, DatasetRecord
+from faceloom.shards.dataset import _TELEMETRY_FOLDER, LEDGER_FOLDER, SHARD_FOLDER, DatasetRecord
 from faceloom.shards.index import INDEX_SCHEMA
 from faceloom.storage._whole_files import is_temporary, parquet_source
 from faceloom.storage.location import AnyPath, is_remote, location
@@ -58,7 +56,7 @@ def views(dataset: AnyPath, manifest: AnyPath | None = None) -> dict[str, ds.Dat
     manifest = None if manifest is None else location(manifest)
     record = DatasetRecord.load(dataset)
     ledger_files, telemetry_files, index_files = (
-        _list_part_files(dataset / name) for name in (LEDGER_FOLDER, TELEMETRY_FOLDER, SHARD_FOLDER)
+        _list_part_files(dataset / name) for name in (LEDGER_FOLDER, _TELEMETRY_FOLDER, SHARD_FOLDER)
     )
 
     # An index file has the name of its layer between the part and the suffix.
@@ -78,19 +76,6 @@ def views(dataset: AnyPath, manifest: AnyPath | None = None) -> dict[str, ds.Dat
             [manifest_file.file], _read_schema([manifest_file.file], MANIFEST_SCHEMA)
         )
     return tables
-
-
-def joined(dataset: AnyPath, tables: Mapping[str, ds.Dataset]) -> tuple[dict[str, Any], dict[str, str]]:
-    """Extend the ledger with the columns that are stored outside it, such as ``caption``, ``person`` and added measures.
-
-    Args:
-        tables: The result of :func:`views`.
-
-    Returns:
-        The tables to register with DuckDB, and the SQL that defines the view ``ledger`` over them, both by name.
-    """
-    dataset = location(dataset)
-    return _join_added_columns(SampleTable(dataset, parts=list_committed_parts(dataset)), tables)
 
 
 def _join_added_columns(

@@ -16,7 +16,7 @@ from faceloom.host._counting import ProgressThrottle, format_count
 from faceloom.host._step_labels import label_step
 from faceloom.runtime._job import JobLease
 
-logger = getLogger("faceloom.build")
+logger = getLogger(__name__)
 
 _SPINNER_INTERVAL_S = 0.1
 """The usual minimum time between two updates of the spinner's text."""

@@ -61,7 +61,7 @@ from faceloom.storage.storage_errors import is_of_storage, reason, remedy
 _SIGINT_EXIT_CODE = 128 + signal.SIGINT
 """The exit code after Ctrl-C. By the shell's convention, it is 128 plus the number of the signal."""
 
-logger = logging.getLogger("faceloom.command")
+logger = logging.getLogger(__name__)
 
 _COMMANDS_BY_PANEL = {
     "Start here": ("build", "ingest", "review", "demo", "doctor"),

@@ -425,9 +425,8 @@ def audit_sql(
         console.print(table)
 
 
-@group.command("apply", hidden=True)  # The command's former name still works.
 @commands.command("apply", epilog="Example: faceloom apply talks --set motion.max_yaw_deg=35 --out talks-frontal")
-def audit_apply(
+def apply_thresholds(
     dataset: DatasetFolder,
     out: NewDataset,
     source: ConfigSource = None,

@@ -185,4 +185,3 @@ for _dataset in DATASETS:
         help=f"{_dataset.summary}\n\nSource: {_dataset.origin}.",
         epilog=_format_example(_dataset),
     )(_make_ingest_command(_dataset))
-group.command(LIST.name, hidden=True)(_make_ingest_command(LIST))  # The former name of `table` still works.

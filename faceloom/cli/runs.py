@@ -267,6 +267,7 @@ def _encode_layer(
     from faceloom.runtime.progress import progress_display
     from faceloom.runtime.workers import idle_gpus_note
     from faceloom.shards._contents.table import SampleTable
+    from faceloom.shards._deriving.layer_ledger import read_outcomes
     from faceloom.shards.dataset import DatasetRecord
     from faceloom.training.config import EncodeConfig
     from faceloom.training.encoding.display import (
@@ -276,7 +277,6 @@ def _encode_layer(
         plan_table,
         stand_in_note,
     )
-    from faceloom.training.encoding.ledger import read_outcomes
     from faceloom.training.encoding.plan import _prepare_encode_plan, pool_size
     from faceloom.training.encoding.run import EncodeRunner
     from faceloom.training.encoding.vae import fetch_vae

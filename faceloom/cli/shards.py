@@ -257,9 +257,8 @@ def shards_repack(
         typer.echo("\n".join(advise_on_preparing(out, address=address)))
 
 
-@group.command("export", hidden=True)  # The command's former name still works.
 @commands.command("export-clips", epilog="Example: faceloom export-clips talks --for diffsynth --out wan-i2v")
-def shards_export(
+def export_clips(
     dataset: Annotated[
         Path,
         typer.Argument(

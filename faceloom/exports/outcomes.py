@@ -57,7 +57,6 @@ SPOKEN = [pa.field("description", pa.string()), pa.field("words", pa.string())]
 """The columns for prompts that quote speech: the caption from which each prompt was built, and the words that were
 recognised.
 """
-SET_ASIDE = ClipExportState.ASIDE.value
 _STATE_COLUMNS = ["clip_id", "outcome", "stage", "message"]
 _SIZE_COLUMNS = ("width", "height")
 

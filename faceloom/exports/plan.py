@@ -789,24 +789,6 @@ def _reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: Exp
     return existing
 
 
-def kept_clips(
-    dataset: AnyPath,
-    part: int,
-    caption: str,
-    drivers: Drivers | None = None,
-    only: Collection[str] | None = None,
-    hidden: Collection[str] = (),
-) -> list[KeptClip]:
-    """Return the kept clips of one part of a dataset, in the order of its tar.
-
-    Args:
-        caption: The caption for clips that have none.
-        only: The ids of the clips to return, or None for all.
-        hidden: The ids of samples that must not provide the ``reference.jpg`` of another clip.
-    """
-    return _ClipReader(location(dataset), caption, drivers).read(part, only, hidden)
-
-
 class _ClipReader:
     """Reads the kept clips of a dataset part by part. What the parts share is read only once.
 

@@ -24,7 +24,7 @@ def warn_about_cpu_time(work: str, flops: float, cores: float | None = None) -> 
     cores = cores or machine.cores()
     seconds = flops / (_measure_core() * cores)
     unit, unit_s = next((time_unit for time_unit in _TIME_UNITS if seconds >= 2 * time_unit[1]), ("seconds", 1))
-    getLogger("faceloom.device").warning(
+    getLogger(__name__).warning(
         "%s runs on CPUs, and will take roughly %s on %g cores (estimated from a matrix multiplication benchmark); "
         "to see why no GPU is used, run: faceloom doctor",
         work,

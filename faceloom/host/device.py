@@ -48,7 +48,7 @@ def torch_device(choice: Device, key: str) -> "torch.device":
             f"a worker on {socket.gethostname()} has reserved a GPU, but torch sees none; {fault or 'see: faceloom doctor'}"
         )
     if fault:
-        getLogger("faceloom.device").warning("computing on the CPU: %s", fault)
+        getLogger(__name__).warning("computing on the CPU: %s", fault)
     return torch.device("cpu")
 
 
@@ -62,7 +62,7 @@ def _warn_about_torch_build() -> None:
 
     if rows := machine._query_nvidia_smi("driver_version"):
         for fault in filter(None, (installation.cuda_fault(rows[0][0]), installation._check_conv3d_bug())):
-            getLogger("faceloom.device").warning("%s", fault)
+            getLogger(__name__).warning("%s", fault)
 
 
 def gpu_fault() -> str | None:

@@ -56,10 +56,15 @@ stage needs far more memory.
 def advise_on_preparing(
     dataset: Path, source: str | None = None, has_gpus: bool = False, address: str | None = None
 ) -> list[str]:
-    """Return the ``next:`` line for the command of :func:`suggest_preparing`, which explains the arguments.
+    """Return the ``next:`` line that makes what training still lacks: ``add`` if layers are missing, else ``encode``.
 
     If that command is for a small model, notes come first. They give the command for the full model, which works both
     before and after the other one, and say if the dataset has too few people for the preview's verdict.
+
+    Args:
+        source: The ``--config`` with which the dataset was made.
+        has_gpus: Whether GPUs are known to be available. If False, they are counted.
+        address: The address of the Ray cluster, if any.
     """
     has_gpus = has_gpus or any(count_gpus(address))
     config_name = _choose_config(dataset, source, has_gpus)
@@ -85,20 +90,6 @@ def suggest_full_model(dataset: Path, reserved: Collection[str] = ()) -> str:
         reserved: The names of layers that are about to be used for other latents.
     """
     return _format_preparing(dataset, _choose_config(dataset, None, True), None, True, None, reserved)
-
-
-def suggest_preparing(
-    dataset: Path, source: str | None = None, has_gpus: bool = False, address: str | None = None
-) -> str:
-    """Return the command that makes what training still lacks: ``add`` if layers are missing, and otherwise ``encode``.
-
-    Args:
-        source: The ``--config`` with which the dataset was made.
-        has_gpus: Whether GPUs are known to be available. If False, they are counted.
-        address: The address of the Ray cluster, if any.
-    """
-    has_gpus = has_gpus or any(count_gpus(address))
-    return _format_preparing(dataset, _choose_config(dataset, source, has_gpus), source, has_gpus, address)
 
 
 def _choose_config(dataset: Path, source: str | None, has_gpus: bool) -> str:

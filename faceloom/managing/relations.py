@@ -41,7 +41,7 @@ from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.inventory import add_to_inventory
 from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.source_identity import identify_sources
-from faceloom.shards._side_tables import relations as _file
+from faceloom.shards._side_tables.relations import RELATIONS_NAME, SCHEMA, read_relations_table
 from faceloom.shards._side_tables.signatures import gathered
 from faceloom.shards._side_tables.sources import strip_audio_checksums
 from faceloom.shards._side_tables.stored_checksums import read_stored_checksums
@@ -49,9 +49,6 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import write_table
 from faceloom.storage.location import AnyPath, location
 
-RELATIONS_NAME = _file.RELATIONS_NAME
-SCHEMA = _file.SCHEMA
-COLUMNS = _file.COLUMNS
 MIN_SIMILARITY = 0.4
 """The minimum cosine similarity of two clips' face embeddings at which they may show the same person."""
 
@@ -218,7 +215,7 @@ def find_relations(root: AnyPath) -> pa.Table | None:
 
     The table may be out of date: clips that were added after the search have no rows.
     """
-    return _file.read_relations_table(location(root))
+    return read_relations_table(location(root))
 
 
 def clip_of(rows: pa.Table) -> pa.Array:

@@ -15,7 +15,7 @@ import ray
 
 from faceloom.host._gpu_errors import is_caused_by_gpu, summarise_gpu_error
 
-logger = getLogger("faceloom.pool")
+logger = getLogger(__name__)
 
 _MAX_CONSECUTIVE_FAILURES = 3
 """A GPU counts as bad once this many new workers in a row were lost on it before any had finished an item."""

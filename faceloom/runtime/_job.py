@@ -42,7 +42,7 @@ from faceloom.storage._whole_files import file_names, make_folder
 from faceloom.storage.location import is_remote
 from faceloom.storage.storage_errors import scrubbed
 
-logger = getLogger("faceloom.lease")
+logger = getLogger(__name__)
 
 SUFFIX = ".unfinished"
 State = Literal["running", "failed", "stopped", "complete"]

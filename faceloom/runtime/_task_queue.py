@@ -163,7 +163,7 @@ class TaskQueue:
                 break
             message = f"waiting for a node: a task needs {self._memory_bytes / 2**30:.0f} GiB"
             if message not in list_wait_reasons():
-                getLogger("faceloom.engine").warning(message)
+                getLogger(__name__).warning(message)
             set_wait_reason(self, message)
             self._demand.request_nodes([({"CPU": 1}, 1)], nodes)
             time.sleep(_NODE_POLL_INTERVAL_S)

@@ -61,12 +61,11 @@ from faceloom.runtime._nodes.roster import (
 from faceloom.runtime._pause import OutagePause
 from faceloom.runtime.blocks import Block, Case, ItemT, Job, ResultT
 from faceloom.runtime.failures import Loss, _OversizedItemLoss
-from faceloom.runtime.failures import machine_is_at_fault as machine_is_at_fault  # its former place, in commit ab3663c
 from faceloom.runtime.pool import Pool, PoolSpec, Verdict, Worker
 from faceloom.runtime.progress import Oldest, Progress
 from faceloom.runtime.ray_errors import lost_object, reason
 
-logger = getLogger("faceloom.engine")
+logger = getLogger(__name__)
 
 _MAX_WORKER_LOSSES = 2
 """A job is given up when this many lost workers are blamed on it."""

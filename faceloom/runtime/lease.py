@@ -54,7 +54,7 @@ from faceloom.storage.location import AnyPath, is_remote, location
 from faceloom.storage.storage_errors import _may_be_outage, is_refused, reason, remedy
 from faceloom.storage.transfers import current
 
-logger = getLogger("faceloom.lease")
+logger = getLogger(__name__)
 
 EXPIRY_S = 60.0
 """How long a file must stay unchanged before its driver counts as dead."""

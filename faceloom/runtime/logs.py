@@ -5,7 +5,6 @@ were kept or rejected is not logged, but stored in the ledger, the dataset's tab
 
 Human-readable lines go to standard error. With ``FACELOOM_LOG=json`` in the environment, standard error instead gets
 one JSON object per line, for systems that collect the logs of a cluster. A run also writes its lines as JSON to a file.
-Users filter by the names of loggers, so these stay the same when modules move.
 """
 
 import io
@@ -120,7 +119,7 @@ def _attach_file(path: Path | None, context: dict[str, Any]) -> Iterator[logging
         path.parent.mkdir(parents=True, exist_ok=True)
         handler = _QuietFileHandler(path, maxBytes=_MAX_FILE_BYTES, backupCount=_NUM_BACKUP_FILES, encoding="utf-8")
     except OSError as error:
-        logging.getLogger("faceloom.logs").warning("cannot write a log to %s: %s", path, error.strerror)
+        logging.getLogger(__name__).warning("cannot write a log to %s: %s", path, error.strerror)
         yield None
         return
     handler.setFormatter(JsonLines({**context, "host": socket.gethostname(), "pid": os.getpid()}))

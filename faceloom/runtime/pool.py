@@ -44,7 +44,7 @@ from faceloom.runtime.blocks import ItemT, Job, ResultT
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.ray_errors import reason
 
-logger = getLogger("faceloom.pool")
+logger = getLogger(__name__)
 
 _MAX_CONSECUTIVE_FAILURES = 20
 """The run ends after this many failures in a row for which the items may not be to blame."""
@@ -121,10 +121,6 @@ class PoolSpec(Generic[ItemT, ResultT]):
     """
     _files: Callable[[ItemT], Sequence[str]] | None = None
     """Returns the files that a worker opens for an item. A node that cannot read them gets no work."""
-
-
-Stage = PoolSpec
-"""The former name of :class:`PoolSpec`, which code written for commit ab3663c uses."""
 
 
 @dataclass(frozen=True)

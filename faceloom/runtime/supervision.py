@@ -22,7 +22,7 @@ from faceloom.runtime.progress import Progress
 from faceloom.storage._runs import run_as_driver
 from faceloom.storage.transfers import current
 
-logger = logging.getLogger("faceloom.watch")
+logger = logging.getLogger(__name__)
 
 _LOG_EVERY_S = 10.0
 

@@ -12,7 +12,7 @@ from faceloom.errors import UserError
 from faceloom.host._waiting import set_wait_reason
 from faceloom.storage.transfers import current
 
-logger = getLogger("faceloom.transfers")
+logger = getLogger(__name__)
 
 NEVER_WORKED_PREFIX = "no worker has been able to use the storage: "
 """The start of the message of an :class:`OutageError` that is not worth waiting for."""

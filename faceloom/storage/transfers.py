@@ -42,7 +42,7 @@ from faceloom.storage.storage_errors import (
     scrubbed,
 )
 
-logger = getLogger("faceloom.transfers")
+logger = getLogger(__name__)
 
 T = TypeVar("T")
 

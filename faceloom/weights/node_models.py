@@ -14,7 +14,7 @@ from faceloom.runtime.logs import NOTE
 from faceloom.weights.downloads import one_process_at_a_time, writing_to
 from faceloom.weights.models import cache_folder, fetch, model_path, to_fetch
 
-logger = getLogger("faceloom.node_models")
+logger = getLogger(__name__)
 
 _LOCK_NAME = ".fetch.lock"
 

@@ -159,11 +159,6 @@ def read_fragment(root: Path, record: DatasetRecord | LayerRecord, part: int) ->
     return open_fragment(root, record, part).read(use_threads=False)
 
 
-def check_sha256(path: Path, listed: str) -> None:
-    """Raise :class:`DamageError` unless the file can be read and has the sha256 ``listed``."""
-    _read_verified_bytes(path, listed)
-
-
 def _read_verified_bytes(path: Path, expected_sha256: str | None) -> bytes:
     """Return the bytes of a file. Raise :class:`DamageError` if it cannot be read, or lacks the expected sha256 if one
     is given.

@@ -269,7 +269,7 @@ def read_decisions(root: Path) -> list[ReviewDecision]:
 @cache
 def _warn_once(message: str) -> None:
     """Log a warning, once per process for each message."""
-    getLogger("faceloom.shards.decisions").warning(message)
+    getLogger(__name__).warning(message)
 
 
 @lru_cache(maxsize=1)

@@ -90,16 +90,9 @@ def read_stills(root: Path) -> pa.Table:
     return SCHEMA.empty_table() if stills is None else stills
 
 
-def write_stills(root: Path, stills: pa.Table, stills_per_person: int | None = None) -> None:
-    """Replace ``stills.parquet`` atomically, and add it to the dataset's inventory.
-
-    Args:
-        stills_per_person: The number to store in the metadata. If None, the table's present number is kept.
-    """
-    metadata = (stills.schema.metadata or {}) | (
-        {} if stills_per_person is None else {STILLS_PER_PERSON_KEY: str(stills_per_person)}
-    )
-    write_table(root / STILLS_NAME, stills.replace_schema_metadata(metadata))
+def write_stills(root: Path, stills: pa.Table) -> None:
+    """Replace ``stills.parquet`` atomically, and add it to the dataset's inventory."""
+    write_table(root / STILLS_NAME, stills)
     add_to_inventory(root, [STILLS_NAME])
 
 

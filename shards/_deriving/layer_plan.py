@@ -147,17 +147,15 @@ def _find_sealed_parts(record: LayerRecord | None, done_parts: frozenset[int]) -
     return done_parts.intersection(range(len(record.ledger))) if record and record.complete else frozenset()
 
 
-def layer_files(plan: LayerPlan) -> tuple[LayerFile, ...]:
+def _list_layer_files(plan: LayerPlan, known_files: Mapping[int, LayerFile]) -> tuple[LayerFile, ...]:
     """Return the entries with which the layer's record must list its tars, made from the indexes on disk.
+
+    Args:
+        known_files: The entries that are already known, by part. The indexes of these parts are not read.
 
     Raises:
         UserError: If an index is unreadable, or a tar is missing or has the wrong size.
     """
-    return _list_layer_files(plan, {})
-
-
-def _list_layer_files(plan: LayerPlan, known_files: Mapping[int, LayerFile]) -> tuple[LayerFile, ...]:
-    """Return the result of :func:`layer_files`, without reading the indexes of the parts in ``known_files``."""
     layer = plan.record.layer
     size_by_name = file_sizes(plan.dataset / SHARD_FOLDER)
     files = []

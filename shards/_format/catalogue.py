@@ -47,7 +47,7 @@ from faceloom.storage._whole_files import (
 )
 from faceloom.storage.location import is_remote
 
-logger = getLogger("faceloom.shards.catalogue")
+logger = getLogger(__name__)
 
 CATALOGUE_FOLDER = "catalogue"
 VOLUME_BLOCKS = 128

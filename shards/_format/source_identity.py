@@ -21,8 +21,6 @@ import pyarrow.compute as pc
 
 NAME_COLUMNS = ("dataset", "source_key")
 """The columns that identify a source within one build."""
-IDENTITY_COLUMNS = (*NAME_COLUMNS, "file_checksum")
-"""The columns that identify a source across builds."""
 
 _Texts: TypeAlias = pa.Array | pa.ChunkedArray
 

@@ -28,7 +28,7 @@ from faceloom.storage._versions import read_change_stamps
 from faceloom.storage.location import file_system
 from faceloom.storage.storage_errors import scrubbed
 
-logger = getLogger("faceloom.shards.reader")
+logger = getLogger(__name__)
 
 BUILD_JOB_NAME = "build"
 _ANY_CHECKSUM = "any"

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from faceloom.shards.index import DamageError
 
-logger = logging.getLogger("faceloom.shards.faults")
+logger = logging.getLogger(__name__)
 
 FEW_SERVED = 10_000
 """The allowed fraction is applied to at least this many samples, so that a few early failures do not stop a run."""

@@ -36,7 +36,7 @@ from faceloom.storage._whole_files import make_folder
 from faceloom.storage.location import file_system, location
 from faceloom.storage.storage_errors import scrubbed
 
-logger = logging.getLogger("faceloom.shards.reader")
+logger = logging.getLogger(__name__)
 
 _FILE_SCHEME = "file://"
 UNNAMED = ""

@@ -22,7 +22,7 @@ from faceloom.storage import transfers
 from faceloom.storage.location import file_system, is_remote, location
 from faceloom.storage.scratch import Scratch
 
-logger = logging.getLogger("faceloom.shards.local_copy")
+logger = logging.getLogger(__name__)
 
 _DOWNLOAD_THREADS = 4
 

@@ -25,7 +25,7 @@ from faceloom.shards.dataset import _TakedownEntry
 from faceloom.shards.index import DamageError
 from faceloom.storage.storage_errors import scrubbed
 
-logger = logging.getLogger("faceloom.shards.reader")
+logger = logging.getLogger(__name__)
 
 LOOK_S = 60.0
 """The interval between checks. While they succeed, a reader returns no sample that was taken down longer ago than this."""

@@ -21,7 +21,7 @@ from faceloom.shards._side_tables import relations
 from faceloom.shards._side_tables.measures import mentions_columns
 from faceloom.shards._side_tables.worse_copies import COPIES_NAME, get_base_checksum
 
-logger = getLogger("faceloom.shards.where")
+logger = getLogger(__name__)
 
 
 def select_ids(table: SampleTable, where: str, scope: Scope = "training") -> pa.Array:

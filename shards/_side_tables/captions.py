@@ -35,6 +35,8 @@ CAPTIONS_ADVICE = (
     "captions, pass your --table or --model again when you "
 )
 """The text that precedes that subcommand in the error message about lost captions."""
+FROM_FILE = "file"
+"""The source of a caption that was read from a text file beside its video."""
 SCHEMA = pa.schema(
     [
         pa.field("clip_id", pa.string(), nullable=False),

@@ -23,7 +23,7 @@ from faceloom.shards._format.record import SealedRecord
 from faceloom.storage._whole_files import file_names, make_folder, read_bytes, resolve, write_atomic
 from faceloom.storage.location import is_remote, location
 
-logger = getLogger("faceloom.shards._format.derivatives")
+logger = getLogger(__name__)
 
 DRIVEN_BY_SEPARATOR = ".driven-by."
 """Joins two clip ids in the name of a validation video. A takedown of either clip deletes it."""

@@ -92,15 +92,15 @@ def write_signatures(root: Path, part: int, signatures: Sequence[tuple[str, Sign
     _write_part_file(root, part, pa.Table.from_pylist(rows, SCHEMA))
 
 
-def read_signatures(root: Path, columns: Sequence[str] = tuple(SCHEMA.names)) -> Iterator[pa.Table]:
-    """Yield the stored signatures of a dataset, as one table per file with the given columns of :data:`SCHEMA`.
+def read_signatures(root: Path) -> Iterator[pa.Table]:
+    """Yield the stored signatures of a dataset, as one table per file with the columns of :data:`SCHEMA`.
 
     Raises:
         UserError: If a file cannot be read.
     """
     for path, source in parquet_sources(part_tables(root / SIGNATURE_FOLDER)):
         with _explain_read_errors(path), pq.ParquetFile(source) as file:
-            yield file.read(columns=list(columns))
+            yield file.read(columns=SCHEMA.names)
 
 
 def read_part(root: Path, part: int) -> pa.Table:

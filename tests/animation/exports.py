@@ -8,6 +8,7 @@ import torch
 from faceloom.training import export as exporting
 from faceloom.training.config import TrainConfig
 from faceloom.training.networks.model import PortraitModel, build_model
+from faceloom.training.run_folder import EXPORT_RECORD
 from tests.training.tiny import GRID
 
 
@@ -46,5 +47,5 @@ def _write(folder: Path, layout: exporting.Layout, model: PortraitModel, config:
     exporting._write_export(folder, layout, model, config)
     drawings = {"backend": "mediapipe", "mode": mode, "style": "a1_3d"}
     record = {"drawings": drawings, "fps": 12, "config": config.model_dump(mode="json")}
-    (folder / exporting.RECORD).write_text(json.dumps(record))
+    (folder / EXPORT_RECORD).write_text(json.dumps(record))
     return folder

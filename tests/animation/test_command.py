@@ -20,7 +20,7 @@ from faceloom.errors import UserError
 from faceloom.runtime.failures import Loss
 from faceloom.runtime.ray_errors import reason
 from faceloom.shards.video import decode_video
-from faceloom.training.export import RECORD
+from faceloom.training.run_folder import EXPORT_RECORD
 from tests import videos
 from tests.animation.dying_worker import DIES, DIES_ONCE, DyingAnimator
 from tests.animation.exports import save_export
@@ -111,9 +111,9 @@ def test_wrong_use_is_told_with_the_remedy(checkpoint, run, tmp_path, arguments,
 
 def test_missing_files_of_smirk_are_told_of_before_the_model_is_loaded(checkpoint, files, run, tmp_path, monkeypatch):
     export = shutil.copytree(checkpoint, tmp_path / "model")
-    record = json.loads((export / RECORD).read_text())
+    record = json.loads((export / EXPORT_RECORD).read_text())
     record["drawings"]["backend"] = "smirk"
-    (export / RECORD).write_text(json.dumps(record))
+    (export / EXPORT_RECORD).write_text(json.dumps(record))
 
     def absent(_names, wanted_by, _folders):
         raise UserError(f"{wanted_by} asks for SMIRK_em1.pt")

@@ -15,7 +15,7 @@ from faceloom.animation.results import write_results
 from faceloom.animation.windows import joined, window_drawings, windows
 from faceloom.animation.worker import PairAnimator
 from faceloom.evaluation._held_out.inputs import write_inputs
-from faceloom.training.export import RECORD
+from faceloom.training.run_folder import EXPORT_RECORD
 from tests import videos
 from tests.animation.exports import save_export
 from tests.animation.test_windows import drawings_of
@@ -42,9 +42,9 @@ def test_a_sample_takes_half_the_passes_of_the_same_files_elsewhere_and_a_begun_
     man, tmp_path, monkeypatch
 ):
     checkpoint = save_export(tmp_path / "model")
-    record = json.loads((checkpoint / RECORD).read_text())
+    record = json.loads((checkpoint / EXPORT_RECORD).read_text())
     record["config"]["data"]["layout"] = "ref1+48"
-    (checkpoint / RECORD).write_text(json.dumps(record))
+    (checkpoint / EXPORT_RECORD).write_text(json.dumps(record))
     write_base(tmp_path / "data", [(True,)])
     write_inputs(tmp_path / "data", tmp_path / "held-out", 1)
     (sample,) = read_pairs(tmp_path / "held-out/pairs.csv", 0)

@@ -69,7 +69,7 @@ def test_the_record_says_what_it_was_decided_under_and_made_from(dataset: Path) 
 
 def test_what_has_no_pixels_is_listed_with_the_command_that_makes_them(dataset: Path, run: Run) -> None:
     new = dataset.with_name("new set")
-    code, out, _ = run("audit", "apply", dataset, "--set", "motion.max_yaw_deg=61", "--out", new)
+    code, out, _ = run("apply", dataset, "--set", "motion.max_yaw_deg=61", "--out", new)
     assert code == 0
     row = rows_of(new)["4.mp4"]
     assert (row["outcome"], row["rule"], row["yaw_p95_deg"]) == ("unknown", None, 60.0)

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from faceloom.audit import inspect
-from faceloom.audit.inspect import draw_sheet, write_contact_sheets
+from faceloom.audit.inspect import draw_sheet
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
@@ -26,6 +26,10 @@ SOURCE_WH = (1600, 900)
 CROP_XYWH = (100.0, 50.0, 1200.0, 800.0)
 NOSE_TIP = 4
 GREY, RED, GREEN = (90, 90, 90), (200, 0, 0), (0, 200, 0)
+
+
+def write_sheets(dataset, out, clip=None):
+    return list(inspect.inspect(dataset, out, clip, by_source=False))
 
 
 def jpeg(colour: tuple[int, int, int], height: int, width: int) -> bytes:
@@ -134,7 +138,7 @@ def test_frames_that_are_not_as_they_seem_say_so():
 
 
 def test_one_picture_for_every_kept_clip(dataset, sheet, tmp_path):
-    written = write_contact_sheets(dataset, tmp_path / "new" / "out")
+    written = write_sheets(dataset, tmp_path / "new" / "out")
     assert [path.name for path in written] == [f"{KEPT.clip_id}.png", f"{ALSO_KEPT.clip_id}.png"]
     read = cv2.imread(str(written[0]))[..., ::-1]
     np.testing.assert_array_equal(read, sheet)
@@ -151,7 +155,7 @@ def test_the_command_names_them_for_their_sources_or_for_their_ids(dataset, tmp_
 
 @pytest.mark.parametrize("name", [ALSO_KEPT.clip_id, ALSO_KEPT.source_key])
 def test_a_clip_goes_by_its_id_or_its_source_key(dataset, tmp_path, name):
-    assert [path.stem for path in write_contact_sheets(dataset, tmp_path, name)] == [ALSO_KEPT.clip_id]
+    assert [path.stem for path in write_sheets(dataset, tmp_path, name)] == [ALSO_KEPT.clip_id]
 
 
 @pytest.mark.parametrize(
@@ -164,7 +168,7 @@ def test_a_clip_goes_by_its_id_or_its_source_key(dataset, tmp_path, name):
 )
 def test_a_clip_without_a_sample_says_why(dataset, tmp_path, name, reason):
     with pytest.raises(UserError, match=reason):
-        write_contact_sheets(dataset, tmp_path / "out", name)
+        list(inspect._write_kept_sheets(dataset, tmp_path / "out", name, by_source=False))
 
 
 def test_a_damaged_sample_is_named(dataset, tmp_path):
@@ -173,9 +177,9 @@ def test_a_damaged_sample_is_named(dataset, tmp_path):
     data[len(data) // 2] ^= 1
     tar.write_bytes(data)
     with pytest.raises(UserError, match=rf"{ALSO_KEPT.clip_id}\.\S+ is damaged.*faceloom verify"):
-        write_contact_sheets(dataset, tmp_path / "out", ALSO_KEPT.clip_id)
+        write_sheets(dataset, tmp_path / "out", ALSO_KEPT.clip_id)
 
 
 def test_a_folder_that_is_no_dataset_is_refused(tmp_path):
     with pytest.raises(UserError, match="no readable dataset"):
-        write_contact_sheets(tmp_path, tmp_path / "out")
+        write_sheets(tmp_path, tmp_path / "out")

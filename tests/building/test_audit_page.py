@@ -19,8 +19,8 @@ from faceloom.building._finishing.audit_page import update_audit_page, update_pa
 from faceloom.building._request import BuildRequest
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
-from faceloom.managing.captions.store import Caption, write_captions
 from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision, append_decisions
+from faceloom.shards._side_tables.captions import Caption, write_captions
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.storage.location import location
 from tests.audit.page.test_opening import TOLD, brightness, written

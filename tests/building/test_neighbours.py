@@ -26,7 +26,7 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.exports.plan import RECORD, read_record
-from faceloom.managing.captions.store import read_captions
+from faceloom.shards._side_tables.captions import read_captions
 from faceloom.storage.location import location
 from tests.curation.ledgers import write_whole_dataset
 from tests.exports.test_exports import dataset_of, export

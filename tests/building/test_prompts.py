@@ -28,13 +28,14 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
-from faceloom.exports.plan import kept_clips
+from faceloom.exports.plan import _ClipReader
 from faceloom.exports.targets import CAPTION
 from faceloom.fingerprint import fingerprint
 from faceloom.landmarks.record import dequantise, quantise
 from faceloom.managing.captions.measured import describe
-from faceloom.managing.captions.store import Caption, caption_texts, read_captions, trigger_of, write_captions
+from faceloom.shards._decisions.sample_captions import SampleCaptions
 from faceloom.shards._side_tables.analysis import write_analysis
+from faceloom.shards._side_tables.captions import Caption, read_captions, write_captions
 from faceloom.shards._side_tables.prompts import PromptsRecord, write_prompts
 from faceloom.shards._side_tables.trigger import add_trigger_word
 from faceloom.shards.dataset import ledger_path
@@ -95,7 +96,7 @@ class Built:
 
     @property
     def texts(self):
-        return [clip.caption for clip in kept_clips(self.dataset, 0, CAPTION)]
+        return [clip.caption for clip in _ClipReader(self.dataset, CAPTION, None).read(0, None, ())]
 
 
 def test_a_sentence_says_what_the_face_does(tmp_path):
@@ -221,9 +222,9 @@ def test_options_stay_until_they_are_changed_or_taken_back_and_the_users_caption
     assert told == "Captions: 1 from --caption, 1 from your table (2 unique); trigger word: zxq"
     assert (built.run(new=False), built.texts) == (told, [f"zxq, {AS_TEXT}", "zxq waves"])
     built.run(new=False, caption="None", trigger="安娜")
-    assert (built.texts, trigger_of(built.dataset)) == ([f"安娜, {TALKS}", "安娜, zxq waves"], "安娜")
+    assert (built.texts, SampleCaptions(built.dataset).trigger) == ([f"安娜, {TALKS}", "安娜, zxq waves"], "安娜")
     built.run(new=False, trigger="")
-    assert (built.texts, trigger_of(built.dataset)) == ([TALKS, "zxq waves"], None)
+    assert (built.texts, SampleCaptions(built.dataset).trigger) == ([TALKS, "zxq waves"], None)
 
 
 def test_a_text_file_wins_for_as_long_as_it_is_there(tmp_path):
@@ -248,12 +249,14 @@ def test_other_commands_replace_what_only_stands_in_and_keep_the_trigger(tmp_pat
     assert run("captions", built.dataset, "--table", tmp_path / "t.csv")[0] == 0
     built.run()
     assert built.texts == ["zxq, a man", f"zxq, {TALKS}"]
-    assert [clip.caption for clip in kept_clips(built.dataset, 0, "of the export")] == [
+    assert [clip.caption for clip in _ClipReader(built.dataset, "of the export", None).read(0, None, ())] == [
         "zxq, a man",
         "zxq, of the export",
     ]
     assert run("shards", "repack", built.dataset, "--out", tmp_path / "repacked")[0] == 0
-    assert sorted(caption_texts(tmp_path / "repacked", 0, []).values()) == sorted(built.texts)
+    repacked = SampleCaptions(tmp_path / "repacked")
+    texts = [add_trigger_word(caption.text, repacked.trigger) for caption in repacked.read(0, []).values()]
+    assert sorted(texts) == sorted(built.texts)
 
 
 class Serving(BaseHTTPRequestHandler):
@@ -477,7 +480,7 @@ def test_a_still_is_described_as_one_picture_and_only_once(tmp_path, server):
 
 def test_a_dataset_without_samples_remembers_the_options(tmp_path):
     built = Built(tmp_path, [])
-    assert (built.run(trigger="zxq"), trigger_of(built.dataset)) == ("", "zxq")
+    assert (built.run(trigger="zxq"), SampleCaptions(built.dataset).trigger) == ("", "zxq")
 
 
 def test_a_second_cut_has_the_text_and_the_trigger_but_sends_nothing_unasked(tmp_path, video, server):
@@ -512,4 +515,4 @@ def test_a_wrong_captioner_is_refused_before_any_clip(footage, runs, server, run
 
     with pytest.raises(UserError, match="stopped"):
         faceloom.build(footage, out, target="musubi", captioner=f"{server.url}#see", trigger="zxq", quiet=True)
-    assert (trigger_of(out / "dataset"), read_captions(out / "dataset", 0)) == ("zxq", {})
+    assert (SampleCaptions(out / "dataset").trigger, read_captions(out / "dataset", 0)) == ("zxq", {})

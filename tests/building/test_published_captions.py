@@ -19,13 +19,14 @@ from faceloom.exports._packing.contents import ShardSlot
 from faceloom.exports._packing.samples import _apply_slot_labels, list_fields
 from faceloom.exports._targets.control import CONTROLS, add_control_videos
 from faceloom.exports.cutting import ClipCutter
-from faceloom.exports.targets import TARGETS, TEXTS, write_lists
+from faceloom.exports.targets import TARGETS, TEXTS
 from faceloom.managing._matching import match_rows
 from faceloom.managing.captions._table import read_caption_table
 from faceloom.shards._decisions.sample_captions import SampleCaptions
 from faceloom.storage.location import location
 from tests.building.test_neighbours import NEW, Project
 from tests.curation.manifest.test_shapes import MP4, write
+from tests.exports.writing import write_lists
 from tests.s3 import BUCKET
 
 LISTING, BEGUN = BuildRecipe().make_config().listing, NEW.model_copy(update={"metadata": False})

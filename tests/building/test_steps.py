@@ -88,7 +88,7 @@ def test_a_log_gets_a_count_every_ten_seconds(monkeypatch):
 
 def test_programs_still_get_the_stored_name_of_a_step_with_another_label(caplog):
     job, written = Mock(), io.StringIO()
-    with caplog.at_level("INFO", "faceloom.build"):
+    with caplog.at_level("INFO", "faceloom"):
         StepDisplay(Console(file=written), job=job).announce(BuildStep.PEOPLE)
     job.update_state.assert_called_once_with(step="sorting faces into people")
     assert [record.step for record in caplog.records] == ["sorting faces into people"]

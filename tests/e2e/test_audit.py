@@ -31,7 +31,7 @@ def test_a_threshold_between_two_clips_keeps_one_of_them(undisturbed: Path, tmp_
     limit = (calm["yaw_p95_deg"] + turning["yaw_p95_deg"]) / 2
     new = tmp_path / "new"
     dataset = shutil.copytree(undisturbed, tmp_path / "dataset")
-    faceloom("audit", "apply", dataset, "--set", f"motion.max_yaw_deg={limit}", "--out", new)
+    faceloom("apply", dataset, "--set", f"motion.max_yaw_deg={limit}", "--out", new)
     assert "is intact" in faceloom("verify", new).stdout
     assert [row["source_key"] for row in asked("audit", "sql", new, query)] == [calm["source_key"]]
     story = asked("explain", new, turning["source_key"])

@@ -10,6 +10,7 @@ import pytest
 import torch
 
 from faceloom.errors import UserError
+from faceloom.shards._deriving.layer_ledger import read_outcomes
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import read_index
 from faceloom.shards.layers import LayerRecord
@@ -17,7 +18,6 @@ from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.video import decode_video
 from faceloom.training.config import CodecConfig
 from faceloom.training.encoding.codec import load_codec
-from faceloom.training.encoding.ledger import read_outcomes
 from tests.e2e.command import committed, faceloom, kill_at, runs_a_method, tree
 from tests.training.datasets import clip, sample_of, write_base
 from tests.training.tiny import save_vae

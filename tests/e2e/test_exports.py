@@ -10,7 +10,7 @@ from tests.e2e.command import faceloom, started, tree, wait_until
 def test_an_interrupted_export_ends_with_the_same_bytes(undisturbed: Path, tmp_path: Path) -> None:
     out = tmp_path / "export"
     dataset = shutil.copytree(undisturbed, tmp_path / "dataset")
-    command = ("shards", "export", dataset, "--for", "diffsynth", "--frames", "33", "--out", out)
+    command = ("export-clips", dataset, "--for", "diffsynth", "--frames", "33", "--out", out)
     told = faceloom(*command).stdout
     assert "2 clips of 33 frames at 16 fps, 0 excluded, 0 failed" in told
     assert f"--dataset_metadata_path {out}/metadata.json" in told

@@ -89,9 +89,9 @@ def test_no_trace_is_left_and_none_comes_back(tmp_path, footage, command):
         chosen = ("--for", "folder", "--frames", 5, "--where", "actor = 'bob'")
         command("export-clips", dataset, "--out", stored / "chosen", *chosen)
         paired = ("--for", "nemo:wan-animate2", "--frames", 5, "--pairs", pairs)
-        command("shards", "export", dataset, "--out", stored / "paired", *paired)
+        command("export-clips", dataset, "--out", stored / "paired", *paired)
         command("shards", "repack", dataset, "--out", made / "repacked")
-        command("audit", "apply", dataset, "--out", made / "applied", *sets("motion.max_yaw_deg=44"))
+        command("apply", dataset, "--out", made / "applied", *sets("motion.max_yaw_deg=44"))
         command("inspect", dataset, "--out", made / "sheets")
 
     pairs = ledger(tmp_path / "pairs.parquet", (film(HER, HER), film("bob", "bob")))

@@ -14,9 +14,9 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
-from faceloom.curation.demo_man import man
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.manifest.clips import Clip, write_manifest
+from tests.demo_man import man
 from tests.e2e.command import BARE, curate, faceloom
 
 pytestmark = pytest.mark.slow
@@ -58,7 +58,7 @@ def two_shapes(tmp_path_factory):
 def exported(dataset, out, *options):
     """Export, and return the arguments that are printed for the trainer."""
     told = faceloom(
-        *("shards", "export", dataset, "--caption", "he talks", "--out", out, *options),
+        *("export-clips", dataset, "--caption", "he talks", "--out", out, *options),
         environment={"COLUMNS": "2000"},
     )
     (line,) = [line for line in told.stdout.splitlines() if line.startswith("for the trainer: ")]

@@ -329,7 +329,7 @@ def test_only_some_trainers_read_subfolders(tmp_path, mine):
 
 def test_the_command_names_rows_and_exits_with_1(tmp_path, mine, run):
     rows = mine("videox-fun")
-    command = ("shards", "export", "--check", tmp_path, "--for", "videox-fun", "--frames", "9")
+    command = ("export-clips", "--check", tmp_path, "--for", "videox-fun", "--frames", "9")
     assert run(*command) == (0, f"{tmp_path}: 2 valid, none invalid\n", "")
     rows[1]["type"] = "image"
     save(tmp_path, rows)
@@ -343,9 +343,9 @@ def test_the_command_names_rows_and_exits_with_1(tmp_path, mine, run):
 
 
 def test_the_command_says_what_does_not_go_together(tmp_path, run):
-    code, _, err = run("shards", "export", tmp_path, "--check", "--for", "nemo", "--out", tmp_path)
+    code, _, err = run("export-clips", tmp_path, "--check", "--for", "nemo", "--out", tmp_path)
     assert (code, "--check only reads a folder and exports nothing; remove --out" in err) == (2, True)
-    code, _, err = run("shards", "export", tmp_path, "--for", "nemo")
+    code, _, err = run("export-clips", tmp_path, "--for", "nemo")
     assert (code, "--out is missing" in err) == (2, True)
 
 

@@ -76,7 +76,7 @@ def test_a_crash_or_a_hang_costs_one_video(folder, monkeypatch, sent, what):
 
 
 def test_the_command_reads_with_decord_or_says_that_it_is_missing(folder, run, monkeypatch):
-    command = ("shards", "export", "--check", folder, "--for", "videox-fun", "--frames", "9", "--json")
+    command = ("export-clips", "--check", folder, "--for", "videox-fun", "--frames", "9", "--json")
     code, out, _ = run(*command)
     assert (code, len(json.loads(out)["faulty"])) == (1, len(BAD))
     assert run(*command, "--headers-only")[::2] == (0, "")

@@ -8,9 +8,10 @@ import pytest
 import yaml
 
 from faceloom.exports.check import check
-from faceloom.exports.targets import TARGETS, write_lists
+from faceloom.exports.targets import TARGETS
 from tests import videos
 from tests.exports.test_check import sound
+from tests.exports.writing import write_lists
 from tests.recordings import tone
 
 FLAT = [name for name, target in TARGETS.items() if not (target.takes_samples or target._packed)]

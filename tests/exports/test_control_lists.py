@@ -15,10 +15,11 @@ from faceloom.exports._references.voices import add_voice_references
 from faceloom.exports._targets.control import add_control_videos
 from faceloom.exports._updating.clip_files import remove_files
 from faceloom.exports.check import check
-from faceloom.exports.targets import TARGETS, write_lists
+from faceloom.exports.targets import TARGETS
 from faceloom.landmarks._control import draw_control
 from tests.exports.test_check_flat import video
 from tests.exports.test_travelling import ODD, relocate
+from tests.exports.writing import write_lists
 
 A, B = "a" * 16, "b" * 16
 SIZES = {A: (96, 64), B: (64, 96)}

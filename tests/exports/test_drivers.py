@@ -109,7 +109,7 @@ def test_clips_of_one_video_take_its_pairs_in_turn_and_another_ledger_is_another
 
 def test_without_pairs_the_command_says_where_they_come_from(tmp_path, run):
     for trainer in ("nemo:wan-animate2", "diffsynth:animate2"):
-        code, _, error = run("shards", "export", tmp_path, "--for", trainer, "--out", tmp_path / "out")
+        code, _, error = run("export-clips", tmp_path, "--for", trainer, "--out", tmp_path / "out")
         assert (code, "find some with `faceloom pairs`" in error) == (2, True)
     rejected = ledger(tmp_path / "none.parquet", ("a", "b"), outcome="rejected")
     with pytest.raises(UserError, match="has no pair that passed"):

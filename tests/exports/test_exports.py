@@ -14,10 +14,12 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
+from faceloom.exports._targets.lists import write_all_lists
+from faceloom.exports._targets.target import SAMPLE_S
 from faceloom.exports.cutting import ClipCutter, write_black
 from faceloom.exports.display import outcome_lines
 from faceloom.exports.faces import face_boxes
-from faceloom.exports.outcomes import read_outcomes, write_fragment, write_lists_of
+from faceloom.exports.outcomes import _list_clips, read_outcomes, write_fragment
 from faceloom.exports.plan import prepare
 from faceloom.exports.targets import CAPTION, TARGETS
 from faceloom.landmarks.record import quantise
@@ -82,7 +84,7 @@ def export(dataset, out, trainer="diffsynth", frames=None, fps=None, pairs=None,
         cuts = [cutter.cut(clip)[0] for clip in clips]
         write_fragment(out, part, cuts, plan.shapes is not None, bool(plan.record.shorter), plan.record.references)
     rows = [row for table in read_outcomes(out, plan.parts) for row in table.to_pylist()]
-    write_lists_of(out, plan.target, plan.record.lengths, range(plan.parts))
+    write_all_lists(out, plan.target, plan.record.lengths, _list_clips(out, range(plan.parts)))
     if plan.target.black:
         write_black(out, plan.target.fps, plan.target.written(plan.record.frames))
     return rows, "\n".join(outcome_lines(plan, read_outcomes(out, plan.parts)))
@@ -152,7 +154,7 @@ def test_speech_comes_with_its_sound(tmp_path, trainer, delay):
         assert (sound.getframerate(), sound.getnchannels()) == (16000, 1)
         samples = np.frombuffer(sound.readframes(sound.getnframes()), "<i2").astype(float)
     assert np.abs(samples).argmax() / 16000 == pytest.approx(1.0 - delay / 16, abs=0.02)
-    frames = TARGETS[trainer].most_frames
+    frames = TARGETS[trainer].frames_in(SAMPLE_S)
     assert len(samples) == frames * 1000
     if trainer == "videox-fun:s2v":
         assert frames == len(decoded(tmp_path / f"out/pose/{row['clip_id']}.mp4")[1])

@@ -23,9 +23,8 @@ from faceloom.exports._prompts.words import TimedWord, Transcript
 from faceloom.exports.check import check
 from faceloom.exports.cutting import ClipCutter
 from faceloom.exports.outcomes import fragment_path, read_fragment
-from faceloom.exports.plan import RECORD, follow_takedowns, prepare, read_record
+from faceloom.exports.plan import RECORD, prepare, read_record
 from faceloom.exports.targets import CAPTION, TARGETS
-from faceloom.managing.captions.store import Caption, caption_texts, write_captions
 from faceloom.managing.repack import repack
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
@@ -38,13 +37,15 @@ from faceloom.shards._decisions.decisions import (
 )
 from faceloom.shards._decisions.left_out import DROPPED_REASON, REPLACED_REASON
 from faceloom.shards._decisions.places import get_face_span, read_sample_spans
+from faceloom.shards._decisions.sample_captions import SampleCaptions
 from faceloom.shards._selecting.selection import parse_sample_quota
 from faceloom.shards._side_tables.analysis import write_analysis
-from faceloom.shards._side_tables.captions import read_captions
+from faceloom.shards._side_tables.captions import Caption, read_captions, write_captions
 from faceloom.shards.dataset import DatasetRecord, _Revision, ledger_path
 from tests.exports import test_copies, test_exports, test_references
 from tests.exports.test_references import InProcess, Sample, dataset_of, export
 from tests.exports.test_takedown import two_people
+from tests.exports.writing import follow_takedowns
 from tests.managing.copies.test_best_copies import built, ids, video
 from tests.takedown.test_takedown import take, texts
 
@@ -215,7 +216,8 @@ def test_a_reviewers_caption_wins_but_is_stored_only_in_a_repacked_dataset(tmp_p
     dataset, (clip,) = built(tmp_path / "set", one := video("one.mp4")), ids(one)
     write_captions(dataset, 0, {clip: Caption("stored", "file")})
     decide(dataset, "caption", clip, text="mine")
-    assert [caption_texts(dataset, 0, [], reviewed=each) for each in (True, False)] == [
+    captions = [SampleCaptions(dataset, reviewed=reviewed).read(0, []) for reviewed in (True, False)]
+    assert [{clip_id: caption.text for clip_id, caption in each.items()} for each in captions] == [
         {clip: "mine"},
         {clip: "stored"},
     ]

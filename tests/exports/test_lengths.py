@@ -20,7 +20,7 @@ from faceloom.exports._targets.shapes import resolve_lengths
 from faceloom.exports.check import check
 from faceloom.exports.folders import exported_frames
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets import CAPTION, TARGETS, write_lists
+from faceloom.exports.targets import CAPTION, TARGETS
 from faceloom.shards._selecting.selection import parse_sample_quota
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import decode_field
@@ -29,6 +29,7 @@ from tests.curation.datasets import write_dataset
 from tests.exports.test_check_flat import FLAT, SIZES, video
 from tests.exports.test_exports import decoded, export
 from tests.exports.test_reframing import CHEAP
+from tests.exports.writing import write_lists
 
 
 def built(folder, man, recipe, rate, *counts):

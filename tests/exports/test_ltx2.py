@@ -9,9 +9,10 @@ from faceloom.exports._references.voices import add_voice_references
 from faceloom.exports._targets.control import add_control_videos
 from faceloom.exports._updating.clip_files import remove_files
 from faceloom.exports.check import check
-from faceloom.exports.targets import TARGETS, write_lists
+from faceloom.exports.targets import TARGETS
 from tests.exports import test_following
 from tests.exports.test_travelling import ODD, commands, made, relocate
+from tests.exports.writing import write_lists
 
 LTX2 = TARGETS["ltx2"]
 WITH_ALL_INPUTS = add_control_videos("ltx2", add_voice_references(LTX2), ["landmarks", "face-mask"])

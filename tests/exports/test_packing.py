@@ -20,7 +20,7 @@ from faceloom.exports._packing import contents, volumes
 from faceloom.exports._packing.run import ClipShardPacker
 from faceloom.exports._targets.shapes import resolve_lengths
 from faceloom.exports.check import check
-from faceloom.exports.plan import follow_takedowns, frames_of, prepare
+from faceloom.exports.plan import frames_of, prepare
 from faceloom.exports.targets import CAPTION, TARGETS, target_of
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.shards._format.clip_shards import read_clip_shards
@@ -30,6 +30,7 @@ from tests.exports import test_remote
 from tests.exports.test_following import decide, speaking, tree, undo
 from tests.exports.test_references import SQUARE, InProcess, Sample, write_people
 from tests.exports.test_remote import OUT
+from tests.exports.writing import follow_takedowns
 from tests.histories.studio import read_texts, unpack
 from tests.takedown.test_takedown import take
 

@@ -29,7 +29,7 @@ from faceloom.exports.check import check
 from faceloom.exports.cutting import ClipCutter
 from faceloom.exports.display import outcome_lines
 from faceloom.exports.outcomes import read_outcomes
-from faceloom.exports.plan import follow_takedowns, prepare, read_record
+from faceloom.exports.plan import prepare, read_record
 from faceloom.exports.run import ExportRunner
 from faceloom.exports.targets import CAPTION, TARGETS
 from faceloom.landmarks.record import quantise
@@ -43,6 +43,7 @@ from tests import videos
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.exports.test_check import sound
 from tests.exports.test_check_flat import folder, told
+from tests.exports.writing import follow_takedowns
 from tests.landmarks.eyes import make_eyes
 from tests.shards.decided import decide
 from tests.takedown.test_takedown import take, texts

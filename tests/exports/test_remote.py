@@ -16,7 +16,7 @@ from faceloom.exports._updating import recaptioning
 from faceloom.exports.check import check
 from faceloom.exports.display import outcome_lines
 from faceloom.exports.outcomes import read_outcomes
-from faceloom.exports.plan import follow_takedowns, prepare
+from faceloom.exports.plan import prepare
 from faceloom.exports.run import _finish_without_cutting
 from faceloom.exports.targets import CAPTION, TARGETS
 from faceloom.runtime import lease
@@ -30,6 +30,7 @@ from tests.exports.test_copies import Pretending
 from tests.exports.test_following import decide, speaking, tree, undo
 from tests.exports.test_references import InProcess, Sample
 from tests.exports.test_travelling import relocate
+from tests.exports.writing import follow_takedowns
 from tests.managing.copies.test_best_copies import built, ids, video
 from tests.s3 import BUCKET, error
 from tests.takedown.test_takedown import take

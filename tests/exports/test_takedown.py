@@ -9,12 +9,13 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.curation.manifest.clips import Clip
-from faceloom.exports.plan import follow_takedowns, prepare
+from faceloom.exports.plan import prepare
 from faceloom.exports.targets import CAPTION
 from faceloom.shards._side_tables.receipts import read_receipts, write_receipt
 from faceloom.shards.dataset import DatasetRecord
 from tests.exports.test_drivers import ledger
 from tests.exports.test_exports import dataset_of, export
+from tests.exports.writing import follow_takedowns
 from tests.takedown.test_takedown import take, texts
 
 PAIRED = "nemo:wan-animate2"

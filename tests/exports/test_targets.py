@@ -12,8 +12,10 @@ import yaml
 from faceloom.cli.options import TRAINERS_HELP
 from faceloom.errors import UserError
 from faceloom.exports._references.voices import add_voice_references
+from faceloom.exports._targets.target import SAMPLE_S
 from faceloom.exports._updating.clip_files import remove_files
-from faceloom.exports.targets import TARGETS, write_lists
+from faceloom.exports.targets import TARGETS
+from tests.exports.writing import write_lists
 
 SIZES = {"a": (832, 480), "b": (480, 832), "c": (640, 640)}
 CLIPS = [(name, 'he says: "yes"\n=1+1 ${HOME}') for name in SIZES]
@@ -49,8 +51,8 @@ def test_a_length_is_refused_with_the_nearest(trainer, frames, words):
 
 def test_the_frames_that_fit():
     h3 = TARGETS["musubi:h3"]
-    assert (h3.most_frames, h3.frames_in(5.1), h3.frames_in(5.125), h3.frames_in(9.9)) == (0, 0, 124, 226)
-    assert (TARGETS["ltx2"].most_frames, TARGETS["musubi"].frames_in(9.9)) == (97, 81)
+    assert (h3.frames_in(SAMPLE_S), h3.frames_in(5.1), h3.frames_in(5.125), h3.frames_in(9.9)) == (0, 0, 124, 226)
+    assert (TARGETS["ltx2"].frames_in(SAMPLE_S), TARGETS["musubi"].frames_in(9.9)) == (97, 81)
 
 
 def test_sizes_as_people_write_them():

@@ -17,8 +17,9 @@ from faceloom.exports._record import ExportRecord
 from faceloom.exports._targets.control import add_control_videos
 from faceloom.exports._trainers.table import TRAINERS
 from faceloom.exports.check import check
-from faceloom.exports.targets import TARGETS, target_of, write_lists
+from faceloom.exports.targets import TARGETS, target_of
 from tests.exports import test_following
+from tests.exports.writing import write_lists
 
 ROOT = Path(__file__).parents[2]
 footage, cut = test_following.footage, test_following.cut

@@ -24,8 +24,9 @@ from faceloom.exports.check import check
 from faceloom.exports.display import outcome_lines
 from faceloom.exports.outcomes import SCHEMA
 from faceloom.exports.plan import ExportPlan, ExportRecord
-from faceloom.exports.targets import TARGETS, write_lists
+from faceloom.exports.targets import TARGETS
 from tests.exports.test_check_flat import SIZES, video
+from tests.exports.writing import write_lists
 
 TRAINERS = ["musubi", "ai-toolkit", "diffusion-pipe", "ltx2"]
 FRAMES = {"a": 9, "b": 17}

@@ -3,7 +3,6 @@ import re
 import subprocess
 import sys
 import tempfile
-from functools import reduce
 
 import pytest
 import typer
@@ -23,20 +22,6 @@ def every_command() -> list[tuple[str, ...]]:
 
 def _of_group(command: object) -> list[tuple[str]]:
     return [(name,) for name, inner in getattr(command, "commands", {}).items() if not inner.hidden]
-
-
-@pytest.mark.parametrize(
-    ("former", "present"),
-    [("shards export", "export-clips"), ("audit apply", "apply"), ("ingest list", "ingest table")],
-)
-def test_a_renamed_command_keeps_its_former_name_hidden(former, present):
-    old, new = (
-        reduce(lambda group, name: group.commands[name], line.split(), typer.main.get_command(cli.app))
-        for line in (former, present)
-    )
-    assert (old.hidden, new.hidden) == (True, False)
-    assert old.callback.__wrapped__.__code__ is new.callback.__wrapped__.__code__
-    assert [each.opts for each in old.params] == [each.opts for each in new.params]
 
 
 def test_version(run):

@@ -1,10 +1,11 @@
-"""Public functions take a ``str`` wherever they take a path. The annotations say so, and mypy holds the code to them."""
+"""Documented functions take a ``str`` wherever they take a path. The annotations say so, and mypy holds the code to them."""
 
-import ast
+import inspect
 import pickle
 import re
 from dataclasses import replace
 from pathlib import Path
+from pkgutil import resolve_name
 
 import pytest
 
@@ -25,42 +26,28 @@ from faceloom.training.checkpoint import latest_checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.job import Job
 from tests.archives import unpack
-from tests.released.signatures import PACKAGES
 
 ROOT = Path(__file__).parents[2]
-PLUMBING = {
-    "animation/app_work.py",
-    "curation/manifest/adapters/tree.py",
-    "faceloom/inputs/cell_values.py",
-    "faceloom/runtime/lease_file.py",
-    "faceloom/runtime/supervision.py",
-    "faceloom/storage/overwriting.py",
-    "faceloom/storage/transfers.py",
-    "faceloom/weights/downloads.py",
-}
-"""These get their paths from Faceloom, already converted, and some get one for each row or file."""
 
 
-def find_path_only(body):
-    """Yield the public parameters that take a path, but no string."""
-    for node in body:
-        if re.match("_(?!_init__|_call__)", getattr(node, "name", "_")):
-            continue
-        if isinstance(node, ast.ClassDef):
-            yield from (f"{node.name}.{each}" for each in find_path_only(node.body))
-            continue
-        for each in ast.walk(node.args):
-            hint = ast.unparse(each.annotation) if getattr(each, "annotation", None) else ""
-            if re.search(r"\b(Pure)?Path\b", hint) and not re.search(r"str \| Path|Path \| str|Callable", hint):
-                yield f"{node.name}({each.arg})"
+def iter_documented_functions():
+    """Yield the name and function of each documented function, method and constructor."""
+    for line in (ROOT / "tests/documented/documented-names.txt").read_text().splitlines():
+        if line.startswith("python ") and len(words := line.split()) > 3:  # The rest of the line lists parameters.
+            name = f"{words[1]}:{words[2]}"
+            yield name, resolve_name(name)
 
 
-def test_no_public_signature_takes_only_a_path():
-    files = {path.relative_to(ROOT).as_posix() for package in PACKAGES for path in (ROOT / package).rglob("*.py")}
-    public = {file for file in files if not re.search("/_(?!_init__)|^faceloom/cli/", file)}
-    found = {file: [*find_path_only(ast.parse((ROOT / file).read_bytes()).body)] for file in public}
-    assert all(found.pop(file) for file in PLUMBING)
-    assert {file: names for file, names in found.items() if names} == {}, "take AnyPath, and convert it with location"
+def test_no_documented_function_takes_only_a_path():
+    hints = {
+        f"{name}({parameter.name})": str(parameter.annotation)
+        for name, function in iter_documented_functions()
+        for parameter in inspect.signature(function).parameters.values()
+    }
+    path_hints = {name: hint for name, hint in hints.items() if re.search(r"\b(Any|Pure)?Path(Like)?\b", hint)}
+    assert path_hints
+    path_only = [name for name, hint in path_hints.items() if not re.search(r"\bstr\b|AnyPath|Callable", hint)]
+    assert path_only == [], "take AnyPath, and convert it with location"
 
 
 @pytest.fixture

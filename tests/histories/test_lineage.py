@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from faceloom.evaluation._held_out.inputs import write_inputs
-from faceloom.training.overlap import overlap_note
 from tests.histories.runs import TRAINABLE, take_down, train_briefly
 from tests.histories.studio import Studio, takes_below
+from tests.training.overlaps import overlap_note
 
 RUN, BRANCH, TWIG = Path("run"), Path("branch"), Path("twig")
 

@@ -12,7 +12,7 @@ from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
 from faceloom.managing.adding._columns.table import join_table
 from faceloom.managing.captions.run import give_captions
-from faceloom.managing.captions.sources import CaptionSource, of_table
+from faceloom.managing.captions.sources import CaptionSource
 from faceloom.managing.repack import repack
 from faceloom.shards._side_tables.derivatives import Derivative, register_derivative
 from tests.curation.ledgers import write_whole_dataset
@@ -86,10 +86,9 @@ def test_an_ambiguous_name_is_named_and_never_skipped(named, run):
         ("video,{h}\ntwin.mp4,a\ncamera.mp4,b", ["b", "b", None, None]),
     ],
 )
-def test_captions_and_columns_go_to_the_same_samples(dataset, rows, values):
+def test_captions_and_columns_go_to_the_same_samples(dataset, run, rows, values):
     join_table(dataset, table(dataset, rows.format(*ids(CAMERA), h="mine")))
-    source = of_table(table(dataset, rows.format(*ids(CAMERA), h="caption")))
-    give_captions(dataset, source, replace=False, report=lambda *_: None)
+    assert run("captions", dataset, "--table", table(dataset, rows.format(*ids(CAMERA), h="caption")))[0] == 0
     assert column(dataset, "mine") == column(dataset, "caption") == values
 
 

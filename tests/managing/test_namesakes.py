@@ -17,11 +17,11 @@ from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import TOKENS_LAYER, encode_field
-from faceloom.training.overlap import overlap_note
 from tests.curation import ledgers
 from tests.managing.copies.test_best_copies import built, video
 from tests.shards.footage import clip
 from tests.takedown.test_takedown import take
+from tests.training.overlaps import overlap_note
 
 ANN, BO, CY, DEE = (clip(np.random.default_rng(seed), 12) for seed in range(4))
 

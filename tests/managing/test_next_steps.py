@@ -13,7 +13,7 @@ from faceloom.cli.train import _suggest_use
 from faceloom.config import leaves, load, values
 from faceloom.errors import UserError
 from faceloom.host._launchers import RankLauncher
-from faceloom.managing._next_steps import _TRAINING_DEFAULTS, suggest_preparing, suggest_training
+from faceloom.managing._next_steps import _TRAINING_DEFAULTS, advise_on_preparing, suggest_training
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.training._stand_ins.preview.samples import resolve_render_config
 from faceloom.training.config import EncodeConfig, TrainConfig
@@ -22,6 +22,11 @@ from tests.shards.conftest import build_dataset
 ADDRESS = "head;ls:6379"
 MODES = ("self", "first", "relative", "animate")
 ENCODED = load(EncodeConfig, "skyreels_a1").deciding
+
+
+def suggest_preparing(dataset, source=None, address=None):
+    """Return the command in the advice's ``next:`` line."""
+    return advise_on_preparing(dataset, source, address=address)[-1].removeprefix("next: ")
 
 
 @pytest.fixture

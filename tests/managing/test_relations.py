@@ -4,15 +4,16 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 import numpy as np
-import pyarrow as pa
 import pytest
 
 from faceloom.audit.sql import ask
 from faceloom.errors import UserError
+from faceloom.managing._splitting.drawing import HELD_OUT_SIDE, draw_sides
 from faceloom.managing.relations import relate
-from faceloom.managing.repack import hold_out, repack
+from faceloom.managing.repack import repack
 from faceloom.shards._side_tables.signatures import Signature, write_signatures
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.plan import permutation
 from faceloom.shards.verify import verify
 from tests.curation.ledgers import decided, write_whole_dataset
 from tests.shards.footage import clip, copy
@@ -126,13 +127,13 @@ def test_clips_of_an_earlier_release_are_grouped_by_source_and_name(tmp_path: Pa
 
 
 def test_about_the_share_is_held_out_in_whole_groups() -> None:
-    groups = pa.chunked_array([[f"{number // 10}" for number in range(1000)] + ["crowd"] * 500])
-    held, count = hold_out(groups, 0.02, 0)
-    assert (int(held.sum()), count) == (30, 3)
-    assert {np.count_nonzero(held[start : start + 10]) for start in range(0, 1000, 10)} == {0, 10}
-    assert not held[1000:].any()
-    assert (hold_out(groups, 0.02, 1)[0] != held).any()
+    def hold_out(sizes: list[int], seed: int) -> list[int]:
+        order = permutation(len(sizes), "hold out", seed)
+        sides = draw_sides(np.array(sizes), np.zeros((0, 2), np.int64), order, 0.02)
+        return np.flatnonzero(sides == HELD_OUT_SIDE).tolist()
+
+    sizes = [10] * 100 + [500]
+    assert [sizes[group] for group in hold_out(sizes, 0)] == [10] * 3
+    assert hold_out(sizes, 1) != hold_out(sizes, 0)
     # Of few people, one is held out, whatever the share.
-    assert hold_out(pa.chunked_array([["a", "a", "b"]]), 0.02, 0)[0].tolist() == [False, False, True]
-    with pytest.raises(UserError, match="none can be held out"):
-        hold_out(pa.chunked_array([["a", "a"]]), 0.02, 0)
+    assert hold_out([2, 1], 0) == [1]

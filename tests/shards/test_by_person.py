@@ -17,10 +17,10 @@ from faceloom.shards._contents.presence import forget_lost_files
 from faceloom.shards._side_tables.people import PEOPLE_NAME, read_people
 from faceloom.shards._side_tables.signatures import write_signatures
 from faceloom.shards.verify import verify
-from faceloom.training.overlap import overlap_note
 from tests.shards import footage
 from tests.shards.casts import Role, cast, scene
 from tests.shards.embedded import Seen, embedded_dataset, face, video
+from tests.training.overlaps import overlap_note
 
 
 @pytest.fixture
@@ -95,7 +95,7 @@ def test_a_contact_sheet_names_the_person(panel, tmp_path, monkeypatch):
         return np.zeros((8, 8, 3), np.uint8)
 
     monkeypatch.setattr(inspect, "draw_sheet", draw)
-    inspect.write_contact_sheets(panel, tmp_path / "sheets", "panel.mp4")
+    list(inspect.inspect(panel, tmp_path / "sheets", "panel.mp4", by_source=False))
     assert [line.split("   ")[1] for line in headings] == [
         *["person set/anna, anna"] * 3,
         *["person bo"] * 2,

@@ -14,12 +14,13 @@ from bench.scaling.composition import skewed_ledger, write
 from faceloom.audit.page.page import write_page
 from faceloom.curation.ledger import read_ledger
 from faceloom.managing.adding._columns.table import join_table
-from faceloom.managing.relations import RELATIONS_NAME, relate
+from faceloom.managing.relations import relate
 from faceloom.managing.repack import repack
 from faceloom.shards._format.ledger_columns import STRETCHES_TYPE
 from faceloom.shards._selecting.choosing import choose_samples
 from faceloom.shards._selecting.selection import parse_sample_quota
 from faceloom.shards._selecting.traits import compute_traits, read_traits
+from faceloom.shards._side_tables.relations import RELATIONS_NAME
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.verify import verify
 from tests.curation.ledgers import write_whole_dataset

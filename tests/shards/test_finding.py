@@ -21,7 +21,6 @@ FOUND_LATER = {
     "build reuse",
     "review folder",
     "export-clips dataset",
-    "shards export dataset",
     "landmarks retarget like",
 }
 """These commands need the folder as it was given, and look for the dataset or export themselves."""

@@ -4,7 +4,6 @@ import pyarrow as pa
 import pytest
 
 from faceloom.shards._format.source_identity import (
-    IDENTITY_COLUMNS,
     format_sources,
     identify_sources,
     list_possible_keys,
@@ -13,7 +12,9 @@ from faceloom.shards._format.source_identity import (
 
 
 def make_rows(*sources):
-    return pa.Table.from_pylist([dict(zip(IDENTITY_COLUMNS, source, strict=False)) for source in sources])
+    return pa.Table.from_pylist(
+        [dict(zip(("dataset", "source_key", "file_checksum"), source, strict=False)) for source in sources]
+    )
 
 
 @pytest.mark.parametrize(

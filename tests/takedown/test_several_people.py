@@ -15,18 +15,18 @@ from faceloom.curation._stretches import Stretch
 from faceloom.curation.additions import additions
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
-from faceloom.exports.plan import kept_clips
+from faceloom.exports.plan import _ClipReader
 from faceloom.managing.relations import relate
 from faceloom.managing.repack import repack
 from faceloom.shards._side_tables.signatures import read_signatures, write_signatures
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, index_path, ledger_path
 from faceloom.shards.index import read_index
 from faceloom.shards.verify import verify
-from faceloom.training.overlap import overlap_note
 from tests.curation.ledgers import decided, write_whole_dataset
 from tests.shards import footage
 from tests.shards.layered import add_latents
 from tests.takedown.test_takedown import members, take, texts
+from tests.training.overlaps import overlap_note
 
 FACES = [(0.125, 0.25, 0.375, 0.75), (0.625, 0.25, 0.875, 0.75)]
 SIDES = ["left", "right"]
@@ -91,7 +91,7 @@ def test_a_reference_picture_is_of_the_same_track_whatever_the_name(tmp_path):
     rows = show("call.mp4", person_id="anna")
     root = make(tmp_path / "one", rows)
     index = read_index(index_path(root, 0))
-    assert [clip.entries["reference.jpg"] for clip in kept_clips(root, 0, "a face")] == [
+    assert [clip.entries["reference.jpg"] for clip in _ClipReader(root, "a face", None).read(0, None, ())] == [
         index.entry(rows[other].clip.clip_id, "reference.jpg") for other in (2, 3, 0, 1)
     ]
 

@@ -19,12 +19,12 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
-from faceloom.managing.captions.store import Caption, write_captions
 from faceloom.managing.relations import relate
 from faceloom.managing.repack import repack
 from faceloom.shards._contents import erasing
 from faceloom.shards._contents.stats import analysis_stats
 from faceloom.shards._reading.files import DatasetFiles
+from faceloom.shards._side_tables.captions import Caption, write_captions
 from faceloom.shards._side_tables.receipts import kept_out, read_receipts
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path

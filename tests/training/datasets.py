@@ -14,6 +14,8 @@ from faceloom.curation.ledger import Decision, write_fragment
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.landmarks.record import quantise
+from faceloom.shards._deriving.layer_ledger import write_fragment as write_outcomes
+from faceloom.shards._deriving.layer_plan import _list_layer_files
 from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, ledger_path
 from faceloom.shards.layers import layer_ledger_path
@@ -32,8 +34,7 @@ from faceloom.shards.schema import (
 )
 from faceloom.training.config import EncodeConfig
 from faceloom.training.encoding.encoder import SampleEncoder
-from faceloom.training.encoding.ledger import write_fragment as write_outcomes
-from faceloom.training.encoding.plan import layer_files, prepare
+from faceloom.training.encoding.plan import prepare
 from tests import fetched
 from tests.curation.datasets import blank_sample
 
@@ -139,7 +140,9 @@ def add_latents(root: Path, layer: str = "latents", config: EncodeConfig | None 
         write_layer(root, part, layer, encoded)
         write_outcomes(root, layer, part, [outcome for outcome, _ in results], plan.record.run)
     ledger = tuple(sha256(layer_ledger_path(root, layer, part).read_bytes()).hexdigest() for part in plan.parts)
-    plan.record.model_copy(update={"complete": True, "shards": layer_files(plan), "ledger": ledger}).save(root)
+    plan.record.model_copy(update={"complete": True, "shards": _list_layer_files(plan, {}), "ledger": ledger}).save(
+        root
+    )
     return root
 
 

@@ -7,8 +7,8 @@ from faceloom.curation.ledger import Decision, write_fragment
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.shards._side_tables.signatures import Signature, write_signatures
-from faceloom.training.overlap import overlap_note
 from tests.shards.footage import clip, copy
+from tests.training.overlaps import overlap_note
 
 
 def dataset(root: Path, *clips: tuple[str, str, str | None, bool]) -> Path:

@@ -21,6 +21,7 @@ from faceloom.training._steering import state
 from faceloom.training._steering.state import RunStateWriter
 from faceloom.training._steering.status import describe_status, read_status
 from faceloom.training.ranks import heartbeat
+from faceloom.training.ranks._failure import RETRY_EXIT_CODE
 from faceloom.training.ranks.heartbeat import Beat
 from faceloom.training.run import train
 from tests.s3 import BUCKET
@@ -117,7 +118,7 @@ def train_to_hang(job):
 
 def test_a_run_that_hangs_has_failed(dataset, tmp_path):
     job = short_job(dataset, tmp_path / "run")
-    assert start_ranks(tmp_path / "ranks", 1, train_to_hang, job).wait(300) == [heartbeat.HUNG_EXIT_CODE]
+    assert start_ranks(tmp_path / "ranks", 1, train_to_hang, job).wait(300) == [RETRY_EXIT_CODE]
     name, error = summarise(job.out)
     assert (name, error.startswith("the run is stuck waiting for rank 0 ")) == ("failed", True)
 

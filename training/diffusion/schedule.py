@@ -71,11 +71,6 @@ class NoiseSchedule:
         signal, sigma = self._get_signal_noise_scales(timestep, x0)
         return signal * noise.float() - sigma * x0.float()
 
-    def clean(self, velocity: Tensor, noisy: Tensor, timestep: Tensor) -> Tensor:
-        """Return the clean latents that a velocity implies, √ᾱ·noisy − √(1 − ᾱ)·velocity, as float32 ``[B, …]``."""
-        signal, sigma = self._get_signal_noise_scales(timestep, noisy)
-        return signal * noisy.float() - sigma * velocity.float()
-
     def _get_signal_noise_scales(self, timestep: Tensor, like: Tensor) -> tuple[Tensor, Tensor]:
         """Return √ᾱ and √(1 − ᾱ) for the timesteps ``[B]``, shaped to broadcast over the tensor ``like``, ``[B, …]``."""
         shape = (-1, *[1] * (like.dim() - 1))

@@ -13,7 +13,6 @@ import numpy as np
 from faceloom.errors import UserError
 from faceloom.landmarks.backend import BackendName, load_backend
 from faceloom.runtime._gpus import make_gpu_actor
-from faceloom.runtime.failures import Failure as Failure  # its former place
 from faceloom.shards._deriving.layer_work import (
     BaseSample as BaseSample,
 )

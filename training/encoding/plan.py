@@ -24,7 +24,6 @@ from faceloom.landmarks.backend import BackendName, backend_fingerprint
 from faceloom.runtime.workers import pool_size as size_of
 from faceloom.runtime.workers import refuse_unreserved_gpu
 from faceloom.shards._deriving.layer_plan import LayerPlan, begun, finished_base, resumed
-from faceloom.shards._deriving.layer_plan import layer_files as layer_files  # its former place
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord

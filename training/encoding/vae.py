@@ -159,17 +159,15 @@ def _describe_missing_vae(codec: CodecConfig) -> str | None:
     return f"codec.vae_model: {model!r} {reason}\n{_format_remedy(model, 'codec.vae_model')}"
 
 
-def read_config(model: str, key: str = "codec.vae_model") -> dict[str, Any]:
+def read_config(model: str) -> dict[str, Any]:
     """Read the ``config.json`` of a VAE, without the entries that diffusers adds for itself.
-
-    Args:
-        key: The setting that names the model, for error messages.
 
     Raises:
         UserError: If there is no such file, or if it belongs to another class of model.
     """
     from diffusers import AutoencoderKLCogVideoX
 
+    key = "codec.vae_model"
     model = local_model(model)
     try:
         config = AutoencoderKLCogVideoX.load_config(

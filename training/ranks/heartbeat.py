@@ -34,8 +34,6 @@ from faceloom.training.ranks._failure import RETRY_EXIT_CODE
 
 logger = logging.getLogger(__name__)
 
-HUNG_EXIT_CODE = RETRY_EXIT_CODE
-"""The exit code of a rank that ends a hanging run. It is ``EX_TEMPFAIL``: a failure that may not recur at the next try."""
 
 _FIRST_STEP_TIMEOUT_S = 3600.0
 _WRITE_INTERVAL_S = 5.0
@@ -84,7 +82,7 @@ class Heartbeat:
 
     In its ``with`` block, a thread writes what :meth:`beat` last reported to ``folder/rank-NNNNN.json``, every few
     seconds, or every minute in remote storage. When all running ranks have exceeded their time in a phase, this process
-    prints which one is furthest behind, and exits with :data:`HUNG_EXIT_CODE`. The launcher ends the others.
+    prints which one is furthest behind, and exits with :data:`RETRY_EXIT_CODE`. The launcher ends the others.
 
     Args:
         folder: The folder of the heartbeat files, which all ranks must see.
@@ -226,7 +224,7 @@ class Heartbeat:
         return self._elapsed_s() - beat.written > 3 * self._every_s
 
     def _abort_hung_run(self, culprit: Beat, running_beats: list[Beat]) -> NoReturn:
-        """Print which rank hangs and where the others are, and exit the process with :data:`HUNG_EXIT_CODE`."""
+        """Print which rank hangs and where the others are, and exit the process with :data:`RETRY_EXIT_CODE`."""
         now = self._elapsed_s()
         if culprit.rank == self._rank:
             diagnosis = "its stack traces follow:"
@@ -249,7 +247,7 @@ class Heartbeat:
         sys.stderr.flush()
         self._on_hang(message)
         # Exit directly, because the main thread is inside a collective call or a read, where no exception can reach it.
-        os._exit(HUNG_EXIT_CODE)
+        os._exit(RETRY_EXIT_CODE)
 
 
 def read_beats(folder: AnyPath) -> list[Beat]:

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from faceloom._opening.clips import ClipDataset
     from faceloom.shards.cache import ShardCache
 
-logger = logging.getLogger("faceloom.shards.reader")
+logger = logging.getLogger(__name__)
 _T = TypeVar("_T")
 
 

@@ -286,13 +286,6 @@ def strata_json(strata: Sequence[Stratum]) -> list[dict[str, Any]]:
     ]
 
 
-def failures(ledger: pa.Table) -> list[dict[str, Any]]:
-    """Return the most frequent causes of failure in descending order, each with a few clips and their error messages."""
-    tally = _FailureTally()
-    tally.add(ledger)
-    return tally.as_json(SourceNames.from_rows(ledger))
-
-
 class _FailureTally:
     """Counts the failed clips by stage and error, in ledger rows that arrive in batches."""
 
@@ -333,13 +326,6 @@ class _FailureTally:
             }
             for cause in causes
         ]
-
-
-def licences(ledger: pa.Table) -> list[dict[str, Any]]:
-    """Return the number of ledger rows by licence and outcome, with the most frequent licence first."""
-    tally = _LicenceTally()
-    tally.add(ledger)
-    return tally.as_json()
 
 
 class _LicenceTally:

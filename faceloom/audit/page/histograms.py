@@ -44,23 +44,6 @@ class Histogram:
     whole: bool
 
 
-def histogram(
-    values: npt.NDArray[np.float64], kept: npt.NDArray[np.bool_], shown: Iterable[float] = (), countable: bool = False
-) -> Histogram | None:
-    """Return a histogram that spans all but the outermost 0.2 % of the values at either end, or None if none is finite.
-
-    Args:
-        values: The value of each row, ``[N]``.
-        kept: A mask of the kept rows, ``[N]``.
-        shown: Numbers that the range must include, such as thresholds.
-        countable: If all values are integers, give each integer its own bin, unless they spread too far.
-    """
-    builder = _HistogramBuilder(shown, countable)
-    builder.survey(values)
-    builder.count(values, kept)
-    return builder.histogram
-
-
 class _HistogramBuilder:
     """Builds a histogram from values that arrive in batches.
 

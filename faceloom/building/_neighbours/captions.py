@@ -35,14 +35,13 @@ from faceloom.building._neighbours.unused import UnusedFiles
 from faceloom.building._sources.tables import hash_originals, to_bool_mask
 from faceloom.inputs._plain_text import decode_text
 from faceloom.managing.captions._by_build import BUILD_SOURCE_PREFIX
-from faceloom.managing.captions.store import FROM_FILE, Caption, write_captions
 from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.lease import _check_held_leases
 from faceloom.shards._contents.clips import ROW_COLUMN, ClipTable
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS, Catalogue
 from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.photos import PHOTO_RULE
-from faceloom.shards._side_tables.captions import CAPTIONS, StoredCaptions, by_clip
+from faceloom.shards._side_tables.captions import CAPTIONS, FROM_FILE, Caption, StoredCaptions, by_clip, write_captions
 from faceloom.shards._side_tables.receipts import COLUMNS, KeptOut, kept_out
 from faceloom.shards._side_tables.sources import hash_sources
 from faceloom.shards.dataset import DatasetRecord

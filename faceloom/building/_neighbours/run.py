@@ -45,10 +45,10 @@ from faceloom.curation.manifest._beside import BesideConfig
 from faceloom.curation.manifest._listing import PLAIN_LISTING, ListingConfig
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.host._plural import pluralize
-from faceloom.managing.captions.store import Caption
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.photos import is_photo
+from faceloom.shards._side_tables.captions import Caption
 from faceloom.shards._side_tables.sources import hash_sources
 
 _DISABLED_REASON = (

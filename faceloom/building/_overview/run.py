@@ -38,7 +38,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._versions import read_file_versions
 from faceloom.storage.location import is_remote
 
-logger = getLogger("faceloom.overview")
+logger = getLogger(__name__)
 
 MIN_CACHED_SAMPLES = 50_000
 """The smallest dataset whose tables are cached. Smaller ones are read quickly enough."""

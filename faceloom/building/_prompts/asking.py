@@ -29,15 +29,14 @@ from faceloom.managing.captions._by_build import (
 )
 from faceloom.managing.captions._captioning import CaptionAnswer, CaptionFailureCounter, iter_kept_samples
 from faceloom.managing.captions.sources import Sample, _CaptionImages
-from faceloom.managing.captions.store import Caption, read_captions, write_captions
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._decisions.left_out import get_always_left_out_ids
-from faceloom.shards._side_tables.captions import StoredCaptions, by_clip
+from faceloom.shards._side_tables.captions import Caption, StoredCaptions, by_clip, read_captions, write_captions
 from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards.dataset import DatasetRecord
 
-logger = getLogger("faceloom.curation.captions.run")
+logger = getLogger(__name__)
 
 
 def strip_max_tokens_hint(reason: str) -> str:

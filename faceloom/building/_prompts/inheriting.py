@@ -20,13 +20,12 @@ from faceloom.host._plural import pluralize
 from faceloom.managing._copies.renaming import SourceName, SourceRenaming
 from faceloom.managing.captions._by_build import BUILD_SOURCE_PREFIX
 from faceloom.managing.captions._captioning import clean_captions
-from faceloom.managing.captions.store import FROM_FILE
 from faceloom.shards._decisions.places import FaceSpanIndex, get_face_span, list_committed_parts, read_sample_spans
 from faceloom.shards._decisions.replaced import ReplacedRows, read_replaced
 from faceloom.shards._decisions.sample_captions import CAPTION_FROM_LABEL, SampleCaptions
 from faceloom.shards._format.catalogue import VOLUME_BLOCKS
 from faceloom.shards._format.leases import lease_for_writing
-from faceloom.shards._side_tables.captions import Caption, StoredCaptions, by_clip, write_captions
+from faceloom.shards._side_tables.captions import FROM_FILE, Caption, StoredCaptions, by_clip, write_captions
 
 _CaptionedSamples = list[tuple[dict[str, Any], Caption]]
 """The rows of earlier samples, each with its caption."""

@@ -36,7 +36,7 @@ from faceloom.landmarks.record import dequantise
 from faceloom.managing.captions.sources import Sample, _sample_frames_evenly
 from faceloom.shards.video import decode_video
 
-logger = getLogger("faceloom.curation.captions.run")
+logger = getLogger(__name__)
 
 _MAX_SIDE_PX = 832
 """Images are shrunk to this longer side, because the cost of a model grows with the pixels."""

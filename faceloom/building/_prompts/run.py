@@ -35,14 +35,13 @@ from faceloom.curation._running.writing import BlockCaptioning
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host._counting import iter_with_progress
-from faceloom.managing.captions.store import write_captions
 from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.lease import Lease
 from faceloom.shards._format.catalogue import MIN_CATALOGUE_BLOCKS
 from faceloom.shards._format.inventory import add_to_inventory, has_file
 from faceloom.shards._format.leases import lease_for_writing
-from faceloom.shards._side_tables.captions import StoredCaptions, by_clip
+from faceloom.shards._side_tables.captions import StoredCaptions, by_clip, write_captions
 from faceloom.shards._side_tables.prompts import PROMPTS_NAME, PromptsRecord, read_prompts, write_prompts
 from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards.dataset import DatasetRecord

@@ -27,9 +27,8 @@ from faceloom.managing.captions._by_build import (
 )
 from faceloom.managing.captions._captioning import clean_captions, iter_kept_samples
 from faceloom.managing.captions._replies import REFUSAL_PREFILTER_PATTERN, clean_stored_caption
-from faceloom.managing.captions.store import Caption, read_captions
 from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._side_tables.captions import NO_CAPTIONS, StoredCaptions, by_clip
+from faceloom.shards._side_tables.captions import NO_CAPTIONS, Caption, StoredCaptions, by_clip, read_captions
 from faceloom.shards._side_tables.receipts import KeptOut
 
 _CAPTIONS_COMMAND_MEASURED = "measured"

@@ -21,9 +21,8 @@ from faceloom.managing.captions._by_build import (
     CAPTIONER_FAILED_SUFFIX,
     MEASURED,
 )
-from faceloom.managing.captions.store import FROM_FILE
 from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._side_tables.captions import COLUMNS
+from faceloom.shards._side_tables.captions import COLUMNS, FROM_FILE
 
 _PHRASE_BY_SOURCE = {
     MEASURED: "generated from a template",

@@ -15,7 +15,7 @@ from faceloom.building._result import BuildResult, describe_failure
 from faceloom.errors import UserError
 from faceloom.runtime.logs import _JSON_ONLY
 
-logger = logging.getLogger("faceloom.build")
+logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)

@@ -50,7 +50,6 @@ from faceloom.managing._stills.runner import (
 from faceloom.managing._stills.summary import describe_stills
 from faceloom.managing._stills.variety import are_near_duplicates
 from faceloom.managing.captions._by_build import BUILD_SOURCE_PREFIX
-from faceloom.managing.captions.store import Caption
 from faceloom.runtime._runner import make_write_error
 from faceloom.shards._decisions.replaced import read_replaced
 from faceloom.shards._decisions.stills import (
@@ -70,6 +69,7 @@ from faceloom.shards._decisions.stills import (
 from faceloom.shards._format.inventory import has_file
 from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.photos import are_photos
+from faceloom.shards._side_tables.captions import Caption
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import file_names
 

@@ -463,11 +463,6 @@ class Target:
         )
         return f"{self.step}n{f' + {self.remainder}' * bool(self.remainder)} frames{limits}"
 
-    @property
-    def most_frames(self) -> int:
-        """The largest number of trained frames that fits into a full-length sample, or 0 if the model needs more."""
-        return self.frames_in(SAMPLE_S)
-
     def frames_in(self, seconds: float) -> int:
         """Return the largest number of trained frames that fits into a video, or 0 if the model needs more.
 

@@ -67,7 +67,7 @@ from faceloom.shards._side_tables.reviewed_people import REVIEWED_COLUMN, SPLIT_
 from faceloom.shards._side_tables.worse_copies import get_base_checksum
 from faceloom.shards.dataset import DatasetRecord
 
-logger = getLogger("faceloom.shards.people")
+logger = getLogger(__name__)
 
 MAX_DISTANCE_BY_MODEL = {"dlib": 0.45, "sface": 1.0, "arcface": 1.0}
 """The default distance limit within a person, by recognition model. Only dlib's was measured. For embeddings of length

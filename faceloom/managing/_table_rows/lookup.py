@@ -85,13 +85,6 @@ def parse_clip_id(text: str) -> str | None:
     return match[1] if (match := _CLIP_ID_PATTERN.fullmatch(text.lower())) else None
 
 
-def get_exact_name(entry: UserTableRow) -> str:
-    """Return the clip id of an entry or, if it has none, the name that is most likely a source key."""
-    names = {plain(heading): name for heading, name in entry.names.items()}
-    clip_ids = (parse_clip_id(names.get(id_heading, "")) for id_heading in _ID_HEADINGS)
-    return next(filter(None, (*clip_ids, *map(names.get, _SOURCE_KEY_HEADINGS), *names.values())))
-
-
 class LedgerLookup:
     """Looks up the names of a table's entries in a ledger.
 

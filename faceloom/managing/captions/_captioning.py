@@ -24,20 +24,26 @@ from faceloom.managing.captions._by_build import BUILD_SOURCE_PREFIX, is_placeho
 from faceloom.managing.captions._replaced import ReplacementProgress
 from faceloom.managing.captions._replies import REFUSAL_MESSAGE_PREFIX, clean_stored_caption
 from faceloom.managing.captions.sources import CaptionSource, Sample
-from faceloom.managing.captions.store import FROM_FILE, Caption, label_caption, read_captions, write_captions
 from faceloom.runtime.failures import Failure
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.presence import forget_lost_files
-from faceloom.shards._decisions.sample_captions import CAPTION_FROM_LABEL
+from faceloom.shards._decisions.sample_captions import CAPTION_FROM_LABEL, parse_label_caption
 from faceloom.shards._format.inventory import add_to_inventory
-from faceloom.shards._side_tables.captions import CAPTIONS_FOLDER, captions_file
+from faceloom.shards._side_tables.captions import (
+    CAPTIONS_FOLDER,
+    FROM_FILE,
+    Caption,
+    captions_file,
+    read_captions,
+    write_captions,
+)
 from faceloom.shards._side_tables.receipts import KeptOut, kept_out
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, Entry, read_field, read_index
 from faceloom.shards.schema import decode_field
 from faceloom.storage.location import location
 
-logger = getLogger("faceloom.curation.captions.run")
+logger = getLogger(__name__)
 
 _MAX_CONSECUTIVE_FAILURES = 5
 """After this many failures in a row, not counting refusals, the source is considered broken."""
@@ -172,7 +178,7 @@ class DatasetCaptioning:
             )
 
             for sample, labels in iter_kept_samples(self._root, part, taken_down):
-                label = label_caption(labels)
+                label = parse_label_caption(labels)
                 if caption := stored_captions.get(sample.clip_id) or (
                     Caption(label, CAPTION_FROM_LABEL) if label else None
                 ):

@@ -20,7 +20,7 @@ from faceloom.errors import UserError
 from faceloom.managing.captions._replies import REFUSAL_MESSAGE_PREFIX
 from faceloom.storage.storage_errors import is_transient, scrubbed
 
-logger = getLogger("faceloom.curation.captions.run")
+logger = getLogger(__name__)
 
 _TIMEOUT_S = (10, 300)
 """The timeouts for connecting, and for waiting for an answer."""

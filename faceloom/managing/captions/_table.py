@@ -169,16 +169,10 @@ def read_caption_table(path: Path) -> ParsedCaptionTable:
     return ParsedCaptionTable(entries, [*sorted(notes), *row_notes], columns)
 
 
-def match_caption_table(
-    path: Path,
-    dataset: Path,
-    read: ParsedCaptionTable | None = None,
-    parts: Sequence[int] | None = None,
-) -> CaptionTableMatch:
+def match_caption_table(path: Path, dataset: Path, parts: Sequence[int] | None = None) -> CaptionTableMatch:
     """Match the rows of a table of captions to the samples of a complete dataset.
 
     Args:
-        read: The result of :func:`read_caption_table`, if the table was already read.
         parts: The parts (groups of clips) to consider, or None for all.
 
     Raises:
@@ -186,7 +180,7 @@ def match_caption_table(
     """
     num_blocks = DatasetRecord.load_complete(dataset).manifest.blocks
     parts = range(num_blocks) if parts is None else parts
-    entries, notes, columns = read or read_caption_table(path)
+    entries, notes, columns = read_caption_table(path)
 
     # The first of the columns that matching needs is `clip_id`, which `read` adds itself. `entry_of` has, for each
     # ledger row, the index of its entry, or -1. A row is a sample if its outcome is "kept".

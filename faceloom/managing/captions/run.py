@@ -12,18 +12,15 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
-from logging import getLogger
 from threading import Event
 
 from faceloom.managing.captions._captioning import CaptionWorkload, DatasetCaptioning, request_caption
-from faceloom.managing.captions.sources import CaptionSource, _make_table_source
+from faceloom.managing.captions.sources import CaptionSource
 from faceloom.runtime.lease import Lease
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import AnyPath
-
-logger = getLogger("faceloom.curation.captions.run")
 
 
 def give_captions(
@@ -47,23 +44,11 @@ def give_captions(
     root = find_dataset(root)
     DatasetRecord.load_complete(root)  # Check first, so that no lease is written into a folder that is not a dataset.
 
-    # Only a table has `_match`. Its rows may name whole clips or videos, so resolve them to this dataset's samples
-    # first.
-    if table_match := source._match and source._match(root):
-        source = _make_table_source(table_match.texts)
-
     # The arguments are the command's name, and the share of the dataset that is locked.
     with lease_for_writing(root, "captions", "captions") as lease:
         work = DatasetCaptioning(root, source.name, source.question, replace=replace)
         _request_captions(source, work, lease, report)
-        counts = work.finish()
-        if table_match:
-            table_match.use.save(root)
-
-    # The second result of `summarise_effect` holds notes on the rows of the table that have no effect on training.
-    for note in table_match.summarise_effect()[1] if table_match else ():
-        logger.warning("%s", note)
-    return counts
+        return work.finish()
 
 
 def _request_captions(

@@ -9,10 +9,8 @@ import base64
 import io
 import re
 import threading
-from collections import defaultdict
 from collections.abc import Callable
-from dataclasses import dataclass, replace
-from functools import partial
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -21,13 +19,10 @@ from PIL import Image
 
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.managing._table_rows.lookup import get_exact_name
 from faceloom.managing.captions._endpoint import ChatEndpoint
 from faceloom.managing.captions._replies import REFUSAL_MESSAGE_PREFIX, is_refusal, unwrap_reply
-from faceloom.managing.captions._table import CaptionTableMatch, match_caption_table, read_caption_table
 from faceloom.managing.captions.measured import describe
 from faceloom.shards.video import decode_video
-from faceloom.storage.location import AnyPath, location
 from faceloom.weights import hub
 
 _PROMPT_TEMPLATE = (
@@ -98,31 +93,10 @@ class CaptionSource:
     """
     _stopping: threading.Event | None = None
     """An event that, when set, ends the calls of ``caption`` that are waiting."""
-    _match: Callable[[Path], CaptionTableMatch] | None = None
-    """For a table, the function that matches its rows to the samples of a dataset."""
 
 
 MEASURED = CaptionSource("measured", lambda sample: describe(sample.field))
 """The source that generates a sentence from a sample's landmarks and statistics."""
-
-
-def of_table(path: AnyPath) -> CaptionSource:
-    """Return a source with the captions of a table.
-
-    The table needs the column ``caption``, and a column that names a sample, a clip or a video. ``give_captions``
-    matches these names as ``faceloom captions --table`` does, and logs the rows that have no effect.
-
-    Raises:
-        UserError: If a row has no name, or differs from an earlier row only in its caption. The message names the row.
-    """
-    parsed_table = read_caption_table(path := location(path))
-    # A caller who uses the source directly has no dataset to match against, so only the exact id or key counts there.
-    # Rows that differ in their dataset, folder or times cannot be told apart there, so they give no caption.
-    texts_by_name = defaultdict[str, set[str]](set)
-    for entry in parsed_table.entries:
-        texts_by_name[get_exact_name(entry)].add(str(entry.value))
-    texts = {name: min(name_texts) for name, name_texts in texts_by_name.items() if len(name_texts) == 1}
-    return replace(_make_table_source(texts), _match=partial(match_caption_table, path, read=parsed_table))
 
 
 def _make_table_source(captions: dict[str, str]) -> CaptionSource:

@@ -66,7 +66,7 @@ from faceloom.runtime.pool import _CannotStaff
 from faceloom.runtime.ray_errors import reason
 from faceloom.storage.transfers import current
 
-logger = getLogger("faceloom.engine")
+logger = getLogger(__name__)
 
 _MIN_BLOCKS_TO_DISTRIBUTE = 4
 _NODE_TIMEOUT_S = 600.0

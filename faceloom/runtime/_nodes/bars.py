@@ -13,7 +13,7 @@ from logging import getLogger
 from faceloom.runtime._nodes.check import PathSnapshot
 from faceloom.storage import _board
 
-logger = getLogger("faceloom.engine")
+logger = getLogger(__name__)
 
 MAX_BAR_S = 1800.0
 """The longest pause before a barred node is checked again."""

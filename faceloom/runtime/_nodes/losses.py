@@ -19,7 +19,7 @@ from ray.exceptions import RayError
 from faceloom.host._waiting import set_wait_reason
 from faceloom.runtime.logs import NOTE
 
-logger = getLogger("faceloom.engine")
+logger = getLogger(__name__)
 
 _POLL_INTERVAL_S = 2.0
 _QUERY_TIMEOUT_S = 10.0

@@ -52,7 +52,7 @@ from faceloom.storage import _board
 from faceloom.storage._guard import suspend_guard
 from faceloom.storage.transfers import current
 
-logger = getLogger("faceloom.engine")
+logger = getLogger(__name__)
 
 Resources = Mapping[str, float]
 """The amount of each of Ray's resources (CPU, GPU, ...) that a node has or a worker needs."""

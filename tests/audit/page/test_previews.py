@@ -10,8 +10,10 @@ import numpy as np
 import pytest
 from playwright.sync_api import Browser
 
+from faceloom.audit.page._fields import SampleFieldReader
 from faceloom.audit.page.page import write_page
-from faceloom.audit.page.previews import Preview, kept_preview, source_previews
+from faceloom.audit.page.previews import Preview, _make_sample_preview, _make_source_previews
+from faceloom.curation._pipeline.judged import CuratedSource
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
@@ -25,6 +27,14 @@ from tests.videos import numbered, write
 JPEG = b"\xff\xd8\xff"
 GREY = 90
 VIDEOS = "[...document.querySelectorAll('video')]"
+
+
+def kept_preview(dataset: Path, clip_id: str, text_boxes: list[float] | None = None) -> Preview:
+    return _make_sample_preview(SampleFieldReader(dataset), 0, clip_id, text_boxes)
+
+
+def source_previews(clips: list[Clip], text_boxes: dict[str, list[float]]) -> Iterator[Preview]:
+    return _make_source_previews([(CuratedSource(clip), clip, text_boxes.get(clip.clip_id)) for clip in clips])
 
 
 def frames_of(preview: Preview) -> np.ndarray:
@@ -80,7 +90,7 @@ def dataset(folder: Path, talk: Path) -> Path:
 
 
 def test_a_kept_clip_is_shown_from_its_sample_with_its_landmarks(dataset: Path):
-    frames = frames_of(kept_preview(dataset, 0, Clip("set", "kept.mp4", "/kept.mp4").clip_id))
+    frames = frames_of(kept_preview(dataset, Clip("set", "kept.mp4", "/kept.mp4").clip_id))
     assert frames.shape[1:] == (160, 240, 3)
     assert 24 <= len(frames) <= 36
     assert frames[:, 80, 120].min() > GREY + 40  # the white dot of the nose
@@ -88,7 +98,7 @@ def test_a_kept_clip_is_shown_from_its_sample_with_its_landmarks(dataset: Path):
 
 
 def test_text_has_a_frame_around_it(dataset: Path, of_sources: dict[str, Preview]):
-    kept = kept_preview(dataset, 0, Clip("set", "kept.mp4", "/kept.mp4").clip_id, [0.25, 0.75, 0.75, 0.875])
+    kept = kept_preview(dataset, Clip("set", "kept.mp4", "/kept.mp4").clip_id, [0.25, 0.75, 0.75, 0.875])
     for preview, x0, y0, x1, y1 in ((kept, 60, 120, 180, 140), (of_sources["whole"], 21, 16, 107, 48)):
         picture = frames_of(preview)[0].astype(int)
         blue = picture[..., 2] - picture[..., 1]  # the frame is pink, and the pictures are grey and red
@@ -106,10 +116,10 @@ def test_a_damaged_shard_gives_the_reason_in_place_of_the_picture(dataset: Path,
     dataset = Path(shutil.copytree(dataset, tmp_path / "set"))
     tar = dataset / "shards" / "part-00000.base.tar"
     tar.write_bytes(tar.read_bytes()[:2000])
-    preview = kept_preview(dataset, 0, Clip("set", "kept.mp4", "/kept.mp4").clip_id)
+    preview = kept_preview(dataset, Clip("set", "kept.mp4", "/kept.mp4").clip_id)
     assert preview.video is None
     assert "truncated" in preview.note
-    assert "does not list" in kept_preview(dataset, 0, "0" * 16).note
+    assert "does not list" in kept_preview(dataset, "0" * 16).note
 
 
 @pytest.fixture(scope="module")
@@ -153,7 +163,7 @@ def test_a_bad_source_leaves_its_reason_in_place_of_the_picture(of_sources: dict
 def test_every_face_of_a_source_has_its_landmarks(man: np.ndarray, task_file: Path, tmp_path: Path):
     two = np.concatenate([man[:12], man[:12, :, ::-1]], axis=2)
     write(tmp_path / "two.mp4", list(two))
-    (drawn,) = (frames_of(preview) for preview in source_previews([clip(tmp_path / "two.mp4")]))
+    (drawn,) = (frames_of(preview) for preview in source_previews([clip(tmp_path / "two.mp4")], {}))
     height, width = drawn.shape[1:3]
     bare = np.stack([cv2.resize(frame, (width, height), interpolation=cv2.INTER_AREA) for frame in two])
     changed = np.abs(drawn[:4].astype(int) - bare[:4]).max(axis=-1) > 60

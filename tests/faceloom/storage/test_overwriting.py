@@ -115,7 +115,7 @@ PAIR = ("--portrait", "absent.png", "--driving", "absent.mp4")
         ("ingest", "folder", "--root", "talks", "--out", "mine"),
         ("ingest", "folder", "--root", "talks", "--out", "new", "--exclusions", "mine"),
         ("audit", "dataset", "--out", "mine"),
-        ("audit", "apply", "dataset", "--out", "new", "--set", "motion.max_yaw_deg=25"),
+        ("apply", "dataset", "--out", "new", "--set", "motion.max_yaw_deg=25"),
         ("inspect", "dataset", "--out", "sheets"),
         ("landmarks", "render", "dataset", "0.mp4", "--out", "mine"),
         ("landmarks", "retarget", *PAIR, "--out", "mine"),

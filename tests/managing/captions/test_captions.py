@@ -17,9 +17,10 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
-from faceloom.exports.plan import kept_clips
+from faceloom.exports.plan import _ClipReader
 from faceloom.landmarks.record import quantise
 from faceloom.managing.captions import sources
+from faceloom.managing.captions._table import match_caption_table
 from faceloom.managing.captions.measured import describe
 from faceloom.managing.captions.run import give_captions
 from faceloom.shards.schema import FRAMES
@@ -122,7 +123,11 @@ def test_a_command_gives_the_samples_captions_that_the_ledger_and_exports_have(d
         ("gone.mp4", None, None),
         ("smile.mp4", "Ann smiles", "label"),
     )
-    assert [clip.caption for part in (0, 1) for clip in kept_clips(dataset, part, "other")] == [talks, "Ann smiles"]
+    reader = _ClipReader(dataset, "other", None)
+    assert [clip.caption for part in (0, 1) for clip in reader.read(part, None, ())] == [
+        talks,
+        "Ann smiles",
+    ]
     assert verify(dataset) == before
 
 
@@ -136,7 +141,7 @@ def test_a_table_names_clips_by_id_or_source_and_replaces_a_label(dataset, tmp_p
     assert of_ledger(dataset)[::2] == (("talk.mp4", "Bo talks; of cars", "table"), ("smile.mp4", "Ann laughs", "table"))
     table.write_text("source,caption\na.mp4,one\na.mp4,two\n")
     with pytest.raises(UserError, match=r"line 3, column caption: 'two' differs from .* earlier row"):
-        sources.of_table(table)
+        match_caption_table(table, dataset)
 
 
 class Answering(BaseHTTPRequestHandler):

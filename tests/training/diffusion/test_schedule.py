@@ -70,7 +70,6 @@ def test_noisy_latents_and_velocities_at_all_timesteps() -> None:
     for found, wanted in (
         (schedule.noisy(x0, noise, T), noisy),
         (schedule.velocity(x0, noise, T), velocity),
-        (schedule.clean(velocity.float(), noisy.float(), T), x0.double()),
     ):
         assert found.dtype == torch.float32
         torch.testing.assert_close(found.double(), wanted, rtol=1e-6, atol=1e-6)

@@ -14,7 +14,8 @@ import torch.distributed as dist
 import faceloom.training.ranks.heartbeat
 from faceloom.storage.location import location
 from faceloom.training.config import ParallelConfig
-from faceloom.training.ranks.heartbeat import HUNG_EXIT_CODE, Heartbeat, read_beats
+from faceloom.training.ranks._failure import RETRY_EXIT_CODE
+from faceloom.training.ranks.heartbeat import Heartbeat, read_beats
 from faceloom.training.ranks.parallel import finish, start
 from tests.forks import FORKS
 from tests.s3 import BUCKET, Endpoint
@@ -93,7 +94,7 @@ def test_a_rank_whose_process_is_stopped_is_named_by_the_others(tmp_path: Path) 
         while ranks.processes[0].is_alive() and clock.monotonic() < 10 * TIMEOUT_S:
             clock.wait_for(lambda: clock.try_tick(without=1) or not ranks.processes[0].is_alive())
         ranks.processes[0].join(PATIENCE_S)
-        assert ranks.processes[0].exitcode == HUNG_EXIT_CODE
+        assert ranks.processes[0].exitcode == RETRY_EXIT_CODE
         assert re.search(rf"waiting for rank 1 \(host .*, pid {stopped.pid}\).*silent", ranks.output(0))
     finally:
         ranks.kill()
@@ -108,7 +109,7 @@ def test_a_rank_whose_main_loop_hangs_is_named(tmp_path: Path, s3: Endpoint, rem
         clock.tick()
         clock.wait_for(lambda: (3, "reading") in places(clock.folder))
         clock.tick(5)  # one more than the timeout has
-        assert ranks.wait(PATIENCE_S) == [HUNG_EXIT_CODE] * 3, ranks.outputs()
+        assert ranks.wait(PATIENCE_S) == [RETRY_EXIT_CODE] * 3, ranks.outputs()
     finally:
         ranks.kill()
     for rank in range(3):
@@ -129,7 +130,7 @@ def hanging_rank(folder: Path) -> None:
 
 def test_the_rank_that_hangs_shows_where(tmp_path: Path) -> None:
     ranks = start_ranks(tmp_path / "ranks", 1, hanging_rank, tmp_path / "beats")
-    assert ranks.wait(PATIENCE_S) == [HUNG_EXIT_CODE]
+    assert ranks.wait(PATIENCE_S) == [RETRY_EXIT_CODE]
     assert "in hanging_rank" in ranks.output(0)
 
 

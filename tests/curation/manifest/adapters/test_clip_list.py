@@ -148,7 +148,7 @@ def test_a_manifest_that_was_saved_as_csv_gives_the_same_clips(folder: Path) -> 
 
 def test_the_command_makes_a_manifest_of_a_list(folder: Path, run: Run) -> None:
     (folder / "mine.csv").write_text("video,start,end,person\na.mp4,1,9,anna\na.mp4,12,20,bea\ngone.mp4,1,2,x\n")
-    code, out, err = run("ingest", "list", "--table", folder / "mine.csv", "--out", folder / "m.parquet")
+    code, out, err = run("ingest", "table", "--table", folder / "mine.csv", "--out", folder / "m.parquet")
     assert code == 0
     assert out.splitlines() == [
         f"{folder}/m.parquet: 2 videos, 0 of them identical to an earlier one",
@@ -159,7 +159,7 @@ def test_the_command_makes_a_manifest_of_a_list(folder: Path, run: Run) -> None:
     (clips,) = open_manifest(folder / "m.parquet").blocks(8)
     assert [(clip.t0_s, clip.t1_s, clip.person_id) for clip in clips] == [(1, 9, "anna"), (12, 20, "bea")]
     (folder / "mine.csv").write_text("video\ngone.mp4\n")
-    code, _, err = run("ingest", "list", "--table", folder / "mine.csv", "--out", folder / "m.parquet")
+    code, _, err = run("ingest", "table", "--table", folder / "mine.csv", "--out", folder / "m.parquet")
     assert code == 2
     assert "no video in" in err
     assert "gone.mp4" in err

@@ -333,7 +333,7 @@ def test_the_list_of_talkvid_finds_whole_and_cut_videos(table):
 
 def test_the_command_takes_the_meaning_of_columns(table, run):
     table.write_text("Datei;start;a;b;wer\na.mp4;cold;25;100;anna\n")
-    command = ("ingest", "list", "--table", table, "--out", table.with_name("m.parquet"))
+    command = ("ingest", "table", "--table", table, "--out", table.with_name("m.parquet"))
     assert "--column HEADING=path" in run(*command)[2]
     assert "HEADING=MEANING" in run(*command, "--column=path=Datei")[2]
     assert "no column 'c'" in run(*command, "--column=datei=path", "--column=c=end")[2]
