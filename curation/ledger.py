@@ -82,7 +82,6 @@ the others, see :class:`Decision` and :func:`row`.
 """
 _FRAGMENT_PATH_PATTERN = re.compile(rf"(.*/|){LEDGER_FOLDER}/part-(\d{{5}}|[1-9]\d{{5,}})\.parquet")
 """Matches the path of a ledger fragment. The groups are the dataset folder and the block number."""
-TELEMETRY_FOLDER = _TELEMETRY_FOLDER
 TELEMETRY_SCHEMA = pa.schema(
     [("clip_id", pa.string()), ("stage", pa.string()), ("wall_s", pa.float64()), ("cpu_s", pa.float64())]
 )
@@ -240,7 +239,7 @@ def write_telemetry(root: AnyPath, part: int, decisions: Sequence[Decision]) -> 
         for decision in decisions
         for stage, wall_s in decision.wall_s.items()
     ]
-    write_table(root / TELEMETRY_FOLDER / f"{part_name(part)}.parquet", pa.Table.from_pylist(rows, TELEMETRY_SCHEMA))
+    write_table(root / _TELEMETRY_FOLDER / f"{part_name(part)}.parquet", pa.Table.from_pylist(rows, TELEMETRY_SCHEMA))
 
 
 def committed(root: AnyPath, blocks: int) -> set[int]:

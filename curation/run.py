@@ -39,7 +39,7 @@ from faceloom.curation._running.writing import BlockCaptioning, WrittenBlock, wr
 from faceloom.curation._worker_memory import needs_flow_pool, size_face_pool
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.display import _name_flow_pool
-from faceloom.curation.ledger import TELEMETRY_FOLDER, Decision, committed
+from faceloom.curation.ledger import Decision, committed
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.preflight import (
     SAMPLE_MIB,
@@ -71,7 +71,7 @@ from faceloom.shards._format.photos import PHOTO_OUTCOME_LABEL, PHOTO_RULE
 from faceloom.shards._side_tables.analysis import list_analysis_folders, remove_uncommitted
 from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards._side_tables.signatures import SIGNATURE_FOLDER
-from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, SHARD_FOLDER, DatasetRecord
+from faceloom.shards.dataset import _TELEMETRY_FOLDER, LEDGER_FOLDER, RECORD_NAME, SHARD_FOLDER, DatasetRecord
 from faceloom.storage._whole_files import remove_temporaries
 from faceloom.storage.location import is_remote
 
@@ -194,7 +194,7 @@ class Runner:
     def _remove_unfinished_writes(self) -> None:
         """Delete the temporary files that interrupted writers have left in the folders of a local dataset."""
         if not is_remote(out := self._plan.out):
-            folders = (SHARD_FOLDER, LEDGER_FOLDER, TELEMETRY_FOLDER, SIGNATURE_FOLDER)
+            folders = (SHARD_FOLDER, LEDGER_FOLDER, _TELEMETRY_FOLDER, SIGNATURE_FOLDER)
             for folder in (*(out / name for name in folders), *list_analysis_folders(out)):
                 remove_temporaries(folder)
 
@@ -227,19 +227,21 @@ class Runner:
         num_pools = 1 + needs_flow_pool(config)
         all_statistics = self._plan.all_statistics
 
-        # These are the last arguments of `FaceWork`. Without a flow pool, it gets a function that creates its own
-        # `FlowWork`.
-        optional_arguments = [mailbox, self._precutter and ray.put(self._precutter)]
-        optional_arguments += (
-            [ray.put(partial(FlowWork, config, encoder_fingerprint, is_reusing))] if num_pools == 1 else []
-        )
-        # Omit unused trailing arguments, because a subclass of the worker may not accept them.
-        while optional_arguments and optional_arguments[-1] is None:
-            optional_arguments.pop()
+        precutter_ref = self._precutter and ray.put(self._precutter)
+
+        # Without a flow pool, a face worker gets a function that creates its own `FlowWork`.
+        finisher_ref = ray.put(partial(FlowWork, config, encoder_fingerprint, is_reusing)) if num_pools == 1 else None
 
         def face_worker() -> Any:
             return start_worker(
-                FaceWorker, size_face_pool(config), config_ref, all_statistics, earlier_ref, *optional_arguments
+                FaceWorker,
+                size_face_pool(config),
+                config_ref,
+                all_statistics,
+                earlier_ref,
+                mailbox,
+                precutter_ref,
+                finisher_ref,
             )
 
         def flow_worker() -> Any:

@@ -1,7 +1,8 @@
 """Define the 62 points of Wan-Animate's skeleton, and draw them as its preprocessing does.
 
 The skeleton has 20 points for the body and 21 for each hand. A point is x and y in px, and a confidence. Left and right
-are the person's own, and pairs of indices are ordered (left, right).
+are the person's own, and pairs of indices are ordered (left, right). The body's points without a name here are the
+elbows (6, 3), hips (11, 8), knees (12, 9), ankles (13, 10) and toes (18, 19).
 """
 
 import colorsys
@@ -15,14 +16,8 @@ NOSE = 0
 NECK = 1
 SHOULDERS = (5, 2)
 """The indices of the left and the right shoulder."""
-ELBOWS = (6, 3)
-"""The indices of the left and the right elbow."""
 WRISTS = (7, 4)
 """The indices of the left and the right wrist."""
-HIPS = (11, 8)
-KNEES = (12, 9)
-ANKLES = (13, 10)
-TOES = (18, 19)
 HEAD = [NOSE, 14, 15, 16, 17]
 """The indices of the nose, the right and the left eye, and the right and the left ear."""
 BODY = slice(0, 20)

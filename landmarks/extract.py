@@ -85,16 +85,16 @@ def measured_record(
     return LandmarkRecord(points, blendshapes, pose, has_face, width, height), metric
 
 
-def faces_of(frame: NDArray[np.uint8], landmarker: Landmarker, *, small: bool = False) -> list[Face]:
+def faces_of(frame: NDArray[np.uint8], landmarker: Landmarker) -> list[Face]:
     """Return the faces in ``frame`` (uint8 RGB ``[H, W, 3]``), the largest first.
 
-    Tiles of the frame are searched only if the whole frame shows no face, or if ``small`` is set. Without it, faces
-    below a fifth of the frame's height are missed beside a larger one.
+    Tiles of the frame are searched only if the whole frame shows no face, so faces below a fifth of the frame's height
+    are missed beside a larger one.
     """
     height, width = frame.shape[:2]
     distinct_faces: list[Face] = []
     for regions in ([(0, 0, width, height)], tile_regions(width, height, TILES, TILE_OVERLAP)):
-        if distinct_faces and not small:
+        if distinct_faces:
             break
         candidates = [face for region in regions for face in landmarker.faces(frame, region)]
         # Tiles produce false detections and cut real faces in two, so a face counts only if a search around it finds it

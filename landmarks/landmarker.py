@@ -7,7 +7,7 @@ rest of the project uses.
 
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Literal
+from typing import Literal
 
 import cv2
 import numpy as np
@@ -281,10 +281,3 @@ def tile_regions(width: int, height: int, tiles: int, overlap: float) -> list[Re
     xs = np.linspace(0, width - w, tiles).round().astype(int)
     ys = np.linspace(0, height - h, tiles).round().astype(int)
     return [(int(x), int(y), w, h) for y in ys for x in xs]
-
-
-def mediapipe_image(pixels: np.ndarray) -> Any:
-    """Wrap ``pixels[H, W, 3]`` (uint8 RGB) as an image for the ``mediapipe`` package, which must be installed."""
-    import mediapipe as mp
-
-    return mp.Image(image_format=mp.ImageFormat.SRGB, data=np.ascontiguousarray(pixels))

@@ -11,8 +11,6 @@ from numpy.typing import NDArray
 from faceloom.landmarks.angles import Floats
 from faceloom.landmarks.topology import INNER_LIP_MIDDLES, INNER_LIP_PAIRS, INNER_MOUTH_CORNERS, JAW_OPEN_BLENDSHAPE
 
-JAW_OPEN = JAW_OPEN_BLENDSHAPE
-"""The index of jawOpen among MediaPipe's 52 blendshapes. Index 0 is ``_neutral``."""
 _LIP_PAIRS = INNER_LIP_PAIRS[3:6]
 """The three middle (upper, lower) pairs of landmarks on the inner lips."""
 
@@ -40,7 +38,7 @@ def lip_gap_cm(metric: Floats) -> NDArray[np.float64]:
 
 def jaw_open(blendshapes: Floats) -> NDArray[np.float64]:
     """Return MediaPipe's jawOpen coefficient, from 0 to 1, for each frame of ``blendshapes[T, 52]``."""
-    return np.asarray(blendshapes[:, JAW_OPEN], dtype=np.float64)
+    return np.asarray(blendshapes[:, JAW_OPEN_BLENDSHAPE], dtype=np.float64)
 
 
 def expression_activity(blendshapes: Floats) -> float:

@@ -36,27 +36,13 @@ _UPPER_LIP_FRACTION = 0.1
 """The fraction of the mouth's opening that the upper lip contributes. The jaw does the rest."""
 
 
-def transfer_expression(
-    driving: Floats, driving_blendshapes: Floats, reference: Floats, reference_blendshapes: Floats
-) -> NDArray[np.float64]:
-    """Return the face ``reference[478, 3]`` with the expressions of ``driving[T, 478, 3]``, as ``[T, 478, 3]``.
-
-    Both faces are metric, and the blendshapes are MediaPipe's, ``[T, 52]`` and ``[52]``. If the reference is one of the
-    driving frames, the result equals the driving faces. Frames that are NaN stay NaN.
-
-    Raises:
-        ValueError: If no driving frame has a face.
-    """
-    matched = matching_face(driving, driving_blendshapes, reference_blendshapes, reference)
-    return worn(driving, matched, reference, reference_blendshapes)
-
-
 def worn(
     driving: Floats, matched: Floats, reference: Floats, reference_blendshapes: Floats, _is_own: bool = False
 ) -> NDArray[np.float64]:
     """Return the reference face with the expressions of some driving frames, ``[T, 478, 3]``.
 
-    This is the second half of :func:`transfer_expression`. It is separate so that a long clip can be processed in chunks.
+    All faces are metric. A long clip can be processed in chunks. If the reference is one of the driving frames, the
+    result equals the driving faces. Frames that are NaN stay NaN.
 
     Args:
         driving: Any frames of the driving clip, ``[T, 478, 3]``.

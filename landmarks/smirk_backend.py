@@ -125,12 +125,11 @@ class Smirk:
     """The hash of the model files, as :func:`smirk_fingerprint` computes it."""
 
 
-def load_smirk(wanted_by: str, device: str = "cpu", folders: Sequence[AnyPath] = ()) -> Smirk:
+def load_smirk(wanted_by: str, folders: Sequence[AnyPath] = ()) -> Smirk:
     """Load the encoder and the backend from the files that the user has supplied.
 
     Args:
         wanted_by: The config key that needs them, which error messages name.
-        device: The device on which the encoder runs.
         folders: Further folders to search for the files; see :func:`faceloom.weights.models.user_paths`.
 
     Raises:
@@ -140,7 +139,7 @@ def load_smirk(wanted_by: str, device: str = "cpu", folders: Sequence[AnyPath] =
 
     paths = _locate_user_files((_CHECKPOINT, *_HEAD_FILES), wanted_by, folders)
     return Smirk(
-        encoder=SmirkEncoder(paths[_CHECKPOINT], device),
+        encoder=SmirkEncoder(paths[_CHECKPOINT]),
         backend=SmirkBackend(read_flame(*(paths[name] for name in _HEAD_FILES))),
         fingerprint=_hash_files(paths),
     )

@@ -7,10 +7,10 @@ from typing import Literal
 
 import numpy as np
 
-from faceloom.curation.demo_man import MAN, man
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.manifest.clips import Clip
 from faceloom.weights.models import model_path
+from tests.demo_man import MAN, man
 
 
 @dataclass(frozen=True)

@@ -11,7 +11,7 @@ import numpy as np
 
 from bench.audio.sync import Video
 from faceloom.config import load
-from faceloom.curation._analyse.track import follow
+from faceloom.curation._analyse.track import sight
 from faceloom.curation._audio.lip_sync import lip_shape
 from faceloom.curation.character._character import Cast
 from faceloom.curation.character._faces import FaceFinder
@@ -44,5 +44,5 @@ def shrunk(path: Path, video: Video, face_px: float) -> Video:
         cast = Cast(video.times_s[:1] - 1, [replace(face, box=box)], [[]])
         frames = FrameReader(probe(f"{folder}/small.mp4")).frames(indices)
         fps = 1 / float(np.diff(video.times_s).mean())
-        record = follow(frames, video.times_s, fps, cast, finder, canonical, (width, height), config, True).record
+        record = sight(frames, video.times_s, fps, cast, finder, canonical, (width, height), config, True).record
     return replace(video, lips=lip_shape(metric_landmarks(record.points, width, height, canonical).points))

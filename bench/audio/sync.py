@@ -23,12 +23,13 @@ import numpy as np
 
 from bench.fitting.refitting import add_source_option, store_version
 from faceloom.curation._analyse.census import census_times
+from faceloom.curation._analyse.looks import scan_census_frames
 from faceloom.curation._analyse.sampling import sample
-from faceloom.curation._analyse.track import follow
+from faceloom.curation._analyse.track import sight
 from faceloom.curation._audio.lip_sync import IN_SYNC_MS, LEAST_GAIN, LipSync, lip_features, lip_shape, sound_features
 from faceloom.curation._audio.speech import FRAME_S, SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation._audio.sync_fit import Talk, fit, speech_in_steps
-from faceloom.curation._best.census import take_census
+from faceloom.curation.character._character import find_cast
 from faceloom.curation.character._faces import FaceFinder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.sample_video import read_sound
@@ -115,10 +116,11 @@ def read(paths: Sequence[Path], *, mute_too: bool = False) -> Iterator[Video]:
         sampling = sample(probed, Clip("bench", path.name, str(path)), config.video)
         reader, looks = FrameReader(probed), census_times(sampling.times_s, sampling.fps, config)
         frames = reader.frames(np.searchsorted(probed.pts_s, looks), keep=sampling.indices)
-        cast = take_census(frames, looks, finder, canonical, config).cast
+        detections = scan_census_frames(frames, looks, finder, None, config.character)
+        cast = find_cast(detections.times_s, detections.faces)
         size = probed.width, probed.height
         frames = reader.frames(sampling.indices)
-        track = follow(frames, sampling.times_s, sampling.fps, cast, finder, canonical, size, config)
+        track = sight(frames, sampling.times_s, sampling.fps, cast, finder, canonical, size, config)
 
         began = time.process_time()
         start_s, stop_s = float(sampling.times_s[0]), float(sampling.times_s[-1])

@@ -2,10 +2,10 @@
 
     python -m bench.cost [--videos DIR] [--before CHECKOUT] [--peer PYTHON] [--rounds 3] [--samples 4] [--set A.B=C]
 
-Without ``--videos``, the demo's footage is used. This version has the packaged config ``quick``, whose settings ``build``
-chooses without a GPU; ``--before`` has ``cpu``. Each contender is one single-threaded process with loaded models, which has
-had one video to warm up. They take turns, video by video. Process CPU time counts, and of the rounds the lowest for each
-video, because other load only adds to it.
+Without ``--videos``, the demo's footage is used. Each checkout runs its own ``cost_worker.py``, with the packaged config
+``quick``, whose settings ``build`` chooses without a GPU. Each contender is one single-threaded process with loaded models,
+which has had one video to warm up. They take turns, video by video. Process CPU time counts, and of the rounds the lowest
+for each video, because other load only adds to it.
 
 - The *full verdict* is every statistic of a clip, with up to four windows. No rule ends a clip early.
 - A *sample* is cropped and encoded, and gets its flow; with AMX or AVX512-BF16, in both number formats. It is made once, of
@@ -27,7 +27,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
 from statistics import fmean, median
 from typing import Any
@@ -60,21 +60,25 @@ def main() -> None:
     parser.add_argument("--peer", type=Path, metavar="PYTHON", help="interpreter of an environment with Data-Juicer")
     parser.add_argument("--rounds", type=int, default=3, help="times that verdicts are measured (default: %(default)s)")
     parser.add_argument("--samples", type=int, default=4, help="videos that give a sample (default: %(default)s)")
-    parser.add_argument("--config", default="quick", help="curation config of this version (default: %(default)s)")
+    parser.add_argument("--config", default="quick", help="curation config (default: %(default)s)")
     parser.add_argument("--set", action="append", default=[], metavar="A.B=C", help="override one key of that config")
     args = parser.parse_args()
 
     os.environ |= dict.fromkeys(ONE_THREAD, "1")
-    worker = [sys.executable, "-P", str(_HERE / "cost_worker.py")]
+
+    def start_worker(checkout: Path) -> AbstractContextManager[Ask]:
+        script = checkout / "bench/costs/cost_worker.py"
+        return answering([sys.executable, "-P", str(script), args.config, *args.set], checkout)
+
     try:
         bring_to_node(weights(config.load(CurationConfig, args.config, args.set)))
         videos = list_videos(args.videos)
         if args.peer and not args.peer.is_file():
             raise UserError(f"--peer {args.peer} does not exist; --help says how to make that environment")
         with ExitStack() as stack:
-            versions = {NOW: stack.enter_context(answering([*worker, args.config, *args.set], _HERE.parents[1]))}
+            versions = {NOW: stack.enter_context(start_worker(_HERE.parents[1]))}
             if args.before:
-                versions[args.before.name] = stack.enter_context(answering([*worker, "cpu"], args.before))
+                versions[args.before.name] = stack.enter_context(start_worker(args.before))
             contenders = dict(versions)
             if args.peer:
                 contenders[PEER] = stack.enter_context(

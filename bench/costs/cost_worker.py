@@ -1,9 +1,9 @@
-"""The side of ``bench.cost`` that works, with whichever version of Faceloom is first on the path.
+"""The side of ``bench.cost`` that does the work, with the version of Faceloom in its own checkout.
 
     python -P cost_worker.py CONFIG [A.B=C ...]
 
 Reads ``{"path": …, "dtype": null | "fp32" | "bf16"}`` a line on standard input, and answers each with a line. Without
-``dtype`` it decides the video; with it, it makes the first sample. Uses only what commit 610a4ae has.
+``dtype`` it decides the video; with it, it makes the first sample.
 """
 
 import json
@@ -16,16 +16,18 @@ from typing import Any
 
 import cv2
 import numpy as np
-from faceloom.curation.steps.examine import FaceTools, Findings, examine, make_draft
 
 from faceloom.config import load
+from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._cut.finish import FlowTools, finish
+from faceloom.curation._pipeline.clip import ClipPipeline
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop import render_window
+from faceloom.curation.crop._crop import render_window
+from faceloom.curation.footage.video import probe
 from faceloom.curation.manifest.clips import Clip
-from faceloom.models import model_path
 from faceloom.shards.video import decode_video
+from faceloom.weights.models import model_path
 
 
 def main() -> None:
@@ -48,16 +50,19 @@ def flow_tools(dtype: str) -> FlowTools:
 
 def answer(config: CurationConfig, tools: FaceTools, path: str, dtype: str | None = None) -> dict[str, Any]:
     """CPU seconds by step, and what came out."""
-    clip, findings, clock = Clip("bench", Path(path).name, path), Findings({}), StepClock()
-    examine(clip, tools, config, findings, clock, all_statistics=True)
-    passed = findings.passed
-    if dtype is None or passed is None:
-        verdict = findings.rejected.rule if findings.rejected else "kept"
-        return {"cpu_s": clock.cpu_s, "verdict": verdict, "samples": len(passed.windows) if passed else 0}
-    window, clock = passed.windows[0], StepClock()
-    draft = make_draft(clip, window, passed, tools, config, clock)
+    clock = StepClock()
+    pipeline = ClipPipeline(Clip("bench", Path(path).name, path), tools, config, clock)
+    with clock.step("probe"):
+        probed = probe(path)
+    selection = pipeline.select_windows(probed, all_statistics=True)
+    if dtype is None or not selection.chosen:
+        verdict = selection.rejected.rule if selection.rejected else "kept"
+        return {"cpu_s": clock.cpu_s, "verdict": verdict, "samples": len(selection.chosen)}
+    chosen, clock = selection.chosen[0], StepClock()
+    draft = pipeline.cut(chosen, clock)
     finish(draft, flow_tools(dtype), config, {}, clock)
-    shown = passed.reader.frames(passed.sampling.indices[window.start : window.stop])
+    lane, window = chosen.lane, chosen.window
+    shown = pipeline.get_reader(lane.part.probed).frames(lane.sampling.indices[window.start : window.stop])
     ideal = np.concatenate([render_window(frame, replace(window.crop, mode="release")) for frame in shown])
     video = draft.fields["video.mp4"]
     stored = np.concatenate(list(decode_video(video)))[: len(ideal)]

@@ -91,7 +91,7 @@ def main() -> None:
 def installed(checkout: Path, copy: Path) -> Path:
     """Copy the product in ``checkout`` to ``copy``, and compile it."""
     packages = {path.parent for path in checkout.glob("*/__init__.py")} - {checkout / "tests", checkout / "bench"}
-    for folder in (*packages, checkout / "configs"):
+    for folder in (*packages, *checkout.glob("configs")):  # Before 0.8.0, the configs lay outside the packages.
         shutil.copytree(folder, copy / folder.name, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
     compileall.compile_dir(copy, quiet=1)
     return copy

@@ -18,11 +18,12 @@ import numpy as np
 
 from faceloom.curation.character._faces import CensusConfig, FaceFinder
 from faceloom.curation.footage.video import FrameReader, probe
-from faceloom.curation.motion._motion import MotionConfig, motion_statistics
+from faceloom.curation.motion._motion import MotionConfig, statistics_of_motion
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.landmarks.extract import measured_record
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Box, Face
+from faceloom.landmarks.mouth import lip_gap_cm, mouth_aspect_ratio
 from faceloom.shards.schema import FPS, FRAMES
 from faceloom.weights.models import model_path
 
@@ -105,7 +106,8 @@ def statistics_of(faces: Sequence[Face], shape: tuple[int, ...], canonical: Cano
     height, width = shape[:2]
     points, blendshapes = np.stack([face.points for face in faces]), np.stack([face.blendshapes for face in faces])
     record, metric = measured_record(points, blendshapes, width, height, canonical)
-    return motion_statistics(record.points, metric, record.blendshapes, record.pose, width, height, FPS)
+    aspect = mouth_aspect_ratio(points, width, height)
+    return statistics_of_motion(record.pose, aspect, lip_gap_cm(metric), blendshapes, FPS)
 
 
 if __name__ == "__main__":

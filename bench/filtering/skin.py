@@ -39,12 +39,13 @@ from faceloom.curation.motion._motion import (
     MotionConfig,
     keep_own_motion,
     measure_jitter_cm,
-    motion_statistics,
     own_motion,
+    statistics_of_motion,
 )
 from faceloom.landmarks.extract import measured_record
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Face
+from faceloom.landmarks.mouth import lip_gap_cm, mouth_aspect_ratio
 from faceloom.shards.schema import FPS, HEIGHT
 from faceloom.weights.models import model_path
 
@@ -107,7 +108,7 @@ def measure(frames: list[np.ndarray], finder: FaceFinder, canonical: CanonicalFa
     faces, size = list(followed(frames, found[0].box, finder)), frames[0].shape[:2]
     points, blendshapes = np.stack([face.points for face in faces]), np.stack([face.blendshapes for face in faces])
     record, metric = measured_record(points, blendshapes, *size, canonical)
-    still = motion_statistics(points, metric, blendshapes, record.pose, *size, FPS)
+    still = statistics_of_motion(record.pose, mouth_aspect_ratio(points, *size), lip_gap_cm(metric), blendshapes, FPS)
     jitter_cm, face_px = measure_jitter_cm(metric[:, canonical.basis]), np.median(face_height_px(points, *size))
     skin, pose = skin_colours(frames[0], found[0], skin_points(canonical)[0])[None], record.pose.copy()
     turn = Rotation.from_euler("y", _TURN_DEG / 2 * np.sin(np.linspace(0, 2 * np.pi, len(pose)))[:, None], degrees=True)

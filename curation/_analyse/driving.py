@@ -74,7 +74,7 @@ class DrivingFaceSelector:
         self.looks: dict[int, list[Face]] = {}
         """All faces in each census frame, by frame index."""
         # This is the first pass. :meth:`_watch` fills the three collections above while the cut detector reads from it.
-        self._cuts = [start for start, _ in find_shots(self._watch(), fps, ShotConfig())[1:]]
+        self._cuts = [start for start, _ in find_shots(self._watch(), ShotConfig())[1:]]
         self._scene_starts = [0, *_iter_scene_cuts(self.looks, self._keep_lasting_cuts(self._cuts))]
         self._casts = [
             _choose_driver(

@@ -112,17 +112,15 @@ class LaneEmbedding:
         return _measure_similarity(self.embedding, self.stranger, self.network)
 
 
-def select_best_observations(
-    census: Census, canonical: CanonicalFace, geometry: HeadGeometry, max_observations: int = FRAMES
-) -> list[FaceObservation]:
+def select_best_observations(census: Census, canonical: CanonicalFace, geometry: HeadGeometry) -> list[FaceObservation]:
     """Split the census frames that show the main face into consecutive groups, and return the best observation of each.
 
-    There are at most ``max_observations`` groups, of nearly equal size.
+    There are at most :data:`FRAMES` groups, of nearly equal size.
     """
     timed_faces = [
         (float(time_s), face) for time_s, face in zip(census.cast.times_s, census.cast.main, strict=True) if face
     ]
-    return select_among_faces(timed_faces, census.size, canonical, geometry, max_observations)
+    return select_among_faces(timed_faces, census.size, canonical, geometry, FRAMES)
 
 
 def select_among_faces(

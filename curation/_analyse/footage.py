@@ -156,7 +156,7 @@ class SegmentReader:
         def find() -> list[tuple[int, int]]:
             self._plan_census(sampling)
             frames = self._iter_watched_frames() if self._needs_every_frame else self.reader.frames(sampling.indices)
-            return find_shots(frames, sampling.fps, config, self._thumbnails)
+            return find_shots(frames, config, self._thumbnails)
 
         with self._clock.step("shots"):
             spans = self.store.get(

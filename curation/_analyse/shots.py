@@ -12,7 +12,7 @@ from faceloom.curation._shots.shots import CutFinder, DissolveFinder, ShotConfig
 
 
 def find_shots(
-    frames: Iterable[np.ndarray], fps: float, config: ShotConfig, _pictures: FrameThumbnails | None = None
+    frames: Iterable[np.ndarray], config: ShotConfig, _pictures: FrameThumbnails | None = None
 ) -> list[tuple[int, int]]:
     """Return the shots as half-open ``(start, stop)`` spans of frames. Each frame of a dissolve is a span of its own.
 
@@ -20,7 +20,7 @@ def find_shots(
         frames: The frames, as uint8 RGB.
         _pictures: A collection to which a thumbnail of each frame is added.
     """
-    cut_finder = CutFinder(fps, config)
+    cut_finder = CutFinder(config)
     dissolve_finder = DissolveFinder(config)
     for frame in frames:
         small_frame = thumbnail(frame)

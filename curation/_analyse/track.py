@@ -114,27 +114,6 @@ class Sightings:
     hashes: Mapping[int, int]
 
 
-def follow(
-    frames: Iterable[np.ndarray],
-    times_s: np.ndarray,
-    fps: float,
-    cast: Cast,
-    finder: FaceFinder,
-    canonical: CanonicalFace,
-    size: tuple[int, int],
-    config: CurationConfig,
-    one_shot: bool = False,
-    recogniser: Recogniser | None = None,
-    panel: Region | None = None,
-) -> Track:
-    """Track the main face of ``cast`` and find where it breaks, by running :func:`sight` and then :func:`track_of`.
-
-    See :func:`sight` for the arguments.
-    """
-    sightings = sight(frames, times_s, fps, cast, finder, canonical, size, config, one_shot, recogniser, panel)
-    return track_of(sightings, canonical, config)
-
-
 def sight(
     frames: Iterable[np.ndarray],
     times_s: np.ndarray,
@@ -181,7 +160,7 @@ def sight(
     embeddings: dict[int, np.ndarray] = {}
     hashes: dict[int, int] = {}
     embedding_stride = max(1, round(fps / _EMBEDDINGS_PER_S))
-    cut_finder = CutFinder(fps, config.shots)
+    cut_finder = CutFinder(config.shots)
     dissolve_finder = DissolveFinder(config.shots)
     previous_box: Box | None = None
     face: Face | None = None

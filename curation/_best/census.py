@@ -3,41 +3,12 @@
 A *census* is face detection on sparse frames. It says who the main character is, and when other people appear.
 """
 
-from collections.abc import Iterable
-
-import numpy as np
-
 from faceloom.curation._analyse.census import Census, usual_box
-from faceloom.curation._analyse.looks import CensusFrames, PanelLocator, scan_census_frames
-from faceloom.curation._overlays.insets import InsetFinder
+from faceloom.curation._analyse.looks import CensusFrames, PanelLocator
 from faceloom.curation.character._bystanders import bystanders, without
 from faceloom.curation.character._character import contested, find_cast
-from faceloom.curation.character._faces import FaceFinder
 from faceloom.curation.config import CurationConfig
 from faceloom.landmarks.geometry import CanonicalFace
-
-
-def take_census(
-    frames: Iterable[np.ndarray],
-    times_s: np.ndarray,
-    finder: FaceFinder,
-    canonical: CanonicalFace,
-    config: CurationConfig,
-) -> Census:
-    """Detect the faces in N frames, and return their census.
-
-    Args:
-        frames: The census frames, as uint8 RGB ``[H, W, 3]``.
-        times_s: Their times, ``[N]``.
-    """
-    inset_finder = InsetFinder()
-    census_frames = scan_census_frames(frames, times_s, finder, None, config.character, edges=inset_finder)
-
-    # No panels are looked for, so the locator returns the whole `content` (the image inside the black bars), and how
-    # clearly a rectangle encloses the face, from 0 to 1.
-    return whole_census(
-        census_frames, lambda face, _, content: (content, inset_finder.support(face, content)), canonical, config
-    )
 
 
 def whole_census(

@@ -47,9 +47,7 @@ class ShotViews:
             duration_s = float(times_s[-1] - times_s[0]) + 1 / clip.sampling.fps
             hearing = VoiceSource() if self._hear is None else self._hear(self._probed, start_s, duration_s)
 
-            # Callers that only measure audio provide no census (the sparse face detection that finds split-screen
-            # panels).
-            panel = clip.census._panel if clip.census else None
+            panel = clip.census._panel
 
             # `_panel` is the face's rectangle in a split screen, and `_is_alone` tells the measures that it shows no
             # other face. `_skin` holds the colours at fixed points of the face in each frame.

@@ -52,12 +52,9 @@ class CutFinder:
 
     There is no minimum shot length, because even a short shot must split a clip. The first and last frames are treated
     as repeated, because a cut within two frames of either end would otherwise be missed.
-
-    Args:
-        fps: Unused. Callers that were written for earlier releases pass it.
     """
 
-    def __init__(self, fps: float, config: ShotConfig) -> None:  # noqa: ARG002 - callers of earlier releases give it
+    def __init__(self, config: ShotConfig) -> None:
         self._config = config
         self._last: np.ndarray | None = None
         self._changes: list[float] = []

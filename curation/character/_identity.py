@@ -54,7 +54,7 @@ _MIN_FRAMES_PER_HALF = 12
 """Each half needs this many frames, which is 1 s. Fewer frames show only one expression."""
 
 
-def identity_shift_cm(metric: np.ndarray, record: LandmarkRecord, rigid: np.ndarray) -> float:
+def shift_between_halves_cm(rigid: np.ndarray, manner: np.ndarray, found: np.ndarray) -> float:
     """Return how much the shape of the head differs between the first and second half of the frames, in cm.
 
     The shape that MediaPipe estimates for one head changes with its pose, with its distance (by 1 cm when somebody
@@ -63,26 +63,12 @@ def identity_shift_cm(metric: np.ndarray, record: LandmarkRecord, rigid: np.ndar
     with its length averaged over the points.
 
     Args:
-        metric: The landmarks in canonical space, in cm, ``[T, 478, 3]``.
-        rigid: The indices ``[B]`` of the landmarks that no expression moves, to which poses are fitted (see
-            :class:`faceloom.landmarks.geometry.CanonicalFace`).
-
-    Returns:
-        The difference, or NaN if there are fewer than ten such pairs, or if a half has fewer than 12 frames with a face.
-    """
-    return shift_between_halves_cm(metric[:, rigid], manners(record), record.found)
-
-
-def shift_between_halves_cm(rigid: np.ndarray, manner: np.ndarray, found: np.ndarray) -> float:
-    """Return how much the shape of the head differs between the two halves of the frames in cm, or NaN if that is
-    unknown.
-
-    :func:`identity_shift_cm` describes the method. This function takes precomputed inputs.
-
-    Args:
         rigid: The rigid landmarks in canonical space, in cm, ``[T, B, 3]``.
         manner: The result of :func:`manners`, ``[T, 54]``.
         found: Whether each frame shows the face, bool ``[T]``.
+
+    Returns:
+        The difference, or NaN if there are fewer than ten such pairs, or if a half has fewer than 12 frames with a face.
     """
     frames = np.flatnonzero(found)
     half = (len(frames) + 1) // 2
@@ -101,20 +87,6 @@ def shift_between_halves_cm(rigid: np.ndarray, manner: np.ndarray, found: np.nda
     i, j = np.unravel_index(best_pairs, distances.shape)
     difference = column_medians(rigid[first_half[i]] - rigid[second_half[j]])
     return float(np.linalg.norm(difference, axis=1).mean())
-
-
-def least_similarity(embeddings: Mapping[int, np.ndarray], window: tuple[int, int], shot: tuple[int, int]) -> float:
-    """Return the lowest cosine similarity between a face in the window and the median face of its shot.
-
-    Args:
-        embeddings: Face embeddings of length 1, by frame index.
-        window: The frames ``(start, stop)`` to check.
-        shot: The frames ``(start, stop)`` of the shot.
-
-    Returns:
-        A value from -1 to 1, or NaN if the window has no embedding.
-    """
-    return similarity_to(usual_embedding(embeddings, shot), embeddings, window)
 
 
 def usual_embedding(embeddings: Mapping[int, np.ndarray], shot: tuple[int, int]) -> np.ndarray | None:

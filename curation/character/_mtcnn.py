@@ -24,6 +24,8 @@ _PYRAMID_FACTOR = 0.709
 """The ratio between consecutive scales of the image pyramid. It halves the area."""
 _THRESHOLDS = (0.6, 0.7, 0.7)
 """The scores that a box must exceed in P-Net, R-Net and O-Net."""
+_MAX_OVERLAP = 0.7
+"""The overlap above which the weaker of two boxes is dropped after R-Net and O-Net."""
 _PNET_CELL_PX = 12
 """The side of the square that P-Net sees at one position."""
 _PNET_STRIDE_PX = 2
@@ -64,7 +66,9 @@ class Mtcnn:
             scores, shifts = (torch.cat(values) for values in zip(*results, strict=True))
             is_face = scores > threshold
             boxes = _apply_shifts(boxes[is_face], shifts[is_face], scores[is_face])
-            boxes = boxes[nms(boxes[:, :4], boxes[:, 4], 0.7)] if overlap_mode == "union" else by_smaller(boxes)
+            boxes = (
+                boxes[nms(boxes[:, :4], boxes[:, 4], _MAX_OVERLAP)] if overlap_mode == "union" else by_smaller(boxes)
+            )
         return [(score, Box(*corners)) for *corners, score in boxes.tolist() if score >= min_score]
 
     def _propose_boxes(self, frame: np.ndarray, min_face_px: float) -> Tensor:
@@ -161,10 +165,10 @@ def _expand_to_squares(boxes: Tensor) -> Tensor:
     return torch.cat([centre - side / 2, centre + side / 2, boxes[:, 4:]], 1)
 
 
-def by_smaller(boxes: Tensor, limit: float = 0.7) -> Tensor:
+def by_smaller(boxes: Tensor) -> Tensor:
     """Apply non-maximum suppression to boxes ``[n, 5]``, measuring the overlap as a fraction of the smaller box's area.
 
-    A box is dropped if it overlaps a kept box with a higher score by more than ``limit``.
+    A box is dropped if it overlaps a kept box with a higher score by more than :data:`_MAX_OVERLAP`.
     """
     kept_boxes: list[Tensor] = []
     for box in boxes[boxes[:, 4].argsort(descending=True, stable=True)]:
@@ -179,6 +183,6 @@ def by_smaller(boxes: Tensor, limit: float = 0.7) -> Tensor:
             max(0.0, w) * max(0.0, h) / max(1e-6, min(area, float((other[2] - other[0]) * (other[3] - other[1]))))
             for other, w, h in zip(kept_boxes, overlap_widths, overlap_heights, strict=True)
         ]
-        if max(overlaps, default=0.0) <= limit:
+        if max(overlaps, default=0.0) <= _MAX_OVERLAP:
             kept_boxes.append(box)
     return torch.stack(kept_boxes) if kept_boxes else boxes

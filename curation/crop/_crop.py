@@ -121,30 +121,23 @@ class CropWindow:
 
 
 def choose_window(
-    boxes: np.ndarray,
-    face_height_px: float,
-    content: Region,
-    clip_id: str,
-    config: CropConfig,
-    tallest: float | None = None,
+    boxes: np.ndarray, face_height_px: float, content: Region, clip_id: str, config: CropConfig
 ) -> CropWindow:
     """Choose a 3:2 crop around a face.
 
-    If the frame and ``tallest`` allow it, the crop contains the head (hair, chin and ears) in all frames but 2 % of
+    If the frame allows it, the crop contains the head (hair, chin and ears) in all frames but 2 % of
     outliers on each side, and has the face's centre at 0.42 of its height. A source that is too tall or too close for
     3:2 gets black bars at the sides. The height is a multiple of 4, so that 3:2 is exact. The mode ``release`` instead
-    crops or pads the centre, wherever the face is, but falls back to ``wide`` if that crop would exceed ``tallest``.
+    crops or pads the centre, wherever the face is.
 
     Args:
         boxes: The bounding boxes of the landmarks in source px, ``[T, 4]``.
         face_height_px: The face's median height from forehead to chin.
         content: The part of the frame that may be shown.
         clip_id: The seed of the random choices.
-        tallest: The crop's maximum height in px. If it is given, a narrow source also gets bars where it would
-            otherwise be enlarged too much.
     """
     return _choose_crop_around(
-        usual_box(head_boxes(boxes)), middle_y(boxes), face_height_px, content, clip_id, config, tallest
+        usual_box(head_boxes(boxes)), middle_y(boxes), face_height_px, content, clip_id, config, tallest=None
     )
 
 
@@ -165,7 +158,7 @@ def _choose_crop_around(
         face_height_px: The face's median height from forehead to chin.
         clip_id: The seed of the random choices.
         tallest: The crop's maximum height in px, or None. With a maximum, a narrow source gets bars where it would
-            otherwise be enlarged too much.
+            otherwise be enlarged too much, and the mode ``release`` falls back to ``wide`` if its crop is too tall.
     """
     # This is the smallest height within the limit on enlargement. The epsilon keeps a rounding error from pushing an
     # exact multiple of 4 up to the next. With ``tallest``, the crop gets this height even if that needs bars, as far as

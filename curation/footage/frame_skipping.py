@@ -4,7 +4,7 @@ A *tick* is a timestamp in the stream's time base.
 """
 
 from collections import deque
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping
 
 import av
 
@@ -17,23 +17,6 @@ example, upper temporal layers may need the layers below them.
 """
 
 
-def chosen_pictures(
-    container: av.container.InputContainer, stream: av.VideoStream, ticks: Sequence[int], *, seek: bool
-) -> Iterator[av.VideoFrame]:
-    """Yield the frames with the given presentation timestamps, skipping unneeded non-reference frames.
-
-    If the stream has B-frames, this takes a quarter to a half less time than decoding all frames. Iteration ends early
-    if a frame is missing, undecodable or interlaced, or if the seek misses its key frame.
-
-    Args:
-        container: The open file.
-        stream: Its H.264 stream.
-        ticks: The ascending timestamps, in the stream's time base.
-        seek: Seek to the key frame before the first timestamp, instead of reading from the start.
-    """
-    yield from (frame for _, frame in _decode_chosen(container, stream, dict(enumerate(ticks)), (), seek=seek))
-
-
 def _decode_chosen(
     container: av.container.InputContainer,
     stream: av.VideoStream,
@@ -44,8 +27,8 @@ def _decode_chosen(
 ) -> Iterator[tuple[int, av.VideoFrame]]:
     """Yield ``(key, frame)`` for the frames with the given timestamps, skipping unneeded non-reference frames.
 
-    Iteration ends early if a frame is missing, undecodable or interlaced, or if the seek misses its key frame or gives
-    unreliable timestamps.
+    If the stream has B-frames, this takes a quarter to a half less time than decoding all frames. Iteration ends early
+    if a frame is missing, undecodable or interlaced, or if the seek misses its key frame or gives unreliable timestamps.
 
     Args:
         container: The open file.

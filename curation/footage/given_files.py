@@ -15,11 +15,6 @@ from faceloom.storage.location import AnyPath, location
 Picture = np.ndarray
 """An image as uint8 RGB ``[H, W, 3]``."""
 
-MAX_IMAGE_PIXELS = MAX_PHOTO_PIXELS
-"""The maximum number of pixels in an image, which is more than phones capture by default. Without a limit, a header of
-a few bytes could request a thousand times as much memory.
-"""
-
 
 def read_image(path: AnyPath, option: str = "portrait") -> Picture:
     """Read an image as it is meant to be seen, as uint8 RGB ``[H, W, 3]``.
@@ -32,7 +27,7 @@ def read_image(path: AnyPath, option: str = "portrait") -> Picture:
         option: The command-line option (without dashes) that named the file, for error messages.
 
     Raises:
-        UserError: If the file cannot be read or has more than :data:`MAX_IMAGE_PIXELS`. The message names the file and
+        UserError: If the file cannot be read or has more than :data:`MAX_PHOTO_PIXELS`. The message names the file and
             the remedy.
     """
     path = location(path)
@@ -44,7 +39,7 @@ def image_size(path: AnyPath) -> tuple[int, int]:
     """Return the width and height that an image's header states, without decoding its pixels.
 
     Raises:
-        UserError: If the file cannot be opened as an image or has more than :data:`MAX_IMAGE_PIXELS`.
+        UserError: If the file cannot be opened as an image or has more than :data:`MAX_PHOTO_PIXELS`.
     """
     path = location(path)
     with _open_user_image(path) as image:
@@ -94,7 +89,7 @@ def _open_user_image(path: Path, option: str = "portrait") -> Iterator[Image.Ima
     except OSError as error:
         raise UserError(f"cannot read {path}: {error.strerror}; pass another image with --{option}") from None
     try:
-        with open_image(data, str(path), MAX_IMAGE_PIXELS) as image:
+        with open_image(data, str(path), MAX_PHOTO_PIXELS) as image:
             yield image
     except VideoError as error:
         raise UserError(str(error)) from None

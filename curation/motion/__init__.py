@@ -13,7 +13,6 @@ from faceloom.curation.motion._motion import measure_expression_strength as meas
 from faceloom.curation.motion._motion import measure_held_yaw_deg as measure_held_yaw_deg
 from faceloom.curation.motion._motion import measure_jitter_cm as measure_jitter_cm
 from faceloom.curation.motion._motion import motion_score as motion_score
-from faceloom.curation.motion._motion import motion_statistics as motion_statistics
 from faceloom.curation.motion._motion import own_motion as own_motion
 from faceloom.curation.motion._motion import pose_ratio as pose_ratio
 from faceloom.curation.motion._motion import statistics_of_motion as statistics_of_motion

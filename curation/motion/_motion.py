@@ -16,7 +16,7 @@ from faceloom.config import Section
 from faceloom.curation.motion._geometry import NOMINAL_CAMERA, HeadGeometry
 from faceloom.landmarks._ranks import median, percentile
 from faceloom.landmarks.angles import angular_speed_deg_s, geodesic_range_deg, head_pose_deg
-from faceloom.landmarks.mouth import expression_activity, jaw_open, lip_gap_cm, mouth_aspect_ratio
+from faceloom.landmarks.mouth import expression_activity, jaw_open
 from faceloom.landmarks.topology import BLENDSHAPE_NAMES, find_blendshapes
 
 
@@ -111,37 +111,13 @@ MOTION_STATISTICS = (
     "head_range_deg",
     "motion_score",
 )
-"""The keys of the result of :func:`motion_statistics`."""
-
-
-def motion_statistics(
-    points: np.ndarray,
-    metric: np.ndarray,
-    blendshapes: np.ndarray,
-    pose: np.ndarray,
-    width: int,
-    height: int,
-    fps: float,
-) -> dict[str, float]:
-    """Compute the motion statistics of one window, keyed by their column names in the ledger (the table of per-clip
-    results).
-
-    Frames without a face are NaN in the inputs, and are ignored.
-
-    Args:
-        points: The landmarks ``[T, 478, 3]``, normalised to the source frame of ``width`` × ``height`` px.
-        metric: The landmarks in canonical space, in cm, ``[T, 478, 3]``.
-        blendshapes: ``[T, 52]``.
-        pose: The head's pose matrices, ``[T, 4, 4]``.
-        fps: The rate of the T frames.
-    """
-    return statistics_of_motion(pose, mouth_aspect_ratio(points, width, height), lip_gap_cm(metric), blendshapes, fps)
+"""The keys of the result of :func:`statistics_of_motion`."""
 
 
 def statistics_of_motion(
     pose: np.ndarray, aspect: np.ndarray, lip_gap: np.ndarray, blendshapes: np.ndarray, fps: float
 ) -> dict[str, float]:
-    """Compute the statistics in :data:`MOTION_STATISTICS` for one window, from precomputed measurements of the mouth.
+    """Compute the statistics in :data:`MOTION_STATISTICS` for one window.
 
     Frames without a face are NaN in the inputs, and are ignored.
 

@@ -29,7 +29,7 @@ from faceloom.curation._time.reading import get_window_frames, list_clips_withou
 from faceloom.curation._time.table import COLUMNS, build_stretch_table
 from faceloom.curation._time.words import SHORT_SHOT_RULE
 from faceloom.curation.config import CurationConfig, recorded_config
-from faceloom.curation.ledger import SCHEMA, TELEMETRY_FOLDER
+from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
 from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.statistics import own_texts, statistics_under
@@ -47,7 +47,7 @@ from faceloom.shards._format.ledger_columns import CUT_COLUMN
 from faceloom.shards._format.source_identity import format_sources, list_possible_keys, match_source_name
 from faceloom.shards._format.ustar import BLOCK, padding
 from faceloom.shards._side_tables.people_of_samples import read_matching_lanes
-from faceloom.shards.dataset import DatasetRecord, index_path, part_name, tar_path
+from faceloom.shards.dataset import _TELEMETRY_FOLDER, DatasetRecord, index_path, part_name, tar_path
 from faceloom.shards.layers import layer_names
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage._reading_once import cache_reads
@@ -163,7 +163,7 @@ def _build_story(dataset: Path, clip_name: str) -> Story:
     statistics = {
         name: row[name] for name in statistics_under(config) if row.get(name) is not None and not isnan(row[name])
     }
-    telemetry_rows = _read_rows(dataset, f"{TELEMETRY_FOLDER}/{part_name(part)}.parquet", "clip_id", row["clip_id"])
+    telemetry_rows = _read_rows(dataset, f"{_TELEMETRY_FOLDER}/{part_name(part)}.parquet", "clip_id", row["clip_id"])
 
     # Find all rows of the manifest clip: its own, and those of its further windows.
     clip_rows = finder.find_rows([row["of_clip"] or row["clip_id"]], "clip_id", "of_clip")

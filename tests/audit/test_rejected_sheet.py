@@ -8,15 +8,17 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from faceloom._compat.steps.examine import FaceTools, Findings, Trace, examine
 from faceloom.audit import rejected_sheet
-from faceloom.audit.evidence import Evidence, evidence
+from faceloom.audit.evidence import Evidence, Trace, evidence
 from faceloom.audit.inspect import inspect
 from faceloom.audit.rejected_sheet import most_telling
+from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
+from faceloom.curation._pipeline.clip import ClipPipeline
 from faceloom.curation._pipeline.judged import CuratedSource
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
+from faceloom.curation.footage.video import probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from tests import videos
@@ -38,9 +40,11 @@ def traced(
     frames[36:] = frames[36]
     path = tmp_path_factory.mktemp("clip") / "a.mp4"
     path.write_bytes(encode_sample(frames, 12.0, None, SampleVideoConfig(crf=12)))
-    trace, findings = Trace(), Findings({})
-    examine(Clip("set", "a.mp4", str(path)), tools, CONFIG, findings, StepClock(), all_statistics=True, trace=trace)
-    return trace, findings.statistics
+    pipeline = ClipPipeline(Clip("set", "a.mp4", str(path)), tools, CONFIG, StepClock())
+    selection = pipeline.select_windows(probe(str(path)), all_statistics=True)
+    lane = selection.lane
+    trace = Trace(pipeline.get_reader(lane.part.probed), lane.sampling, lane.census, lane.followed, selection.window)
+    return trace, dict(selection.statistics)
 
 
 def seen(rule: str, threshold: float, trace: Trace) -> Evidence:
@@ -98,10 +102,10 @@ def test_a_rejected_clip_is_drawn_with_its_frames_or_with_the_reason_why_not(
     assert gone.name == "4.mp4.png"
     path = tmp_path / "a.mp4"
     path.write_bytes(encode_sample(man[:96:2], 12.0, None, SampleVideoConfig(crf=12)))
-    read = rejected_sheet.write_rejected
+    read = rejected_sheet._write_sheets
     monkeypatch.setattr(
         "faceloom.audit.inspect._write_sheets",
-        lambda root, out, rows, *_: read(root, out, rows.set_column(*_column(rows, str(path)))),
+        lambda root, out, rows, *rest: read(root, out, rows.set_column(*_column(rows, str(path))), *rest),
     )
     (sheet,) = inspect(dataset, tmp_path / "out", rules=["yaw"])
     assert Image.open(sheet).info["clip_id"] == Image.open(gone).info["clip_id"]

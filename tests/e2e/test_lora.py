@@ -6,10 +6,10 @@ import shutil
 
 import pytest
 
-from faceloom.curation.demo_man import Variation
 from faceloom.shards.video import decode_video
 from tests import videos
 from tests.animation.exports import save_export
+from tests.demo_man import Variation
 from tests.e2e.command import CHEAP_SETTINGS, faceloom, shared_cluster
 from tests.e2e.test_journey import STEPS
 from tests.e2e.test_takedown import sets

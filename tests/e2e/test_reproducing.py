@@ -14,7 +14,6 @@ import numpy as np
 import pytest
 from ray.cluster_utils import Cluster
 
-from faceloom.curation.demo_man import Variation
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.shards.reader import ShardedDataset
 from faceloom.weights.models import model_path, user_files
@@ -22,6 +21,7 @@ from tests import onnx_file, videos
 from tests.clusters import add_node
 from tests.curation.manifest.adapters import test_dfew, test_nersemble, test_panda70m
 from tests.curation.manifest.adapters.trees import make
+from tests.demo_man import Variation
 from tests.e2e.command import CHEAP_SETTINGS, SMALL_FACES, faceloom, shared_cluster
 from tests.e2e.test_takedown import sets
 from tests.training import downloads

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from faceloom.exports._cutting.poses import POSE_MODELS, PoseModels, encode_points_npy, map_points_to_crop
-from faceloom.landmarks._skeleton import HANDS, HEAD, HIPS, NECK, NOSE, SHOULDERS
+from faceloom.landmarks._skeleton import HANDS, HEAD, NECK, NOSE, SHOULDERS
 from tests import fetched
 
 PRESIDENT, VICE_PRESIDENT = (178, 36, 221, 88), (67, 57, 102, 98)  # their faces in the first frames
@@ -73,7 +73,7 @@ def test_a_close_up_has_a_head_and_the_hand_at_it_but_no_hips(poses):
     ):
         shown = followed(poses, pictures, face)[..., 2] > 0
         assert shown[:, HEAD].all()
-        assert not shown[:, HIPS].any()
+        assert not shown[:, [11, 8]].any()  # the hips
         assert [shown[:, hand].any() for hand in HANDS] == hands
 
 

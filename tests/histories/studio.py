@@ -27,7 +27,6 @@ from faceloom._arrow.changed_columns import with_columns
 from faceloom.building._finishing import audit_page
 from faceloom.curation import run as curating
 from faceloom.curation._planning.lengths import LengthReader
-from faceloom.curation.demo_man import CLOSE_UP, man
 from faceloom.curation.footage._length import read_local_duration_s
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.workers import FaceWork, FlowWork
@@ -46,6 +45,7 @@ from faceloom.shards._side_tables.people import EMBEDDINGS_TABLE
 from faceloom.storage._whole_files import files_below, make_folder, write_atomic
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
+from tests.demo_man import CLOSE_UP, man
 
 TAKES = range(10)
 OF_STRANGER = {2, 3, 6, 7}

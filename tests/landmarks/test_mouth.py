@@ -4,7 +4,8 @@ import numpy as np
 import pytest
 from scipy.spatial.transform import Rotation
 
-from faceloom.landmarks.mouth import JAW_OPEN, expression_activity, jaw_open, lip_gap_cm, mouth_aspect_ratio
+from faceloom.landmarks.mouth import expression_activity, jaw_open, lip_gap_cm, mouth_aspect_ratio
+from faceloom.landmarks.topology import JAW_OPEN_BLENDSHAPE
 from tests.landmarks.conftest import Detections
 
 
@@ -30,8 +31,10 @@ def test_lip_gap_is_the_distance_of_the_middle_inner_lips():
 
 
 def test_jaw_open_is_the_blendshape_mediapipe_calls_so(detected: Detections):
-    assert detected.blendshape_names[JAW_OPEN] == "jawOpen"
-    np.testing.assert_array_equal(jaw_open(detected.blendshapes), detected.blendshapes[:, JAW_OPEN].astype(float))
+    assert detected.blendshape_names[JAW_OPEN_BLENDSHAPE] == "jawOpen"
+    np.testing.assert_array_equal(
+        jaw_open(detected.blendshapes), detected.blendshapes[:, JAW_OPEN_BLENDSHAPE].astype(float)
+    )
 
 
 def test_the_talking_man_moves_his_mouth(detected: Detections):

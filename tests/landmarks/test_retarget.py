@@ -9,7 +9,7 @@ from scipy.spatial.transform import Rotation
 from faceloom.landmarks.geometry import metric_landmarks, read_geometry, reproject
 from faceloom.landmarks.mediapipe_backend import MediaPipeBackend
 from faceloom.landmarks.record import LandmarkRecord
-from faceloom.landmarks.retarget import apparent_rotation, matching_face, ray_rotation, transfer_expression
+from faceloom.landmarks.retarget import apparent_rotation, matching_face, ray_rotation, worn
 from faceloom.landmarks.topology import RIGHT_EYE
 from tests.landmarks.conftest import Detections
 from tests.landmarks.synthetic import CANONICAL, HEAD, photograph
@@ -19,6 +19,11 @@ BACKEND = MediaPipeBackend(CANONICAL)
 rng = np.random.default_rng(3)
 OTHER_HEAD = HEAD * [1.15, 0.9, 1.05] + rng.normal(0, 0.2, HEAD.shape)
 INNER_LIPS = ((13, 14), (82, 87), (81, 178), (80, 88), (191, 95), (312, 317), (311, 402), (310, 318), (415, 324))
+
+
+def transfer_expression(driving, driving_blendshapes, reference, reference_blendshapes):
+    matched = matching_face(driving, driving_blendshapes, reference_blendshapes, reference)
+    return worn(driving, matched, reference, reference_blendshapes)
 
 
 def pose_of(yaw_pitch_roll: tuple[float, float, float], t: tuple[float, float, float]) -> np.ndarray:

@@ -3,10 +3,10 @@
 import numpy as np
 import pytest
 
-from faceloom.landmarks._skeleton import ELBOWS, NOSE
+from faceloom.landmarks._skeleton import NOSE
 from faceloom.landmarks._steadying import smooth_skeleton
 
-ELBOW = ELBOWS[0]
+ELBOW = 6
 
 
 def steadied(x, confidence=1.0, point=ELBOW, frames=None):

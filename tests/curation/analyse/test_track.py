@@ -5,7 +5,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation._analyse.track import Track, follow
+from faceloom.curation._analyse.track import Track, sight, track_of
 from faceloom.curation._frames.spans import stretches
 from faceloom.curation._select.window import WindowConfig, candidate_windows
 from faceloom.curation.character._character import Cast, CharacterConfig, find_cast
@@ -28,7 +28,8 @@ def followed(
     census = find_cast(times[::6], [finder.census(frame) for frame in frames[::6]])
     height, width = frames.shape[1:3]
     config = CurationConfig.model_validate({"census": {"rest": rest}})
-    return follow(iter(frames), times, 12.0, census, finder, canonical, (width, height), config, one_shot)
+    sightings = sight(iter(frames), times, 12.0, census, finder, canonical, (width, height), config, one_shot)
+    return track_of(sightings, canonical, config)
 
 
 def test_one_man_is_one_track(man: np.ndarray, finder: FaceFinder, canonical: CanonicalFace) -> None:
@@ -142,7 +143,8 @@ def script(
     looks = Cast(np.array([time for time, _ in census]), main, [[] for _ in main])
     finder = Script(seen)
     times = np.arange(len(seen), dtype=float)
-    track = follow(frames, times, 1.0, looks, finder, canonical, (1000, 200), CurationConfig())  # type: ignore[arg-type]
+    sightings = sight(frames, times, 1.0, looks, finder, canonical, (1000, 200), CurationConfig())  # type: ignore[arg-type]
+    track = track_of(sightings, canonical, CurationConfig())
     return track, finder
 
 
@@ -158,7 +160,8 @@ def test_a_face_of_the_census_is_not_searched_again_unless_its_picture_was_enlar
     frames = [np.full((200, 1000, 3), i, np.uint8) for i in range(3)]
     looks = Cast(np.arange(3.0), [scripted(100), replace(scripted(100), enlarged=True), scripted(700)], [[], [], []])
     finder = Script([[100], [105], [100]])
-    track = follow(frames, looks.times_s, 1.0, looks, finder, canonical, (1000, 200), CurationConfig())  # type: ignore[arg-type]
+    sightings = sight(frames, looks.times_s, 1.0, looks, finder, canonical, (1000, 200), CurationConfig())  # type: ignore[arg-type]
+    track = track_of(sightings, canonical, CurationConfig())
     assert track.record.found.all()
     assert [box.centre[0] for box in finder.asked] == [100, 105]  # the third because it is another face than before
 

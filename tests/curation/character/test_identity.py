@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from faceloom.curation.character._identity import IdentityCheckConfig, identity_shift_cm
+from faceloom.curation.character._identity import IdentityCheckConfig, manners, shift_between_halves_cm
 from faceloom.landmarks.record import LandmarkRecord
 
 LIMIT_CM = IdentityCheckConfig().max_shift_cm
@@ -43,10 +43,14 @@ SWAY = 15 * np.sin(np.arange(49) / 5)
 CALM = np.zeros(49)
 
 
+def shift_cm(metric: np.ndarray, record: LandmarkRecord) -> float:
+    return shift_between_halves_cm(metric[:, RIGID], manners(record), record.found)
+
+
 def test_one_head_does_not_shift_and_two_do() -> None:
     one, two = head(1), head(2)
-    assert identity_shift_cm(*seen([one] * 49, SWAY, CALM), RIGID) < 0.2
-    assert identity_shift_cm(*seen([one] * 24 + [two] * 25, SWAY, CALM), RIGID) == pytest.approx(0.6, abs=0.12)
+    assert shift_cm(*seen([one] * 49, SWAY, CALM)) < 0.2
+    assert shift_cm(*seen([one] * 24 + [two] * 25, SWAY, CALM)) == pytest.approx(0.6, abs=0.12)
 
 
 def test_a_turn_of_the_head_is_not_taken_for_another_head() -> None:
@@ -56,13 +60,13 @@ def test_a_turn_of_the_head_is_not_taken_for_another_head() -> None:
     metric, record = seen([head(1)] * 49, turning, CALM)
     halves = np.median(metric[:24][:, RIGID], axis=0) - np.median(metric[25:][:, RIGID], axis=0)
     assert np.linalg.norm(halves, axis=1).mean() > 1.5 * LIMIT_CM
-    assert identity_shift_cm(metric, record, RIGID) < LIMIT_CM
+    assert shift_cm(metric, record) < LIMIT_CM
 
 
 def test_an_expression_is_not_taken_for_another_head() -> None:
     smile = np.concatenate([np.zeros(22), np.ones(27)])
     metric, record = seen([head(1)] * 49, SWAY, 0.5 * smile)
-    assert identity_shift_cm(metric, record, RIGID) < LIMIT_CM
+    assert shift_cm(metric, record) < LIMIT_CM
 
 
 def test_halves_that_show_the_head_too_differently_say_nothing() -> None:
@@ -73,28 +77,28 @@ def test_halves_that_show_the_head_too_differently_say_nothing() -> None:
         (CALM, np.where(late, 1.0, 0.0), None),
         (CALM, CALM, np.where(late, 40.0, 50.0)),
     ):
-        assert np.isnan(identity_shift_cm(*seen(one + other, yaw, smile, distance), RIGID))
-    assert identity_shift_cm(*seen(one + other, CALM, CALM), RIGID) > LIMIT_CM
+        assert np.isnan(shift_cm(*seen(one + other, yaw, smile, distance)))
+    assert shift_cm(*seen(one + other, CALM, CALM)) > LIMIT_CM
 
 
 def test_frames_without_the_face_play_no_part() -> None:
     metric, record = seen([head(1)] * 49, SWAY, CALM)
-    expected = identity_shift_cm(metric[:40], record.frames(slice(0, 40)), RIGID)
+    expected = shift_cm(metric[:40], record.frames(slice(0, 40)))
     found = np.arange(49) < 40
     points, blendshapes, pose = (a.copy() for a in (record.points, record.blendshapes, record.pose))
     for values in (points, blendshapes, pose, metric):
         values[~found] = np.nan
     lost = LandmarkRecord(points, blendshapes, pose, found, 640, 480)
-    assert identity_shift_cm(metric, lost, RIGID) == expected
+    assert shift_cm(metric, lost) == expected
 
 
 def test_of_less_than_a_second_a_half_nothing_is_said() -> None:
     metric, record = seen([head(1)] * 49, SWAY, CALM)
-    assert np.isnan(identity_shift_cm(metric[:23], record.frames(slice(0, 23)), RIGID))
-    assert np.isfinite(identity_shift_cm(metric[:24], record.frames(slice(0, 24)), RIGID))
+    assert np.isnan(shift_cm(metric[:23], record.frames(slice(0, 23))))
+    assert np.isfinite(shift_cm(metric[:24], record.frames(slice(0, 24))))
 
 
 def test_a_long_shot_is_judged_by_frames_spread_over_all_of_it() -> None:
     heads = [head(1)] * 1000 + [head(2)] * 1000
     sway = np.tile(SWAY, 41)[:2000]
-    assert identity_shift_cm(*seen(heads, sway, np.zeros(2000)), RIGID) == pytest.approx(0.6, abs=0.12)
+    assert shift_cm(*seen(heads, sway, np.zeros(2000))) == pytest.approx(0.6, abs=0.12)

@@ -9,12 +9,16 @@ import pytest
 
 from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation.character._faces import FaceFinder
-from faceloom.curation.character._identity import least_similarity
+from faceloom.curation.character._identity import similarity_to, usual_embedding
 from faceloom.curation.character._recognition import NETWORKS, Embedder, Recogniser
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.landmarks.landmarker import Face
 from tests.onnx_file import write_patch_means
+
+
+def least_similarity(embeddings: dict[int, np.ndarray], window: tuple[int, int], shot: tuple[int, int]) -> float:
+    return similarity_to(usual_embedding(embeddings, shot), embeddings, window)
 
 
 @pytest.fixture(scope="module")

@@ -147,7 +147,7 @@ def test_what_is_no_picture_is_named_with_the_remedy(tmp_path, monkeypatch):
     (tmp_path / "x.eps").write_bytes(b"%!PS-Adobe-3.0 EPSF-3.0\n%%BoundingBox: 0 0 10 10\n%%EndComments\nshowpage\n")
     with pytest.raises(UserError, match="cannot be read as an image"):
         read_image(tmp_path / "x.eps")
-    monkeypatch.setattr(given_files, "MAX_IMAGE_PIXELS", 1000)
+    monkeypatch.setattr(given_files, "MAX_PHOTO_PIXELS", 1000)
     path = write(tmp_path / "large.png", Image.fromarray(PICTURE))
     with pytest.raises(UserError, match=r"large.png is 96x64 px"):
         read_image(path)

@@ -8,11 +8,17 @@ from pydantic import ValidationError
 from scipy.spatial.transform import Rotation
 
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.motion._motion import MotionConfig, measure_expression_strength, motion_score, motion_statistics
+from faceloom.curation.motion._motion import (
+    MotionConfig,
+    measure_expression_strength,
+    motion_score,
+    statistics_of_motion,
+)
 from faceloom.curation.preflight import inside_noise
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS
 from faceloom.curation.rules.table import MOTION_RATIO
+from faceloom.landmarks.mouth import lip_gap_cm, mouth_aspect_ratio
 
 T = 49
 WAVE = np.sin(np.linspace(0, 2 * np.pi, T))
@@ -44,7 +50,7 @@ def statistics_of(
     shapes = np.zeros((T, 52), np.float32) if shapes is None else shapes.astype(np.float32)
     for frame in missing or []:
         points[frame], metric[frame], shapes[frame], pose[frame] = np.nan, np.nan, np.nan, np.nan
-    return motion_statistics(points, metric, shapes, pose, 1000, 500, 12.0)
+    return statistics_of_motion(pose, mouth_aspect_ratio(points, 1000, 500), lip_gap_cm(metric), shapes, 12.0)
 
 
 def test_a_still_face_does_not_move() -> None:

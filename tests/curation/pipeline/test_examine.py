@@ -11,14 +11,18 @@ import numpy as np
 import pytest
 
 from faceloom import config
-from faceloom._compat.steps.examine import FaceTools, Findings, examine, make_draft
+from faceloom.curation._analyse.tools import FaceTools
 from faceloom.curation._clock import StepClock
 from faceloom.curation._cut.drafts import shown_frames
 from faceloom.curation._overlays.text_networks import TextFinder
+from faceloom.curation._pipeline.clip import ClipPipeline
+from faceloom.curation._select.candidates import Candidate
+from faceloom.curation._select.selection import WindowSelection
 from faceloom.curation._select.window import pad_to_window
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop._crop import CropConfig, choose_window
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
+from faceloom.curation.footage.video import probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.text import TEXT_FILES
 from faceloom.curation.rules.outcome import Rejected
@@ -90,11 +94,19 @@ def footage(man: np.ndarray, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return folder
 
 
-def examined(clip: Clip, tools: FaceTools, *overrides: str, all_statistics: bool = False) -> tuple[Findings, StepClock]:
-    findings, clock = Findings({}), StepClock()
-    settings = config.load(CurationConfig, "demo", overrides)
-    examine(clip, tools, settings, findings, clock, all_statistics)
-    return findings, clock
+def make_pipeline(clip: Clip, tools: FaceTools, clock: StepClock, *overrides: str) -> ClipPipeline:
+    return ClipPipeline(clip, tools, config.load(CurationConfig, "demo", overrides), clock)
+
+
+def examined(
+    clip: Clip, tools: FaceTools, *overrides: str, all_statistics: bool = False
+) -> tuple[WindowSelection, StepClock]:
+    clock = StepClock()
+    return make_pipeline(clip, tools, clock, *overrides).select_windows(probe(clip.path), all_statistics), clock
+
+
+def windows_of(selection: WindowSelection) -> list[Candidate]:
+    return [chosen.window for chosen in selection.chosen]
 
 
 PROBE, CENSUS, TRACK = ["probe"], ["probe", "census"], ["probe", "census", "landmarks", "motion"]
@@ -114,10 +126,10 @@ PROBE, CENSUS, TRACK = ["probe"], ["probe", "census"], ["probe", "census", "land
 def test_the_first_rule_that_fails_decides_and_ends_the_work(
     footage: Path, tools: FaceTools, video: str, overrides: list[str], rule: str, steps: list[str]
 ) -> None:
-    findings, clock = examined(Clip("set", video, str(footage / video)), tools, *overrides)
-    assert findings.passed is None
-    assert findings.rejected is not None
-    assert findings.rejected.rule == rule
+    selection, clock = examined(Clip("set", video, str(footage / video)), tools, *overrides)
+    assert not selection.chosen
+    assert selection.rejected is not None
+    assert selection.rejected.rule == rule
     assert list(clock.wall_s) == steps
 
 
@@ -125,8 +137,8 @@ def test_a_duplicate_is_rejected_before_a_frame_of_it_is_looked_at(
     footage: Path, tools: FaceTools, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(tools.finder, "census", lambda _: pytest.fail("a frame was looked at"))
-    findings, _ = examined(Clip("set", "b", str(footage / "man.mp4"), duplicate_of="a"), tools)
-    assert findings.rejected == Rejected("duplicate", 1.0, 0.0)
+    selection, _ = examined(Clip("set", "b", str(footage / "man.mp4"), duplicate_of="a"), tools)
+    assert selection.rejected == Rejected("duplicate", 1.0, 0.0)
 
 
 def test_measuring_on_after_a_failed_rule_does_not_change_the_decision(footage: Path, tools: FaceTools) -> None:
@@ -134,26 +146,28 @@ def test_measuring_on_after_a_failed_rule_does_not_change_the_decision(footage: 
     ended, _ = examined(clip, tools, strict)
     whole, clock = examined(clip, tools, strict, all_statistics=True)
     assert whole.rejected == ended.rejected
-    assert whole.passed is None
+    assert not whole.chosen
     assert list(clock.wall_s) == [*TRACK, "hands"]
     assert whole.statistics.items() >= ended.statistics.items()
     assert "yaw_p95_deg" in whole.statistics.keys() - ended.statistics.keys()
 
 
 def test_a_clip_that_passes_has_statistics_of_every_scope_and_a_window_to_draw(footage: Path, tools: FaceTools) -> None:
-    findings, _ = examined(Clip("set", "man", str(footage / "man.mp4")), tools)
-    assert findings.rejected is None
-    assert findings.passed is not None
-    assert findings.signature is not None
-    assert len(findings.signature.faces) == 24  # six a second
-    assert findings.signature.faces.all()
-    assert findings.decoder == "pyav"
-    (window,) = findings.passed.windows
+    clip = Clip("set", "man", str(footage / "man.mp4"))
+    pipeline = make_pipeline(clip, tools, StepClock())
+    selection = pipeline.select_windows(probe(clip.path))
+    assert selection.rejected is None
+    assert pipeline.decoder == "pyav"
+    (chosen,) = selection.chosen
+    assert chosen.signature is not None
+    assert len(chosen.signature.faces) == 24  # six a second
+    assert chosen.signature.faces.all()
+    window = chosen.window
     assert window.stop - window.start == 49
     assert window.record.found.all()
-    assert findings.statistics.items() >= window.statistics.items()
+    assert selection.statistics.items() >= window.statistics.items()
     measured_here = {statistic.name for statistic in STATISTICS.values() if statistic.scope != "flow"}
-    assert measured_here - findings.statistics.keys() <= {
+    assert measured_here - selection.statistics.keys() <= {
         *("people", "other_in_crop", "silhouette_share"),  # only where every second is tried
         *("held_s", "replayed_share", "clipped_share", "contrast", "colour_jump"),
         *("overlay_share", "passer_share", "headroom", "off_centre", "ungraded", "yaw_p10_deg"),  # and only in a build
@@ -173,21 +187,21 @@ def test_a_clip_that_passes_has_statistics_of_every_scope_and_a_window_to_draw(f
 
 
 def test_a_still_picture_is_no_footage_of_a_person(footage: Path, tools: FaceTools) -> None:
-    findings, _ = examined(Clip("set", "still", str(footage / "still.mp4")), tools)
-    assert findings.rejected is not None
-    assert findings.rejected.rule == "frozen"
+    selection, _ = examined(Clip("set", "still", str(footage / "still.mp4")), tools)
+    assert selection.rejected is not None
+    assert selection.rejected.rule == "frozen"
 
 
 def test_a_clip_with_a_hand_at_the_mouth_is_rejected_unless_no_hand_is_looked_for(tools: FaceTools) -> None:
     """The woman lifts it after 2.5 s. The colours of her face show it in no window for long."""
     clip = Clip("set", "woman", str(fetched.model("demo/woman.mp4")), t0_s=0.0, t1_s=6.5)
-    findings, _ = examined(clip, tools)
-    assert findings.rejected is not None
-    assert findings.rejected.rule == "hand"
-    assert findings.rejected.value == findings.statistics["hand_share"]
-    findings, _ = examined(clip, replace(tools, hands=None))
-    assert findings.passed is not None
-    assert "hand_share" not in findings.statistics
+    selection, _ = examined(clip, tools)
+    assert selection.rejected is not None
+    assert selection.rejected.rule == "hand"
+    assert selection.rejected.value == selection.statistics["hand_share"]
+    selection, _ = examined(clip, replace(tools, hands=None))
+    assert selection.chosen
+    assert "hand_share" not in selection.statistics
 
 
 def test_a_caption_rejects_a_clip_if_text_has_a_limit(man: np.ndarray, tools: FaceTools, tmp_path: Path) -> None:
@@ -200,17 +214,17 @@ def test_a_caption_rejects_a_clip_if_text_has_a_limit(man: np.ndarray, tools: Fa
     for frame in captioned:
         cv2.putText(frame, "BREAKING NEWS", (8, 118), cv2.FONT_HERSHEY_SIMPLEX, 0.5, (255, 255, 255), 1, cv2.LINE_AA)
     clip = Clip("set", "news", str(write(tmp_path / "news.mp4", captioned)))
-    findings, clock = examined(clip, replace(tools, text=finder), "text.max_share=0.005")
+    selection, clock = examined(clip, replace(tools, text=finder), "text.max_share=0.005")
     assert "text" in clock.wall_s
-    assert findings.rejected is not None
-    assert findings.rejected.rule == "text"
-    assert findings.text_boxes is not None
-    x0, y0, x1, y1 = findings.text_boxes[:4]
+    assert selection.rejected is not None
+    assert selection.rejected.rule == "text"
+    assert selection.window.text_boxes is not None
+    x0, y0, x1, y1 = selection.window.text_boxes[:4]
     np.testing.assert_allclose([x0 * 176, y0 * 144, x1 * 176, y1 * 144], [8, 107, 121, 119], atol=5)
-    findings, _ = examined(clip, tools)
-    assert findings.passed is not None
-    assert "text_share" not in findings.statistics
-    assert findings.text_boxes is None
+    selection, _ = examined(clip, tools)
+    assert selection.chosen
+    assert "text_share" not in selection.statistics
+    assert selection.window.text_boxes is None
 
 
 def test_what_was_measured_before_a_step_broke_stays_and_the_step_is_named(
@@ -220,14 +234,14 @@ def test_what_was_measured_before_a_step_broke_stays_and_the_step_is_named(
         raise ValueError("the landmarker broke")
 
     monkeypatch.setattr(tools.finder, "follow", broken)
-    findings, clock = Findings({}), StepClock()
+    clip, clock = Clip("set", "man", str(footage / "man.mp4")), StepClock()
+    pipeline = make_pipeline(clip, tools, clock)
     with pytest.raises(ValueError, match="the landmarker broke"):
-        examine(
-            Clip("set", "man", str(footage / "man.mp4")), tools, config.load(CurationConfig, "demo"), findings, clock
-        )
+        pipeline.select_windows(probe(clip.path))
     assert clock.current == "landmarks"
-    assert findings.statistics["face_run_s"] > 3
-    assert (findings.rejected, findings.passed) == (None, None)
+    assert pipeline.selection.statistics["face_run_s"] > 3
+    assert pipeline.selection.rejected is None
+    assert not pipeline.selection.chosen
 
 
 def test_only_the_span_of_a_clip_is_looked_at(man: np.ndarray, tools: FaceTools, tmp_path: Path) -> None:
@@ -238,7 +252,7 @@ def test_only_the_span_of_a_clip_is_looked_at(man: np.ndarray, tools: FaceTools,
     first, _ = examined(Clip("set", "late", str(path), t0_s=0, t1_s=1.9), tools, "window.min_frames=20")
     assert first.rejected is not None
     assert first.rejected.rule == "no_face"
-    assert second.passed is not None
+    assert second.chosen
     assert whole.statistics["found_share"] < 0.8 < second.statistics["found_share"]
 
 
@@ -248,22 +262,22 @@ def test_further_windows_are_clips_with_the_span_that_they_show(
     """Curated by that span, it shows what the window showed, to one analysed frame."""
     path = write(tmp_path / "long.mp4", np.concatenate([man, man[::-1]]))
     clip = Clip("set", "long", str(path), person_id="he")
-    findings, _ = examined(clip, tools, "window.most=2", "crop.max_upscale=5", "window.longer_s=5")
-    assert findings.passed is not None
-    for window in findings.passed.windows:
+    selection, _ = examined(clip, tools, "window.most=2", "crop.max_upscale=5", "window.longer_s=5")
+    assert selection.chosen
+    for window in windows_of(selection):
         assert window.longer is not None
         assert window.longer.stop - window.longer.start == 5 * 12 + 1
         assert window.longer.start <= window.start < window.stop <= window.longer.stop
-    assert findings.passed.clip_of(clip, 0) == clip
-    further = findings.passed.clip_of(clip, 1)
+    assert selection.chosen[0].clip == clip
+    further = selection.chosen[1].clip
     assert (further.source_key, further.person_id) == ("long", "he")
     assert further.clip_id != clip.clip_id
     again, _ = examined(further, tools, "window.most=2", "crop.max_upscale=5")
-    assert again.passed is not None
-    (own,) = again.passed.windows
-    times_s, window = findings.passed.sampling.times_s, findings.passed.windows[1]
+    assert again.chosen
+    (own,) = windows_of(again)
+    times_s, window = selection.lane.sampling.times_s, selection.chosen[1].window
     np.testing.assert_allclose(
-        again.passed.sampling.times_s[own.start : own.stop], times_s[window.start : window.stop], atol=0.11
+        again.lane.sampling.times_s[own.start : own.stop], times_s[window.start : window.stop], atol=0.11
     )
 
 
@@ -277,15 +291,15 @@ def test_an_extreme_moment_costs_only_the_windows_that_show_it(
         turn = cv2.getRotationMatrix2D((width / 2, height / 2), 50 * np.sin(np.pi * (i - 100) / 40), 1.0)
         frames[i] = cv2.warpAffine(frames[i], turn, (width, height), borderMode=cv2.BORDER_REPLICATE)
     clip = Clip("set", "man", str(write(tmp_path / "man.mp4", frames)))
-    findings, _ = examined(clip, tools, "crop.max_upscale=5", "window.longer_s=5")
-    assert findings.passed is not None
-    for window in findings.passed.windows:
+    selection, _ = examined(clip, tools, "crop.max_upscale=5", "window.longer_s=5")
+    assert selection.chosen
+    for window in windows_of(selection):
         assert window.longer is None, "every 5 s of the clip show it"
-        start_s, end_s = findings.passed.sampling.times_s[[window.start, window.stop - 1]]
+        start_s, end_s = selection.lane.sampling.times_s[[window.start, window.stop - 1]]
         assert end_s < 3.8 or start_s > 4.2
-    findings, _ = examined(clip, tools, "crop.max_upscale=5", "window.avoid_extremes=false")
-    assert findings.rejected is not None
-    assert findings.rejected.rule == "roll"
+    selection, _ = examined(clip, tools, "crop.max_upscale=5", "window.avoid_extremes=false")
+    assert selection.rejected is not None
+    assert selection.rejected.rule == "roll"
 
 
 def test_a_long_clip_has_the_same_windows_whether_all_is_measured_or_not(
@@ -295,19 +309,21 @@ def test_a_long_clip_has_the_same_windows_whether_all_is_measured_or_not(
     clip = Clip("set", "man", str(write(tmp_path / "man.mp4", np.concatenate([man, man[::-1]]))))
     found = []
     for all_statistics in (False, True):
-        findings, _ = examined(clip, tools, "window.most=3", "crop.max_upscale=5", all_statistics=all_statistics)
-        assert findings.passed is not None
-        found.append([(window.start, window.stop, window.statistics) for window in findings.passed.windows])
+        selection, _ = examined(clip, tools, "window.most=3", "crop.max_upscale=5", all_statistics=all_statistics)
+        assert selection.chosen
+        found.append([(window.start, window.stop, window.statistics) for window in windows_of(selection)])
     assert found[0] == found[1]
     starts = sorted(start for start, *_ in found[0])
     assert len(starts) >= 2
     assert all(b - a >= 25 for a, b in itertools.pairwise(starts))
 
 
-def metas(clip: Clip, findings: Findings, tools: FaceTools) -> list[dict[str, Any]]:
-    settings, passed = config.load(CurationConfig, "demo", ["sample_video.preset=ultrafast"]), findings.passed
-    assert passed is not None, findings.rejected
-    return [make_draft(clip, window, passed, tools, settings, StepClock()).meta for window in passed.windows]
+def cut_samples(clip: Clip, tools: FaceTools, *overrides: str) -> tuple[WindowSelection, list[dict[str, Any]]]:
+    """Return the selection, and the metadata of its samples."""
+    pipeline = make_pipeline(clip, tools, StepClock(), "sample_video.preset=ultrafast", *overrides)
+    selection = pipeline.select_windows(probe(clip.path))
+    assert selection.chosen, selection.rejected
+    return selection, [pipeline.cut(chosen, StepClock()).meta for chosen in selection.chosen]
 
 
 def test_each_part_of_a_clip_is_judged_at_its_own_size(tmp_path: Path, man: np.ndarray, tools: FaceTools) -> None:
@@ -316,22 +332,20 @@ def test_each_part_of_a_clip_is_judged_at_its_own_size(tmp_path: Path, man: np.n
     path.write_bytes(b"".join(piece(path, part, rate=30) for part in (man[:9, :64, :64], man, large)))
     clip = Clip("set", "x", str(path))
 
-    findings, _ = examined(clip, tools, "window.most=4")
-    found = sorted(
-        (meta["pts_s"][0], meta["source_wh"], meta["source_joined"]) for meta in metas(clip, findings, tools)
-    )
+    selection, metas = cut_samples(clip, tools, "window.most=4")
+    found = sorted((meta["pts_s"][0], meta["source_wh"], meta["source_joined"]) for meta in metas)
     assert found == [(1.3, [width, height], True), (5.3, [2 * width, 2 * height], True)]
-    small_px, large_px = sorted(window.statistics["face_height_px"] for window in findings.passed.windows)
+    small_px, large_px = sorted(window.statistics["face_height_px"] for window in windows_of(selection))
     assert large_px == pytest.approx(2 * small_px, rel=0.05)
 
-    findings, _ = examined(clip, tools, "window.most=4", f"character.min_face_px={round(1.5 * small_px)}")
-    assert (findings.rejected, len(findings.passed.windows), findings.statistics["width_px"]) == (None, 1, 2 * width)
+    selection, _ = examined(clip, tools, "window.most=4", f"character.min_face_px={round(1.5 * small_px)}")
+    assert (selection.rejected, len(selection.chosen), selection.statistics["width_px"]) == (None, 1, 2 * width)
 
 
 def test_a_sample_says_that_its_source_is_transparent(tmp_path: Path, man: np.ndarray, tools: FaceTools) -> None:
     frames = np.concatenate([man, np.full_like(man[..., :1], 255)], axis=-1)
     frames[:, :, :20, 3] = 0
     clip = Clip("set", "x", str(videos.write(tmp_path / "x.mov", frames, rate=30, codec="qtrle", pixel_format="argb")))
-    findings, _ = examined(clip, tools)
-    assert metas(clip, findings, tools)[0]["source_transparent"] is True
-    assert findings.statistics["bars_share"] == 0
+    selection, metas = cut_samples(clip, tools)
+    assert metas[0]["source_transparent"] is True
+    assert selection.statistics["bars_share"] == 0

@@ -1,6 +1,6 @@
 """What is heard around a window, from real files with made-up talkers."""
 
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -9,12 +9,12 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom._compat.steps.sound import ClipSound, SoundTools
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._audio.lip_sync import Delay, LipSync
 from faceloom.curation._select.candidates import FollowedClip
+from faceloom.curation._select.views import ShotViews
 from faceloom.curation.footage.video import probe
-from faceloom.curation.measure.sound import SOUND_RATE
+from faceloom.curation.measure.sound import SOUND_RATE, SoundTools, sound_statistics
 from faceloom.landmarks.record import LandmarkRecord
 from tests.curation.talkers import FPS, Talker, talker
 from tests.landmarks.synthetic import CANONICAL, HEAD, photograph
@@ -47,6 +47,18 @@ def face(lips: np.ndarray) -> np.ndarray:
     return photograph(head, POSE, WIDTH, HEIGHT)
 
 
+@dataclass
+class ClipSound:
+    """Measures the audio around the windows of one tracked face."""
+
+    shots: ShotViews
+    tools: SoundTools
+
+    def statistics(self, window: Any) -> dict[str, float]:
+        shot, start = self.shots.locate_window(window)
+        return sound_statistics(shot, start, start + window.stop - window.start, self.tools)
+
+
 def heard(path: Path, someone: Talker, starts: tuple[int, ...] = (), tools: SoundTools = TOOLS) -> ClipSound:
     """The sound of the video at ``path``, which shows ``someone``; shots begin at the frames ``starts``."""
     count = len(someone.times_s)
@@ -57,9 +69,9 @@ def heard(path: Path, someone: Talker, starts: tuple[int, ...] = (), tools: Soun
     )
     track: Any = SimpleNamespace(record=record, skin=np.zeros((count, 1, 3)), starts=np.isin(np.arange(count), starts))
     sampling = Sampling(np.arange(count), someone.times_s, FPS, count / FPS)
-    no_census: Any = None
-    clip = FollowedClip("clip", sampling, no_census, np.ones(count, bool), track, CANONICAL)
-    return ClipSound(clip, probe(str(path)), 3, tools)
+    census: Any = SimpleNamespace(_panel=None)
+    clip = FollowedClip("clip", sampling, census, np.ones(count, bool), track, CANONICAL)
+    return ClipSound(ShotViews(clip, probe(str(path)), 3), tools)
 
 
 def window(start: int) -> Any:

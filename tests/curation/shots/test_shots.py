@@ -10,7 +10,7 @@ from faceloom.curation._shots.shots import CutFinder, DissolveFinder, ShotConfig
 
 
 def cuts(frames: np.ndarray) -> list[int]:
-    finder = CutFinder(12.0, ShotConfig())
+    finder = CutFinder(ShotConfig())
     for frame in frames:
         finder.add(frame)
     return finder.cuts()
@@ -153,7 +153,7 @@ def test_what_is_shorter_than_a_comparison_has_no_dissolve(count: int, man: np.n
 @pytest.mark.parametrize(("content", "ratio"), [(10.0, 3.0), (4.0, 1.1), (0.0, 1.0)])
 def test_the_cuts_are_those_of_pyscenedetect(content, ratio, man, traffic):
     frames = [traffic[0], *man[::3], *traffic, *[man[0]] * 6, *[man[50]] * 4, traffic[3]]
-    ours = CutFinder(12.0, ShotConfig(min_content=content, min_ratio=ratio))
+    ours = CutFinder(ShotConfig(min_content=content, min_ratio=ratio))
     theirs, expected = AdaptiveDetector(ratio, min_scene_len=0, window_width=2, min_content_val=content), []
     for frame in frames:
         ours.add(frame)
@@ -165,8 +165,8 @@ def test_the_cuts_are_those_of_pyscenedetect(content, ratio, man, traffic):
 def test_a_track_takes_from_the_search_for_shots_what_it_would_measure_itself(man):
     whole, own, sampled = FrameThumbnails(), FrameThumbnails(), np.arange(0, 20, 2)
     assert whole.select_frames(sampled, sampled) is None
-    find_shots(man[sampled], 12.0, ShotConfig(), whole)
-    find_shots(man[sampled[3:7]], 12.0, ShotConfig(), own)
+    find_shots(man[sampled], ShotConfig(), whole)
+    find_shots(man[sampled[3:7]], ShotConfig(), own)
     taken = whole.select_frames(sampled, sampled[3:7])
     np.testing.assert_equal((taken.views, taken.changes), (own.views, own.changes))
     assert whole.select_frames(sampled, sampled[::2]) is None
