@@ -10,9 +10,8 @@ import unicodedata
 from pathlib import Path
 
 from faceloom.curation.ledger import SCHEMA
-from faceloom.managing import relations
 from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._side_tables import captions
+from faceloom.shards._side_tables import captions, relations
 from faceloom.shards._side_tables.measures import MEASURES_FOLDER, read_measures
 from faceloom.shards.dataset import DatasetRecord
 
