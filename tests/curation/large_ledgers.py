@@ -17,8 +17,8 @@ from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.redecide import FAILED, KEPT, OUTCOMES, REJECTED, redecide
 from faceloom.curation.rules.statistics import STATISTICS, Scope
 from faceloom.curation.rules.table import RULES
-from faceloom.managing import relations
 from faceloom.shards._format.tracks import get_track_ids
+from faceloom.shards._side_tables import relations
 from faceloom.shards._side_tables.measures import MeasureColumn, MeasureRecord, write_part
 from faceloom.shards._side_tables.people import PEOPLE_NAME
 from faceloom.shards._side_tables.people import SCHEMA as PEOPLE_SCHEMA
