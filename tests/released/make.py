@@ -26,7 +26,7 @@ from safetensors.torch import load_file, save_file
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.models import model_path
+from faceloom.weights.models import model_path
 from tests.e2e.command import kill_with_descendants
 
 HERE = Path(__file__).parent

@@ -3,8 +3,6 @@
 ``stopped/`` and ``failed/`` are builds that ended after curation, so each has a job file. ``preview/run`` trains the
 preview on ``preview/dataset``, and has failed halfway. ``preview/ended`` is the same run after it was resumed, and
 ``preview/model`` is its export. ``answers.json`` has the loader states of two mixes, and what the release reads.
-
-This script uses only released names, so it runs with any later version of the tests.
 """
 
 import io

@@ -11,7 +11,8 @@ from pathlib import Path
 from faceloom import cli
 from faceloom.audit.sql import ask
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.managing.captions.store import caption_texts
+from faceloom.shards._decisions.sample_captions import SampleCaptions
+from faceloom.shards._side_tables.trigger import add_trigger_word
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.reader import ShardedDataset
 from tests import fetched, videos
@@ -41,6 +42,12 @@ _CLIPS = {
 _COLUMNS = "source_key, clip_id, caption, caption_from, person, person_name, copy_of, person_group, left_out, score"
 
 
+def read_prompts(dataset: Path, part: int) -> dict[str, str]:
+    """Return the stored captions of one block by clip id, with the dataset's trigger word."""
+    captions = SampleCaptions(dataset)
+    return {key: add_trigger_word(caption.text, captions.trigger) for key, caption in captions.read(part, []).items()}
+
+
 def read_answers(dataset: Path, columns: str = _COLUMNS) -> dict:
     """What SQL, the readers and exports get."""
     readers = {
@@ -48,7 +55,7 @@ def read_answers(dataset: Path, columns: str = _COLUMNS) -> dict:
     }
     return {
         "ledger": ask(dataset, f"SELECT {columns} FROM ledger ORDER BY 1").as_json(),  # noqa: S608
-        "prompts": [caption_texts(dataset, part, []) for part in range(DatasetRecord.load(dataset).manifest.blocks)],
+        "prompts": [read_prompts(dataset, part) for part in range(DatasetRecord.load(dataset).manifest.blocks)],
         "digests": [reader.digest for reader in readers.values()],
         **{name: [sample["meta.json"]["source_key"] for sample in reader] for name, reader in readers.items()},
     }

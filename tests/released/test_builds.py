@@ -10,13 +10,13 @@ from pathlib import Path
 import pytest
 
 from faceloom.curation.ledger import read_ledger
-from faceloom.managing.captions.store import caption_texts
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
 from faceloom.shards.index import read_index
 from tests import fetched
 from tests.archives import unpack
 from tests.released.content import assert_same_content, assert_same_export, done, files
 from tests.released.make_builds import BUILD, FOOTAGE
+from tests.released.make_reviewed import read_prompts
 from tests.shards.decided import decide, dropped
 
 FINISHED, UNFINISHED = Path("finished"), Path("unfinished")
@@ -24,7 +24,7 @@ DATASET = FINISHED / "dataset"
 
 
 @pytest.fixture(
-    autouse=True, params=["70fac04", "c807b59b", "ab7da1a0", "86f1cf37", "12616a47", "46e7f854", "01ec0c92"]
+    autouse=True, params=["70fac04", "c807b59b", "ab7da1a0", "86f1cf37", "12616a47", "46e7f854", "01ec0c92", "dd856615"]
 )
 def _unpacked(request, tmp_path, monkeypatch):
     """Into the working folder, since the manifest names the footage by a relative path."""
@@ -62,7 +62,7 @@ def test_it_keeps_its_prompts_until_it_gets_an_option_for_them(run):
 
     assert "Captions: 2 generated" in done(run(*BUILD, "--out", FINISHED, "--trigger", "zxq"))
 
-    prompts = [text for part in (0, 1) for text in caption_texts(DATASET, part, []).values()]
+    prompts = [text for part in (0, 1) for text in read_prompts(DATASET, part).values()]
     assert [text.startswith("zxq, A ") and " of a person" in text for text in prompts] == [True, True]
     assert (DatasetRecord.load(DATASET), files(FINISHED, "*.mp4")) == (record, videos)
     done(run("verify", DATASET))
