@@ -18,13 +18,14 @@ from numpy.typing import NDArray
 
 from faceloom.animation.animate_config import AnimateConfig
 from faceloom.animation.driving import Drawings, DrivingVideo, drive, read_driving_video
-from faceloom.animation.interpolation import at_rate, interpolated, places
+from faceloom.animation.interpolation import at_rate, places
 from faceloom.animation.out_of_memory import telling_remedy
 from faceloom.animation.output import find_sound, write_videos
 from faceloom.animation.portrait import Portrait, read_portrait
 from faceloom.animation.stitch import stitch
 from faceloom.animation.windows import Seams
 from faceloom.curation._analyse.driving import describe_start_pose
+from faceloom.curation.footage._interpolation import interpolated
 from faceloom.curation.footage.given_files import check_writable
 from faceloom.curation.footage.mp4 import is_video
 from faceloom.errors import UserError

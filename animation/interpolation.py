@@ -9,8 +9,6 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.animation.driving import DrivingVideo
-from faceloom.curation.footage._interpolation import Frame as Frame
-from faceloom.curation.footage._interpolation import interpolated as interpolated
 from faceloom.curation.footage.video import sample_indices
 
 _MAX_TIME_SHIFT = 0.45

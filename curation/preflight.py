@@ -104,8 +104,9 @@ from faceloom.shards.dataset import (
     ledger_path,
 )
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import make_folder, parquet_sources, write_atomic
-from faceloom.storage.location import AnyPath, is_remote, location
+from faceloom.storage.location import AnyPath, location
 from faceloom.weights.models import file_sha256, sha256_of, to_fetch, user_path
 
 SAMPLE_MIB = 4

@@ -72,8 +72,8 @@ from faceloom.shards._side_tables.analysis import list_analysis_folders, remove_
 from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards._side_tables.signatures import SIGNATURE_FOLDER
 from faceloom.shards.dataset import _TELEMETRY_FOLDER, LEDGER_FOLDER, RECORD_NAME, SHARD_FOLDER, DatasetRecord
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import remove_temporaries
-from faceloom.storage.location import is_remote
 
 if TYPE_CHECKING:
     from faceloom.exports._cutting.precutting import Precutter

@@ -292,10 +292,7 @@ def differences(before: Any, now: Any, prefix: str = "") -> list[str]:
 
 def _packaged_folder() -> Path:
     """Return the folder that holds the packaged configs."""
-    package = Path(str(importlib.resources.files("faceloom")))
-    # In an installed wheel, the configs lie inside the package. In a checkout, they lie beside it.
-    folder_in_package = package / "configs"
-    return folder_in_package if folder_in_package.is_dir() else package.parent / "configs"
+    return Path(str(importlib.resources.files("faceloom"))) / "configs"
 
 
 def _list_packaged_configs() -> dict[str, Path]:

@@ -31,8 +31,8 @@ from faceloom.host._system import refuse_windows
 from faceloom.host.user_folders import temporary_folder
 from faceloom.shards.index import DamageError
 from faceloom.storage import transfers
+from faceloom.storage._urls import file_system
 from faceloom.storage._whole_files import make_folder
-from faceloom.storage.location import file_system
 from faceloom.storage.storage_errors import scrubbed
 
 logger = logging.getLogger(__name__)

@@ -23,8 +23,8 @@ from faceloom.shards._reading.gaps import TakedownGaps
 from faceloom.shards._reading.skipped import LEFT_OUT_KEY, SkippedSamples, read_current_left_out
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import file_names
-from faceloom.storage.location import is_remote
 from faceloom.training.job import Job
 from faceloom.training.run_folder import RECORD, read_record
 

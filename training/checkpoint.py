@@ -47,6 +47,7 @@ from faceloom.runtime._nodes.check import NFS_CACHE_S, _identify_disk
 from faceloom.shards._reading.local_copy import borrowed_folder
 from faceloom.shards.cache import ShardCache, shared_cache
 from faceloom.storage import transfers
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import (
     file_names,
     file_sizes,
@@ -56,7 +57,7 @@ from faceloom.storage._whole_files import (
     remove_folder,
     write_atomic,
 )
-from faceloom.storage.location import AnyPath, is_remote, location
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.scratch import Scratch
 from faceloom.training.config import CheckpointConfig
 from faceloom.training.run_folder import CHECKPOINT_RECORD

@@ -41,8 +41,9 @@ from faceloom.host._commands import format_command
 from faceloom.shards._reading.local_copy import local_folder, local_model
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import FPS
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import make_folder, move_folder
-from faceloom.storage.location import AnyPath, is_remote, location
+from faceloom.storage.location import AnyPath, location
 from faceloom.training._lora.base import check_base_model, find_base_model, is_based_on_release
 from faceloom.training._lora.files import read_adapter, write_adapter
 from faceloom.training._lora.layers import merge_adapter

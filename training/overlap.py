@@ -23,13 +23,13 @@ import pyarrow.compute as pc
 from faceloom.errors import UserError
 from faceloom.host._plural import pluralize
 from faceloom.managing._copies.copies import find_links
+from faceloom.managing._copies.groups import MIN_SIMILARITY, codes_of, kept_clips
 from faceloom.managing._copies.people import alike
 from faceloom.managing._lineage.faces import find_lookalike_tracks
 from faceloom.managing._lineage.originals import UNREADABLE, find_originals, list_original_states, list_state_ids
 from faceloom.managing._lineage.outdated import describe_outdated
 from faceloom.managing._lineage.uses import DatasetUse, hash_samples, read_uses
 from faceloom.managing._people.sources import list_sample_people
-from faceloom.managing.relations import MIN_SIMILARITY, codes_of, kept_clips
 from faceloom.shards._format.source_identity import identify_sources
 from faceloom.shards._side_tables.people_of_samples import has_people
 from faceloom.shards._side_tables.signatures import gathered

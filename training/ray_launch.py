@@ -26,7 +26,7 @@ from faceloom.runtime._nodes.roster import watch_nodes
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.logs import NOTE
 from faceloom.storage import _board
-from faceloom.storage.location import file_system, is_remote
+from faceloom.storage._urls import file_system, is_remote
 from faceloom.training._dividing import check_rank_count
 from faceloom.training._hosts.gpus import count_ranks
 from faceloom.training._hosts.nodes import select_nodes

@@ -11,8 +11,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from faceloom.storage import transfers
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import file_names, files_below, make_folder
-from faceloom.storage.location import AnyPath, is_remote, location
+from faceloom.storage.location import AnyPath, location
 
 logger = logging.getLogger(__name__)
 

@@ -27,7 +27,7 @@ from faceloom.curation._analyse.looks import scan_census_frames
 from faceloom.curation._analyse.sampling import sample
 from faceloom.curation._analyse.track import sight
 from faceloom.curation._audio.lip_sync import IN_SYNC_MS, LEAST_GAIN, LipSync, lip_features, lip_shape, sound_features
-from faceloom.curation._audio.speech import FRAME_S, SPEECH, SPEECH_FILE, SpeechFinder
+from faceloom.curation._audio.speech import FRAME_S, SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation._audio.sync_fit import Talk, fit, speech_in_steps
 from faceloom.curation.character._character import find_cast
 from faceloom.curation.character._faces import FaceFinder
@@ -35,7 +35,6 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.sample_video import read_sound
 from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure.sound import SOUND_RATE
 from faceloom.curation.model_files import census_weights
 from faceloom.landmarks.geometry import metric_landmarks, read_geometry
 from faceloom.weights.models import model_path

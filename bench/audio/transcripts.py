@@ -30,9 +30,9 @@ import numpy as np
 from scipy.signal import resample_poly
 
 from faceloom.curation._audio.said import TimedWord, Transcript
+from faceloom.curation._audio.speech import SOUND_RATE
 from faceloom.curation._audio.transcribing import LazyTranscriber
 from faceloom.curation.measure._transcript import CPU_MODEL, Transcription
-from faceloom.curation.measure.view import SOUND_RATE
 
 TEXTS = (
     "Good morning, and thank you all for coming. I would like to tell you about the village where I grew up. "

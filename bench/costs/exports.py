@@ -14,9 +14,9 @@ import tempfile
 import time
 from pathlib import Path
 
+from faceloom.exports._targets.target import CAPTION
 from faceloom.exports.cutting import ClipCutter
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets import CAPTION
 from faceloom.runtime.memory_limit import resident_mib
 from faceloom.storage.transfers import StorageConfig
 

@@ -33,9 +33,9 @@ from rich.console import Console
 from rich.table import Table
 
 from bench.scaling.ledgers import _fragments
+from faceloom.exports._record import RECORD, ExportRecord
+from faceloom.exports._targets.target import CAPTION
 from faceloom.exports.outcomes import SCHEMA, fragment_path
-from faceloom.exports.plan import RECORD, ExportRecord
-from faceloom.exports.targets import CAPTION
 from faceloom.shards._decisions.places import iter_ledger_fragments
 from faceloom.shards._side_tables.captions import Caption, write_captions
 from faceloom.shards.dataset import DatasetRecord

@@ -39,8 +39,8 @@ from faceloom.building._overview.doubt import get_rule_statistics
 from faceloom.building._overview.run import update_overview
 from faceloom.curation.config import recorded_config
 from faceloom.exports import outcomes
-from faceloom.exports.plan import RECORD, ExportRecord
-from faceloom.exports.targets import CAPTION
+from faceloom.exports._record import RECORD, ExportRecord
+from faceloom.exports._targets.target import CAPTION
 from faceloom.managing._people.run import find_people
 from faceloom.shards._decisions.decisions import ReviewDecision, write_decisions
 from faceloom.shards._decisions.places import (

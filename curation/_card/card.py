@@ -67,7 +67,7 @@ from faceloom.shards.index import DamageError, read_index
 from faceloom.shards.schema import BASE_LAYER, FRAMES, HEIGHT, WIDTH, Field, stored_fields
 from faceloom.storage._whole_files import make_folder, read_bytes, write_atomic
 
-logger = getLogger("faceloom.shards.card")
+logger = getLogger(__name__)
 
 ADDRESS_LABEL = "downloaded_from"
 """The key in a clip's ``labels`` that holds the address from which it was downloaded."""

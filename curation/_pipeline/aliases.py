@@ -10,8 +10,8 @@ from numpy.typing import NDArray
 
 from faceloom._arrow.changed_columns import with_columns
 from faceloom.curation._pipeline.contents import SourceChecksumReader
-from faceloom.curation.manifest._stamps import UNKNOWN, read_stamps
-from faceloom.curation.manifest._survey import use_listing_cache
+from faceloom.curation.manifest._stamps import read_stamps
+from faceloom.curation.manifest._survey import UNKNOWN, use_listing_cache
 from faceloom.curation.manifest.clips import Manifest
 from faceloom.shards._side_tables.receipts import KeptOut
 

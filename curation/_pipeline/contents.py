@@ -16,7 +16,7 @@ from faceloom.curation.manifest._survey import get_listing_cache
 from faceloom.curation.manifest.clips import Clip
 from faceloom.host._counting import iter_with_progress
 from faceloom.runtime._tasks import is_connected, map_tasks
-from faceloom.storage.location import _is_url
+from faceloom.storage._urls import _is_url
 from faceloom.storage.transfers import current
 
 _SourcePaths = tuple[str, str | None]

@@ -36,7 +36,8 @@ from faceloom.shards._format.photos import is_photo
 from faceloom.storage._archives.entries import ArchiveError
 from faceloom.storage._file_kinds import VIDEO_HEADER_PATTERN, explain_placeholder_file
 from faceloom.storage._shared_copies import ensure_shared_copy
-from faceloom.storage.location import _is_url, is_remote, location
+from faceloom.storage._urls import _is_url, is_remote
+from faceloom.storage.location import location
 from faceloom.storage.storage_errors import scrubbed
 from faceloom.storage.transfers import Attempts, StorageConfig, TooLarge, download
 

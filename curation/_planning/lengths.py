@@ -39,8 +39,9 @@ from faceloom.storage._archives.index import read_index
 from faceloom.storage._archives.names import split_member_path
 from faceloom.storage._archives.shelf import MemberCache, get_member_cache
 from faceloom.storage._runs import find_run
+from faceloom.storage._urls import _is_url, is_remote
 from faceloom.storage._whole_files import make_folder, read_bytes, write_atomic
-from faceloom.storage.location import _is_url, is_remote, location
+from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, TooLarge, attempts, download
 
 CLIP_LENGTH_DTYPE = np.dtype([("clip", "<u8"), ("seconds", "<f8")])

@@ -33,7 +33,8 @@ from faceloom._arrow.id_index import IdIndex
 from faceloom.curation._blame import are_defects
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
 from faceloom.curation.ledger import manifest_rows, read_fragments
-from faceloom.curation.manifest._stamps import MISSING_SIZE, read_stamps
+from faceloom.curation.manifest._stamps import read_stamps
+from faceloom.curation.manifest._survey import MISSING_SIZE
 from faceloom.curation.manifest._unboxed import is_clip_taken_down
 from faceloom.curation.manifest.clips import _IDENTITY_COLUMNS, SCHEMA, Clip, Manifest, _make_ids, _parse_ids, _with_ids
 from faceloom.host._defects import identify_installation

@@ -29,7 +29,8 @@ from faceloom.curation._planning.pieces import split_long_clips
 from faceloom.curation._planning.revisions import apply_revisions
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import manifest_rows
-from faceloom.curation.manifest._stamps import MISSING_SIZE, read_stamps
+from faceloom.curation.manifest._stamps import read_stamps
+from faceloom.curation.manifest._survey import MISSING_SIZE
 from faceloom.curation.manifest._unboxed import is_clip_taken_down
 from faceloom.curation.manifest.clips import Clip, Manifest
 from faceloom.shards._decisions.decisions import ReviewDecision, read_decisions

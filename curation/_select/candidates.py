@@ -15,11 +15,8 @@ from math import inf
 
 import numpy as np
 
-from faceloom.curation._analyse.followed import FollowedClip as FollowedClip
-from faceloom.curation._analyse.followed import (
-    track_statistics as track_statistics,  # released under this module's name
-)
-from faceloom.curation._analyse.per_frame import Span as Span
+from faceloom.curation._analyse.followed import FollowedClip
+from faceloom.curation._analyse.per_frame import Span
 from faceloom.curation._select.trial import WindowTrial
 from faceloom.curation._select.window import candidate_windows, followed
 from faceloom.curation.config import CurationConfig

@@ -13,9 +13,10 @@ from typing import Protocol
 
 import numpy as np
 
+from faceloom.curation._analyse.followed import FollowedClip
 from faceloom.curation._audio.roles import SPEAKER_MEASURE, describe_other_voice
 from faceloom.curation._clock import StepClock
-from faceloom.curation._select.candidates import Candidate, FollowedClip, longer_candidates
+from faceloom.curation._select.candidates import Candidate, longer_candidates
 from faceloom.curation._select.clip_lengths import compute_export_duration_s
 from faceloom.curation._select.measures import StoredMeasure, UnmeasuredSpan
 from faceloom.curation._select.probing import CropProber

@@ -7,7 +7,8 @@ from collections.abc import Callable, Sequence
 
 import numpy as np
 
-from faceloom.curation._select.candidates import Candidate, FollowedClip, _build_candidates
+from faceloom.curation._analyse.followed import FollowedClip
+from faceloom.curation._select.candidates import Candidate, _build_candidates
 from faceloom.curation._select.window import _MAX_OVERLAP_FRACTION, _count_overlapping_frames, followed
 from faceloom.curation.config import CurationConfig
 from faceloom.shards.schema import FRAMES

@@ -14,11 +14,13 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
+from faceloom.curation._analyse.followed import FollowedClip
+from faceloom.curation._analyse.per_frame import Span
 from faceloom.curation._analyse.store import AnalysisStore, NotAnalysed
 from faceloom.curation._analyse.tables import PATCHES_TABLE
 from faceloom.curation._overlays.overlays import ShotOverlays
 from faceloom.curation._overlays.patches import PatchProbe
-from faceloom.curation._select.candidates import Candidate, FollowedClip, Span, _build_candidate
+from faceloom.curation._select.candidates import Candidate, _build_candidate
 from faceloom.curation._select.framing import _choose_shot_crop_size
 from faceloom.curation._select.measures import UnmeasuredSpan
 from faceloom.curation._select.trial import WindowTrial

@@ -13,8 +13,9 @@ from dataclasses import dataclass, field, replace
 import numpy as np
 
 from faceloom.curation._analyse.lanes import reject_too_short
+from faceloom.curation._analyse.per_frame import Span
 from faceloom.curation._frames.spans import runs_of
-from faceloom.curation._select.candidates import Candidate, Span, _build_candidate, _is_alone_in_window
+from faceloom.curation._select.candidates import Candidate, _build_candidate, _is_alone_in_window
 from faceloom.curation._select.clip_lengths import compute_export_duration_s, map_window_frames_to_seconds
 from faceloom.curation._select.judging import WindowJudge
 from faceloom.curation._select.pauses import count_cut_words

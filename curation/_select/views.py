@@ -6,7 +6,8 @@ windows of a shot share one :class:`Shot`, in which measures can cache their wor
 
 from collections.abc import Callable
 
-from faceloom.curation._select.candidates import Candidate, FollowedClip
+from faceloom.curation._analyse.followed import FollowedClip
+from faceloom.curation._select.candidates import Candidate
 from faceloom.curation.footage._soundtrack.hearing import VoiceSource
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.measure.view import Shot, SourceWindow

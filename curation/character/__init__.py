@@ -10,11 +10,3 @@ A build calls ``find_people_to_track`` in ``curation/_analyse/people.py``, which
 :func:`find_cast` and :func:`contested` decide the outcome only with ``character.each=false``, as in the plain
 ``curate`` command.
 """
-
-from faceloom.curation.character._character import Cast as Cast
-from faceloom.curation.character._character import CharacterConfig as CharacterConfig
-from faceloom.curation.character._character import clear_frames as clear_frames
-from faceloom.curation.character._character import contested as contested
-from faceloom.curation.character._character import face_height_px as face_height_px
-from faceloom.curation.character._character import find_cast as find_cast
-from faceloom.curation.character._character import tolerated as tolerated

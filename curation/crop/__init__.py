@@ -9,14 +9,3 @@ and the framing is ``auto``. It scales the frames with ``_planes.py``. ``_crop.p
 :func:`choose_window_without` for the plain ``curate`` command. ``_upright.py`` tightens the crop of a close-up that
 would be mostly black bars.
 """
-
-from faceloom.curation.crop._crop import CropConfig as CropConfig
-from faceloom.curation.crop._crop import CropWindow as CropWindow
-from faceloom.curation.crop._crop import choose_window as choose_window
-from faceloom.curation.crop._crop import choose_window_without as choose_window_without
-from faceloom.curation.crop._crop import head_boxes as head_boxes
-from faceloom.curation.crop._crop import middle_y as middle_y
-from faceloom.curation.crop._crop import outside as outside
-from faceloom.curation.crop._crop import outside_share as outside_share
-from faceloom.curation.crop._crop import render_window as render_window
-from faceloom.curation.crop._crop import usual_box as usual_box

@@ -28,8 +28,7 @@ from pydantic import Field
 from faceloom.config import Section
 from faceloom.curation.flow._camera import estimate_camera_flow, undo_camera_motion, zero_border_flow
 from faceloom.curation.flow._pair_flow import iter_pair_flows
-from faceloom.curation.flow._raft import _convolve_in_bfloat16, _optimise_raft_layers
-from faceloom.curation.flow._raft import load_raft as load_raft
+from faceloom.curation.flow._raft import _convolve_in_bfloat16, _optimise_raft_layers, load_raft
 from faceloom.host._torch_defaults import set_cudnn_flags
 from faceloom.host.device import Device, computes_bfloat16, repeatable_inference, torch_device
 

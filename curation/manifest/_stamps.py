@@ -13,9 +13,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.curation.footage._composite.names import is_composite
-from faceloom.curation.manifest._survey import MISSING_SIZE, UNKNOWN, Stamp, get_listing_cache
-
-__all__ = ["MISSING_SIZE", "STAMP_DTYPE", "UNKNOWN", "read_stamps"]
+from faceloom.curation.manifest._survey import Stamp, get_listing_cache
 
 STAMP_DTYPE = np.dtype([("size", "<i8"), ("version", "<u8")])
 """The NumPy record of one stamp.

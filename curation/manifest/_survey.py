@@ -37,8 +37,9 @@ from faceloom.runtime._tasks import is_connected, map_tasks
 from faceloom.storage._archives.index import read_index
 from faceloom.storage._archives.names import iter_later_parts, split_member_path
 from faceloom.storage._archives.scouting import ParallelMap, PrefetchedBytes, map_threads
+from faceloom.storage._urls import _is_url
 from faceloom.storage._versions import get_etag
-from faceloom.storage.location import _is_url, location
+from faceloom.storage.location import location
 from faceloom.storage.transfers import _walk_remote_files, listing
 
 if TYPE_CHECKING:

@@ -13,7 +13,8 @@ from stat import S_ISREG
 from faceloom.curation.footage._composite.names import is_composite
 from faceloom.curation.manifest._survey import get_listing_cache
 from faceloom.host._counting import iter_with_progress
-from faceloom.storage.location import _is_url, location
+from faceloom.storage._urls import _is_url
+from faceloom.storage.location import location
 
 _HEAD_BYTES = 1 << 16
 """How many bytes at the start of two files are compared before the files are read in full."""

@@ -10,9 +10,10 @@ from pydantic import Field
 
 from faceloom.curation._audio.acoustics import measure_bandwidth_hz, measure_snr_db
 from faceloom.curation._audio.music import read_weights, score_music
+from faceloom.curation._audio.speech import SOUND_RATE
 from faceloom.curation.footage._soundtrack.mixing import SILENCE_AMPLITUDE, peak_amplitude
 from faceloom.curation.measure.base import Limit, Measure
-from faceloom.curation.measure.view import SOUND_RATE, Window
+from faceloom.curation.measure.view import Window
 from faceloom.weights.models import file_sha256
 
 

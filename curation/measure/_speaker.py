@@ -23,12 +23,12 @@ from faceloom.curation._audio.roles import (
     SPEAKER_MEASURE,
     TURNS_REVISION,
 )
-from faceloom.curation._audio.speech import SPEECH_FILE, SpeechFinder
+from faceloom.curation._audio.speech import SOUND_RATE, SPEECH_FILE, SpeechFinder
 from faceloom.curation._audio.turns import SpeakerTurns, sum_moments_s
 from faceloom.curation._audio.voices import LipTrack, VoiceStates
 from faceloom.curation.measure._turns import find_shot_turns
 from faceloom.curation.measure.base import Limit, Measure
-from faceloom.curation.measure.view import SOUND_RATE, SourceWindow, Window
+from faceloom.curation.measure.view import SourceWindow, Window
 from faceloom.landmarks.topology import LEFT_EYE_OUTER_CORNER, RIGHT_EYE_OUTER_CORNER
 from faceloom.weights.models import model_path
 

@@ -21,12 +21,12 @@ from safetensors import SafetensorError, safe_open
 
 from faceloom.curation._audio import whisper_folder
 from faceloom.curation._audio.roles import describe_other_voice
-from faceloom.curation._audio.speech import SPEECH_FILE, SpeechFinder
+from faceloom.curation._audio.speech import SOUND_RATE, SPEECH_FILE, SpeechFinder
 from faceloom.curation._audio.transcribing import LazyTranscriber, TranscriptionTools
 from faceloom.curation._audio.whisper import CHINESE_SCRIPT_PROMPTS, MODEL_KEY, Whisper, WhisperResult
 from faceloom.curation.footage._soundtrack.hearing import iter_voice_blocks
 from faceloom.curation.measure.base import Measure
-from faceloom.curation.measure.view import SOUND_RATE, Shot, SourceWindow, Window
+from faceloom.curation.measure.view import Shot, SourceWindow, Window
 from faceloom.errors import UserError
 from faceloom.weights import hub
 from faceloom.weights.models import file_sha256, model_path

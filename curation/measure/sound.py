@@ -27,14 +27,13 @@ from pydantic import Field, model_validator
 
 from faceloom.curation._audio.lip_sync import LEAST_GAIN, LipSync, lip_features, sound_features
 from faceloom.curation._audio.roles import TURNS_REVISION, is_silent_or_listening
-from faceloom.curation._audio.speech import FRAME_S, SPEECH, SPEECH_FILE, SpeechFinder
+from faceloom.curation._audio.speech import FRAME_S, SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation.footage._soundtrack import hearing
 from faceloom.curation.footage._soundtrack.mixing import SILENCE_AMPLITUDE, peak_amplitude
 from faceloom.curation.footage.video import FrameReader
 from faceloom.curation.measure._speaker import measure_speaker_role
 from faceloom.curation.measure._turns import find_shot_turns, measure_shot_lips
 from faceloom.curation.measure.base import Limit, Measure
-from faceloom.curation.measure.view import SOUND_RATE as SOUND_RATE
 from faceloom.curation.measure.view import Shot, SourceWindow, Window
 from faceloom.weights.models import file_sha256, model_path, user_path
 

@@ -14,7 +14,7 @@ from typing import Any
 import av
 import numpy as np
 
-from faceloom.curation._audio.speech import SOUND_RATE as SOUND_RATE
+from faceloom.curation._audio.speech import SOUND_RATE
 from faceloom.curation.crop._crop import CropWindow, render_window
 from faceloom.curation.face_tokens._face_tokens import align_face
 from faceloom.curation.footage._soundtrack.hearing import VoiceSource, read_voice_audio

@@ -17,8 +17,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any, Literal, get_args
 
-from faceloom.config import leaves as leaves
-from faceloom.config import values
+from faceloom.config import leaves, values
 from faceloom.curation.config import CurationConfig, built_in, declarations
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.sound import SoundConfig

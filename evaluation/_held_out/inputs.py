@@ -18,7 +18,6 @@ from faceloom.curation.footage.mp4 import AUDIO_RATE
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.errors import UserError
 from faceloom.evaluation._held_out.drivers import choose_driving_samples
-from faceloom.evaluation._held_out.folder import FOLDER as FOLDER
 from faceloom.evaluation.pairs import VIDEOS, Pair, _list_files_by_stem
 from faceloom.host._commands import quote_path
 from faceloom.managing._lineage.originals import register_evaluation
@@ -32,8 +31,8 @@ from faceloom.shards.index import DamageError
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.schema import CLIP_ID, FRAMES
 from faceloom.shards.video import _decode_audio, _iter_frames, _open_video_stream, decode_video
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import make_folder, write_atomic
-from faceloom.storage.location import is_remote
 from faceloom.storage.overwriting import refuse_foreign
 
 TABLE = "pairs.csv"

@@ -26,8 +26,8 @@ from faceloom.shards._contents.table import Scope
 from faceloom.shards._format.clip_shards import SHARDS_NAME, ClipShape, ClipShardList, read_clip_shards
 from faceloom.shards._format.finding import _lacks_file, is_build
 from faceloom.shards.cache import ShardCache, shared_cache
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import read_bytes
-from faceloom.storage.location import is_remote
 
 if TYPE_CHECKING:
     from faceloom._opening.clips import ClipDataset

@@ -41,7 +41,7 @@ from faceloom.shards.cache import FetchError, ShardCache, shared_cache
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.reader import _MAX_CACHED_INDEXES, ShardedDataset
 from faceloom.shards.schema import BASE_LAYER, FIELDS, FRAMES, HEIGHT, WIDTH, layer_fields
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 _STORED_META_KEYS = {"fps": 0.0, "n_valid": 0, "valid_x0x1": None}
 """The requestable keys that come from the stored ``meta.json`` instead of the table, each with the value that replaces

@@ -21,7 +21,7 @@ from faceloom.shards._contents.table import SampleTable, Scope
 from faceloom.shards._side_tables.measures import MeasureRecord, find_vectors_record, read_vectors
 from faceloom.shards._side_tables.vectors import VECTOR_FIELD, score_vectors, unpack_vector
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 SCORE_COLUMN = "match"
 """The name of the column that holds the score."""

@@ -48,8 +48,8 @@ from faceloom.shards.index import DamageError, Entry, _parse_index
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, amended_meta, unfinished
 from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER, FLOW_LAYER, TOKENS_LAYER, encode_field
 from faceloom.storage._threads import map_ahead
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import read_range
-from faceloom.storage.location import is_remote
 
 logger = getLogger(__name__)
 

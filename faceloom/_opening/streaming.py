@@ -27,7 +27,7 @@ from faceloom._opening.selection import SelectedSamples
 from faceloom.errors import UserError
 from faceloom.shards._format.own_arrays import find_own_layer
 from faceloom.shards.schema import decode_field
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 
 class SampleStream(webdataset.WebDataset):  # type: ignore[misc]

@@ -6,9 +6,9 @@ from pathlib import Path
 from faceloom._arrow.flags import to_numpy_mask
 from faceloom._review.clips import ReviewClips
 from faceloom._review.details import SampleDetailCache
+from faceloom.exports._record import ExportRecord
 from faceloom.exports._updating.recaptioning import has_caption
 from faceloom.exports.outcomes import _find_fragment
-from faceloom.exports.plan import ExportRecord
 
 
 class ExportedClips:

@@ -28,8 +28,8 @@ from faceloom._review.actions import Conflict, DecisionRequest, apply_decision_r
 from faceloom._review.batches import BatchDecisionRequest, apply_batch_request, preview_caption_changes
 from faceloom._review.cut_routes import CUT_ROUTE, handle_editor_request
 from faceloom._review.listing import ListingQuery, count_filter_matches, find_card_position, find_matching_rows
-from faceloom._review.media.jobs import OverlaySignal
-from faceloom._review.media.media import MediaItem, MediaService
+from faceloom._review.media.jobs import MediaItem, OverlaySignal
+from faceloom._review.media.media import MediaService
 from faceloom._review.state import ReviewState
 from faceloom.errors import UserError
 from faceloom.page.html import assemble

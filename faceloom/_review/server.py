@@ -42,8 +42,8 @@ from faceloom.shards._decisions.spot_checks import list_spot_checks
 from faceloom.shards._format.finding import find_build
 from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards.dataset import RECORD_NAME
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import remove_files, write_atomic
-from faceloom.storage.location import is_remote
 
 HOST = "127.0.0.1"
 _SHUTDOWN_TIMEOUT_S = 2.0

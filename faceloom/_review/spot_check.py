@@ -22,7 +22,8 @@ import numpy as np
 from aiohttp import web
 from pydantic import BaseModel
 
-from faceloom._review.media.media import MediaItem, MediaService
+from faceloom._review.media.jobs import MediaItem
+from faceloom._review.media.media import MediaService
 from faceloom.audit._marking.drawing import sample_spot_check
 from faceloom.curation._time.words import label_outcome
 from faceloom.curation.config import recorded_config

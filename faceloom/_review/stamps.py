@@ -10,7 +10,7 @@ from pathlib import Path
 
 from faceloom.shards._side_tables.measures import MEASURES_FOLDER, RECORD_NAME
 from faceloom.storage._remote_files import get_entry_version, list_entries
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 _RELIST_INTERVAL_S = 60.0
 """How many seconds the stamp of a remote folder is cached."""

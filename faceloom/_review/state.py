@@ -36,9 +36,9 @@ from faceloom._review.stamps import ChangeStamps
 from faceloom._review.stills import ReviewStills
 from faceloom._takedown.beside import BuildOutputs
 from faceloom.building._overview.run import ReviewOverview
+from faceloom.exports._record import RECORD, read_record
 from faceloom.exports._stills import STILLS_LIST
-from faceloom.exports.plan import RECORD, read_record
-from faceloom.exports.targets import CAPTION
+from faceloom.exports._targets.target import CAPTION
 from faceloom.managing._people.run import find_people
 from faceloom.runtime.lease import EXPIRY_S
 from faceloom.runtime.lease_file import Holder, lease_path, read_holder

@@ -18,10 +18,11 @@ from faceloom.audit.page.page import is_page_of
 from faceloom.curation.manifest._unboxed import is_clip_taken_down
 from faceloom.curation.manifest.clips import Manifest, is_manifest, open_manifest, record_batches, write_batches
 from faceloom.errors import UserError
+from faceloom.exports._record import read_record
 from faceloom.exports._stills import list_stills
 from faceloom.exports._updating.report import ExportChanges
 from faceloom.exports._updating.still_files import remove_orphaned_stills, restore_stills_list
-from faceloom.exports.plan import _sync_with_dataset, read_record
+from faceloom.exports.plan import _sync_with_dataset
 from faceloom.host._plural import pluralize
 from faceloom.runtime._runner import make_write_error
 from faceloom.runtime.lease import Lease
@@ -34,10 +35,11 @@ from faceloom.shards._format.build_folder import (
     PEOPLE_SHEET_NAME,
     is_people_sheet,
 )
-from faceloom.shards._side_tables.receipts import RECEIPTS_FOLDER, KeptOut, kept_out, read_receipts
+from faceloom.shards._side_tables.receipts import KeptOut, kept_out, read_receipts
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.storage._replacing import RECEIPTS_FOLDER
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import remove_files
-from faceloom.storage.location import is_remote
 
 _MANIFEST_BATCH_CLIPS = 4096
 """The number of clips that are read from a manifest at a time."""

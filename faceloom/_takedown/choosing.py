@@ -55,8 +55,8 @@ from faceloom._takedown.rows import (
 )
 from faceloom._takedown.survey import TakedownSurvey
 from faceloom.errors import UserError
+from faceloom.managing._copies.groups import clip_of
 from faceloom.managing._people.ids import is_person_id
-from faceloom.managing.relations import clip_of
 from faceloom.shards._format.source_identity import format_sources, match_source_name
 from faceloom.shards._format.tracks import get_track_ids
 from faceloom.shards._side_tables.receipts import KeptOut, _hash_person_name, file_key, key_of

@@ -32,7 +32,7 @@ from faceloom._takedown.rows import mask_equal, mask_kept, qualify_names
 from faceloom._takedown.survey import TakedownSurvey
 from faceloom._takedown.unsearched import SearchGap
 from faceloom.host._plural import pluralize
-from faceloom.managing.relations import clip_of
+from faceloom.managing._copies.groups import clip_of
 from faceloom.shards._side_tables.receipts import Receipt
 
 

@@ -24,8 +24,8 @@ from faceloom._arrow.changed_columns import with_columns
 from faceloom._arrow.codes import factorize
 from faceloom._takedown.rows import join_columns, mask_same_id, qualify_names
 from faceloom._takedown.survey import TakedownSurvey
+from faceloom.managing._copies.groups import clip_of
 from faceloom.managing._people.overlaps import LaneOverlaps, compute_lane_durations_s, find_crossing_lanes, pair_lanes
-from faceloom.managing.relations import clip_of
 from faceloom.shards._side_tables.receipts import Receipt, key_of
 from faceloom.shards._side_tables.sources import strip_audio_checksums
 from faceloom.shards._side_tables.stored_checksums import read_stored_checksums

@@ -51,7 +51,7 @@ from faceloom._takedown.parts import PartWriter
 from faceloom._takedown.survey import TakedownSurvey
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
-from faceloom.managing.relations import find_relations
+from faceloom.managing._copies.groups import find_relations
 from faceloom.shards._contents.erasing import DatasetErasure, erase_rows, read_table_for_takedown
 from faceloom.shards._contents.kinds import find_file_kind
 from faceloom.shards._decisions.decisions import DECISIONS_NAME, write_decisions
@@ -83,6 +83,7 @@ from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage._replacing import NEXT_FOLDER
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import (
     file_names,
     files_below,
@@ -93,7 +94,6 @@ from faceloom.storage._whole_files import (
     remove_folder,
     write_table,
 )
-from faceloom.storage.location import is_remote
 
 
 def remove_clips(

@@ -17,7 +17,7 @@ from faceloom._arrow.changed_columns import with_columns
 from faceloom._arrow.nulls import null_unless, null_where
 from faceloom._takedown.survey import TakedownSurvey
 from faceloom.host._commands import quote_path
-from faceloom.managing.relations import clip_of
+from faceloom.managing._copies.groups import clip_of
 from faceloom.shards._decisions.replaced import ReplacedRows
 from faceloom.shards._format.ledger_reading import read_ledger_files, read_ledger_parts
 from faceloom.shards._format.tracks import get_track_ids

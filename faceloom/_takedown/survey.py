@@ -24,9 +24,10 @@ from faceloom.shards._format.catalogue import MIN_CATALOGUE_BLOCKS, may_have_cat
 from faceloom.shards._side_tables.analysis import ANALYSIS_FOLDER, EXPORT_TABLE, list_analysis_folders
 from faceloom.shards._side_tables.captions import CAPTIONS_FOLDER, StoredCaptions
 from faceloom.shards._side_tables.measures import MEASURES_FOLDER
-from faceloom.shards._side_tables.receipts import RECEIPTS_FOLDER, read_receipts
+from faceloom.shards._side_tables.receipts import read_receipts
 from faceloom.shards._side_tables.signatures import SIGNATURE_FOLDER
 from faceloom.shards.dataset import _TELEMETRY_FOLDER, LEDGER_FOLDER, RECORD_NAME, DatasetRecord, part_name
+from faceloom.storage._replacing import RECEIPTS_FOLDER
 from faceloom.storage._whole_files import change_times
 
 _PART_PATTERN = re.compile(r"part-([0-9]+)\.")

@@ -44,7 +44,7 @@ from faceloom._takedown.emptied import (
     find_leftover_source,
     read_leftover_lanes,
 )
-from faceloom._takedown.findings import Findings, Found, FoundSource, Request
+from faceloom._takedown.findings import Findings, Found, Request
 from faceloom._takedown.identity import spare_colliding_tracks
 from faceloom._takedown.layer_parts import find_stray_parts
 from faceloom._takedown.namesakes import refuse_namesakes
@@ -73,7 +73,7 @@ from faceloom._takedown.withholding import plan_withholding
 from faceloom.curation._card.card import update_card
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path, quote_word
-from faceloom.managing.relations import find_relations, read_relations
+from faceloom.managing._copies.groups import find_relations, read_relations
 from faceloom.runtime.lease_file import read_holder
 from faceloom.shards._decisions.cuts import find_recut_sample_ids
 from faceloom.shards._decisions.decisions import lease_for_decisions
@@ -89,7 +89,6 @@ from faceloom.shards._side_tables.measures import catalogue_measures
 from faceloom.shards._side_tables.people import read_people
 from faceloom.shards._side_tables.receipts import (
     COLUMNS,
-    RECEIPTS_FOLDER,
     SPARED,
     KeptOut,
     Receipt,
@@ -100,10 +99,8 @@ from faceloom.shards._side_tables.receipts import (
 )
 from faceloom.shards._side_tables.worse_copies import read_copies
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.storage._replacing import discard_prepared
+from faceloom.storage._replacing import RECEIPTS_FOLDER, discard_prepared
 from faceloom.storage._whole_files import file_names
-
-__all__ = ["Findings", "Found", "FoundSource", "Request", "find", "reserved", "take_down"]
 
 logger = getLogger(__name__)
 

@@ -18,7 +18,7 @@ import pyarrow.compute as pc
 from faceloom._takedown.contents import find_aliased_rows
 from faceloom._takedown.rows import mask_equal, mask_kept, qualify_names
 from faceloom.host._plural import pluralize
-from faceloom.managing.relations import clip_of
+from faceloom.managing._copies.groups import clip_of
 from faceloom.shards._format.tracks import TAKEN_DOWN_RULE, get_track_ids
 from faceloom.shards._side_tables.receipts import KeptOut, key_of
 from faceloom.shards._side_tables.sources import read_sources

@@ -13,11 +13,10 @@ import av
 import numpy as np
 
 from faceloom.curation._audio.lip_sync import MARK, LipSync, lip_features, lip_shape, sound_features
-from faceloom.curation._audio.speech import SPEECH_FILE, SpeechFinder
+from faceloom.curation._audio.speech import SOUND_RATE, SPEECH_FILE, SpeechFinder
 from faceloom.curation._audio.sync_fit import Talk, fit, found_share, speech_in_steps
 from faceloom.curation.config import _read_weight_versions
 from faceloom.curation.footage.sample_video import read_sound
-from faceloom.curation.measure.sound import SOUND_RATE
 from faceloom.curation.samples import kept_clips
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path

@@ -19,8 +19,9 @@ import numpy as np
 import numpy.typing as npt
 
 from faceloom.curation._analyse.census import Census
+from faceloom.curation._analyse.followed import FollowedClip
 from faceloom.curation._analyse.sampling import Sampling
-from faceloom.curation._select.candidates import Candidate, FollowedClip
+from faceloom.curation._select.candidates import Candidate
 from faceloom.curation._select.trial import WindowTrial
 from faceloom.curation.character._character import face_height_px
 from faceloom.curation.config import CurationConfig

@@ -14,11 +14,11 @@ from typing import Any, BinaryIO
 import numpy as np
 import pyarrow as pa
 
+from faceloom._text.cells import guarded
 from faceloom.audit.what_if import WhatIf, _WhatIfBatch
 from faceloom.curation.rules.redecide import NO_RULE, OUTCOMES, Decisions
 from faceloom.curation.rules.table import Rule, rules_under
 from faceloom.errors import UserError
-from faceloom.inputs.cell_values import guarded
 from faceloom.storage._whole_files import write_atomic
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 

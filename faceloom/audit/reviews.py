@@ -12,11 +12,12 @@ from typing import Any
 
 import pyarrow as pa
 
+from faceloom._text.cells import unguarded
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
 from faceloom.inputs import tables
-from faceloom.inputs.cell_values import seconds, unguarded
+from faceloom.inputs.cell_values import seconds
 from faceloom.storage.location import AnyPath, location
 
 COLUMNS: tables.Columns = {

@@ -23,11 +23,11 @@ import pyarrow as pa
 import pyarrow.dataset as ds
 import pyarrow.parquet as pq
 
+from faceloom._text.cells import guarded
 from faceloom.audit.views import _BESIDE_LEDGER_TABLE, _join_added_columns, _open_parquet_dataset, views
 from faceloom.curation._time.reading import iter_stretch_batches
 from faceloom.curation._time.table import SCHEMA as STRETCH_SCHEMA
 from faceloom.errors import UserError
-from faceloom.inputs.cell_values import guarded
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._decisions.places import list_committed_parts
 from faceloom.shards._decisions.replaced import read_replaced

@@ -30,8 +30,9 @@ from faceloom.shards._side_tables import captions, relations
 from faceloom.shards._side_tables.measures import mentions_columns
 from faceloom.shards.dataset import _TELEMETRY_FOLDER, LEDGER_FOLDER, SHARD_FOLDER, DatasetRecord
 from faceloom.shards.index import INDEX_SCHEMA
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import is_temporary, parquet_source
-from faceloom.storage.location import AnyPath, is_remote, location
+from faceloom.storage.location import AnyPath, location
 
 _BESIDE_LEDGER_TABLE = "beside_ledger"
 """The name of the table with the columns that are stored outside the ledger, and joined to it."""

@@ -35,16 +35,17 @@ from faceloom.curation.config import (
 )
 from faceloom.curation.measure._loading.own import DeclaredMeasure
 from faceloom.errors import UserError
+from faceloom.exports._record import read_record
 from faceloom.exports._targets.control import parse_control
 from faceloom.exports._targets.frames import AUTO, Frames, Lengths, format_frames_option
 from faceloom.exports._targets.shapes import resolve_lengths
 from faceloom.exports._targets.sizes import format_sizes
-from faceloom.exports.plan import read_record
-from faceloom.exports.targets import Target, target_of
+from faceloom.exports._targets.target import Target
+from faceloom.exports.targets import target_of
 from faceloom.host._commands import format_command
 from faceloom.inputs.settings_yaml import load_yaml
 from faceloom.shards._format.build_folder import DATASET_FOLDER
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 _UNRECOVERED_PREFIXES = ("run.", "storage.", "flow.device", "face.device", "face.per", "video.piece_frames")
 """The prefixes of the settings for which :func:`recover_recipe` makes no override."""

@@ -23,7 +23,7 @@ from faceloom.host._advice import format_next, format_see
 from faceloom.host._commands import format_command
 from faceloom.host._plural import pluralize
 from faceloom.managing._next_steps import advise_on_preparing
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 _MAX_LISTED_REASONS = 5
 """How many reasons for lost footage get a line of their own. Failures get the same number of lines in addition."""

@@ -30,18 +30,18 @@ from faceloom.exports._cutting.checksums import ExportChecksums
 from faceloom.exports._cutting.precuts import can_precut, can_precut_videos, remove_leftover_precuts
 from faceloom.exports._cutting.precutting import Precutter
 from faceloom.exports._cutting.reframing import ExportCrops
-from faceloom.exports._record import RECORD
+from faceloom.exports._record import RECORD, read_record
 from faceloom.exports._refusing import remove_export_on_refusal
 from faceloom.exports._states import ClipExportState
 from faceloom.exports._stills import list_stills
 from faceloom.exports._storage import read_bytes_if_exists
 from faceloom.exports._targets.frames import format_frames_option
+from faceloom.exports._targets.target import CAPTION
 from faceloom.exports._updating.repairing import repair_export
 from faceloom.exports.display import empty_note, outcome_lines
 from faceloom.exports.outcomes import committed_parts, exported_clips, read_outcomes
-from faceloom.exports.plan import ExportPlan, _plan_resumed_export, _sync_with_dataset, prepare, read_record
+from faceloom.exports.plan import ExportPlan, _plan_resumed_export, _sync_with_dataset, prepare
 from faceloom.exports.run import ExportRunner, _finish_without_cutting
-from faceloom.exports.targets import CAPTION
 from faceloom.host._commands import quote_path
 from faceloom.host._plural import pluralize
 from faceloom.landmarks._control import choose_thickness
@@ -56,7 +56,7 @@ from faceloom.shards._decisions.decisions import DECISIONS_NAME
 from faceloom.shards._decisions.replaced import ReplacedRows
 from faceloom.shards._side_tables.analysis import list_analysed_parts
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 
 @dataclass(frozen=True)

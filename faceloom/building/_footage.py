@@ -13,7 +13,6 @@ from pathlib import Path
 from faceloom.curation.footage._composite.names import is_playlist
 from faceloom.curation.manifest._audio_files import find_sidecar_audio
 from faceloom.curation.manifest._finding.archives import is_read_as_folder
-from faceloom.curation.manifest._finding.names import is_video
 from faceloom.curation.manifest._finding.unsuffixed import has_ambiguous_suffix, has_video_content
 from faceloom.curation.manifest._listing import PHOTOS_ADVICE, PLAIN_LISTING, ListingConfig
 from faceloom.curation.manifest._survey import get_listing_cache, use_listing_cache
@@ -23,10 +22,11 @@ from faceloom.curation.manifest.adapters.table import FOLDER, LIST
 from faceloom.curation.manifest.adapters.tree import Tree, absolute, read_tree
 from faceloom.curation.manifest.ingest import ingest
 from faceloom.errors import UserError
-from faceloom.exports.plan import RECORD, ExportRecord
+from faceloom.exports._record import RECORD, ExportRecord
 from faceloom.shards._format.photos import is_photo
+from faceloom.storage._file_kinds import is_video
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import read_bytes
-from faceloom.storage.location import is_remote
 from faceloom.storage.overwriting import has_columns
 from faceloom.storage.transfers import download
 

@@ -39,9 +39,10 @@ from faceloom.errors import UserError
 from faceloom.exports._choosing.audio_rules import get_audio_limits, has_limits
 from faceloom.exports._targets.frames import Frames, Lengths
 from faceloom.exports._targets.shapes import resolve_export_crops, resolve_lengths
+from faceloom.exports._targets.target import Target
 from faceloom.exports.cutting import later_by
 from faceloom.exports.plan import frames_of
-from faceloom.exports.targets import Target, target_of
+from faceloom.exports.targets import target_of
 
 NAME = "build"
 """The name of the packaged config."""

@@ -21,14 +21,16 @@ from faceloom.curation.measure.base import Measure
 from faceloom.curation.preflight import _OtherRunError
 from faceloom.errors import UserError
 from faceloom.exports._choosing.silence import validate_silent_share
+from faceloom.exports._record import RECORD, ExportRecord, read_record
 from faceloom.exports._references.voices import VOICE_REFERENCES_OPTION, validate_voice_references
 from faceloom.exports._targets.control import add_control_videos, parse_control
 from faceloom.exports._targets.frames import Frames, Lengths
 from faceloom.exports._targets.shapes import resolve_export_crops, window_seconds
 from faceloom.exports._targets.sizes import Size, format_sizes
+from faceloom.exports._targets.target import Target
 from faceloom.exports.folders import exported_frames
-from faceloom.exports.plan import RECORD, ExportRecord, _resolve_export_lengths, read_record, refuse_unpaired
-from faceloom.exports.targets import Target, target_of
+from faceloom.exports.plan import _resolve_export_lengths, refuse_unpaired
+from faceloom.exports.targets import target_of
 from faceloom.host._commands import quote_path
 from faceloom.runtime._job import exclude_job_files
 from faceloom.shards._contents.clips import ClipTable

@@ -155,7 +155,8 @@ def animate(
     settings = config.load(AnimateConfig, source, [*(overrides or ()), *option_overrides, *_adapter_setting(adapter)])
 
     if batch is not None:
-        from faceloom.evaluation._held_out.inputs import FOLDER, TABLE
+        from faceloom.evaluation._held_out.folder import FOLDER
+        from faceloom.evaluation._held_out.inputs import TABLE
 
         if portrait or driving or side_by_side:
             raise UserError("--batch reads its inputs from the table; remove --portrait, --driving and --side-by-side")

@@ -156,13 +156,8 @@ def evaluate(
     )
     model_note = num_people = None
     if held_out is not None:
-        from faceloom.evaluation._held_out.inputs import (
-            FOLDER,
-            TABLE,
-            count_portrait_people,
-            pair_results,
-            write_inputs,
-        )
+        from faceloom.evaluation._held_out.folder import FOLDER
+        from faceloom.evaluation._held_out.inputs import TABLE, count_portrait_people, pair_results, write_inputs
         from faceloom.training._steering.known import SPLIT_KEY, find_held_out, find_run_unless_dataset
 
         if pairs or references or driving or truth:

@@ -120,8 +120,8 @@ def landmarks_retarget(
     driving = driving or next(positional_files, None)
     if portrait is None or driving is None or next(positional_files, None):
         raise UserError("pass one portrait and one driving video, for example: me.jpg talk.mp4")
-    from faceloom.curation.manifest.adapters.tree import VIDEO_SUFFIXES
     from faceloom.shards._format.photos import is_photo
+    from faceloom.storage._file_kinds import VIDEO_SUFFIXES
 
     if portrait.suffix.lower() in VIDEO_SUFFIXES and is_photo(driving.name):
         raise UserError(f"the portrait must come before the driving video; swap them: {driving} {portrait}")

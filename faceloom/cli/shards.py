@@ -367,11 +367,12 @@ def export_clips(
     from faceloom.exports._job import open_export_job
     from faceloom.exports._refusing import remove_export_on_refusal
     from faceloom.exports._storage import ExportSettings
+    from faceloom.exports._targets.target import CAPTION
     from faceloom.exports.display import outcome_lines
     from faceloom.exports.outcomes import read_outcomes
     from faceloom.exports.plan import prepare
     from faceloom.exports.run import ExportRunner, _finish_without_cutting
-    from faceloom.exports.targets import CAPTION, TARGETS
+    from faceloom.exports.targets import TARGETS
     from faceloom.runtime import logs
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display

@@ -25,12 +25,12 @@ from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import AsJson, PlanOnly, RayAddress, locate_dataset
 from faceloom.host._commands import format_command
 from faceloom.host._plural import pluralize
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 if TYPE_CHECKING:
     from faceloom._takedown.derivatives.takedown import TakedownPlan
+    from faceloom._takedown.findings import Found
     from faceloom._takedown.people_shown import TrackSummary
-    from faceloom._takedown.takedown import Found
 
 commands = typer.Typer()
 
@@ -151,7 +151,8 @@ def takedown(
     """
     from faceloom._takedown.derivatives.reach import TakedownReach
     from faceloom._takedown.derivatives.takedown import TakedownPlan
-    from faceloom._takedown.takedown import Request, reserved
+    from faceloom._takedown.findings import Request
+    from faceloom._takedown.takedown import reserved
 
     # The request's fields are in this order. If it names nothing, earlier takedowns are applied to all the datasets.
     request = Request(*(tuple(names or ()) for names in (sources, persons, licences, same_person, tracks)))

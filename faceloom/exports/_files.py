@@ -8,9 +8,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from faceloom.exports._packing.tars import read_packed_video
-from faceloom.exports.plan import read_record
-from faceloom.exports.targets import ASIDE, Part
-from faceloom.storage.location import is_remote
+from faceloom.exports._record import read_record
+from faceloom.exports._targets.target import ASIDE, Part
+from faceloom.storage._urls import is_remote
 from faceloom.storage.transfers import current, download
 
 

@@ -21,8 +21,8 @@ from faceloom.host._counting import iter_with_progress
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards.dataset import part_name
 from faceloom.storage._remote_files import list_entries
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import file_names, map_parts, parquet_source, read_bytes, remove_files, write_table
-from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import current
 
 OUTCOMES = "outcomes"

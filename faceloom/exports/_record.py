@@ -19,7 +19,8 @@ from faceloom.curation.crop._export_crop import ExportConfig
 from faceloom.exports._references.voices import add_voice_references
 from faceloom.exports._targets.control import add_control_videos
 from faceloom.exports._targets.frames import Lengths
-from faceloom.exports.targets import Target, target_of
+from faceloom.exports._targets.target import Target
+from faceloom.exports.targets import target_of
 from faceloom.shards._format.record import SealedRecord
 from faceloom.shards._selecting.selection import SampleQuota
 from faceloom.shards.dataset import DatasetRecord

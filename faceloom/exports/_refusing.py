@@ -19,8 +19,8 @@ from faceloom.runtime._job import exclude_job_files
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
 from faceloom.shards._side_tables.derivatives import DERIVATIVES_FOLDER, Derivative
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import file_names, files_below, is_temporary, remove_files
-from faceloom.storage.location import is_remote
 
 
 @contextmanager

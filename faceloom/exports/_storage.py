@@ -9,8 +9,8 @@ from typing import BinaryIO
 
 from faceloom.config import Section
 from faceloom.exports._relocate import sign
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import file_names, read_bytes, write_atomic
-from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import StorageConfig, current, download
 
 

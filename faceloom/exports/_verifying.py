@@ -11,7 +11,7 @@ from faceloom.exports._record import RECORD, read_record
 from faceloom.exports._storage import get_trainer_path
 from faceloom.host._commands import quote_path
 from faceloom.shards._format.tar_check import Problem
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 
 def verify_export(out: Path) -> tuple[list[Problem], str | None]:

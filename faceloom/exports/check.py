@@ -32,6 +32,7 @@ from faceloom.curation.footage.given_files import image_size
 from faceloom.curation.footage.video import VideoError, probe, skim
 from faceloom.errors import UserError
 from faceloom.exports._checking.listening import measure_audio_levels
+from faceloom.exports._checking.listing import Listing
 from faceloom.exports._checking.repeats import find_repeat_fault
 from faceloom.exports._checking.tracks import VoiceFaultFinder, find_audio_track_faults
 from faceloom.exports._checking.voice_faults import find_voice_faults
@@ -43,10 +44,10 @@ from faceloom.exports._references.faults import (
 )
 from faceloom.exports._targets.frames import Frames
 from faceloom.exports._targets.loader import AT_START, ON_ROW
+from faceloom.exports._targets.target import TEXTS, Part, Target
 from faceloom.exports.decord_trial import DecordTrial
-from faceloom.exports.folders import Listing, listings
+from faceloom.exports.folders import listings
 from faceloom.exports.rows import _IMAGE_SUFFIXES, Fault, Row
-from faceloom.exports.targets import TEXTS, Part, Target
 from faceloom.shards._reading.decord_reader import import_decord
 from faceloom.storage.location import AnyPath, location
 

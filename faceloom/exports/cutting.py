@@ -38,6 +38,7 @@ import pyarrow as pa
 import ray
 from numpy.typing import NDArray
 
+from faceloom.curation._audio.speech import SOUND_RATE
 from faceloom.curation._clock import StepClock
 from faceloom.curation._pipeline.fetch import FetchError, SourceChangedError, _LastSourceCache
 from faceloom.curation._pipeline.judged import CuratedSource, DuplicateSources
@@ -50,7 +51,6 @@ from faceloom.curation.footage._soundtrack.mixing import SILENCE_AMPLITUDE, peak
 from faceloom.curation.footage.mp4 import AUDIO_RATE, Mp4Writer
 from faceloom.curation.footage.sample_video import SampleVideoConfig
 from faceloom.curation.footage.video import FrameReader, Probe, VideoError
-from faceloom.curation.measure.sound import SOUND_RATE
 from faceloom.curation.motion._geometry import get_sample_geometry
 from faceloom.exports._checking.repeats import (
     RepeatedFrameMonitor,
@@ -60,17 +60,10 @@ from faceloom.exports._checking.repeats import (
 )
 from faceloom.exports._cutting.copying import ClipFileChecksums, copy_or_write
 from faceloom.exports._cutting.landmarks import FACE_MODELS, MEASURED, ClipFaceTracker, write_landmark_file
-from faceloom.exports._cutting.poses import (
-    POSE_MODELS,
-    PoseModels,
-    draw_skeleton,
-    encode_points_npy,
-    map_points_to_crop,
-)
+from faceloom.exports._cutting.poses import POSE_MODELS, PoseModels, encode_points_npy, map_points_to_crop
 from faceloom.exports._cutting.precuts import StoredPrecut, can_precut_videos, precut_path, remove_precuts
 from faceloom.exports._cutting.reframing import ExportCrops, Reframer, get_stored_crop
-from faceloom.exports._cutting.takes import ClipCutSpec
-from faceloom.exports._cutting.takes import KeptClip as KeptClip
+from faceloom.exports._cutting.takes import ClipCutSpec, KeptClip
 from faceloom.exports._cutting.timeline import (
     UnfitError,
     align_meta_times,
@@ -84,18 +77,20 @@ from faceloom.exports._prompts.words import add_silence_sentence, build_prompt, 
 from faceloom.exports._references.origins import Kind, ReferenceOrigin, replace_origins
 from faceloom.exports._references.taking import ReferenceExtractor
 from faceloom.exports._targets.frames import Lengths, parse_frames
+from faceloom.exports._targets.target import BLACK, Part, Target
 from faceloom.exports._updating.mending import extract_own_reference_frame, read_set_aside_files
 from faceloom.exports.drivers import same_moments, window_around
 from faceloom.exports.faces import _mesh_boxes, cut_face, face_boxes
-from faceloom.exports.targets import BLACK, Part, Target
 from faceloom.landmarks._eyes import measure_eye_opening
+from faceloom.landmarks._skeleton import draw_skeleton
 from faceloom.landmarks.record import dequantise
 from faceloom.runtime.failures import Failure, message_of
 from faceloom.shards.dataset import tar_path
 from faceloom.shards.index import DamageError, read_field
 from faceloom.shards.schema import _EYES_OPEN_KEY, HEIGHT, WIDTH, decode_field
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import make_folder, replacement, write_atomic
-from faceloom.storage.location import AnyPath, is_remote, location
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.transfers import Attempts, StorageConfig, current, upload
 from faceloom.weights.models import sha256_of
 from faceloom.weights.node_models import bring_to_node

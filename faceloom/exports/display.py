@@ -42,7 +42,7 @@ from faceloom.runtime.failures import failure_lines
 from faceloom.shards._decisions.left_out import COPY_REASON_PREFIX, DROPPED_REASON
 from faceloom.shards._format.clip_shards import find_clip_shards
 from faceloom.shards._format.own_layers import list_dataset_arrays
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 _MAX_REASON_LINES = 10
 """How many reasons for leaving clips out get a line of their own."""

@@ -18,8 +18,13 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.errors import UserError
-from faceloom.exports._checking.listing import Listing as Listing
-from faceloom.exports._checking.listing import add_optional_columns, find_videos, list_images, make_fault_listing
+from faceloom.exports._checking.listing import (
+    Listing,
+    add_optional_columns,
+    find_videos,
+    list_images,
+    make_fault_listing,
+)
 from faceloom.exports._moving import find_move
 from faceloom.exports._relocate import LISTS, PLACES, SCRIPT, Move, find_configurations
 from faceloom.exports._stills import IMAGES

@@ -35,8 +35,9 @@ from faceloom.exports._targets.contents import TrainerListEntry
 from faceloom.host._counting import iter_with_progress
 from faceloom.shards._format.ledger_columns import CUT_COLUMN
 from faceloom.shards.dataset import part_name
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import parquet_source, part_numbers, remove_files, write_table
-from faceloom.storage.location import AnyPath, is_remote, location
+from faceloom.storage.location import AnyPath, location
 
 if TYPE_CHECKING:  # That module imports Ray, which `explain` must not wait for.
     from faceloom.exports.cutting import Cut

@@ -36,10 +36,9 @@ from faceloom.exports._choosing.audio_rules import find_unfit_audio
 from faceloom.exports._choosing.chosen import ExportClipChoice, read_previous_choice, select_export_clips
 from faceloom.exports._choosing.silence import SURPLUS_SILENCE_MESSAGE, find_silent, validate_silent_share
 from faceloom.exports._cutting.reframing import ExportCrops
+from faceloom.exports._cutting.takes import KeptClip
 from faceloom.exports._prompts.spoken import read_single_voice_transcripts
-from faceloom.exports._record import RECORD as RECORD
-from faceloom.exports._record import ExportRecord as ExportRecord
-from faceloom.exports._record import read_record as read_record
+from faceloom.exports._record import RECORD, ExportRecord, read_record
 from faceloom.exports._references.choosing import ReferenceChooser
 from faceloom.exports._references.voices import VOICE_REFERENCES_OPTION, validate_voice_references
 from faceloom.exports._states import ClipExportState, ExportExclusionReason
@@ -47,13 +46,14 @@ from faceloom.exports._storage import read_bytes_if_exists
 from faceloom.exports._targets.control import add_control_videos, parse_control
 from faceloom.exports._targets.frames import Frames, Lengths, describe_lengths, is_auto
 from faceloom.exports._targets.shapes import resolve_export_crops, resolve_lengths, window_seconds
+from faceloom.exports._targets.target import SAMPLE_S, Target
 from faceloom.exports._updating.edits import is_moved
 from faceloom.exports._updating.left_out import ExportExclusions
 from faceloom.exports._updating.planner import Scope, plan_changes
 from faceloom.exports._updating.recaptioning import resolve_export_captions
 from faceloom.exports._updating.report import ExportChanges
 from faceloom.exports._updating.writer import apply_changes
-from faceloom.exports.cutting import _REFERENCE_META, KeptClip
+from faceloom.exports.cutting import _REFERENCE_META
 from faceloom.exports.drivers import Drivers
 from faceloom.exports.outcomes import (
     SCHEMA,
@@ -63,7 +63,7 @@ from faceloom.exports.outcomes import (
     committed_parts,
     is_set_aside,
 )
-from faceloom.exports.targets import SAMPLE_S, Target, target_of
+from faceloom.exports.targets import target_of
 from faceloom.host._commands import quote_path
 from faceloom.landmarks._control import choose_thickness
 from faceloom.managing._music import find_music

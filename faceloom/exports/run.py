@@ -26,6 +26,7 @@ from faceloom.exports._cutting.checksums import ExportChecksums
 from faceloom.exports._cutting.committing import ExportPartCommitter, PartCommitResult
 from faceloom.exports._cutting.placing import PrecutPlacer
 from faceloom.exports._cutting.precuts import can_precut
+from faceloom.exports._cutting.takes import KeptClip
 from faceloom.exports._mirror import update_catalogue
 from faceloom.exports._packing.run import ClipShardPacker
 from faceloom.exports._targets.lists import write_all_lists
@@ -34,7 +35,7 @@ from faceloom.exports._updating.planner import plan_changes
 from faceloom.exports._updating.recut import restore_recut_texts
 from faceloom.exports._updating.still_files import sync_stills
 from faceloom.exports._updating.writer import apply_changes
-from faceloom.exports.cutting import Cut, CutWorker, KeptClip, models_of, write_black
+from faceloom.exports.cutting import Cut, CutWorker, models_of, write_black
 from faceloom.exports.outcomes import _list_clips, _store_record, committed_parts
 from faceloom.exports.plan import ExportPlan, _ExportPartRequest
 from faceloom.runtime._dealing.crew import copy_procedure_for_node
@@ -50,8 +51,8 @@ from faceloom.runtime.pool import Verdict
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.workers import WorkersConfig, fits
 from faceloom.shards.dataset import _PRECUT_FOLDER
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import file_names
-from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import current
 from faceloom.weights.node_models import bring_to_node
 

@@ -11,11 +11,11 @@ from itertools import chain, islice
 from pathlib import Path
 
 from faceloom._text.captions import CAPTION_HEADINGS, choose_headings, rank_headings
+from faceloom._text.cells import plain, unguarded
 from faceloom.errors import UserError
 from faceloom.inputs._json_rows import VIDEO_LIST_HEADINGS
 from faceloom.inputs._row_parts import find_parallel_columns, list_videos, split_videos
-from faceloom.inputs.cell_values import unguarded
-from faceloom.inputs.tables import NoHeader, Row, Table, plain
+from faceloom.inputs.tables import NoHeader, Row, Table
 
 _FILE_HEADINGS = (
     *("source_key", "file_name", "video_file_name", "video", "video_path", "video_file", "video_name", "path"),

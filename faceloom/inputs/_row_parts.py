@@ -12,8 +12,9 @@ from dataclasses import replace
 from typing import Any
 
 from faceloom._text.captions import parse_list_cell
+from faceloom._text.cells import plain
 from faceloom._text.placeholders import split_text_by_video
-from faceloom.inputs.tables import Row, plain
+from faceloom.inputs.tables import Row
 
 _WHOLE_ROW_HEADING = re.compile(
     r"(?:resolution|size|shape|dims?|dimensions|box|crop|roi|range|tags?|keywords|categories|topics|genres|languages)$"

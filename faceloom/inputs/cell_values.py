@@ -13,10 +13,9 @@ from decimal import Decimal
 from pathlib import Path
 from urllib.parse import unquote
 
-from faceloom._text.cells import guarded as guarded
-from faceloom._text.cells import unguarded as unguarded
 from faceloom.storage._archives.names import split_member_path
-from faceloom.storage.location import is_remote, location
+from faceloom.storage._urls import is_remote
+from faceloom.storage.location import location
 
 _NUMBER = re.compile(r"[+-]?\d+(\.\d*)?(e[+-]?\d+)?|[+-]?\.\d+(e[+-]?\d+)?", re.IGNORECASE)
 _GROUPED = re.compile(r"[+-]?\d{1,3}([.,])\d{3}(?:\1\d{3})*(?!\1)([.,]\d+)?")

@@ -18,15 +18,15 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, TypeVar
 
-from faceloom._text.cells import MISSING_VALUE_TEXTS, SPREADSHEET_ERROR
-from faceloom._text.cells import plain as plain
+from faceloom._text.cells import MISSING_VALUE_TEXTS, SPREADSHEET_ERROR, plain
 from faceloom.errors import UserError
 from faceloom.inputs._json_rows import VIDEO_LIST_HEADINGS, NumberedRows, open_json_rows
 from faceloom.inputs._paired_lines import find_paired_file, pair_lines
 from faceloom.inputs._workbooks import ARCHIVE_HINT, iter_workbook_rows
 from faceloom.inputs.cell_values import is_missing
 from faceloom.inputs.delimited import Delimited, is_text, read_lines
-from faceloom.storage.location import AnyPath, is_remote, location
+from faceloom.storage._urls import is_remote
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.storage_errors import scrubbed
 
 T = TypeVar("T")

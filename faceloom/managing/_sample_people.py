@@ -11,9 +11,9 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.managing._copies.groups import find_relations
 from faceloom.managing._people_needed import MAX_COUNTED_PEOPLE
 from faceloom.managing._splitting.ties import _qualify_with_dataset, name_sources
-from faceloom.managing.relations import find_relations
 from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._format.tracks import get_track_ids
 from faceloom.shards._reading.skipped import SkippedSamples

@@ -19,7 +19,7 @@ checksums of the videos that its ids refer to.
 """
 
 import hashlib
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -32,43 +32,25 @@ import scipy
 
 from faceloom._arrow.changed_columns import with_columns
 from faceloom.errors import UserError
-from faceloom.host._commands import quote_path
 from faceloom.managing._copies.copies import Link, find_links
+from faceloom.managing._copies.groups import (
+    MIN_SIMILARITY,
+    codes_of,
+    kept_clips,
+)
 from faceloom.managing._copies.people import find_people
-from faceloom.shards._decisions.places import iter_ledger_fragments
-from faceloom.shards._decisions.replaced import read_replaced
 from faceloom.shards._format.finding import find_dataset
 from faceloom.shards._format.inventory import add_to_inventory
 from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.source_identity import identify_sources
-from faceloom.shards._side_tables.relations import RELATIONS_NAME, SCHEMA, read_relations_table
+from faceloom.shards._side_tables.relations import RELATIONS_NAME, SCHEMA
 from faceloom.shards._side_tables.signatures import gathered
-from faceloom.shards._side_tables.sources import strip_audio_checksums
-from faceloom.shards._side_tables.stored_checksums import read_stored_checksums
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._whole_files import write_table
-from faceloom.storage.location import AnyPath, location
-
-MIN_SIMILARITY = 0.4
-"""The minimum cosine similarity of two clips' face embeddings at which they may show the same person."""
+from faceloom.storage.location import AnyPath
 
 _MIN_COPY_FRACTION = 0.5
 """A clip counts as a copy of a better clip if that shows at least this fraction of it."""
-_LEDGER_COLUMN_TYPES: Mapping[str, pa.DataType] = {
-    "clip_id": pa.string(),
-    "of_clip": pa.string(),
-    "track": pa.string(),
-    "outcome": pa.string(),
-    "dataset": pa.string(),
-    "source_key": pa.string(),
-    "file_checksum": pa.string(),
-    "person_id": pa.string(),
-    "may_show": pa.string(),
-    "face_height_px": pa.float64(),
-    "sharpness": pa.float64(),
-    "source_fps": pa.float64(),
-}
-"""The ledger columns that :func:`kept_clips` reads, with their types."""
 
 
 @dataclass(frozen=True)
@@ -189,99 +171,6 @@ def _name_groups(clips: pa.Table, group: npt.NDArray[np.int64]) -> pa.Array:
         for clip in first_clips.filter(is_shared).to_pylist()
     ]
     return pc.replace_with_mask(names, pa.array(is_shared), pa.array(hashes, pa.string()))
-
-
-def read_relations(root: AnyPath, record: DatasetRecord) -> pa.Table:
-    """Return the relations of the dataset ``root``, with the columns of :data:`SCHEMA` for each kept clip.
-
-    Raises:
-        UserError: If nobody has searched for copies since the dataset was made or last changed.
-    """
-    root = location(root)
-    table = find_relations(root)
-    remedy = f"run: faceloom copies {quote_path(root)}"
-    if table is None:
-        raise UserError(f"{root} has not been searched for duplicates and matching people yet; {remedy}")
-
-    # ``base`` is the checksum that the dataset had during the search. It changes when clips are added, removed or
-    # relabelled.
-    if (table.schema.metadata or {}).get(b"base", b"").decode() != record.checksum:
-        raise UserError(f"{root} has changed since it was searched for duplicates; {remedy}")
-    return table
-
-
-def find_relations(root: AnyPath) -> pa.Table | None:
-    """Return the stored relations of the dataset ``root``, or None if nobody has searched for copies.
-
-    The table may be out of date: clips that were added after the search have no rows.
-    """
-    return read_relations_table(location(root))
-
-
-def clip_of(rows: pa.Table) -> pa.Array:
-    """Return, for each ledger row, the id of the manifest's clip that it comes from."""
-    if "of_clip" not in rows.column_names:
-        return rows["clip_id"].combine_chunks()
-    return pc.coalesce(rows["of_clip"], rows["clip_id"]).combine_chunks()
-
-
-def kept_clips(root: AnyPath, *, _select: Callable[[pa.Table], pa.Table] | None = None) -> pa.Table:
-    """Return one row for each clip of a dataset that has samples, sorted by id. Each track counts as a clip.
-
-    Args:
-        _select: Filters each fragment (file) of the ledger. By default, rows that newer ones have replaced are dropped.
-
-    Returns:
-        A table with ``clip_id``, ``source``, ``person``, ``may_show``, the number of ``samples``, and the maxima
-        ``face_px``, ``sharpness`` and ``fps``. ``person`` is the ledger's ``person_id``, or else its ``may_show``.
-        Sources and people are prefixed with the corpus that they come from, because they are unique only within it.
-        The columns ``dataset``, ``source_key`` and ``file_checksum`` identify the source across datasets.
-
-    Raises:
-        UserError: If a fragment of the ledger cannot be read.
-    """
-    import duckdb  # slow to import
-
-    root = location(root)
-    tables = []
-    select = _select or read_replaced(root).drop_replaced
-    parts_without_checksums = []
-    for part, fragment in iter_ledger_fragments(root, list(_LEDGER_COLUMN_TYPES)):
-        table = select(fragment)
-        if "file_checksum" not in table.column_names:
-            parts_without_checksums.append(part)
-        for name in _LEDGER_COLUMN_TYPES.keys() - set(table.column_names):
-            table = table.append_column(name, pa.nulls(len(table), _LEDGER_COLUMN_TYPES[name]))
-        tables.append(table.select(list(_LEDGER_COLUMN_TYPES)).cast(pa.schema(_LEDGER_COLUMN_TYPES.items())))
-    ledger = pa.concat_tables(tables) if tables else pa.schema(_LEDGER_COLUMN_TYPES.items()).empty_table()
-
-    # Early versions stored the checksums only with the analysis.
-    checksums = ledger["file_checksum"]
-    if parts_without_checksums:
-        stored_rows = read_stored_checksums(root, parts_without_checksums)
-        stored_checksums = stored_rows["source"].take(pc.index_in(clip_of(ledger), stored_rows["clip_id"]))
-        checksums = pc.coalesce(checksums, stored_checksums)
-    ledger = with_columns(ledger, file_checksum=strip_audio_checksums(checksums))
-
-    with duckdb.connect() as connection:
-        connection.register("ledger", ledger)
-        return connection.sql(
-            "SELECT coalesce(track, of_clip, clip_id) AS clip_id, any_value(dataset || '/' || source_key) AS source, "
-            "any_value(dataset || '/' || coalesce(nullif(person_id, ''), may_show)) AS person, count(*) AS samples, "
-            "max(face_height_px) AS face_px, max(sharpness) AS sharpness, "
-            "any_value(dataset || '/' || may_show) AS may_show, max(source_fps) AS fps, "
-            "any_value(dataset) AS dataset, any_value(source_key) AS source_key, "
-            "any_value(file_checksum) AS file_checksum "
-            "FROM ledger WHERE outcome = 'kept' GROUP BY 1 ORDER BY 1"
-        ).to_arrow_table()
-
-
-def codes_of(column: pa.ChunkedArray) -> npt.NDArray[np.int64]:
-    """Return an integer code for each value. Equal values get the same code, and each null gets a negative code of its
-    own.
-    """
-    codes = pc.dictionary_encode(column).combine_chunks().indices
-    return np.asarray(pc.coalesce(codes.cast(pa.int64()), pa.array(-1 - np.arange(len(codes)))).to_numpy())
 
 
 def _find_better_copies(clips: pa.Table, links: Iterable[Link]) -> npt.NDArray[np.int64]:

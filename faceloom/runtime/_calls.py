@@ -17,7 +17,8 @@ from faceloom.host._system import refuse_windows
 from faceloom.host.terminal import PlainConsole
 from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime._nodes.needs import requirement_scope
-from faceloom.storage.location import is_remote, location
+from faceloom.storage._urls import is_remote
+from faceloom.storage.location import location
 
 _Path = TypeVar("_Path", bound=str | Path)
 

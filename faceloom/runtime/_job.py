@@ -38,8 +38,8 @@ from faceloom.runtime.lease_file import (
 )
 from faceloom.storage._guard import suspend_guard
 from faceloom.storage._runs import find_driver
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import file_names, make_folder
-from faceloom.storage.location import is_remote
 from faceloom.storage.storage_errors import scrubbed
 
 logger = getLogger(__name__)

@@ -50,7 +50,8 @@ from faceloom.runtime.lease_file import (
 )
 from faceloom.storage._guard import suspend_guard
 from faceloom.storage._runs import LeaseClaim, find_driver
-from faceloom.storage.location import AnyPath, is_remote, location
+from faceloom.storage._urls import is_remote
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.storage_errors import _may_be_outage, is_refused, reason, remedy
 from faceloom.storage.transfers import current
 

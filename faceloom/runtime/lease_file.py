@@ -19,7 +19,7 @@ from typing import Any, Literal
 from pydantic import TypeAdapter, ValidationError
 
 from faceloom.host import _locks, _processes
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 from faceloom.storage.storage_errors import _may_be_outage
 
 RENEW_S = 5.0

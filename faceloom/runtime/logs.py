@@ -21,7 +21,8 @@ from logging.handlers import RotatingFileHandler
 from pathlib import Path
 from typing import Any, TextIO
 
-from faceloom.storage.location import AnyPath, is_remote, location
+from faceloom.storage._urls import is_remote
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import begins_with, refuse_foreign
 
 NOTE = 25

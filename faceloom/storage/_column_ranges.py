@@ -16,8 +16,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.storage import transfers
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import read_bytes, read_range
-from faceloom.storage.location import is_remote
 
 _TAIL_BYTES = 256 << 10
 """How much of a file's end is fetched in the hope that it holds the whole footer."""

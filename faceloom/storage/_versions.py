@@ -9,8 +9,8 @@ from typing import Any
 
 from faceloom.storage import transfers
 from faceloom.storage._remote_files import list_entries
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import file_names, is_temporary, read_bytes
-from faceloom.storage.location import is_remote
 
 
 def read_file_versions(folder: Path) -> dict[str, str]:

@@ -24,7 +24,7 @@ from faceloom.errors import UserError
 from faceloom.host._files import FILE_BROWSER_FILES, sync_folder
 from faceloom.storage import transfers
 from faceloom.storage._remote_files import copy_file, delete_file, list_entries
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 if TYPE_CHECKING:
     import pyarrow as pa

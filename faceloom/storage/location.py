@@ -10,10 +10,7 @@ from typing import cast
 
 from faceloom.errors import UserError
 from faceloom.storage._archives.names import split_member_path
-from faceloom.storage._urls import _is_url as _is_url
-from faceloom.storage._urls import file_system as file_system
-from faceloom.storage._urls import is_remote as is_remote
-from faceloom.storage._urls import parse_path
+from faceloom.storage._urls import is_remote, parse_path
 
 AnyPath = str | os.PathLike[str]
 """What public functions accept as a path. :func:`location` converts it to a ``Path``."""

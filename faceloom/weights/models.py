@@ -36,8 +36,7 @@ import google_crc32c
 from faceloom.errors import UserError
 from faceloom.storage.location import AnyPath, location
 from faceloom.weights import downloads
-from faceloom.weights._cache import cache_folder as cache_folder
-from faceloom.weights._cache import cache_on_disk
+from faceloom.weights._cache import cache_folder, cache_on_disk
 
 _THIRD_PARTY_VARIABLE = "FACELOOM_THIRD_PARTY_MODELS"
 """The environment variable that allows downloads from third parties' wheels."""

@@ -46,6 +46,7 @@ from faceloom.shards._side_tables.relations import read_relations_table
 from faceloom.shards._side_tables.sources import PATH_COLUMNS, hash_sources, read_sources
 from faceloom.shards._side_tables.stored_checksums import read_block_checksums
 from faceloom.shards._side_tables.worse_copies import drop_copy_rows, get_base_checksum, read_copies, write_copies
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import (
     make_folder,
     parquet_source,
@@ -54,7 +55,6 @@ from faceloom.storage._whole_files import (
     write_atomic,
     write_table,
 )
-from faceloom.storage.location import is_remote
 
 
 @dataclass(frozen=True)

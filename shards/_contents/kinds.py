@@ -28,7 +28,7 @@ from faceloom.shards._side_tables.derivatives import DERIVATIVES_FOLDER, read_de
 from faceloom.shards._side_tables.measures import MEASURES_FOLDER
 from faceloom.shards._side_tables.people import PEOPLE_NAME, PEOPLE_REPAIR_COMMAND, read_people
 from faceloom.shards._side_tables.prompts import PROMPTS_ADVICE, PROMPTS_NAME, read_prompts
-from faceloom.shards._side_tables.receipts import RECEIPT_FILES, RECEIPTS_FOLDER, read_receipts
+from faceloom.shards._side_tables.receipts import RECEIPT_FILES, read_receipts
 from faceloom.shards._side_tables.relations import RELATIONS_NAME, read_relations_table
 from faceloom.shards._side_tables.sides import SIDES_NAME, read_split_sides
 from faceloom.shards._side_tables.signatures import SIGNATURE_FOLDER
@@ -47,7 +47,7 @@ from faceloom.shards.dataset import (
     DatasetRecord,
 )
 from faceloom.shards.layers import LAYERS_FOLDER
-from faceloom.storage._replacing import NEXT_FOLDER
+from faceloom.storage._replacing import NEXT_FOLDER, RECEIPTS_FOLDER
 
 CARD_NAME = "README.md"
 """The dataset card."""

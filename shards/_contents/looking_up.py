@@ -26,7 +26,7 @@ from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
 from faceloom.shards._format.source_identity import NAME_COLUMNS
 from faceloom.shards._side_tables.worse_copies import read_copies
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 
 class ClipFinder:

@@ -21,8 +21,8 @@ from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._side_tables.derivatives import Derivative, register_derivative
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.index import DamageError
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import file_names, files_below, move_folder, remove_files, write_atomic
-from faceloom.storage.location import is_remote
 
 _MARKER_NAME = ".faceloom-repack"
 """The name of the marker file in a bucket, and the suffix of the hidden folder on a disk."""

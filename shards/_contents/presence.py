@@ -22,8 +22,8 @@ from faceloom.shards._format.inventory import (
     remove_from_inventory,
 )
 from faceloom.shards._side_tables.people import has_person_choice, read_people
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import file_names
-from faceloom.storage.location import is_remote
 
 _REQUIRED_KINDS = {kind.name: kind for kind in DATASET_FILE_KINDS if kind.required}
 """The kinds of files that the inventory lists, by name."""

@@ -36,8 +36,8 @@ from faceloom.errors import UserError
 from faceloom.runtime.lease import Lease
 from faceloom.shards._format.inventory import LostFile, add_to_inventory, read_dataset_file, read_inventory
 from faceloom.shards._format.leases import lease_for_writing
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import write_atomic
-from faceloom.storage.location import is_remote
 
 DECISIONS_NAME = "decisions.jsonl"
 MAX_TEXT_CHARACTERS = 10_000

@@ -36,6 +36,7 @@ from faceloom.host._counting import iter_with_progress
 from faceloom.shards._format import key_hashes
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage._column_ranges import read_columns
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import (
     _serialise_table,
     file_names,
@@ -45,7 +46,6 @@ from faceloom.storage._whole_files import (
     remove_files,
     write_table,
 )
-from faceloom.storage.location import is_remote
 
 logger = getLogger(__name__)
 

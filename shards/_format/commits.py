@@ -9,7 +9,7 @@ from pathlib import Path
 
 from faceloom.shards.dataset import LEDGER_FOLDER, ledger_path
 from faceloom.storage import transfers
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 _TIME_KEYS = ("LastModified", "last_modified", "mtime", "updated", "created")
 """The names that different storages give to a file's time in a listing, in order of preference."""

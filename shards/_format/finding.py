@@ -16,7 +16,8 @@ from faceloom.shards._format.build_folder import (
 )
 from faceloom.shards.dataset import RECORD_NAME
 from faceloom.storage import transfers
-from faceloom.storage.location import AnyPath, file_system, is_remote, location
+from faceloom.storage._urls import file_system, is_remote
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.storage_errors import is_transient
 
 

@@ -32,8 +32,8 @@ from faceloom.shards._format.record import SealedRecord
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, part_name
 from faceloom.storage._column_ranges import fetch_columns
 from faceloom.storage._reading_once import _read_cache, cacheable_read
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import read_bytes, read_range
-from faceloom.storage.location import is_remote
 
 INVENTORY_NAME = "inventory.json"
 _PART_FILE_PATTERN = re.compile(r"(\w+)/part-(\d+)\.parquet")

@@ -21,7 +21,7 @@ from faceloom.runtime._nodes.needs import NodeRequirement, requirement_scope
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.index import DamageError
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 _Item = TypeVar("_Item")
 _Result = TypeVar("_Result")

@@ -24,8 +24,8 @@ from faceloom.shards._format.build_folder import AUDIT_NAME, DATASET_FOLDER
 from faceloom.shards._format.finding import _lacks_file
 from faceloom.shards._format.inventory import has_file, read_inventory
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
+from faceloom.storage._urls import file_system
 from faceloom.storage._versions import read_change_stamps
-from faceloom.storage.location import file_system
 from faceloom.storage.storage_errors import scrubbed
 
 logger = getLogger(__name__)

@@ -32,8 +32,9 @@ from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_record_path
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.storage._replacing import UnfinishedReplacement
+from faceloom.storage._urls import file_system
 from faceloom.storage._whole_files import make_folder
-from faceloom.storage.location import file_system, location
+from faceloom.storage.location import location
 from faceloom.storage.storage_errors import scrubbed
 
 logger = logging.getLogger(__name__)

@@ -19,7 +19,8 @@ from faceloom.errors import UserError
 from faceloom.runtime.logs import NOTE
 from faceloom.shards.cache import ShardCache, shared_cache
 from faceloom.storage import transfers
-from faceloom.storage.location import file_system, is_remote, location
+from faceloom.storage._urls import file_system, is_remote
+from faceloom.storage.location import location
 from faceloom.storage.scratch import Scratch
 
 logger = logging.getLogger(__name__)

@@ -11,7 +11,7 @@ from typing import Any
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.storage import transfers
 from faceloom.storage._replacing import NEXT_FOLDER
-from faceloom.storage.location import file_system
+from faceloom.storage._urls import file_system
 
 _HEAD_BYTES = 128
 """How much of a record is read to find its checksum. Its keys are sorted, so the checksum comes first."""

@@ -20,8 +20,9 @@ from pydantic import Field
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
 from faceloom.shards._format.record import SealedRecord
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import file_names, make_folder, read_bytes, resolve, write_atomic
-from faceloom.storage.location import is_remote, location
+from faceloom.storage.location import location
 
 logger = getLogger(__name__)
 

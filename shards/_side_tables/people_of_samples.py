@@ -17,7 +17,7 @@ from faceloom.shards._format.inventory import has_file, open_dataset_file
 from faceloom.shards._side_tables.people import PEOPLE_NAME, PEOPLE_REPAIR_COMMAND, SCHEMA, read_people
 from faceloom.shards._side_tables.reviewed_people import REVIEWED_COLUMN
 from faceloom.storage._column_ranges import fetch_columns
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 
 def has_people(root: Path) -> bool:

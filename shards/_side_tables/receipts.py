@@ -36,9 +36,9 @@ from faceloom.shards._format.record import SealedRecord
 from faceloom.shards._side_tables.people import make_lane_keys
 from faceloom.shards._side_tables.people_of_samples import iter_people_batches
 from faceloom.storage._archives.names import split_member_path
-from faceloom.storage._replacing import RECEIPTS_FOLDER as RECEIPTS_FOLDER
+from faceloom.storage._replacing import RECEIPTS_FOLDER
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import file_names, make_folder, write_atomic
-from faceloom.storage.location import is_remote
 
 RECEIPT_FILES = "[!.]*.json"
 """The glob pattern of the receipts in their folder."""

@@ -8,7 +8,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from bench.scaling.scale_audit import write
-from faceloom._takedown.takedown import Request
+from faceloom._takedown.findings import Request
 from faceloom.audit._marking.drawing import sample_spot_check
 from faceloom.audit._reselect import drawing
 from faceloom.audit.explain import explain

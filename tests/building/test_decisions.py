@@ -6,7 +6,7 @@ from dataclasses import replace
 import pyarrow as pa
 import pytest
 
-from faceloom._takedown.takedown import Request
+from faceloom._takedown.findings import Request
 from faceloom.building._contents import record_contents
 from faceloom.building._decisions.cutting import make_cuts
 from faceloom.building._decisions.steps import describe_drops, mark_dataset_growing, sync_decisions

@@ -25,7 +25,7 @@ from faceloom.curation._card.card import update_card
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.curation.rules.outcome import Kept, Rejected
-from faceloom.exports.plan import RECORD, read_record
+from faceloom.exports._record import RECORD, read_record
 from faceloom.shards._side_tables.captions import read_captions
 from faceloom.storage.location import location
 from tests.curation.ledgers import write_whole_dataset

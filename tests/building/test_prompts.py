@@ -28,8 +28,8 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
+from faceloom.exports._targets.target import CAPTION
 from faceloom.exports.plan import _ClipReader
-from faceloom.exports.targets import CAPTION
 from faceloom.fingerprint import fingerprint
 from faceloom.landmarks.record import dequantise, quantise
 from faceloom.managing.captions.measured import describe

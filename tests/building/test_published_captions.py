@@ -18,8 +18,9 @@ from faceloom.errors import UserError
 from faceloom.exports._packing.contents import ShardSlot
 from faceloom.exports._packing.samples import _apply_slot_labels, list_fields
 from faceloom.exports._targets.control import CONTROLS, add_control_videos
+from faceloom.exports._targets.target import TEXTS
 from faceloom.exports.cutting import ClipCutter
-from faceloom.exports.targets import TARGETS, TEXTS
+from faceloom.exports.targets import TARGETS
 from faceloom.managing._matching import match_rows
 from faceloom.managing.captions._table import read_caption_table
 from faceloom.shards._decisions.sample_captions import SampleCaptions

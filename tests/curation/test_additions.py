@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from faceloom._takedown import takedown
-from faceloom._takedown.takedown import Request, reserved
+from faceloom._takedown.findings import Request
+from faceloom._takedown.takedown import reserved
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision, read_ledger, write_fragment
 from faceloom.curation.manifest.clips import Clip, write_manifest

@@ -9,7 +9,8 @@ import numpy as np
 import pytest
 
 from faceloom._takedown import takedown
-from faceloom._takedown.takedown import Request, reserved
+from faceloom._takedown.findings import Request
+from faceloom._takedown.takedown import reserved
 from faceloom.curation import preflight, workers
 from faceloom.curation._analyse.sampling import sample
 from faceloom.curation._pipeline import fetch

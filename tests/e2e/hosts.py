@@ -15,7 +15,7 @@ from tempfile import NamedTemporaryFile
 
 import pytest
 
-from faceloom.weights.models import cache_folder
+from faceloom.weights._cache import cache_folder
 from tests import STARTUP
 
 SHARED = Path("/mnt/shared")

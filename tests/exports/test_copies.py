@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from faceloom._takedown.takedown import Request
+from faceloom._takedown.findings import Request
 from faceloom.exports import outcomes
 from faceloom.exports.cutting import Cut
 from faceloom.exports.outcomes import read_outcomes

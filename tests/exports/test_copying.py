@@ -11,9 +11,9 @@ from faceloom.curation.footage.sample_video import SampleVideoConfig
 from faceloom.exports import cutting, run
 from faceloom.exports._cutting import takes
 from faceloom.exports._cutting.checksums import ExportChecksums
+from faceloom.exports._targets.target import CAPTION
 from faceloom.exports.outcomes import fragment_path, write_fragment
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets import CAPTION
 from faceloom.shards._side_tables.analysis import EXPORT_TABLE, table_path, write_analysis
 from faceloom.storage.transfers import StorageConfig, attempts
 from tests import videos

@@ -11,10 +11,9 @@ import pytest
 from PIL import Image, PngImagePlugin
 
 from faceloom.curation.crop._export_crop import ExportConfig
-from faceloom.exports._record import ExportRecord
+from faceloom.exports._record import ExportRecord, read_record
 from faceloom.exports._targets.contents import TrainerListEntry
 from faceloom.exports._targets.lists import write_all_lists
-from faceloom.exports.plan import read_record
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.record import quantise
 from faceloom.storage.location import location

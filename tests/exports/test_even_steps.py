@@ -13,9 +13,9 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
 from faceloom.exports._cutting.reframing import ExportCrops
+from faceloom.exports._targets.target import CAPTION
 from faceloom.exports.cutting import ClipCutter
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets import CAPTION
 from faceloom.storage.transfers import StorageConfig
 from tests import videos
 from tests.curation.ledgers import write_whole_dataset

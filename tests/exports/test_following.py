@@ -12,19 +12,21 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom._takedown.takedown import Request
+from faceloom._takedown.findings import Request
 from faceloom.building import _exporting
 from faceloom.building._exporting import sync_existing_export
 from faceloom.building._finishing.update import update_export
+from faceloom.curation._audio.said import TimedWord, Transcript
 from faceloom.errors import UserError
 from faceloom.exports._cutting.checksums import ExportChecksums
 from faceloom.exports._files import find_exported_file, find_exported_video
-from faceloom.exports._prompts.words import TimedWord, Transcript
+from faceloom.exports._record import RECORD, read_record
+from faceloom.exports._targets.target import CAPTION
 from faceloom.exports.check import check
 from faceloom.exports.cutting import ClipCutter
 from faceloom.exports.outcomes import fragment_path, read_fragment
-from faceloom.exports.plan import RECORD, prepare, read_record
-from faceloom.exports.targets import CAPTION, TARGETS
+from faceloom.exports.plan import prepare
+from faceloom.exports.targets import TARGETS
 from faceloom.managing.repack import repack
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path

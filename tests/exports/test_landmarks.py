@@ -19,9 +19,10 @@ from faceloom.exports._cutting.placing import PrecutPlacer
 from faceloom.exports._cutting.precutting import Precutter
 from faceloom.exports._cutting.reframing import ExportCrops
 from faceloom.exports._cutting.timeline import UnfitError
+from faceloom.exports._targets.target import CAPTION
 from faceloom.exports.cutting import ClipCutter
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets import CAPTION, TARGETS
+from faceloom.exports.targets import TARGETS
 from faceloom.landmarks.drawing import draw_clip
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.landmarker import Landmarker

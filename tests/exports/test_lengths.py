@@ -17,10 +17,11 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.workers import FaceWork, FlowWork
 from faceloom.errors import UserError
 from faceloom.exports._targets.shapes import resolve_lengths
+from faceloom.exports._targets.target import CAPTION
 from faceloom.exports.check import check
 from faceloom.exports.folders import exported_frames
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets import CAPTION, TARGETS
+from faceloom.exports.targets import TARGETS
 from faceloom.shards._selecting.selection import parse_sample_quota
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import decode_field

@@ -4,8 +4,9 @@ import pyarrow as pa
 import pytest
 
 from faceloom.building._reporting.audio_notes import describe_music
+from faceloom.curation._audio.said import Transcript
 from faceloom.curation.config import CurationConfig
-from faceloom.exports._prompts.words import Transcript, build_prompt
+from faceloom.exports._prompts.words import build_prompt
 from faceloom.shards._side_tables.measures import MeasureColumn, MeasureRecord, write_parts
 from faceloom.shards.dataset import DatasetRecord
 from tests.exports import test_references

@@ -12,16 +12,17 @@ import av
 import numpy as np
 import pytest
 
-from faceloom._takedown.takedown import Request
+from faceloom._takedown.findings import Request
 from faceloom.errors import UserError
 from faceloom.exports._cutting.checksums import ExportChecksums
 from faceloom.exports._files import find_exported_video
 from faceloom.exports._packing import contents, volumes
 from faceloom.exports._packing.run import ClipShardPacker
 from faceloom.exports._targets.shapes import resolve_lengths
+from faceloom.exports._targets.target import CAPTION
 from faceloom.exports.check import check
 from faceloom.exports.plan import frames_of, prepare
-from faceloom.exports.targets import CAPTION, TARGETS, target_of
+from faceloom.exports.targets import TARGETS, target_of
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.shards._format.clip_shards import read_clip_shards
 from faceloom.shards._side_tables.analysis import write_analysis

@@ -19,9 +19,10 @@ from faceloom.exports._cutting.copying import REUSABLE_FILES_SCHEMA
 from faceloom.exports._cutting.precuts import StoredPrecut, remove_leftover_precuts, remove_precuts
 from faceloom.exports._cutting.precutting import Precutter
 from faceloom.exports._cutting.reframing import ExportCrops
+from faceloom.exports._targets.target import CAPTION
 from faceloom.exports.cutting import ClipCutter
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets import CAPTION, TARGETS
+from faceloom.exports.targets import TARGETS
 from faceloom.runtime import lease
 from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime.cluster import connect

@@ -16,22 +16,25 @@ import pyarrow.parquet as pq
 import pytest
 import yaml
 
-from faceloom._takedown.takedown import Request
+from faceloom._takedown.findings import Request
 from faceloom.building._request import BuildRequest as BuildRequest
+from faceloom.curation._audio.said import TimedWord, Transcript
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
 from faceloom.exports._cutting.checksums import ExportChecksums
-from faceloom.exports._prompts.words import TimedWord, Transcript, build_prompt, format_reference_prompt
+from faceloom.exports._prompts.words import build_prompt, format_reference_prompt
+from faceloom.exports._record import read_record
 from faceloom.exports._states import LOST
+from faceloom.exports._targets.target import CAPTION
 from faceloom.exports.check import check
 from faceloom.exports.cutting import ClipCutter
 from faceloom.exports.display import outcome_lines
 from faceloom.exports.outcomes import read_outcomes
-from faceloom.exports.plan import prepare, read_record
+from faceloom.exports.plan import prepare
 from faceloom.exports.run import ExportRunner
-from faceloom.exports.targets import CAPTION, TARGETS
+from faceloom.exports.targets import TARGETS
 from faceloom.landmarks.record import quantise
 from faceloom.managing._amending.writing import amend_dataset
 from faceloom.shards._side_tables import people, worse_copies

@@ -15,8 +15,8 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.workers import FaceWork, FlowWork
 from faceloom.errors import UserError
+from faceloom.exports._targets.target import CAPTION
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets import CAPTION
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import decode_field
 from tests import videos

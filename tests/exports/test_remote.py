@@ -7,19 +7,20 @@ from pathlib import Path
 import pytest
 
 from faceloom._takedown.beside import BuildOutputs
-from faceloom._takedown.takedown import Request
-from faceloom.building._cataloguing import READER_CATALOGUE_TABLES
+from faceloom._takedown.findings import Request
 from faceloom.building._finishing.audit_page import find_build_export
 from faceloom.errors import UserError
 from faceloom.exports import _mirror
+from faceloom.exports._targets.target import CAPTION
 from faceloom.exports._updating import recaptioning
 from faceloom.exports.check import check
 from faceloom.exports.display import outcome_lines
 from faceloom.exports.outcomes import read_outcomes
 from faceloom.exports.plan import prepare
 from faceloom.exports.run import _finish_without_cutting
-from faceloom.exports.targets import CAPTION, TARGETS
+from faceloom.exports.targets import TARGETS
 from faceloom.runtime import lease
+from faceloom.shards._decisions.sample_places import READER_CATALOGUE_TABLES
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._side_tables.captions import CAPTIONS
 from faceloom.storage.location import location

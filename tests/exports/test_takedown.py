@@ -9,8 +9,8 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.curation.manifest.clips import Clip
+from faceloom.exports._targets.target import CAPTION
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets import CAPTION
 from faceloom.shards._side_tables.receipts import read_receipts, write_receipt
 from faceloom.shards.dataset import DatasetRecord
 from tests.exports.test_drivers import ledger

@@ -17,13 +17,14 @@ import pytest
 import yaml
 from PIL import Image
 
+from faceloom.exports._record import ExportRecord
 from faceloom.exports._references.voices import add_voice_references
 from faceloom.exports._relocate import PLACES, SCRIPT, Move
 from faceloom.exports._targets.still_buckets import choose_buckets
 from faceloom.exports.check import check
 from faceloom.exports.display import outcome_lines
 from faceloom.exports.outcomes import SCHEMA
-from faceloom.exports.plan import ExportPlan, ExportRecord
+from faceloom.exports.plan import ExportPlan
 from faceloom.exports.targets import TARGETS
 from tests.exports.test_check_flat import SIZES, video
 from tests.exports.writing import write_lists

@@ -7,7 +7,8 @@ import numpy as np
 import pytest
 
 import faceloom
-from faceloom._takedown.takedown import Request, find
+from faceloom._takedown.findings import Request
+from faceloom._takedown.takedown import find
 from faceloom.audit.explain import explain
 from faceloom.building._finishing.copies import mark_worse_copies
 from faceloom.curation.samples import kept_sample

@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from faceloom._takedown.takedown import Request
+from faceloom._takedown.findings import Request
 from faceloom.managing.repack import repack
 from faceloom.shards._side_tables.people import read_people
 from faceloom.storage.location import location

@@ -14,7 +14,7 @@ import torch
 from torch.utils.data import DataLoader, default_collate
 
 import faceloom
-from faceloom._takedown.takedown import Request
+from faceloom._takedown.findings import Request
 from faceloom.exports._packing.card import write_cards
 from faceloom.shards._format.clip_shards import read_clip_shards
 from tests.offline import make_head_variables

@@ -13,7 +13,7 @@ import pytest
 from torch.utils.data import DataLoader
 
 import faceloom
-from faceloom._takedown.takedown import Request
+from faceloom._takedown.findings import Request
 from faceloom.errors import UserError
 from faceloom.managing.relations import relate
 from faceloom.shards._side_tables.people import mark_chosen_people, read_people, write_people

@@ -15,12 +15,12 @@ from hypothesis import strategies as st
 
 import faceloom
 from faceloom._review.state import KEPT, NEW, ReviewState
-from faceloom._takedown.takedown import Request
+from faceloom._takedown.findings import Request
 from faceloom.audit.sql import ask
 from faceloom.errors import UserError
+from faceloom.exports._record import ExportRecord
+from faceloom.exports._targets.target import CAPTION
 from faceloom.exports._updating.planner import plan_changes
-from faceloom.exports.plan import ExportRecord
-from faceloom.exports.targets import CAPTION
 from faceloom.managing.repack import repack
 from faceloom.shards._side_tables import worse_copies
 from faceloom.shards._side_tables.captions import Caption, write_captions

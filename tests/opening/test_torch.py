@@ -24,7 +24,7 @@ from torch.utils.data import ConcatDataset, DataLoader, default_collate
 import faceloom
 from faceloom._opening import packed
 from faceloom._opening.shapes import ShapeSampler
-from faceloom._takedown.takedown import Request
+from faceloom._takedown.findings import Request
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.sample_video import encode_sample
 from faceloom.errors import UserError

@@ -21,16 +21,16 @@ import pytest
 from faceloom._review.media import cache as media_cache
 from faceloom._review.media import making as media_making
 from faceloom._review.media import worker as media_worker
-from faceloom._review.media.jobs import MediaFile, MediaRequest
-from faceloom._review.media.media import MediaItem, MediaService
+from faceloom._review.media.jobs import MediaFile, MediaItem, MediaRequest
+from faceloom._review.media.media import MediaService
 from faceloom.curation._stretches import Stretch
 from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
-from faceloom.exports.plan import read_record
-from faceloom.exports.targets import ASIDE
+from faceloom.exports._record import read_record
+from faceloom.exports._targets.target import ASIDE
 from faceloom.shards._format.tracks import TAKEN_DOWN_RULE
 from faceloom.shards._side_tables.analysis import write_analysis
 from faceloom.shards._side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE

@@ -13,7 +13,7 @@ import pytest
 import torch
 
 import faceloom
-from faceloom._takedown.takedown import Request
+from faceloom._takedown.findings import Request
 from faceloom.errors import UserError
 from faceloom.managing.repack import repack
 from faceloom.shards.cache import ShardCache

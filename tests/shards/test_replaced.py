@@ -10,7 +10,7 @@ import pytest
 
 import faceloom
 from faceloom._review.state import NEW, ReviewState
-from faceloom._takedown.takedown import Request
+from faceloom._takedown.findings import Request
 from faceloom.audit.apply import apply
 from faceloom.audit.explain import explain
 from faceloom.audit.sql import ask

@@ -13,11 +13,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from faceloom.shards._format import ustar
+from faceloom.shards._format.tar_check import Problem
 from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
 from faceloom.shards.index import read_index, read_layer_file
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.shards.verify import Problem, verify
+from faceloom.shards.verify import verify
 from tests.shards.conftest import clip_key, encoded_sample, list_fragments, write_fragment
 
 # Part 0 keeps clips 0 and 2, part 1 keeps clips 3 and 5, part 2 keeps nothing.

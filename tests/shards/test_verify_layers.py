@@ -8,9 +8,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from faceloom.shards._format import ustar
+from faceloom.shards._format.tar_check import Problem
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord, layer_ledger_path
-from faceloom.shards.verify import Problem, verify
+from faceloom.shards.verify import verify
 from tests.shards.conftest import clip_key
 from tests.shards.layered import add_latents, list_outcomes, write_outcomes
 from tests.shards.test_verify import altered, flip, members

@@ -7,7 +7,7 @@ import shutil
 import pytest
 
 from faceloom._takedown import takedown
-from faceloom._takedown.takedown import Request
+from faceloom._takedown.findings import Request
 from faceloom.managing._people.run import find_people
 from faceloom.shards._decisions.decisions import DECISIONS_NAME, FaceSpan, lease_for_decisions, read_decisions
 from faceloom.shards._decisions.verdicts import read_verdicts

@@ -9,7 +9,8 @@ from faceloom._review import cards
 from faceloom._review.actions import DecisionRequest, apply_decision_request
 from faceloom._review.listing import ListingQuery, find_matching_rows
 from faceloom._review.state import ReviewState
-from faceloom._takedown.takedown import Request, find
+from faceloom._takedown.findings import Request
+from faceloom._takedown.takedown import find
 from faceloom.errors import UserError
 from faceloom.managing._people.run import find_people
 from faceloom.managing.repack import repack

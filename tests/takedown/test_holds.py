@@ -6,7 +6,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom._takedown.takedown import Request, reserved
+from faceloom._takedown.findings import Request
+from faceloom._takedown.takedown import reserved
 from faceloom.audit.page.page import write_page
 from faceloom.curation.ledger import Decision, read_ledger
 from faceloom.curation.manifest.clips import Clip

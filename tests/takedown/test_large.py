@@ -9,8 +9,8 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom._takedown import takedown
+from faceloom._takedown.findings import Request
 from faceloom._takedown.survey import TakedownSurvey
-from faceloom._takedown.takedown import Request
 from faceloom.errors import UserError
 from faceloom.shards._decisions.sample_places import SAMPLE_SPANS_TABLE
 from faceloom.shards._format import catalogue, catalogue_files

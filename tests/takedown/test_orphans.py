@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from faceloom._takedown.takedown import Request
+from faceloom._takedown.findings import Request
 from faceloom.shards._format import catalogue
 from faceloom.shards._format.catalogue import Catalogue
 from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE

@@ -2,7 +2,8 @@
 
 import pytest
 
-from faceloom._takedown.takedown import Request, find
+from faceloom._takedown.findings import Request
+from faceloom._takedown.takedown import find
 from faceloom.managing.repack import repack
 from faceloom.shards._side_tables.receipts import read_receipts, write_receipt
 from tests.managing.copies.test_best_copies import trained_on

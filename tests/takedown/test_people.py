@@ -11,7 +11,8 @@ import pytest
 from PIL import Image, PngImagePlugin
 
 from faceloom._takedown import takedown
-from faceloom._takedown.takedown import Request, find
+from faceloom._takedown.findings import Request
+from faceloom._takedown.takedown import find
 from faceloom.audit.page.page import write_page
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip

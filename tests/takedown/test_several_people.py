@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom._takedown.takedown import Request
+from faceloom._takedown.findings import Request
 from faceloom.audit.apply import apply
 from faceloom.audit.sql import ask
 from faceloom.curation._stretches import Stretch

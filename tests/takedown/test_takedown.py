@@ -14,7 +14,8 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom._takedown import removal, takedown
-from faceloom._takedown.takedown import Request, find, reserved, take_down
+from faceloom._takedown.findings import Request
+from faceloom._takedown.takedown import find, reserved, take_down
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected

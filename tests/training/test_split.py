@@ -9,7 +9,7 @@ from pathlib import Path
 import pyarrow as pa
 import pytest
 
-from faceloom._takedown.takedown import Request
+from faceloom._takedown.findings import Request
 from faceloom.shards._side_tables.people import SCHEMA, write_people
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.training.batches.datasets import HeldOut

@@ -14,8 +14,9 @@ import pytest
 
 from faceloom.errors import CheckFailed, UserError
 from faceloom.runtime import lease_file
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import make_folder, write_atomic
-from faceloom.storage.location import is_remote, location
+from faceloom.storage.location import location
 from faceloom.training import ray_launch
 from faceloom.training._steering import state
 from faceloom.training._steering.state import RunStateWriter

@@ -8,7 +8,8 @@ from unittest.mock import patch
 
 import torch.distributed as dist
 
-from faceloom._takedown.takedown import Request, find, reserved, take_down
+from faceloom._takedown.findings import Request
+from faceloom._takedown.takedown import find, reserved, take_down
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
 from faceloom.training.batches.datasets import HeldOut

@@ -19,7 +19,8 @@ import pytest
 import torch
 from rich.console import Console
 
-from faceloom._takedown.takedown import Request, find, reserved, take_down
+from faceloom._takedown.findings import Request
+from faceloom._takedown.takedown import find, reserved, take_down
 from faceloom.errors import UserError
 from faceloom.storage import transfers
 from faceloom.storage.location import location

@@ -25,8 +25,9 @@ from faceloom.runtime._nodes.check import (
 )
 from faceloom.runtime._nodes.needs import NodeRequirement
 from faceloom.shards.dataset import RECORD_NAME
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import make_folder
-from faceloom.storage.location import is_remote, location
+from faceloom.storage.location import location
 from faceloom.training._steering.course import find_start_checkpoint
 from faceloom.training.job import Job
 from faceloom.training.ranks._together import raise_on_all_ranks, run_on_rank_zero

@@ -25,8 +25,8 @@ from faceloom.runtime._termination import is_caused_by_interrupt
 from faceloom.runtime.lease_file import Holder
 from faceloom.runtime.logs import _JSON_ONLY, NOTE
 from faceloom.storage._guard import suspend_guard
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import file_names, make_folder, read_bytes
-from faceloom.storage.location import is_remote
 from faceloom.storage.storage_errors import scrubbed
 from faceloom.training._run_log import RunLog
 from faceloom.training._steering.known import find_run_record

@@ -11,7 +11,8 @@ from faceloom.shards._reading import skipped
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.schema import TOKENS_LAYER
-from faceloom.storage.location import AnyPath, is_remote, location
+from faceloom.storage._urls import is_remote
+from faceloom.storage.location import AnyPath, location
 from faceloom.training.config import DataConfig
 
 

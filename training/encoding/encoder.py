@@ -14,17 +14,11 @@ from faceloom.errors import UserError
 from faceloom.landmarks.backend import BackendName, load_backend
 from faceloom.runtime._gpus import make_gpu_actor
 from faceloom.shards._deriving.layer_work import (
-    BaseSample as BaseSample,
-)
-from faceloom.shards._deriving.layer_work import (
-    Encoded as Encoded,
-)
-from faceloom.shards._deriving.layer_work import (
+    BaseSample,
+    Encoded,
     failed,
+    read_source,
     whole_video,
-)
-from faceloom.shards._deriving.layer_work import (
-    read_source as read_source,
 )
 from faceloom.shards.schema import encode_field
 from faceloom.storage.location import location

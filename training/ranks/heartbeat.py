@@ -27,8 +27,9 @@ from typing import NoReturn
 
 import torch.distributed as dist
 
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import file_names, make_folder, read_bytes, write_atomic
-from faceloom.storage.location import AnyPath, is_remote, location
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.storage_errors import reason
 from faceloom.training.ranks._failure import RETRY_EXIT_CODE
 

@@ -9,7 +9,7 @@ import torch
 from torch import Tensor
 
 from faceloom.curation.samples import kept_sample
-from faceloom.evaluation.motion import LEAST_FRAMES
+from faceloom.evaluation.measure import LEAST_FRAMES
 from faceloom.landmarks.mouth import mouth_aspect_ratio
 from faceloom.landmarks.stored import record_of
 from faceloom.landmarks.topology import MOUTH_CORNERS

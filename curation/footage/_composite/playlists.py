@@ -19,7 +19,7 @@ from pathlib import Path
 from urllib.parse import unquote
 
 from faceloom.curation.footage._composite.reading import Unusable, is_file, read_ahead, read_file
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 from faceloom.storage.storage_errors import scrubbed
 
 MAX_TEXT_BYTES = 16 << 20

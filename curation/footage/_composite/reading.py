@@ -12,8 +12,8 @@ import google_crc32c
 from faceloom.storage._archives.entries import ArchiveError
 from faceloom.storage._archives.names import split_member_path
 from faceloom.storage._threads import map_ahead
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import read_range
-from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import TooLarge, current
 
 MAX_FILE_BYTES = 256 << 20

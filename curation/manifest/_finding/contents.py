@@ -8,8 +8,9 @@ below the root and holds no other numbered images, and otherwise the pattern of 
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 
-from faceloom.curation.manifest._finding.names import escape_non_utf8, is_companion, is_hidden, is_video
+from faceloom.curation.manifest._finding.names import escape_non_utf8, is_companion, is_hidden
 from faceloom.curation.manifest.adapters.entries import LeftOut
+from faceloom.storage._file_kinds import is_video
 
 
 @dataclass(slots=True)

@@ -2,9 +2,10 @@
 
 from faceloom.curation.footage._composite.names import is_playlist
 from faceloom.curation.manifest._finding.contents import FolderContents
-from faceloom.curation.manifest._finding.names import is_companion, is_hidden, is_video
+from faceloom.curation.manifest._finding.names import is_companion, is_hidden
 from faceloom.shards._format.photos import is_photo
 from faceloom.storage._archives.names import is_archive
+from faceloom.storage._file_kinds import is_video
 
 _HIDDEN_REASON = (
     "it is hidden, because its name or a folder's name begins with a dot; if it is footage, rename or move it"

@@ -3,8 +3,6 @@
 import os
 import unicodedata
 
-from faceloom.storage._file_kinds import is_video as is_video
-
 UNLISTED_REASON = "cannot be listed, so its videos are missing"
 """The reason that is reported for a folder that cannot be listed."""
 _SYSTEM_FOLDERS = frozenset(

@@ -14,12 +14,12 @@ from statistics import median
 from faceloom.curation.footage._composite.finding import CompositeSource, find_frame_sequences
 from faceloom.curation.manifest._audio_files import UNMERGED_SUFFIX_PATTERN
 from faceloom.curation.manifest._finding.contents import FolderContents
-from faceloom.curation.manifest._finding.names import is_hidden, is_video
+from faceloom.curation.manifest._finding.names import is_hidden
 from faceloom.curation.manifest._finding.unsuffixed import read_head
 from faceloom.curation.manifest._survey import ListingCache
 from faceloom.shards._format.photos import is_photo
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME
-from faceloom.storage._file_kinds import ANIMATED_IMAGE_MESSAGE, is_animated
+from faceloom.storage._file_kinds import ANIMATED_IMAGE_MESSAGE, is_animated, is_video
 
 _THUMBNAIL_REASON = "it looks like a thumbnail; if it is a photo, rename or move it"
 _THUMBNAIL_FOLDER_PATTERN = re.compile(r"(?:^|/)(?:thumb(?:nail)?s|thmbnl)/", re.IGNORECASE)

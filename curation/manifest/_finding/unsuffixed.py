@@ -11,8 +11,9 @@ from faceloom.curation.manifest._listing import ListingConfig
 from faceloom.curation.manifest._survey import ListingCache
 from faceloom.storage._archives.names import is_archive
 from faceloom.storage._file_kinds import HEAD_BYTES, VIDEO_HEADER_PATTERN
+from faceloom.storage._urls import _is_url
 from faceloom.storage._whole_files import read_range
-from faceloom.storage.location import _is_url, location
+from faceloom.storage.location import location
 
 _HASH_NAME_PATTERN = re.compile(r"[0-9a-fA-F-]+")
 """Matches names that look like a hash or a UUID."""

@@ -21,13 +21,7 @@ from faceloom.curation.footage._composite.names import is_playlist
 from faceloom.curation.manifest._finding.archives import find_archive_root, find_archives, find_parquets
 from faceloom.curation.manifest._finding.contents import FolderContents, FolderFiles
 from faceloom.curation.manifest._finding.hidden import drop_hidden
-from faceloom.curation.manifest._finding.names import (
-    UNLISTED_REASON,
-    is_companion,
-    is_hidden,
-    is_system_folder,
-    is_video,
-)
+from faceloom.curation.manifest._finding.names import UNLISTED_REASON, is_companion, is_hidden, is_system_folder
 from faceloom.curation.manifest._finding.unpacked import drop_unpacked
 from faceloom.curation.manifest._finding.unsuffixed import find_unsuffixed_videos
 from faceloom.curation.manifest._listing import ALL_SHAPES_ADVICE, ListingConfig
@@ -36,7 +30,8 @@ from faceloom.host._counting import iter_with_progress
 from faceloom.host._plural import pluralize
 from faceloom.shards._format.photos import is_photo
 from faceloom.storage._archives.names import get_archive_stem, is_archive, split_member_path
-from faceloom.storage.location import _is_url
+from faceloom.storage._file_kinds import is_video
+from faceloom.storage._urls import _is_url
 
 Skip = Callable[[str], bool]
 """A predicate that gets a folder's name, and returns True if the folder should not be entered."""

@@ -2,14 +2,15 @@
 
 from pathlib import Path, PurePosixPath
 
+from faceloom._text.cells import plain
 from faceloom.curation.manifest._audio_files import AUDIO_SUFFIXES
 from faceloom.curation.manifest._lists.columns import ColumnLayout
 from faceloom.curation.manifest._lists.elsewhere import MisplacedFileFinder
 from faceloom.curation.manifest._lists.sample import ColumnPreview, get_cell_text, is_mostly_true
-from faceloom.curation.manifest.adapters.tree import VIDEO_SUFFIXES
 from faceloom.errors import UserError
 from faceloom.inputs.cell_values import file_path
-from faceloom.inputs.tables import Row, plain
+from faceloom.inputs.tables import Row
+from faceloom.storage._file_kinds import VIDEO_SUFFIXES
 from faceloom.storage.storage_errors import scrubbed
 
 _AUDIO_HEADINGS = ("audio_path", "audio_file", "audio")

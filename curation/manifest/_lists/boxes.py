@@ -11,13 +11,14 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import islice
 
+from faceloom._text.cells import plain
 from faceloom.curation.manifest._box_values import Box, parse_box_numbers, validate_box
 from faceloom.curation.manifest._lists.headings import format_column_option
 from faceloom.curation.manifest._lists.sample import ColumnPreview, get_cell_text, is_mostly_true
 from faceloom.curation.manifest._lists.videos import RowVideoFinder
 from faceloom.errors import UserError
 from faceloom.inputs.cell_values import number
-from faceloom.inputs.tables import BadCell, Row, plain
+from faceloom.inputs.tables import BadCell, Row
 
 _ORDERS = {
     "xyxy": ("left", "top", "right", "bottom"),

@@ -16,6 +16,7 @@ from dataclasses import replace
 from itertools import product
 from pathlib import Path
 
+from faceloom._text.cells import plain
 from faceloom.curation.manifest._lists.boxes import BOX_MEANINGS, BoxColumnFinder
 from faceloom.curation.manifest._lists.headings import (
     TimeColumn,
@@ -33,7 +34,7 @@ from faceloom.curation.manifest._lists.videos import RowVideoFinder
 from faceloom.errors import UserError
 from faceloom.inputs._json_rows import VIDEO_LIST_HEADINGS
 from faceloom.inputs._row_parts import list_videos
-from faceloom.inputs.tables import Columns, looks_like, plain
+from faceloom.inputs.tables import Columns, looks_like
 
 _COLUMN_ALIASES: Columns = {
     "path": ("file", "file_name", "file_path", "video", "video_name", "video_path", "video_file"),

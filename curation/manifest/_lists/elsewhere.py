@@ -22,14 +22,16 @@ from faceloom.curation.footage._composite.names import split_fps_suffix
 from faceloom.curation.manifest._audio_files import is_audio
 from faceloom.curation.manifest._finding.archives import unpack_path
 from faceloom.curation.manifest._finding.contents import FolderContents
-from faceloom.curation.manifest._finding.names import is_video, normalise_nfc
+from faceloom.curation.manifest._finding.names import normalise_nfc
 from faceloom.curation.manifest._finding.walking import walk_footage
 from faceloom.curation.manifest._listing import ALL_SHAPES_ADVICE, FRAMES_FPS_ADVICE
 from faceloom.curation.manifest._survey import MISSING_SIZE, FolderListing, get_listing_cache
 from faceloom.curation.manifest.adapters.entries import Entry, Notice
 from faceloom.curation.manifest.adapters.tree import absolute
 from faceloom.storage._archives.names import is_archive, split_member_path
-from faceloom.storage.location import _is_url, location
+from faceloom.storage._file_kinds import is_video
+from faceloom.storage._urls import _is_url
+from faceloom.storage.location import location
 
 _TABLE_FOLDER_PATTERN = re.compile(
     r"(?:.*[_-])?(?:csvs?|annotations?|meta|metadata|labels?|lists?|splits?)|data|train|test|val|valid|validation",

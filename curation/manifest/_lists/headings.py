@@ -10,7 +10,7 @@ import unicodedata
 from dataclasses import dataclass
 from functools import lru_cache
 
-from faceloom.inputs.tables import plain
+from faceloom._text.cells import plain
 
 
 @dataclass(frozen=True)

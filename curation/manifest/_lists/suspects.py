@@ -13,6 +13,7 @@ import re
 from collections.abc import Iterator, Mapping
 from itertools import pairwise, permutations
 
+from faceloom._text.cells import plain
 from faceloom.curation.manifest._lists import headings
 from faceloom.curation.manifest._lists.columns import ColumnLayout
 from faceloom.curation.manifest._lists.headings import format_column_option
@@ -25,7 +26,6 @@ from faceloom.curation.manifest._lists.notation import (
 )
 from faceloom.curation.manifest._lists.sample import ColumnPreview, get_cell_text, is_mostly_true
 from faceloom.errors import UserError
-from faceloom.inputs.tables import plain
 from faceloom.storage.storage_errors import scrubbed
 
 _NOT_TIME_PATTERN = re.compile(

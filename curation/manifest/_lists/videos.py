@@ -24,7 +24,8 @@ from faceloom.inputs._json_rows import KEY_HEADING
 from faceloom.inputs.cell_values import file_path
 from faceloom.inputs.tables import BadCell, Row
 from faceloom.runtime.subprocesses import _SubprocessPool
-from faceloom.storage.location import is_remote, location
+from faceloom.storage._urls import is_remote
+from faceloom.storage.location import location
 
 _YOUTUBE_PATTERN = re.compile(
     r"([\w-]{11})|(?:https?://)?(?:\w+\.)?(?:youtu\.be/|youtube\.com/(?:watch\?(?:.*&)?v=|shorts/|embed/|live/))"

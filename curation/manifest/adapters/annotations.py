@@ -7,10 +7,10 @@ import ast
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
+from faceloom._text.cells import plain
 from faceloom.curation.manifest.adapters.entries import LeftOut
 from faceloom.errors import UserError
 from faceloom.inputs.delimited import Delimited, is_text, read_lines
-from faceloom.inputs.tables import plain
 from faceloom.storage.location import AnyPath, location
 
 NOT_UTF8 = "a row that is not UTF-8; save the file as UTF-8"

@@ -17,20 +17,15 @@ from dataclasses import dataclass
 from itertools import groupby
 from pathlib import Path
 
+from faceloom.curation.manifest._finding.names import is_companion
 from faceloom.curation.manifest.adapters.annotations import csv_rows, list_literal
 from faceloom.curation.manifest.adapters.entries import Entry, Ignored, LeftOut, Notice
 from faceloom.curation.manifest.adapters.table import PANDA70M
-from faceloom.curation.manifest.adapters.tree import (
-    COMPANION,
-    VIDEO_SUFFIXES,
-    cannot_be_listed,
-    folder_of,
-    is_companion,
-    shown,
-)
+from faceloom.curation.manifest.adapters.tree import COMPANION, cannot_be_listed, folder_of, shown
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.errors import UserError
 from faceloom.runtime.subprocesses import apart
+from faceloom.storage._file_kinds import VIDEO_SUFFIXES
 from faceloom.storage.location import AnyPath, location
 
 _SHARD_PATTERN = re.compile(r"\d{5}", re.ASCII)

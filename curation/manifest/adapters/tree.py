@@ -16,16 +16,16 @@ from pathlib import Path
 
 from faceloom.curation.manifest._audio_files import is_audio
 from faceloom.curation.manifest._finding.archives import is_read_as_folder
-from faceloom.curation.manifest._finding.names import UNLISTED_REASON, escape_non_utf8, is_video, normalise_nfc
-from faceloom.curation.manifest._finding.names import is_companion as is_companion
+from faceloom.curation.manifest._finding.names import UNLISTED_REASON, escape_non_utf8, is_companion, normalise_nfc
 from faceloom.curation.manifest._finding.walking import skip_none, walk_footage
 from faceloom.curation.manifest._survey import get_listing_cache
 from faceloom.curation.manifest.adapters.entries import Ignored, LeftOut
 from faceloom.errors import UserError
 from faceloom.inputs.delimited import is_text
 from faceloom.storage._archives.names import split_member_path
-from faceloom.storage._file_kinds import VIDEO_SUFFIXES as VIDEO_SUFFIXES
-from faceloom.storage.location import is_remote, location
+from faceloom.storage._file_kinds import is_video
+from faceloom.storage._urls import is_remote
+from faceloom.storage.location import location
 
 YOUTUBE_NAME = re.compile(r"(?:.*[-\[])?([\w-]{11})\]?", re.ASCII | re.DOTALL)
 """Matches a stem that ends with a YouTube id, which is group 1.

@@ -18,7 +18,7 @@ from faceloom._opening.notebook import NotebookSample
 from faceloom._opening.selection import SampleRange, SelectedSamples
 from faceloom.errors import UserError
 from faceloom.shards.schema import TOKENS_LAYER
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 
 class MixedSelection(SelectedSamples):

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from faceloom.storage._remote_files import get_entry_version, list_entries
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 from faceloom.storage.transfers import current
 
 MAX_STRETCH_VIDEO_S = 20.0

@@ -38,9 +38,9 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.exports._files import find_exported_file
 from faceloom.exports._packing.tars import read_packed_video
+from faceloom.exports._record import RECORD, read_record
+from faceloom.exports._targets.target import ASIDE, Part, Target
 from faceloom.exports._updating.recut import find_exported_twins
-from faceloom.exports.plan import RECORD, read_record
-from faceloom.exports.targets import ASIDE, Part, Target
 from faceloom.host._commands import quote_path
 from faceloom.shards._decisions.decisions import FaceSpan
 from faceloom.shards._decisions.places import (
@@ -56,7 +56,7 @@ from faceloom.shards._side_tables.sources import SOURCES_NAME
 from faceloom.shards.dataset import index_path, ledger_path, tar_path
 from faceloom.shards.index import LayerIndex, read_field, read_index
 from faceloom.shards.schema import FRAMES
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 from faceloom.storage.transfers import StorageConfig, download
 
 _LEDGER_COLUMNS = [

@@ -32,8 +32,8 @@ from faceloom.curation.footage.mp4 import Mp4Writer, _write_with_sound
 from faceloom.curation.footage.video import FrameReader, Probe, VideoError, _part_at, in_span, probe, sample_indices
 from faceloom.errors import UserError
 from faceloom.exports._cutting.timeline import align_meta_times
+from faceloom.exports._record import read_record
 from faceloom.exports.cutting import long_enough
-from faceloom.exports.plan import read_record
 from faceloom.shards.index import DamageError
 
 _PREVIEW_SIDE_PX = 640

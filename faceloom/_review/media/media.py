@@ -13,8 +13,7 @@ from pathlib import Path
 from typing import Any, Literal, get_args
 
 from faceloom._review.media.cache import MediaCache
-from faceloom._review.media.jobs import Kind, MediaFile, MediaRequest, OverlaySignal
-from faceloom._review.media.jobs import MediaItem as MediaItem
+from faceloom._review.media.jobs import Kind, MediaFile, MediaItem, MediaRequest, OverlaySignal
 from faceloom._review.media.worker import MediaWorker
 from faceloom.errors import UserError
 from faceloom.host.machine import cores

@@ -24,8 +24,8 @@ from faceloom.curation.footage.sample_video import read_sound
 from faceloom.curation.footage.video import Probe, VideoError
 from faceloom.errors import UserError
 from faceloom.exports._cutting.timeline import UnfitError, align_meta_times, get_sound_start_s, shown_frames
+from faceloom.exports._record import read_record
 from faceloom.exports.cutting import long_enough
-from faceloom.exports.plan import read_record
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.index import DamageError
 

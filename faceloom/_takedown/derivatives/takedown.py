@@ -32,15 +32,17 @@ from faceloom._takedown.derivatives.checking import describe_unexplained_tars
 from faceloom._takedown.derivatives.finding import LocatedDerivative
 from faceloom._takedown.derivatives.reach import TakedownReach
 from faceloom._takedown.derivatives.runs import TrainingRunSamples, find_run_samples, list_removed_sample_files
-from faceloom._takedown.takedown import Found, Request, find, surely_lacks, take_down
+from faceloom._takedown.findings import Found, Request
+from faceloom._takedown.takedown import find, surely_lacks, take_down
 from faceloom.errors import UserError
 from faceloom.exports._record import read_record
 from faceloom.host._plural import pluralize
 from faceloom.managing._lineage.recording import adopt_derivatives
-from faceloom.shards._side_tables.receipts import RECEIPTS_FOLDER, KeptOut, Receipt, kept_out, key_of, read_receipts
+from faceloom.shards._side_tables.receipts import KeptOut, Receipt, kept_out, key_of, read_receipts
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import layer_command
 from faceloom.storage._archives.index import remove_indexes
+from faceloom.storage._replacing import RECEIPTS_FOLDER
 from faceloom.storage._whole_files import remove_files, resolve
 
 _EVALUATION_PROBLEM = (

@@ -16,6 +16,7 @@ from dataclasses import asdict, dataclass, fields
 from pathlib import Path
 from typing import Any
 
+from faceloom._text.cells import guarded
 from faceloom.audit._reselect.block import ReselectionQuery
 from faceloom.audit._reselect.dataset import ReselectionResult, reselect_dataset
 from faceloom.audit._reselect.outlook import PredictedSample
@@ -23,7 +24,6 @@ from faceloom.curation._time.words import describe_sample_change, format_footage
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.host._plural import pluralize
-from faceloom.inputs.cell_values import guarded
 from faceloom.shards._contents.looking_up import find_source_rows
 from faceloom.shards._format.source_identity import SourceNames
 from faceloom.storage._whole_files import replacement

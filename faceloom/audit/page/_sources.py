@@ -16,7 +16,8 @@ from faceloom.host._stderr import silence_stderr
 from faceloom.host.machine import cores
 from faceloom.runtime.subprocesses import _SubprocessPool, apart
 from faceloom.storage._archives.names import split_member_path
-from faceloom.storage.location import is_remote, location
+from faceloom.storage._urls import is_remote
+from faceloom.storage.location import location
 
 _ItemT = TypeVar("_ItemT")
 _ResultT = TypeVar("_ResultT")

@@ -69,7 +69,7 @@ from faceloom.shards._format.source_identity import SourceNames, qualify_keys
 from faceloom.shards._format.tracks import TAKEN_DOWN_RULE
 from faceloom.shards._side_tables.receipts import KeptOut, kept_out
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 MAX_TIMELINE_SOURCES = 20_000
 """The maximum number of sources with a timeline. Beyond it, the page gets those that lose the most time."""

@@ -63,8 +63,9 @@ from faceloom.shards._format.source_identity import SourceNames
 from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards._side_tables.trigger import add_trigger_word
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import read_bytes, write_atomic
-from faceloom.storage.location import AnyPath, is_remote, location
+from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import refuse_foreign
 
 _TITLE = "Faceloom audit"

@@ -29,9 +29,9 @@ from faceloom.building._result import cache_time_breakdown
 from faceloom.curation.config import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports._files import find_exported_video
+from faceloom.exports._record import read_record
 from faceloom.exports._updating.recut import find_exported_twins
 from faceloom.exports.outcomes import exported_clips, fragment_path
-from faceloom.exports.plan import read_record
 from faceloom.fingerprint import fingerprint
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._contents.kinds import DATASET_FILE_KINDS
@@ -39,9 +39,9 @@ from faceloom.shards._format.catalogue import Catalogue, CatalogueTable
 from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._side_tables.measures import MEASURES_FOLDER, catalogue_measures, read_measures
 from faceloom.shards.dataset import DatasetRecord, part_name
+from faceloom.storage._urls import is_remote
 from faceloom.storage._versions import read_file_versions
 from faceloom.storage._whole_files import map_parts, read_bytes
-from faceloom.storage.location import is_remote
 
 _CLIP_ID_SCHEMA = pa.schema([("clip_id", pa.string())])
 

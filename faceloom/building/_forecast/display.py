@@ -43,7 +43,7 @@ from faceloom.curation.preflight import CurationPlan, PoolSizes, block_clips
 from faceloom.exports.targets import target_of
 from faceloom.host._plural import pluralize
 from faceloom.shards._side_tables.prompts import read_prompts
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 _REMEDIES = {
     CORES_LABEL: "more cores would help",

@@ -11,7 +11,8 @@ from faceloom.curation.footage._remote_length import _RANGE_BYTES
 from faceloom.curation.footage.containers import _find_video_stream, _open_stream, open_footage
 from faceloom.errors import UserError
 from faceloom.storage._archives.names import split_member_path
-from faceloom.storage.location import is_remote, location
+from faceloom.storage._urls import is_remote
+from faceloom.storage.location import location
 from faceloom.storage.transfers import plain
 
 _MAX_PLAUSIBLE_FPS = 240

@@ -21,8 +21,8 @@ from faceloom.building._request import ExportOptions
 from faceloom.curation.config import CurationConfig, _list_packaged_measures
 from faceloom.exports._cutting.landmarks import MEASURED
 from faceloom.exports._targets.sizes import area
+from faceloom.exports._targets.target import Target
 from faceloom.exports.cutting import _has_skeleton
-from faceloom.exports.targets import Target
 from faceloom.shards import schema
 
 PIXELS_PER_S_720P = 1280 * 720 * 30

@@ -20,7 +20,8 @@ from faceloom.curation.manifest.adapters.table import DFEW, HDTF, NERSEMBLE, PAN
 from faceloom.errors import UserError
 from faceloom.host._commands import format_command
 from faceloom.storage._archives.names import split_member_path
-from faceloom.storage.location import _is_url, location
+from faceloom.storage._urls import _is_url
+from faceloom.storage.location import location
 
 Places = Mapping[str, FolderFiles]
 """The files of each folder of a walk, by the folder's path."""

@@ -17,12 +17,14 @@ from faceloom.building._neighbours.corpora import DetectedCorpus, find_corpora
 from faceloom.curation.footage._composite.names import split_fps_suffix
 from faceloom.curation.manifest._audio_files import UNMERGED_SUFFIX_PATTERN
 from faceloom.curation.manifest._finding.archives import is_read_as_folder
-from faceloom.curation.manifest._finding.names import escape_non_utf8, is_companion, is_video, normalise_nfc
+from faceloom.curation.manifest._finding.names import escape_non_utf8, is_companion, normalise_nfc
 from faceloom.curation.manifest._finding.walking import walk_footage
 from faceloom.curation.manifest._listing import ListingConfig
 from faceloom.curation.manifest._survey import get_listing_cache
 from faceloom.curation.manifest.adapters.tree import absolute
-from faceloom.storage.location import is_remote, location
+from faceloom.storage._file_kinds import is_video
+from faceloom.storage._urls import is_remote
+from faceloom.storage.location import location
 from faceloom.storage.transfers import current, read_bytes
 
 CAPTION = ".txt"

@@ -10,8 +10,9 @@ from collections.abc import Iterable
 
 from faceloom._text.captions import rank_headings
 from faceloom.building._neighbours.folders import FootageFolders, split_video_path
-from faceloom.curation.manifest._finding.names import is_companion, is_video, normalise_nfc
+from faceloom.curation.manifest._finding.names import is_companion, normalise_nfc
 from faceloom.inputs._paired_lines import VIDEO_LIST_FILES
+from faceloom.storage._file_kinds import is_video
 
 _KEY_AND_FIELD_PATTERN = re.compile(r"(.+)\.([a-z]\w*)", re.IGNORECASE)
 _MAIN_FIELDS = ("", "video", "base", "target", "rgb", "clip")

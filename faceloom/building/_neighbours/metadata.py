@@ -17,10 +17,11 @@ from functools import cache, cached_property
 from typing import NamedTuple
 
 from faceloom._text.captions import SEVERAL_CAPTIONS_NOTE, find_captions, rank_headings
+from faceloom._text.cells import plain
 from faceloom.building._neighbours.folders import INFO_JSON_SUFFIX, FootageFolders, split_video_path
 from faceloom.building._neighbours.unused import UnusedFiles
 from faceloom.curation.manifest._finding.archives import unpack_path
-from faceloom.curation.manifest._finding.names import is_video, normalise_nfc
+from faceloom.curation.manifest._finding.names import normalise_nfc
 from faceloom.curation.manifest._lists.elsewhere import _TABLE_FOLDER_PATTERN, MisplacedFileFinder
 from faceloom.curation.manifest._lists.headings import has_only_time_words, parse_time_heading, parse_time_unit
 from faceloom.curation.manifest._survey import FolderListing, _iter_path_and_parents
@@ -29,9 +30,11 @@ from faceloom.host._plural import pluralize
 from faceloom.inputs._caption_tables import CaptionTable, crosses_splits, normalise_source_path
 from faceloom.inputs._json_rows import OutOfMemory
 from faceloom.inputs._paired_lines import CAPTION_LIST_FILES, VIDEO_LIST_FILES, UnequalLines, find_paired_file
-from faceloom.inputs.tables import NoHeader, _download_if_remote, plain
+from faceloom.inputs.tables import NoHeader, _download_if_remote
 from faceloom.storage._archives.names import split_member_path
-from faceloom.storage.location import _is_url, location
+from faceloom.storage._file_kinds import is_video
+from faceloom.storage._urls import _is_url
+from faceloom.storage.location import location
 
 _TABLE_SUFFIXES = (".csv", ".tsv", ".jsonl", ".ndjson", ".json", ".parquet", ".xlsx")
 _CONVENTIONAL_NAME_PATTERN = re.compile(r"(?:metadata|captions?|prompts?)\.\w+|.*\.txt", re.IGNORECASE)

@@ -15,11 +15,12 @@ from functools import cache
 
 from faceloom.building._neighbours.folders import CAPTION, FootageFolders, split_video_path
 from faceloom.curation.manifest._finding.archives import find_archive_root, unpack_path
-from faceloom.curation.manifest._finding.names import is_companion, is_video, normalise_nfc
+from faceloom.curation.manifest._finding.names import is_companion, normalise_nfc
 from faceloom.curation.manifest._finding.walking import walk_footage
 from faceloom.curation.manifest._survey import FolderListing, ListingCache
 from faceloom.shards._format.photos import is_photo
 from faceloom.storage._archives.names import get_archive_stem, is_archive, split_member_path
+from faceloom.storage._file_kinds import is_video
 
 _VIDEO_WORD_PATTERN = re.compile(r"(?<![a-z])(?:video|vid|clip|mp4|frame)s?(?![a-z])", re.IGNORECASE)
 _CAPTION_WORD_PATTERN = re.compile(r"(?<![a-z])(?:caption|prompt|text|txt|description)s?(?![a-z])", re.IGNORECASE)

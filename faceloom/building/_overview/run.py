@@ -24,8 +24,8 @@ from faceloom._takedown.beside import BuildOutputs
 from faceloom.building._overview.fates import list_export_outcomes
 from faceloom.building._overview.ranking import rank_samples
 from faceloom.errors import UserError
+from faceloom.exports._record import ExportRecord, read_record
 from faceloom.exports.outcomes import fragment_path
-from faceloom.exports.plan import ExportRecord, read_record
 from faceloom.fingerprint import fingerprint
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._contents.table import SampleTable
@@ -35,8 +35,8 @@ from faceloom.shards._format.leases import lease_for_writing
 from faceloom.shards._format.memos import read_memo, write_memo
 from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.storage._urls import is_remote
 from faceloom.storage._versions import read_file_versions
-from faceloom.storage.location import is_remote
 
 logger = getLogger(__name__)
 

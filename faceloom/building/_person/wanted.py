@@ -19,8 +19,8 @@ import pyarrow.parquet as pq
 from faceloom.building._request import BuildRequest
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
-from faceloom.exports.plan import RECORD, read_record
-from faceloom.exports.targets import CAPTION
+from faceloom.exports._record import RECORD, read_record
+from faceloom.exports._targets.target import CAPTION
 from faceloom.host._commands import quote_path
 from faceloom.host._plural import pluralize
 from faceloom.managing._people.names import ALL_PEOPLE, normalise_person_name

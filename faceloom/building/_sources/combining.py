@@ -18,11 +18,11 @@ from faceloom.building._footage import is_clip_list, is_given_manifest
 from faceloom.building._request import BuildRequest
 from faceloom.curation._planning.revisions import hash_manifest_sources
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, open_manifest, write_batches
-from faceloom.curation.manifest.ingest import _escape_unprintable
 from faceloom.curation.preflight import _refuse_absent_footage
 from faceloom.errors import UserError
 from faceloom.host._commands import format_command
 from faceloom.host._plural import pluralize
+from faceloom.host.terminal import _escape_unprintable
 from faceloom.storage._whole_files import resolve
 
 _RENAME_ADVICE = "give it a different name with `faceloom ingest ... --dataset NAME`"

@@ -44,7 +44,7 @@ from faceloom.building._sources.tables import (
 )
 from faceloom.curation._pipeline.aliases import find_aliases
 from faceloom.curation._pipeline.contents import SourceChecksumReader
-from faceloom.curation.manifest._stamps import UNKNOWN
+from faceloom.curation.manifest._survey import UNKNOWN
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, _with_ids, write_batches
 from faceloom.shards._side_tables.receipts import KeptOut, Receipt, file_key
 from faceloom.shards._side_tables.sources import hash_sources, hash_texts, look_up_sorted, strip_audio_checksums

@@ -62,14 +62,13 @@ from faceloom.curation._planning.revisions import (
     plan_revision,
     read_revisions,
 )
-from faceloom.curation.manifest._stamps import MISSING_SIZE
-from faceloom.curation.manifest._survey import get_listing_cache
+from faceloom.curation.manifest._survey import MISSING_SIZE, get_listing_cache
 from faceloom.curation.manifest._unboxed import find_taken_down
 from faceloom.curation.manifest.clips import Clip, Manifest, open_manifest
-from faceloom.curation.manifest.ingest import _escape_unprintable
 from faceloom.errors import UserError
 from faceloom.host._commands import format_command
 from faceloom.host._plural import pluralize
+from faceloom.host.terminal import _escape_unprintable
 from faceloom.shards._side_tables.receipts import KeptOut, Receipt, read_receipts
 from faceloom.shards._side_tables.sources import PATH_COLUMNS, SCHEMA, SOURCES_NAME, read_sources, strip_audio_checksums
 from faceloom.shards.dataset import DatasetRecord, _Revision

@@ -15,8 +15,8 @@ from faceloom.building._person.wanted import suggest_new_build
 from faceloom.building._request import BuildRequest
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
+from faceloom.exports._record import RECORD, read_record
 from faceloom.exports._targets.control import add_control_videos, parse_control
-from faceloom.exports.plan import RECORD, read_record
 from faceloom.exports.targets import TARGETS, target_of
 from faceloom.shards._decisions.stills import STILLS_NAME, get_stills_per_person, read_stills
 from faceloom.shards._format.inventory import has_file

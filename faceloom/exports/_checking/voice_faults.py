@@ -17,8 +17,8 @@ from faceloom.curation.footage._soundtrack.sound import iter_padded_blocks, list
 from faceloom.curation.footage.containers import open_footage
 from faceloom.errors import UserError
 from faceloom.exports._prompts.words import NO_SPEECH_SENTENCE
+from faceloom.exports._targets.target import Target
 from faceloom.exports.rows import Fault
-from faceloom.exports.targets import Target
 from faceloom.weights.node_models import bring_to_node
 
 _OPTION = "--check"

@@ -30,11 +30,11 @@ from faceloom.curation._analyse.store import hash_inputs
 from faceloom.errors import UserError
 from faceloom.exports._cutting.copying import REUSABLE_FILES_SCHEMA
 from faceloom.exports._packing import contents
+from faceloom.exports._record import read_record
 from faceloom.exports._storage import read_bytes_if_exists
+from faceloom.exports._targets.target import ASIDE
 from faceloom.exports.cutting import Cut
 from faceloom.exports.outcomes import _open_fragments, is_set_aside
-from faceloom.exports.plan import read_record
-from faceloom.exports.targets import ASIDE
 from faceloom.shards._side_tables.analysis import EXPORT_TABLE, list_analysed_parts, record_path, table_path
 from faceloom.storage._whole_files import map_parts, parquet_source, remove_temporaries, write_table
 

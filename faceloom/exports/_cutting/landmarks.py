@@ -22,8 +22,8 @@ from faceloom.curation.footage.mp4 import Mp4Writer
 from faceloom.curation.motion._geometry import get_sample_geometry
 from faceloom.exports._cutting.takes import ClipCutSpec
 from faceloom.exports._cutting.timeline import UnfitError
+from faceloom.exports._targets.target import Part
 from faceloom.exports.faces import _mesh_boxes
-from faceloom.exports.targets import Part
 from faceloom.landmarks._control import draw_control
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Box, Face, Landmarker

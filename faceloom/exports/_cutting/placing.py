@@ -19,9 +19,10 @@ import cv2
 from faceloom.exports._cutting.committing import ExportPartCommitter
 from faceloom.exports._cutting.precuts import StoredPrecut, remove_precuts
 from faceloom.exports._cutting.reframing import ExportCrops, get_stored_crop
+from faceloom.exports._cutting.takes import KeptClip
 from faceloom.exports._cutting.timeline import UnfitError, get_sound_start_s
 from faceloom.exports._states import ClipExportState
-from faceloom.exports.cutting import ClipCutter, Cut, KeptClip, _judge_voices, long_enough
+from faceloom.exports.cutting import ClipCutter, Cut, _judge_voices, long_enough
 from faceloom.exports.plan import _ExportPartPlanner, _ExportPartRequest
 from faceloom.shards.index import DamageError
 from faceloom.storage._whole_files import map_parts

@@ -9,12 +9,10 @@ import numpy as np
 
 from faceloom.landmarks._body_networks import BodyModels
 from faceloom.landmarks._body_tracking import SkeletonTracker
-from faceloom.landmarks._skeleton import POINTS, draw_skeleton
+from faceloom.landmarks._skeleton import POINTS
 from faceloom.landmarks._steadying import hide_outside_points, smooth_skeleton
 from faceloom.landmarks.landmarker import Box, Landmarker
 from faceloom.weights.node_models import bring_to_node
-
-__all__ = ["POSE_MODELS", "Follower", "PoseModels", "draw_skeleton", "encode_points_npy", "map_points_to_crop"]
 
 POSE_MODELS: dict[str, str] = dict.fromkeys(
     ("face_landmarker", "pose_landmark", "palm_detection", "hand_landmark"), "the skeleton of exported clips"

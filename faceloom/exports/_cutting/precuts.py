@@ -26,11 +26,12 @@ from faceloom.exports._cutting.copying import ClipFileChecksums, _read_verified,
 from faceloom.exports._cutting.landmarks import MEASURED
 from faceloom.exports._cutting.reframing import ExportCrops
 from faceloom.exports._cutting.s3 import copy_unchanged, is_s3, remove_many, write_video
-from faceloom.exports.targets import Part, Target
+from faceloom.exports._targets.target import Part, Target
 from faceloom.host._files import sync_folder
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards.dataset import _PRECUT_FOLDER, DatasetRecord
 from faceloom.shards.schema import _TOKENS_FROM_KEY
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import (
     file_names,
     files_below,
@@ -40,7 +41,6 @@ from faceloom.storage._whole_files import (
     remove_folder,
     write_atomic,
 )
-from faceloom.storage.location import is_remote
 
 _KEYS_ADDED_AFTER_DRAFT = {"flow", "face_frame", "reference_frame", "face_encoder", "statistics", _TOKENS_FROM_KEY}
 """The keys of ``meta`` that may differ between a draft and its finished sample. They must not affect a precut's name."""

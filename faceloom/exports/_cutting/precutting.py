@@ -21,9 +21,10 @@ from faceloom.errors import UserError
 from faceloom.exports._cutting.copying import REUSABLE_FILES_SCHEMA
 from faceloom.exports._cutting.precuts import Precut, store_precut
 from faceloom.exports._cutting.reframing import ExportCrops
+from faceloom.exports._cutting.takes import KeptClip
 from faceloom.exports._targets.frames import Lengths
-from faceloom.exports.cutting import ClipCutter, KeptClip
-from faceloom.exports.targets import Target
+from faceloom.exports._targets.target import Target
+from faceloom.exports.cutting import ClipCutter
 from faceloom.shards.schema import decode_field
 from faceloom.storage._whole_files import make_folder
 from faceloom.storage.transfers import Attempts, attempts

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.storage._remote_files import delete_file
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import remove_files
-from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import _split_remote_path, current
 
 _MAX_KEYS_PER_REQUEST = 1000

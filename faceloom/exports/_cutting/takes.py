@@ -15,6 +15,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from faceloom.curation._audio.said import Transcript
 from faceloom.curation._pipeline.judged import CuratedSource
 from faceloom.curation.crop._crop import CropWindow, render_window
 from faceloom.curation.crop._planes import FrameCropper, Picture
@@ -22,7 +23,6 @@ from faceloom.curation.footage._exact_rgb import ExactRgbReader
 from faceloom.curation.footage.video import FrameReader, Probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.exports._cutting.timeline import get_sound_start_s, read_interpolated_frames
-from faceloom.exports._prompts.words import Transcript
 from faceloom.exports._references.origins import ClipReferenceCandidates, Kind, ReferenceOrigin, origins_to_cells
 from faceloom.exports._states import ClipExportState
 from faceloom.exports.drivers import Driver

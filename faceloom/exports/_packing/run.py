@@ -37,9 +37,9 @@ from faceloom.shards._format.spreading import map_large_parts
 from faceloom.shards._side_tables.people import PEOPLE_NAME
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 from faceloom.storage._remote_files import list_entries
+from faceloom.storage._urls import is_remote
 from faceloom.storage._versions import get_etag, read_file_versions
 from faceloom.storage._whole_files import file_names, file_sizes, make_folder, remove_temporaries
-from faceloom.storage.location import is_remote
 
 _Item = TypeVar("_Item")
 _Result = TypeVar("_Result")

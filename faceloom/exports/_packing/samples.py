@@ -16,7 +16,7 @@ from faceloom.curation._card.card import ADDRESS_LABEL
 from faceloom.exports._packing.contents import ShardSlot
 from faceloom.exports._references.origins import replace_origins
 from faceloom.exports._states import ClipExportState
-from faceloom.exports.targets import Part, Target
+from faceloom.exports._targets.target import Part, Target
 from faceloom.shards._format.public_names import redact_source_paths
 from faceloom.shards._format.writer import Member
 from faceloom.shards.video import _open_video_stream

@@ -37,13 +37,13 @@ from faceloom.exports._packing.samples import (
 )
 from faceloom.exports._states import SET_ASIDE_STATES
 from faceloom.exports._storage import read_bytes_if_exists
-from faceloom.exports.targets import ASIDE, Target
+from faceloom.exports._targets.target import ASIDE, Target
 from faceloom.shards._format.clip_shards import CLIP_LAYER, ClipShape, ClipShard
 from faceloom.shards._format.writer import Member, write_tar
 from faceloom.shards.dataset import SHARD_FOLDER
 from faceloom.shards.index import DamageError, Entry, _parse_index, _read_fields, read_field
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import map_parts, remove_files
-from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import current, download
 
 _CLIPS_PER_BATCH = 16

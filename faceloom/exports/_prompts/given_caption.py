@@ -4,7 +4,7 @@
 describes it.
 """
 
-from faceloom.exports.targets import CAPTION
+from faceloom.exports._targets.target import CAPTION
 from faceloom.managing.captions._by_build import is_placeholder_source
 from faceloom.managing.captions._replies import clean_stored_caption
 

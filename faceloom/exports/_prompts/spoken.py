@@ -7,12 +7,13 @@ dataset.
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
+from faceloom.curation._audio.said import Transcript
 from faceloom.errors import UserError
 from faceloom.exports._cutting.timeline import get_sound_start_s
-from faceloom.exports._prompts.words import Transcript, read_transcripts
+from faceloom.exports._prompts.words import read_transcripts
 from faceloom.exports._targets.frames import Lengths
+from faceloom.exports._targets.target import Target
 from faceloom.exports.cutting import long_enough
-from faceloom.exports.targets import Target
 from faceloom.host._commands import quote_path
 from faceloom.managing._other_voices import find_other_voices
 from faceloom.shards.dataset import index_path, tar_path

@@ -23,21 +23,10 @@ from faceloom.curation._audio.said import (
     LANGUAGE_COLUMN,
     TRANSCRIPT_MEASURE,
     WORDS_COLUMN,
-    TimedWord,
     Transcript,
 )
 from faceloom.errors import UserError
 from faceloom.managing._measured import read_measure_rows
-
-__all__ = [
-    "TimedWord",
-    "Transcript",
-    "build_prompt",
-    "format_reference_prompt",
-    "has_speech_sentence",
-    "quotes_chinese",
-    "read_transcripts",
-]
 
 _LANGUAGE_PAIRS = (
     "af:Afrikaans am:Amharic ar:Arabic as:Assamese az:Azerbaijani ba:Bashkir be:Belarusian bg:Bulgarian bn:Bengali "

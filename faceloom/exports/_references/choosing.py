@@ -36,7 +36,7 @@ from faceloom.exports._references.origins import (
 )
 from faceloom.exports._references.places import PEOPLE_COLUMNS, Int64Array, SampleGroupIds, compute_group_ids
 from faceloom.exports._references.samples import ChosenClipsByPart, is_chosen, iter_kept_samples, read_licences
-from faceloom.exports.targets import Target
+from faceloom.exports._targets.target import Target
 from faceloom.managing._measured import read_measure_rows
 from faceloom.managing._music import MAX_REFERENCE_MUSIC_SCORE, find_music
 from faceloom.shards._contents.clips import ClipTable

@@ -8,7 +8,8 @@ from pathlib import Path
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.exports._choosing.audio_rules import require_speakers
-from faceloom.exports.targets import TARGETS, Target
+from faceloom.exports._targets.target import Target
+from faceloom.exports.targets import TARGETS
 
 VOICE_REFERENCES_OPTION = "--voice-references"
 

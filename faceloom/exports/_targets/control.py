@@ -13,7 +13,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from faceloom.errors import UserError
-from faceloom.exports.targets import TARGETS, Part, Target
+from faceloom.exports._targets.target import Part, Target
+from faceloom.exports.targets import TARGETS
 
 CONTROLS: Mapping[str, Part] = {"landmarks": "control", "face-mask": "face_mask", "lip-mask": "lip_mask"}
 """Maps each value of ``--control`` to the part that it requests."""

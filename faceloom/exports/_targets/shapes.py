@@ -13,7 +13,8 @@ from faceloom.curation.crop._export_crop import ExportConfig, Framing
 from faceloom.errors import UserError
 from faceloom.exports._targets.frames import Frames, Lengths, format_frames_option, is_auto, parse_frames
 from faceloom.exports._targets.sizes import format_sizes
-from faceloom.exports.targets import SAMPLE_S, TARGETS, Target
+from faceloom.exports._targets.target import SAMPLE_S, Target
+from faceloom.exports.targets import TARGETS
 from faceloom.shards.schema import FRAMES
 
 

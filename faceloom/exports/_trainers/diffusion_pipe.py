@@ -45,7 +45,7 @@ from faceloom.exports._targets.target import Target
 from faceloom.exports._targets.trainer import TrainerAdapter
 from faceloom.exports._trainers import models
 from faceloom.exports.rows import Fault
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 
 class _DiffusionPipeAdapter(TrainerAdapter):

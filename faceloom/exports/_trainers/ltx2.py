@@ -38,7 +38,7 @@ from faceloom.exports._targets.target import Target
 from faceloom.exports._targets.trainer import TrainerAdapter
 from faceloom.exports._trainers import models
 from faceloom.exports.rows import _IMAGE_SUFFIXES
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 _LIST_NAME = "dataset.json"
 _STILLS_YAML = "train_stills.yaml"

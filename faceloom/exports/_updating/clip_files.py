@@ -29,13 +29,13 @@ from faceloom.exports._mirror import OUTCOMES
 from faceloom.exports._states import LOST, SET_ASIDE_STATES, ClipExportState
 from faceloom.exports._stills import list_stills
 from faceloom.exports._storage import read_bytes_if_exists
+from faceloom.exports._targets.target import ASIDE, Target
 from faceloom.exports.cutting import Cut
 from faceloom.exports.outcomes import _find_clips, _read_fragments
-from faceloom.exports.targets import ASIDE, Target
 from faceloom.runtime._tasks import map_tasks
 from faceloom.storage import _whole_files as storage
 from faceloom.storage._remote_files import delete_file, list_entries
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 Move = tuple[str, str | None]
 """The path of a file within the export, and its new path. A new path of None deletes the file."""

@@ -16,7 +16,7 @@ from faceloom.host._plural import pluralize
 from faceloom.shards._decisions.left_out import COPY_REASON_PREFIX, DROPPED_REASON, LEFT_OUT_REASONS
 from faceloom.shards._format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.storage.location import is_remote
+from faceloom.storage._urls import is_remote
 
 NOT_EXPORTED = "not in the export"
 ONLY_EXPORTED = "only in the export"

@@ -16,10 +16,10 @@ from faceloom.exports._relocate import SCRIPT, find_configurations, read_places
 from faceloom.exports._storage import back_up_edited_file, find_files, get_trainer_path, open_file, read_bytes_if_exists
 from faceloom.exports._targets.contents import DATASET_TOML
 from faceloom.exports._targets.lists import find_lists
+from faceloom.exports._targets.target import ASIDE, Target
 from faceloom.exports.outcomes import exported_clips
-from faceloom.exports.targets import ASIDE, Target
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import map_parts, read_bytes, remove_files
-from faceloom.storage.location import is_remote
 
 EDITED_BACKUP_GLOB = "*.edited-[0-9]*"
 """Matches the backups of edited files. They are at the top of the export, and have a suffix that no trainer reads."""

@@ -14,7 +14,7 @@ from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.exports._cutting.takes import KeptClip
 from faceloom.exports._references.origins import ReferenceOrigin
 from faceloom.exports._storage import read_bytes_if_exists
-from faceloom.exports.targets import ASIDE, Target
+from faceloom.exports._targets.target import ASIDE, Target
 
 
 def read_set_aside_files(out: Path, target: Target, clip_id: str) -> dict[str, bytes] | None:

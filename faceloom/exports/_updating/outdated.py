@@ -14,9 +14,9 @@ from faceloom.errors import UserError
 from faceloom.exports._record import ExportRecord, read_record
 from faceloom.exports._targets.shapes import resolve_export_crops
 from faceloom.exports._targets.sizes import format_sizes
+from faceloom.exports._targets.target import CAPTION
 from faceloom.exports._updating.recaptioning import find_outdated_prompts
 from faceloom.exports.outcomes import committed_parts
-from faceloom.exports.targets import CAPTION
 from faceloom.host._commands import format_command
 from faceloom.host._plural import pluralize
 from faceloom.shards._format.build_folder import DATASET_FOLDER, EXPORT_FOLDER

@@ -42,11 +42,11 @@ from faceloom.exports._states import (
     is_waiting,
     read_state,
 )
+from faceloom.exports._targets.target import ASIDE, Part
 from faceloom.exports._updating.clip_files import list_files
 from faceloom.exports._updating.left_out import SCHEMA, ExportExclusions
 from faceloom.exports._updating.recaptioning import find_outdated_prompts
 from faceloom.exports.outcomes import _STATE_COLUMNS, _open_fragments, committed_parts, drivers_of
-from faceloom.exports.targets import ASIDE, Part
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._contents.columns import SideTableCache
 from faceloom.shards._contents.table import SampleTable

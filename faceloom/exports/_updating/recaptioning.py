@@ -24,11 +24,11 @@ from typing import Any
 
 import pyarrow as pa
 
+from faceloom.curation._audio.said import Transcript
 from faceloom.exports._mirror import OUTCOMES
 from faceloom.exports._prompts.given_caption import choose_caption
 from faceloom.exports._prompts.spoken import read_clip_speech
 from faceloom.exports._prompts.words import (
-    Transcript,
     add_silence_sentence,
     build_prompt,
     format_reference_prompt,
@@ -38,9 +38,9 @@ from faceloom.exports._record import ExportRecord
 from faceloom.exports._storage import find_files, read_bytes_if_exists
 from faceloom.exports._targets.frames import Lengths
 from faceloom.exports._targets.lists import find_lists
+from faceloom.exports._targets.target import Target
 from faceloom.exports._updating.edits import is_edited, read_prompt_file
 from faceloom.exports.outcomes import SPOKEN, _find_fragment, _open_fragments, _store_fragment, read_fragment
-from faceloom.exports.targets import Target
 from faceloom.managing._music import find_music
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._contents.table import SampleTable

@@ -17,9 +17,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.exports._storage import find_files
+from faceloom.exports._targets.target import Target
 from faceloom.exports._updating.edits import EDITED_BACKUP_GLOB, back_up_edited_texts, is_edited
 from faceloom.exports.outcomes import _read_fragments, committed_parts
-from faceloom.exports.targets import Target
 from faceloom.shards._decisions.cuts import find_renamed_samples
 from faceloom.shards._decisions.places import FaceSpanIndex, get_face_span
 from faceloom.shards._decisions.replaced import ReplacedRows, list_recut_ids, read_replaced

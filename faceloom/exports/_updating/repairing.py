@@ -9,9 +9,10 @@ from pathlib import Path
 
 from faceloom.exports._cutting.checksums import ExportChecksums
 from faceloom.exports._packing.check import find_faulty_files
+from faceloom.exports._record import read_record
 from faceloom.exports._storage import back_up_edited_file, read_bytes_if_exists
 from faceloom.exports._updating.report import ExportChanges
-from faceloom.exports.plan import _sync_with_dataset, read_record
+from faceloom.exports.plan import _sync_with_dataset
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import lease_path
 from faceloom.shards._format.clip_shards import SHARDS_NAME, find_clip_shards

@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from faceloom.exports._targets.contents import DATASET_TOML
+from faceloom.exports._targets.target import Target
 from faceloom.exports._updating.still_files import StillChanges
 from faceloom.exports._updating.strays import UNKNOWN
-from faceloom.exports.targets import Target
 from faceloom.host._plural import pluralize
 
 

@@ -21,10 +21,11 @@ from PIL import Image, ImageOps
 
 from faceloom.exports._stills import IMAGES, STILLS_LIST, ExportedStill, list_stills
 from faceloom.exports._storage import find_files, read_bytes_if_exists
+from faceloom.exports._targets.sizes import Size
 from faceloom.exports._targets.still_buckets import separate_sizes
+from faceloom.exports._targets.target import ASIDE, Target
 from faceloom.exports._updating.clip_files import move_files, remove_files
 from faceloom.exports._updating.edits import is_edited, remove_edited_backups
-from faceloom.exports.targets import ASIDE, Size, Target
 from faceloom.runtime._tasks import map_tasks
 from faceloom.shards._decisions.stills import (
     STILL_FILE,

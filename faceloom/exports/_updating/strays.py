@@ -14,14 +14,14 @@ from faceloom.exports._packing.tars import unpack_clips
 from faceloom.exports._references.origins import replace_origins
 from faceloom.exports._stills import IMAGES, list_stills
 from faceloom.exports._storage import find_files, read_bytes_if_exists
+from faceloom.exports._targets.target import ASIDE, Target
 from faceloom.exports._updating.clip_files import list_files, list_possible_files, move_files, sync_files_with_rows
-from faceloom.exports.targets import ASIDE, Target
 from faceloom.shards._contents.clips import ClipTable
 from faceloom.shards._decisions.stills import STILL_FILE, read_stills
 from faceloom.shards._reading.gaps import TakedownGaps
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import remove_files, write_atomic
-from faceloom.storage.location import is_remote
 
 UNKNOWN = f"{ASIDE}/unknown"
 """The folder for clips that the dataset has lost through a repair or a restored backup. It is no longer known whom they

@@ -67,8 +67,8 @@ from faceloom.runtime import logs
 from faceloom.runtime._runner import make_write_error
 from faceloom.shards._decisions.replaced import ReplacedRows
 from faceloom.shards._side_tables.receipts import read_receipts
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import file_names, remove_folder, remove_temporaries
-from faceloom.storage.location import is_remote
 
 _WAITING_REASON = ExportExclusionReason(ClipExportState.WAITING, "is wanted again, and waits for the export to be run")
 _Row = dict[str, Any]

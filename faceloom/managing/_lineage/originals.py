@@ -28,8 +28,8 @@ from faceloom.shards._side_tables.derivatives import (
     register_derivative,
 )
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import file_names, resolve
-from faceloom.storage.location import is_remote
 
 UNREADABLE = (UserError, OSError, ValueError, NotImplementedError)
 """The errors from reading a folder that is missing, damaged, somebody else's, or in a storage that is not set up here."""

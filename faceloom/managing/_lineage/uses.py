@@ -42,8 +42,9 @@ from faceloom.shards._contents.table import SampleTable
 from faceloom.shards._reading.gaps import list_removals
 from faceloom.shards._reading.skipped import LEFT_OUT_KEY
 from faceloom.shards.dataset import DatasetRecord, _TakedownEntry
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import file_names, parquet_source, read_bytes, resolve, write_table
-from faceloom.storage.location import is_remote, location
+from faceloom.storage.location import location
 
 RUN_RECORD_FILE = "run.json"
 LINEAGE_FILE = "lineage.parquet"

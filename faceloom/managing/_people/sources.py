@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom._arrow.nulls import null_where
-from faceloom.managing.relations import kept_clips
+from faceloom.managing._copies.groups import kept_clips
 from faceloom.shards._side_tables.people import COLUMNS, join_people_columns, read_people
 
 

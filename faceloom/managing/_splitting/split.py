@@ -26,12 +26,12 @@ from numpy.typing import NDArray
 from faceloom._arrow.codes import factorize
 from faceloom.errors import UserError
 from faceloom.host._plural import pluralize
+from faceloom.managing._copies.groups import read_relations
 from faceloom.managing._people.index import Ints
 from faceloom.managing._splitting.drawing import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE, draw_sides
 from faceloom.managing._splitting.earlier import find_earlier_sides, make_side_rows, name_split
 from faceloom.managing._splitting.stretches import hold_out_stretch
 from faceloom.managing._splitting.ties import IdentityGroups, find_footage_groups, find_identity_groups, name_sources
-from faceloom.managing.relations import read_relations
 from faceloom.shards._format.tracks import get_track_ids
 from faceloom.shards._side_tables.people_of_samples import has_people
 from faceloom.shards._side_tables.relations import related

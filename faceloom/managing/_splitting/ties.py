@@ -27,7 +27,7 @@ import scipy
 
 from faceloom._arrow.nulls import null_unless, null_where
 from faceloom.managing._copies.copies import find_links
-from faceloom.managing.relations import codes_of, find_relations
+from faceloom.managing._copies.groups import codes_of, find_relations
 from faceloom.shards._format.tracks import get_track_ids
 from faceloom.shards._side_tables.people import read_people
 from faceloom.shards._side_tables.relations import related

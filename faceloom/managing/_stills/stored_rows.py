@@ -15,8 +15,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.shards._side_tables.analysis import AnalysisRecord, ClipTables, read_table, table_path
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import map_parts, read_range
-from faceloom.storage.location import is_remote
 from faceloom.storage.transfers import _split_remote_path, current
 
 _TAIL_BYTES = 256 << 10

@@ -8,6 +8,7 @@ import math
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import chain, islice
 
+from faceloom._text.cells import plain, unguarded
 from faceloom.curation.manifest._lists.headings import (
     UNITS_PER_SECOND,
     TimeColumn,
@@ -23,8 +24,8 @@ from faceloom.curation.manifest._lists.notation import (
     parse_time_s,
 )
 from faceloom.curation.manifest._lists.sample import ColumnPreview, get_cell_text, is_mostly_true
-from faceloom.inputs.cell_values import number, unguarded
-from faceloom.inputs.tables import Row, plain
+from faceloom.inputs.cell_values import number
+from faceloom.inputs.tables import Row
 from faceloom.managing._table_rows.entries import GroupCell, GroupKind, RowContext
 from faceloom.managing._table_rows.video_index import VideoIndex
 

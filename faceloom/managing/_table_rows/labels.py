@@ -3,7 +3,7 @@
 import re
 from functools import lru_cache
 
-from faceloom.inputs.tables import plain
+from faceloom._text.cells import plain
 
 ABSOLUTE_PATH_PATTERN = re.compile(r"/|\w+:/")
 """Matches the start of an absolute path or a URL, after backslashes have become slashes."""

@@ -20,8 +20,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from faceloom._text.cells import plain
 from faceloom.inputs._caption_tables import crosses_splits, normalise_source_path
-from faceloom.inputs.tables import plain
 from faceloom.managing._table_rows.entries import GroupCell, UnmatchedRow, UserTableRow
 from faceloom.managing._table_rows.groups import Candidates, GroupFilter
 from faceloom.managing._table_rows.labels import ABSOLUTE_PATH_PATTERN, fold_label

@@ -29,8 +29,9 @@ import ray
 from faceloom.errors import UserError
 from faceloom.host._waiting import list_wait_reasons
 from faceloom.runtime._dealing.shares import WorkerSlots
-from faceloom.runtime._nodes.placing import Resources, prefer_node
+from faceloom.runtime._nodes.placing import prefer_node
 from faceloom.runtime._nodes.room import FullDiskEvent, FullDiskRuling
+from faceloom.runtime._nodes.roster import Resources
 from faceloom.runtime.engine import Engine, Procedure
 from faceloom.runtime.pool import Pool, PoolSpec, Worker
 from faceloom.runtime.progress import Pace, Progress

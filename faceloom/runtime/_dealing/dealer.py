@@ -47,9 +47,16 @@ from faceloom.runtime._dealing.deck import BlockQueue, NumberedBlock
 from faceloom.runtime._dealing.shares import WorkerSlots, allocate_worker_slots, divide_worker_slots
 from faceloom.runtime._dealing.totals import add_report_counts, subtract_uncommitted, update_live_progress
 from faceloom.runtime._nodes.bars import MAX_BAR_S
-from faceloom.runtime._nodes.placing import AutoscalerDemand, Resources, list_checked_nodes, list_nodes
+from faceloom.runtime._nodes.placing import AutoscalerDemand, list_checked_nodes, list_nodes
 from faceloom.runtime._nodes.room import FullDiskRuling
-from faceloom.runtime._nodes.roster import bar_node, blame_node, can_host_worker, list_barred_nodes, record_work_started
+from faceloom.runtime._nodes.roster import (
+    Resources,
+    bar_node,
+    blame_node,
+    can_host_worker,
+    list_barred_nodes,
+    record_work_started,
+)
 from faceloom.runtime.blocks import ItemT, ResultT
 from faceloom.runtime.engine import (
     _FINAL_WRITE_TIMEOUT_S,

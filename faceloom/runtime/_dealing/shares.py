@@ -8,7 +8,7 @@ can be on other nodes too.
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
-from faceloom.runtime._nodes.placing import Resources
+from faceloom.runtime._nodes.roster import Resources
 from faceloom.runtime.workers import fits
 
 WorkerSlots = Sequence[Mapping[str, int]]

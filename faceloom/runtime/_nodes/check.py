@@ -31,8 +31,9 @@ from faceloom.errors import UserError
 from faceloom.runtime._nodes.needs import NodeRequirement
 from faceloom.storage._archives.names import split_member_path
 from faceloom.storage._guard import suspend_guard
+from faceloom.storage._urls import is_remote
 from faceloom.storage._whole_files import _TEMPORARY_SUFFIX, read_range, remove_files, write_atomic
-from faceloom.storage.location import is_remote, location
+from faceloom.storage.location import location
 from faceloom.storage.scratch import Scratch
 from faceloom.storage.storage_errors import _is_throttled, is_refused, reason, scrubbed
 from faceloom.storage.transfers import plain

@@ -8,8 +8,8 @@ from ray._private.resource_and_label_spec import ResourceAndLabelSpec
 
 from faceloom.runtime._nodes.losses import wait_for_lost_gpu_nodes
 from faceloom.runtime._nodes.node_size import find_limits_ray_misses
-from faceloom.runtime._nodes.placing import Resources, list_checked_nodes, list_nodes
-from faceloom.runtime._nodes.roster import check_nodes, list_barred_nodes
+from faceloom.runtime._nodes.placing import list_checked_nodes, list_nodes
+from faceloom.runtime._nodes.roster import Resources, check_nodes, list_barred_nodes
 from faceloom.runtime.cluster import connect
 
 

@@ -13,8 +13,7 @@ import ray
 from ray._private.worker import global_worker
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
-from faceloom.runtime._nodes.roster import Resources as Resources
-from faceloom.runtime._nodes.roster import check_nodes, list_barred_nodes
+from faceloom.runtime._nodes.roster import Resources, check_nodes, list_barred_nodes
 
 _MAX_REQUESTED_WORKERS = 1024
 """The maximum number of workers of one kind that are requested at a time. The request is renewed whenever a node joins."""

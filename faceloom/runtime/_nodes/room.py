@@ -25,7 +25,8 @@ from faceloom.runtime._nodes.needs import NodeRequirement
 from faceloom.runtime._nodes.placing import list_checked_nodes, list_nodes
 from faceloom.runtime._nodes.roster import Resources, bar_node, can_host_worker, list_barred_nodes
 from faceloom.storage._guard import suspend_guard
-from faceloom.storage.location import is_remote, location
+from faceloom.storage._urls import is_remote
+from faceloom.storage.location import location
 from faceloom.storage.storage_errors import scrubbed
 from faceloom.storage.transfers import current
 

@@ -15,8 +15,8 @@ from faceloom.building._footage import list_footage
 from faceloom.building._neighbours.run import SidecarFiles
 from faceloom.curation.manifest._beside import BesideConfig
 from faceloom.curation.manifest._listing import PLAIN_LISTING, ListingConfig
-from faceloom.curation.manifest._stamps import MISSING_SIZE, UNKNOWN, read_stamps
-from faceloom.curation.manifest._survey import use_listing_cache
+from faceloom.curation.manifest._stamps import read_stamps
+from faceloom.curation.manifest._survey import MISSING_SIZE, UNKNOWN, use_listing_cache
 from faceloom.curation.manifest.adapters.table import FOLDER, LIST, RAVDESS
 from faceloom.curation.manifest.ingest import ingest
 from faceloom.errors import UserError

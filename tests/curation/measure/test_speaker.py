@@ -10,17 +10,19 @@ import pytest
 from faceloom.building._request import BuildRequest
 from faceloom.config import load
 from faceloom.curation._audio.roles import LISTENING_REASON, OVERLAP_REASON, TURNS_REVISION
+from faceloom.curation._audio.said import TimedWord, Transcript
+from faceloom.curation._audio.speech import SOUND_RATE
 from faceloom.curation._time.words import label_outcome
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.footage.video import probe
 from faceloom.curation.measure._loading.own import DeclaredMeasure, LoadedMeasure
 from faceloom.curation.measure._speaker import Speaker
 from faceloom.curation.measure._transcript import Transcription
-from faceloom.curation.measure.view import SOUND_RATE, Shot, SourceWindow
+from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.curation.preflight import _compute_fingerprints
 from faceloom.curation.rules.table import first_failure
 from faceloom.errors import UserError
-from faceloom.exports._prompts.words import TimedWord, Transcript, build_prompt
+from faceloom.exports._prompts.words import build_prompt
 from faceloom.exports.cutting import ClipCutter
 from faceloom.exports.plan import prepare
 from faceloom.landmarks.record import LandmarkRecord

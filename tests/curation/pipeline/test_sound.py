@@ -9,12 +9,13 @@ import cv2
 import numpy as np
 import pytest
 
+from faceloom.curation._analyse.followed import FollowedClip
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._audio.lip_sync import Delay, LipSync
-from faceloom.curation._select.candidates import FollowedClip
+from faceloom.curation._audio.speech import SOUND_RATE
 from faceloom.curation._select.views import ShotViews
 from faceloom.curation.footage.video import probe
-from faceloom.curation.measure.sound import SOUND_RATE, SoundTools, sound_statistics
+from faceloom.curation.measure.sound import SoundTools, sound_statistics
 from faceloom.landmarks.record import LandmarkRecord
 from tests.curation.talkers import FPS, Talker, talker
 from tests.landmarks.synthetic import CANONICAL, HEAD, photograph

@@ -5,12 +5,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from faceloom.config import values
+from faceloom.config import leaves, values
 from faceloom.curation._select.window import WindowConfig, candidate_windows
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop._crop import CropConfig, choose_window_without
 from faceloom.curation.footage.video import VideoConfig, analysis_fps
-from faceloom.curation.rules.effects import changes, effect_of, leaves
+from faceloom.curation.rules.effects import changes, effect_of
 from faceloom.curation.rules.expressions import evaluate, settings_in, where
 from faceloom.curation.rules.table import RULES
 from faceloom.landmarks.landmarker import Box

@@ -2,7 +2,7 @@
 
 import pytest
 
-from faceloom._takedown.takedown import Request
+from faceloom._takedown.findings import Request
 from faceloom.curation._select.snapping import find_cut_bounds, fit_crop, snap_cut
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError

@@ -11,10 +11,11 @@ from scipy.spatial.transform import Rotation
 from faceloom.building._recipe import BuildRecipe
 from faceloom.config import load
 from faceloom.curation._analyse.census import Census
+from faceloom.curation._analyse.followed import FollowedClip
 from faceloom.curation._analyse.sampling import Sampling
 from faceloom.curation._analyse.track import Track
 from faceloom.curation._select import tiles, trial
-from faceloom.curation._select.candidates import Candidate, FollowedClip, candidates
+from faceloom.curation._select.candidates import Candidate, candidates
 from faceloom.curation._select.tiles import FrameRejection, tile_lane
 from faceloom.curation.character._character import Cast
 from faceloom.curation.config import CurationConfig

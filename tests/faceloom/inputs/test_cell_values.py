@@ -4,7 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from faceloom.inputs.cell_values import file_path, guarded, local_file, number, seconds, unguarded, whole
+from faceloom._text.cells import guarded, unguarded
+from faceloom.inputs.cell_values import file_path, local_file, number, seconds, whole
 
 
 @pytest.mark.parametrize(

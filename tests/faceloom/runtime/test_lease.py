@@ -17,7 +17,8 @@ import pytest
 from faceloom.errors import UserError
 from faceloom.runtime.lease import Lease
 from faceloom.runtime.lease_file import Holder, create, lease_path, read_holder, write
-from faceloom.storage.location import is_remote, location
+from faceloom.storage._urls import is_remote
+from faceloom.storage.location import location
 from tests.waiting import wait_for
 
 OFTEN = {"renew_s": 0.05}

@@ -26,7 +26,8 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.storage._archives import index, parts
 from faceloom.storage._archives.entries import ArchiveError
 from faceloom.storage._archives.names import is_archive, is_later_part
-from faceloom.storage.location import is_remote, location
+from faceloom.storage._urls import is_remote
+from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, TooLarge, _walk_remote_files, attempts, download, read_bytes
 from tests.s3 import BUCKET, Endpoint
 from tests.videos import add_video

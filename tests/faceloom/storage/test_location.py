@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.storage.location import is_remote, local_path, location
+from faceloom.storage._urls import is_remote
+from faceloom.storage.location import local_path, location
 from faceloom.storage.storage_errors import scrubbed
 
 

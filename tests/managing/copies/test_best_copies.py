@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from faceloom._takedown.takedown import Request
+from faceloom._takedown.findings import Request
 from faceloom.audit.sql import ask
 from faceloom.curation._stretches import Stretch
 from faceloom.curation.ledger import Decision

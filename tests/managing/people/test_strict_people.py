@@ -5,7 +5,8 @@ import pytest
 
 from bench.filtering.lookalikes import find_shared, make_people
 from bench.filtering.people import make_lanes, scores
-from faceloom._takedown.takedown import Request, find
+from faceloom._takedown.findings import Request
+from faceloom._takedown.takedown import find
 from faceloom.managing._people import parting, run
 from faceloom.managing._people.run import cluster_lanes
 from tests.managing.people.test_people import at, found, people, singles

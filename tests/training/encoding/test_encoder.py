@@ -11,13 +11,14 @@ from numpy.typing import NDArray
 from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw
 from faceloom.landmarks.record import LandmarkRecord
+from faceloom.shards._deriving.layer_work import BaseSample, Encoded
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import _encode_index, read_index
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH, decode_field
 from faceloom.shards.video import decode_video
 from faceloom.training.config import EncodeConfig, RenderConfig
 from faceloom.training.encoding.drawings import draw_landmarks
-from faceloom.training.encoding.encoder import BaseSample, Encoded, SampleEncoder
+from faceloom.training.encoding.encoder import SampleEncoder
 from faceloom.training.encoding.pixels import PixelsCodec
 from faceloom.training.encoding.plan import EncodePlan, prepare
 from tests.training.datasets import OWN_FRAMES, REFERENCE_FRAME, clip, sample_of, write_base

@@ -10,10 +10,10 @@ from faceloom import config
 from faceloom.errors import UserError
 from faceloom.runtime.failures import Failure
 from faceloom.shards._deriving.layer_ledger import read_outcomes, write_fragment
+from faceloom.shards._deriving.layer_work import Encoded
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_record_path
 from faceloom.training.config import EncodeConfig, EncodeRunConfig
-from faceloom.training.encoding.encoder import Encoded
 from faceloom.training.encoding.plan import EncodePlan, _prepare_encode_plan, pool_size, prepare
 from tests.training.datasets import clip, write_base
 from tests.training.tiny import save_vae

@@ -11,7 +11,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from faceloom.inputs.cell_values import number, ungroup, unguarded
+from faceloom._text.cells import unguarded
+from faceloom.inputs.cell_values import number, ungroup
 from faceloom.inputs.tables import Row, Table
 from faceloom.shards._side_tables.measures import Kind
 

@@ -21,9 +21,10 @@ from typing import Any
 import numpy as np
 
 from faceloom.curation._audio.roles import LISTENING_COLUMN, OVERLAP_COLUMN, SPEAKER_MEASURE
+from faceloom.curation._audio.speech import SOUND_RATE
 from faceloom.curation.footage._soundtrack.mixing import SILENCE_AMPLITUDE, peak_amplitude
 from faceloom.curation.footage.sample_video import read_sound
-from faceloom.curation.measure.view import SOUND_RATE, Window
+from faceloom.curation.measure.view import Window
 from faceloom.errors import UserError
 from faceloom.host._commands import quote_path
 from faceloom.landmarks.record import dequantise, to_crop

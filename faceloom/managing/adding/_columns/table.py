@@ -20,10 +20,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from faceloom._text.cells import plain
 from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
 from faceloom.inputs._caption_tables import choose_name_headings
-from faceloom.inputs.tables import BadCell, Row, Table, plain
+from faceloom.inputs.tables import BadCell, Row, Table
 from faceloom.managing._matching import RowMatcher, RowMatches, describe_unmatched_rows, list_ledger_columns
 from faceloom.managing._table_rows.entries import UnmatchedRow, UserTableRow
 from faceloom.managing._table_rows.lookup import parse_clip_id

@@ -9,7 +9,8 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from faceloom._takedown.takedown import Request, find, take_down
+from faceloom._takedown.findings import Request
+from faceloom._takedown.takedown import find, take_down
 from faceloom.curation.additions import additions
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.adapters.clip_list import entries

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from faceloom.curation.footage import containers
 from faceloom.curation.manifest._finding import key_ranges
 from faceloom.curation.manifest.adapters.table import FOLDER
-from faceloom.curation.manifest.adapters.tree import VIDEO_SUFFIXES
 from faceloom.errors import UserError
 from faceloom.host._counting import use_progress_display
+from faceloom.storage._file_kinds import VIDEO_SUFFIXES
 from faceloom.storage.location import location
 from tests.curation.manifest.adapters.trees import Listed, listed
 from tests.s3 import BUCKET, Endpoint
