@@ -23,14 +23,14 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from faceloom.curation._pipeline.aliases import find_aliased_clips
 from faceloom.curation.ledger import committed, manifest_rows, read_fragments
-from faceloom.curation.manifest import _unboxed
+from faceloom.curation.manifest import unboxed as _unboxed
 from faceloom.curation.manifest.clips import Clip, Manifest, _parse_ids
+from faceloom.curation.pipeline.aliases import find_aliased_clips
 from faceloom.errors import UserError
-from faceloom.shards._decisions.places import list_committed_parts
-from faceloom.shards._side_tables.receipts import KeptOut, kept_out
 from faceloom.shards.dataset import ManifestSummary, ledger_path
+from faceloom.shards.decisions.places import list_committed_parts
+from faceloom.shards.side_tables.receipts import KeptOut, kept_out
 from faceloom.storage.location import AnyPath, location
 
 

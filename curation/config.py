@@ -21,51 +21,51 @@ from typing import Any, ClassVar
 
 from pydantic import Field, PrivateAttr, ValidationError, field_validator
 
-from faceloom._history import CURRENT_FIX_LEVEL, FORMER_SETTINGS
 from faceloom.config import Section, _packaged_settings, leaves, load, values
-from faceloom.curation._analyse.config import AnalysisConfig
-from faceloom.curation._audio.finding import VoiceConfig
-from faceloom.curation._copies import CopiesConfig
-from faceloom.curation._overlays.insets import InsetConfig
-from faceloom.curation._overlays.overlays import OverlayConfig
-from faceloom.curation._people import PeopleConfig
-from faceloom.curation._quality.quality import QualityConfig
-from faceloom.curation._select.window import WindowConfig
-from faceloom.curation._shots.edits import EditConfig
-from faceloom.curation._shots.shots import ShotConfig
-from faceloom.curation.character._bystanders import BystanderConfig
-from faceloom.curation.character._character import CharacterConfig
-from faceloom.curation.character._continuity import ContinuityConfig
-from faceloom.curation.character._faces import CensusConfig
-from faceloom.curation.character._identity import IdentityCheckConfig
-from faceloom.curation.crop._crop import CropConfig
-from faceloom.curation.crop._export_crop import ExportConfig
-from faceloom.curation.face_tokens._face_tokens import FaceConfig
-from faceloom.curation.flow._flow import FlowConfig
-from faceloom.curation.footage.sample_video import SampleVideoConfig
-from faceloom.curation.footage.video import KEPT_MIB, VideoConfig
-from faceloom.curation.manifest._beside import BesideConfig
-from faceloom.curation.manifest._listing import ListingConfig
-from faceloom.curation.measure._loading.code import BUILTIN_MEASURES
-from faceloom.curation.measure._loading.own import (
+from faceloom.curation.analysis.config import AnalysisConfig
+from faceloom.curation.audio.finding import VoiceConfig
+from faceloom.curation.character.bystanders import BystanderConfig
+from faceloom.curation.character.continuity import ContinuityConfig
+from faceloom.curation.character.faces import CensusConfig
+from faceloom.curation.character.identity import IdentityCheckConfig
+from faceloom.curation.character.main_person import CharacterConfig
+from faceloom.curation.copies_config import CopiesConfig
+from faceloom.curation.crop.export_crop import ExportConfig
+from faceloom.curation.crop.window import CropConfig
+from faceloom.curation.face_tokens.encoder import FaceConfig
+from faceloom.curation.flow.estimator import FlowConfig
+from faceloom.curation.manifest.beside import BesideConfig
+from faceloom.curation.manifest.listing import ListingConfig
+from faceloom.curation.measure.base import Measure
+from faceloom.curation.measure.hands import Hands
+from faceloom.curation.measure.loading.code import BUILTIN_MEASURES
+from faceloom.curation.measure.loading.own import (
     DeclaredMeasure,
     MeasureDeclaration,
     configure_measure,
     get_measure_name,
 )
-from faceloom.curation.measure.base import Measure
-from faceloom.curation.measure.hands import Hands
 from faceloom.curation.measure.occlusion import OcclusionConfig
 from faceloom.curation.measure.sound import SoundConfig
 from faceloom.curation.measure.text import TextConfig
-from faceloom.curation.motion._geometry import HeadGeometry, choose_head_geometry
-from faceloom.curation.motion._motion import MotionConfig
+from faceloom.curation.motion.geometry import HeadGeometry, choose_head_geometry
+from faceloom.curation.motion.statistics import MotionConfig
+from faceloom.curation.overlays.insets import InsetConfig
+from faceloom.curation.overlays.overlays import OverlayConfig
+from faceloom.curation.people_config import PeopleConfig
+from faceloom.curation.quality.quality import QualityConfig
+from faceloom.curation.selection.window import WindowConfig
+from faceloom.curation.shots.edits import EditConfig
+from faceloom.curation.shots.shots import ShotConfig
 from faceloom.errors import UserError
+from faceloom.history import CURRENT_FIX_LEVEL, FORMER_SETTINGS
 from faceloom.landmarks.backend import LandmarksConfig
-from faceloom.runtime.workers import PoolConfig
+from faceloom.runtime.pools.workers import PoolConfig
 from faceloom.shards.schema import FRAMES
 from faceloom.storage.transfers import StorageConfig
-from faceloom.weights._own import WeightsConfig
+from faceloom.video.probe import KEPT_MIB, VideoConfig
+from faceloom.video.sample_video import SampleVideoConfig
+from faceloom.weights.own import WeightsConfig
 
 
 class ClipPoolConfig(PoolConfig):

@@ -15,12 +15,8 @@ from typing import Any, Literal
 import cv2
 import numpy as np
 
-from faceloom.curation._analyse.driving import DrivingFaceSelector
-from faceloom.curation._analyse.photos import find_portrait
-from faceloom.curation.footage.given_files import Picture, check_writable, naming, read_image
-from faceloom.curation.footage.mp4 import is_video
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
-from faceloom.curation.footage.video import FrameReader, probe, sample_indices
+from faceloom.curation.analysis.driving import DrivingFaceSelector
+from faceloom.curation.analysis.photos import find_portrait
 from faceloom.curation.samples import kept_sample
 from faceloom.errors import UserError
 from faceloom.landmarks.backend import BackendName, load_backend
@@ -29,12 +25,16 @@ from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.record import to_crop
 from faceloom.landmarks.smoothing import smooth
 from faceloom.landmarks.stored import record_of
-from faceloom.shards._format.finding import find_dataset
+from faceloom.shards.format.finding import find_dataset
 from faceloom.shards.schema import FPS, HEIGHT, WIDTH
 from faceloom.shards.video import decode_video
-from faceloom.storage._whole_files import write_atomic
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import refuse_foreign
+from faceloom.storage.whole_files import write_atomic
+from faceloom.video.files.given_files import Picture, check_writable, naming, read_image
+from faceloom.video.mp4 import is_video
+from faceloom.video.probe import FrameReader, probe, sample_indices
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 
 Mode = Literal["self", "relative", "cross"]
 """Whose face the landmarks show: the sample's as recorded (``self``), or that of a reference frame to which the

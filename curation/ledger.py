@@ -20,19 +20,19 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._reused import ClipReuse
-from faceloom.curation._stretches import Stretch
+from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.reused import ClipReuse
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome, Rejected
 from faceloom.curation.rules.statistics import STATISTICS, Statistic
-from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.ledger_columns import CUT_COLUMN, STRETCHES_TYPE, TRIED_CUTS_COLUMN
-from faceloom.shards._format.ledger_reading import read_ledger_files, read_ledger_parts
-from faceloom.shards._side_tables.signatures import Signature
+from faceloom.shards.catalogue.ledger_reading import read_ledger_files, read_ledger_parts
 from faceloom.shards.dataset import _TELEMETRY_FOLDER, LEDGER_FOLDER, ledger_path, part_name
-from faceloom.storage._whole_files import file_names, part_tables, write_table
+from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.ledger_columns import CUT_COLUMN, STRETCHES_TYPE, TRIED_CUTS_COLUMN
+from faceloom.shards.side_tables.signatures import Signature
 from faceloom.storage.location import AnyPath, location
+from faceloom.storage.whole_files import file_names, part_tables, write_table
 
 
 def statistic_fields(statistics: Iterable[Statistic]) -> list[pa.Field]:
@@ -111,12 +111,12 @@ class Decision:
     of_clip: str | None = None
     window: int = 0
     leap_marks: list[float] | None = None
-    """The result of :func:`faceloom.curation.character._leap_marks.leap_marks`, if the face was tracked. It describes
+    """The result of :func:`faceloom.curation.character.leap_marks.leap_marks`, if the face was tracked. It describes
     jumps between frames, at which other thresholds might end a shot.
     """
     signature: Signature | None = None
     """A fingerprint of the footage for finding duplicates, if the clip passed. It is stored outside the ledger, see
-    :mod:`faceloom.shards._side_tables.signatures`.
+    :mod:`faceloom.shards.side_tables.signatures`.
     """
     text_boxes: list[float] | None = None
     """The boxes of the detected text, as in :class:`faceloom.curation.measure.text.Text`, or None if text was not

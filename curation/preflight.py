@@ -34,32 +34,9 @@ from numpy.typing import NDArray
 
 from faceloom import revisions
 from faceloom.config import differences
-from faceloom.curation._lacking import describe_missing_curation_models
-from faceloom.curation._pipeline.fetch import list_files
-from faceloom.curation._planning.lengths import LengthReadOptions, load_stored_lengths
-from faceloom.curation._planning.pieces import (
-    SplitManifest,
-    compute_piece_s,
-    is_large_dataset,
-    plan_block_sizes,
-    split_long_clips,
-)
-from faceloom.curation._planning.revisions import (
-    apply_revisions,
-    has_revised_clips,
-    iter_current_rows,
-    recover_revisions,
-)
-from faceloom.curation._running.self_test import check_video
-from faceloom.curation._worker_memory import (
-    estimate_measure_worker_gib,
-    estimate_worker_gib,
-    needs_flow_pool,
-    subtract_shared_memory,
-)
 from faceloom.curation.additions import Additions, additions
-from faceloom.curation.character._faces import FULL_RANGE_FILE, MTCNN_FILES
-from faceloom.curation.character._recognition import MODEL_KEY, NETWORKS, PEOPLE_KEY, Embedder
+from faceloom.curation.character.faces import FULL_RANGE_FILE, MTCNN_FILES
+from faceloom.curation.character.recognition import MODEL_KEY, NETWORKS, PEOPLE_KEY, Embedder
 from faceloom.curation.config import (
     DECLARATIONS,
     ClipPoolConfig,
@@ -73,28 +50,47 @@ from faceloom.curation.config import (
     own_measures,
     with_measures,
 )
-from faceloom.curation.face_tokens._face_tokens import FaceConfig, describe_encoder
-from faceloom.curation.flow._flow import FlowConfig
-from faceloom.curation.footage._composite.names import is_composite
+from faceloom.curation.execution.self_test import check_video
+from faceloom.curation.face_tokens.encoder import FaceConfig, describe_encoder
+from faceloom.curation.flow.estimator import FlowConfig
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
 from faceloom.curation.ledger import committed, manifest_rows, read_fragments
 from faceloom.curation.manifest.clips import Clip, Manifest, _parse_ids, open_manifest
-from faceloom.curation.model_files import _overlay_weights, weights
-from faceloom.curation.motion._motion import MotionConfig
+from faceloom.curation.motion.statistics import MotionConfig
+from faceloom.curation.pipeline.fetch import list_files
+from faceloom.curation.planning.lengths import LengthReadOptions, load_stored_lengths
+from faceloom.curation.planning.missing_models import describe_missing_curation_models
+from faceloom.curation.planning.model_files import _overlay_weights, weights
+from faceloom.curation.planning.pieces import (
+    SplitManifest,
+    compute_piece_s,
+    is_large_dataset,
+    plan_block_sizes,
+    split_long_clips,
+)
+from faceloom.curation.planning.revisions import (
+    apply_revisions,
+    has_revised_clips,
+    iter_current_rows,
+    recover_revisions,
+)
+from faceloom.curation.planning.worker_memory import (
+    estimate_measure_worker_gib,
+    estimate_worker_gib,
+    needs_flow_pool,
+    subtract_shared_memory,
+)
 from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS, own_statistics
 from faceloom.curation.rules.table import RULES, rules_under
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.host._advice import Suggestion
-from faceloom.host._counting import iter_with_progress
-from faceloom.landmarks.mediapipe_graph import import_mediapipe
-from faceloom.landmarks.smirk_backend import load_smirk
-from faceloom.runtime.workers import fits, refuse_unreserved_gpu
-from faceloom.shards._decisions.places import list_committed_parts
-from faceloom.shards._format.catalogue import Catalogue
-from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
-from faceloom.shards._side_tables import captions, relations
-from faceloom.shards._side_tables.receipts import KeptOut, kept_out
+from faceloom.host.messages.advice import Suggestion
+from faceloom.host.messages.progress_hook import iter_with_progress
+from faceloom.landmarks.mediapipe.mediapipe_graph import import_mediapipe
+from faceloom.landmarks.smirk.backend import load_smirk
+from faceloom.runtime.pools.workers import fits, refuse_unreserved_gpu
+from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import (
     NEXT_RECORD_NAME,
     RECORD_NAME,
@@ -103,10 +99,14 @@ from faceloom.shards.dataset import (
     _Revision,
     ledger_path,
 )
+from faceloom.shards.decisions.places import list_committed_parts
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
-from faceloom.storage._urls import is_remote
-from faceloom.storage._whole_files import make_folder, parquet_sources, write_atomic
+from faceloom.shards.side_tables import captions, relations
+from faceloom.shards.side_tables.receipts import KeptOut, kept_out
 from faceloom.storage.location import AnyPath, location
+from faceloom.storage.urls import is_remote
+from faceloom.storage.whole_files import make_folder, parquet_sources, write_atomic
+from faceloom.video.playlists.names import is_composite
 from faceloom.weights.models import file_sha256, sha256_of, to_fetch, user_path
 
 SAMPLE_MIB = 4

@@ -27,20 +27,21 @@ from typing import TYPE_CHECKING, Any
 
 import ray
 
-from faceloom.curation._blame import BAD_FILE_ERRORS, is_defect
-from faceloom.curation._cut.shared_tokens import iter_samples_with_tokens
-from faceloom.curation._pipeline.fetch import list_files, remote_source
-from faceloom.curation._pipeline.reuse import ReusableAnalysis
-from faceloom.curation._planning.lengths import store_lengths
-from faceloom.curation._reused import ReuseTally
-from faceloom.curation._running.measure_pool import create_measure_pool_spec
-from faceloom.curation._running.sealing import seal_dataset
-from faceloom.curation._running.writing import BlockCaptioning, WrittenBlock, write_block, write_block_files
-from faceloom.curation._worker_memory import needs_flow_pool, size_face_pool
+from faceloom.curation.blame import BAD_FILE_ERRORS, is_defect
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.display import _name_flow_pool
+from faceloom.curation.cutting.shared_tokens import iter_samples_with_tokens
+from faceloom.curation.execution.measure_pool import create_measure_pool_spec
+from faceloom.curation.execution.sealing import seal_dataset
+from faceloom.curation.execution.workers import FaceWorker, FlowWork, FlowWorker, start_worker
+from faceloom.curation.execution.writing import BlockCaptioning, WrittenBlock, write_block, write_block_files
 from faceloom.curation.ledger import Decision, committed
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.fetch import list_files, remote_source
+from faceloom.curation.pipeline.reuse import ReusableAnalysis
+from faceloom.curation.pipeline.reused import ReuseTally
+from faceloom.curation.planning.display import _name_flow_pool
+from faceloom.curation.planning.lengths import store_lengths
+from faceloom.curation.planning.worker_memory import needs_flow_pool, size_face_pool
 from faceloom.curation.preflight import (
     SAMPLE_MIB,
     CurationPlan,
@@ -51,32 +52,31 @@ from faceloom.curation.preflight import (
 )
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.curation.rules.statistics import own_statistics, own_texts
-from faceloom.curation.workers import FaceWorker, FlowWork, FlowWorker, start_worker
 from faceloom.errors import UserError
-from faceloom.host._defects import identify_installation
-from faceloom.runtime._dealing.crew import copy_procedure_for_node
-from faceloom.runtime._dealing.dealer import BlockScheduler
-from faceloom.runtime._nodes.placing import apply_placement, has_own_cluster
-from faceloom.runtime._pause import run_task_with_retries
-from faceloom.runtime._service import ServicePool
+from faceloom.host.messages.defects import identify_installation
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Failure, Loss
-from faceloom.runtime.pool import PoolSpec, Verdict
+from faceloom.runtime.jobs.supervision import Watch
+from faceloom.runtime.nodes.placing import apply_placement, has_own_cluster
+from faceloom.runtime.pause import run_task_with_retries
+from faceloom.runtime.pools.pool import PoolSpec, Verdict
+from faceloom.runtime.pools.service import ServicePool
 from faceloom.runtime.progress import Progress
-from faceloom.runtime.supervision import Watch
-from faceloom.shards._decisions.places import list_committed_parts
-from faceloom.shards._format.catalogue import remove_volumes
-from faceloom.shards._format.leases import lease_for_writing
-from faceloom.shards._format.photos import PHOTO_OUTCOME_LABEL, PHOTO_RULE
-from faceloom.shards._side_tables.analysis import list_analysis_folders, remove_uncommitted
-from faceloom.shards._side_tables.receipts import kept_out
-from faceloom.shards._side_tables.signatures import SIGNATURE_FOLDER
+from faceloom.runtime.scheduler.crew import copy_procedure_for_node
+from faceloom.runtime.scheduler.dealer import BlockScheduler
+from faceloom.shards.catalogue.tables import remove_volumes
 from faceloom.shards.dataset import _TELEMETRY_FOLDER, LEDGER_FOLDER, RECORD_NAME, SHARD_FOLDER, DatasetRecord
-from faceloom.storage._urls import is_remote
-from faceloom.storage._whole_files import remove_temporaries
+from faceloom.shards.decisions.places import list_committed_parts
+from faceloom.shards.format.leases import lease_for_writing
+from faceloom.shards.format.photos import PHOTO_OUTCOME_LABEL, PHOTO_RULE
+from faceloom.shards.side_tables.analysis import list_analysis_folders, remove_uncommitted
+from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.signatures import SIGNATURE_FOLDER
+from faceloom.storage.urls import is_remote
+from faceloom.storage.whole_files import remove_temporaries
 
 if TYPE_CHECKING:
-    from faceloom.exports._cutting.precutting import Precutter
+    from faceloom.exports.clips.precutting import Precutter
 
 _MAX_WINDOWS_WITHOUT_STREAM = 16
 """The largest ``window.most`` for which a face worker returns one Ray object per possible sample, and not a stream."""
@@ -159,7 +159,7 @@ class Runner:
         remove_uncommitted(plan.out, set(list_committed_parts(plan.out)))
         # An abandoned run had more blocks than this one, so not all of its unfinished files would be overwritten.
         if plan._before and plan._before.manifest.blocks > plan.record.manifest.blocks:
-            from faceloom.shards._repairing.discarding import _remove_unfinished_blocks
+            from faceloom.shards.repair.discarding import _remove_unfinished_blocks
 
             _remove_unfinished_blocks(plan.out)
         # If this run adds to a complete dataset, its record (the dataset's description) goes into a separate file. The

@@ -12,11 +12,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.errors import UserError
-from faceloom.host._commands import quote_path
-from faceloom.shards._contents.clips import PART_COLUMN, ClipTable, concat_ledger_rows
-from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.source_identity import NAME_COLUMNS, list_possible_keys, match_source_name
+from faceloom.host.messages.commands import quote_path
+from faceloom.shards.contents.clips import PART_COLUMN, ClipTable, concat_ledger_rows
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
+from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.source_identity import NAME_COLUMNS, list_possible_keys, match_source_name
 from faceloom.shards.index import DamageError, read_field, read_index
 from faceloom.shards.layers import LayerRecord, amended_meta, layer_ledger_path, layer_names
 from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER, CLIP_ID, decode_field

@@ -19,27 +19,27 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._time.account import TimeBreakdown, compute_time_breakdown
-from faceloom.curation._time.reading import iter_stretch_batches
-from faceloom.curation._time.sources import SOURCE_KEY_COLUMNS, SourceBatchIndex, SourceSurvey
-from faceloom.curation.display import outcome_counts
+from faceloom.curation.accounting.account import TimeBreakdown, compute_time_breakdown
+from faceloom.curation.accounting.reading import iter_stretch_batches
+from faceloom.curation.accounting.sources import SOURCE_KEY_COLUMNS, SourceBatchIndex, SourceSurvey
 from faceloom.curation.ledger import SCHEMA, committed, manifest_rows
+from faceloom.curation.planning.display import outcome_counts
 from faceloom.errors import UserError
-from faceloom.host._plural import pluralize
-from faceloom.runtime._job import JobStatus, find_unfinished_jobs, summarise_jobs
-from faceloom.runtime.lease_file import Sighting, lease_path, sighting
+from faceloom.host.messages.plural import pluralize
+from faceloom.runtime.jobs.lease_file import Sighting, lease_path, sighting
+from faceloom.runtime.jobs.state import JobStatus, find_unfinished_jobs, summarise_jobs
 from faceloom.runtime.progress import describe, duration, read_state
-from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.replaced import ReplacedRows
-from faceloom.shards._format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
-from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.photos import PHOTO_OUTCOME_LABEL, PHOTO_RULE, are_photos
-from faceloom.shards._format.unfinished import BUILD_JOB_NAME, was_left_unfinished
+from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.replaced import ReplacedRows
+from faceloom.shards.format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
+from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.photos import PHOTO_OUTCOME_LABEL, PHOTO_RULE, are_photos
+from faceloom.shards.format.unfinished import BUILD_JOB_NAME, was_left_unfinished
 from faceloom.shards.layers import LayerRecord, _is_made_by_add, layer_names, layer_record_path
-from faceloom.storage._whole_files import read_bytes
 from faceloom.storage.location import AnyPath
+from faceloom.storage.whole_files import read_bytes
 
 _OUTCOME_COLUMNS = ["of_clip", "outcome", "rule", "error"]
 """The ledger columns that are needed to count outcomes."""

@@ -1,7 +1,7 @@
 """Typed configuration from pydantic sections, YAML files and dotted overrides. Unknown keys are rejected by name.
 
 Each :class:`Section` is defined beside the code that it configures, such as
-``faceloom.curation.motion._motion.MotionConfig``. This module only loads sections and overrides their keys. A *tree* is
+``faceloom.curation.motion.statistics.MotionConfig``. This module only loads sections and overrides their keys. A *tree* is
 a nested dictionary of settings, and a *packaged config* is a YAML file that ships with Faceloom and is known by its
 bare name.
 
@@ -33,10 +33,10 @@ from pydantic import BaseModel, ConfigDict, ValidationError, model_validator
 from pydantic.fields import FieldInfo
 from pydantic_core import to_jsonable_python
 
-from faceloom._history import HISTORY_ONLY_SETTINGS
 from faceloom.errors import UserError
-from faceloom.inputs._spelled import resolve_raw_settings
-from faceloom.inputs.settings_yaml import load_yaml
+from faceloom.history import HISTORY_ONLY_SETTINGS
+from faceloom.text.settings_yaml import load_yaml
+from faceloom.text.yaml_spelling import resolve_raw_settings
 
 
 class Section(BaseModel):

@@ -8,7 +8,7 @@ Raise a revision if, and only if, the same input now produces different content.
 after the release that introduced them, and the next one is ``"2"``. ``tests/released`` fails if you forget to raise it.
 
 Encoders of face tokens and codecs have their own revisions, under ``version`` in their fingerprints. Faceloom's own
-weights need none, because refitted weights are a new version beside the old one (see ``faceloom/weights/_own.py``).
+weights need none, because refitted weights are a new version beside the old one (see ``faceloom/weights/own.py``).
 
 **A new setting** whose default preserves the earlier behaviour must not prevent unfinished work from being resumed.
 Declare it so that it is recorded only if it has another value::

@@ -28,10 +28,10 @@ from types import FrameType
 from typing import TYPE_CHECKING
 
 from faceloom.errors import UserError
-from faceloom.host._slurm import EXIT_FILE_VARIABLE, list_step_nodes
+from faceloom.host.slurm import EXIT_FILE_VARIABLE, list_step_nodes
 
 if TYPE_CHECKING:
-    from faceloom.runtime._nodes.job_node import JobNode
+    from faceloom.runtime.nodes.job_node import JobNode
 
 _LOST_NODE_EXIT_CODE = 75
 """``EX_TEMPFAIL``, which says that another attempt may succeed."""
@@ -107,8 +107,8 @@ class _SlurmTask:
 
     def _run_head_node(self) -> int:
         """Start Ray's head node, wait for all other nodes, run the command, and return the launcher's exit code."""
-        from faceloom.runtime._nodes.job_address import find_own_address
-        from faceloom.runtime._nodes.job_node import JobNode, describe_this_node
+        from faceloom.runtime.nodes.job_address import find_own_address
+        from faceloom.runtime.nodes.job_node import JobNode, describe_this_node
 
         # ``JobNode`` runs Ray for the duration of the block. With several nodes, it needs an address that the others
         # can reach.
@@ -180,7 +180,7 @@ class _SlurmTask:
 
     def _run_worker_node(self) -> int:
         """Join the cluster once the head node answers, restart Ray if it dies, and stay until the head has shut down."""
-        from faceloom.runtime._nodes.job_node import abandon_node, describe_this_node, is_connection_refused
+        from faceloom.runtime.nodes.job_node import abandon_node, describe_this_node, is_connection_refused
 
         # ``is_connection_refused`` returns False if the head accepts a connection, True if it refuses, and None if the
         # host is unreachable. Only a refusal shows later that the head has shut down.
@@ -209,7 +209,7 @@ class _SlurmTask:
 
     def _serve_as_worker(self) -> str | None:
         """Run Ray on this node. Return None once the job is ending, or a message if Ray has failed before that."""
-        from faceloom.runtime._nodes.job_node import JobNode, describe_this_node, is_connection_refused
+        from faceloom.runtime.nodes.job_node import JobNode, describe_this_node, is_connection_refused
 
         try:
             # Keep the node running after a stop signal, so that the command can still stop its workers.

@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.landmarks._ranks import percentile
+from faceloom.landmarks.percentiles import percentile
 
 Floats = NDArray[np.floating[Any]]
 

@@ -15,7 +15,7 @@ from pydantic import Field
 from faceloom.config import Section
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Runtime
-from faceloom.landmarks.mediapipe_backend import MediaPipeBackend
+from faceloom.landmarks.mediapipe.backend import MediaPipeBackend
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.weights.models import sha256_of
 from faceloom.weights.node_models import bring_to_node
@@ -77,7 +77,7 @@ def load_backend(name: BackendName, wanted_by: str) -> Backend:
     # are measured.
     if name == "mediapipe":
         return MediaPipeBackend(read_geometry(bring_to_node({"face_landmarker": wanted_by})["face_landmarker"]))
-    from faceloom.landmarks.smirk_backend import load_smirk_backend
+    from faceloom.landmarks.smirk.backend import load_smirk_backend
 
     return load_smirk_backend(wanted_by)
 
@@ -90,6 +90,6 @@ def backend_fingerprint(name: BackendName, wanted_by: str) -> str:
     """
     if name == "mediapipe":
         return sha256_of("face_landmarker")
-    from faceloom.landmarks.smirk_backend import head_fingerprint
+    from faceloom.landmarks.smirk.backend import head_fingerprint
 
     return head_fingerprint(wanted_by)

@@ -13,11 +13,11 @@ from numpy.typing import NDArray
 
 from faceloom.errors import UserError
 from faceloom.landmarks.backend import Backend, BackendName
-from faceloom.landmarks.block_means import block_means
 from faceloom.landmarks.extract import _FaceCorrector, extract
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Face, Landmarker, landmark_box, landmarker_file
-from faceloom.landmarks.mediapipe_backend import MediaPipeBackend
+from faceloom.landmarks.mediapipe.backend import MediaPipeBackend
+from faceloom.landmarks.mediapipe.block_means import block_means
 from faceloom.landmarks.record import LandmarkRecord, from_region, interpolate_missing
 from faceloom.storage.location import AnyPath
 
@@ -46,7 +46,7 @@ class FaceReader:
         self._encoder = None
         self.backend: Backend = MediaPipeBackend(self._canonical)
         if backend == "smirk":
-            from faceloom.landmarks.smirk_backend import load_smirk
+            from faceloom.landmarks.smirk.backend import load_smirk
 
             smirk = load_smirk(f"{wanted_by} with SMIRK's landmarks", folders=folders)
             self.backend = smirk.backend

@@ -12,8 +12,8 @@ from typing import Literal
 import cv2
 import numpy as np
 
-from faceloom.landmarks.face_networks import Detection, FaceDetector, FaceMesh
-from faceloom.landmarks.mediapipe_graph import FaceGraph
+from faceloom.landmarks.mediapipe.face_networks import Detection, FaceDetector, FaceMesh
+from faceloom.landmarks.mediapipe.mediapipe_graph import FaceGraph
 from faceloom.landmarks.record import from_region
 from faceloom.storage.location import AnyPath, location
 from faceloom.weights.node_models import bring_to_node

@@ -14,7 +14,7 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 from faceloom.landmarks.angles import Floats, nearest_rotation
-from faceloom.landmarks.smirk_motion import SmirkMotion
+from faceloom.landmarks.smirk.motion import SmirkMotion
 
 POINTS = 478
 BLENDSHAPES = 52

@@ -10,7 +10,7 @@ from numpy.typing import NDArray
 
 from faceloom.landmarks.angles import nearest_rotation
 from faceloom.landmarks.record import LandmarkRecord
-from faceloom.landmarks.smirk_motion import EYELIDS, JAW, SmirkMotion
+from faceloom.landmarks.smirk.motion import EYELIDS, JAW, SmirkMotion
 from faceloom.landmarks.topology import EYES, LIPS
 
 _WINDOW_FRAMES = 5

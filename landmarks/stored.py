@@ -6,7 +6,7 @@ from typing import Any
 import numpy as np
 
 from faceloom.landmarks.record import LandmarkRecord, dequantise
-from faceloom.landmarks.smirk_motion import SmirkMotion
+from faceloom.landmarks.smirk.motion import SmirkMotion
 
 
 def record_of(sample: Mapping[str, Any]) -> LandmarkRecord:

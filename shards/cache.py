@@ -26,14 +26,15 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from faceloom.errors import UserError
-from faceloom.host import _files, _locks
-from faceloom.host._system import refuse_windows
+from faceloom.host import files as _files
+from faceloom.host import locks as _locks
+from faceloom.host.system import refuse_windows
 from faceloom.host.user_folders import temporary_folder
 from faceloom.shards.index import DamageError
 from faceloom.storage import transfers
-from faceloom.storage._urls import file_system
-from faceloom.storage._whole_files import make_folder
 from faceloom.storage.storage_errors import scrubbed
+from faceloom.storage.urls import file_system
+from faceloom.storage.whole_files import make_folder
 
 logger = logging.getLogger(__name__)
 

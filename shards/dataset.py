@@ -29,12 +29,12 @@ from typing import Annotated, Any, Literal
 from pydantic import Field, StringConstraints
 
 from faceloom.errors import UserError
-from faceloom.shards._format.record import Record, SealedRecord
+from faceloom.shards.format.record import Record, SealedRecord
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.storage._reading_once import cacheable_read
-from faceloom.storage._replacing import UnfinishedReplacement, discard_prepared, put_in_place
-from faceloom.storage._whole_files import read_bytes
 from faceloom.storage.location import AnyPath, location
+from faceloom.storage.reading_once import cacheable_read
+from faceloom.storage.replacing import UnfinishedReplacement, discard_prepared, put_in_place
+from faceloom.storage.whole_files import read_bytes
 
 RECORD_NAME = "dataset.json"
 NEXT_RECORD_NAME = "dataset.next.json"
@@ -273,7 +273,7 @@ class DatasetRecord(SealedRecord):
     """The takedowns, and the repairs that removed samples, oldest first. Released versions recorded none."""
     has_next: bool = Field(False, exclude_if=lambda has_next: not has_next)
     """Whether the files in ``next/`` take precedence over those with the same names. See
-    :mod:`faceloom.storage._replacing`.
+    :mod:`faceloom.storage.replacing`.
     """
     revisions: tuple[_Revision, ...] = Field((), exclude_if=lambda revisions: not revisions)
     """The sets of clips that were processed again, oldest first."""

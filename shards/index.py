@@ -17,8 +17,8 @@ import pyarrow.parquet as pq
 
 from faceloom.shards.dataset import SHARD_FOLDER, LayerFile, index_path, tar_path
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.storage._whole_files import parquet_source, read_bytes, read_range
 from faceloom.storage.location import AnyPath, location
+from faceloom.storage.whole_files import parquet_source, read_bytes, read_range
 
 INDEX_SCHEMA = pa.schema(
     [

@@ -21,14 +21,14 @@ from typing import Any
 
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.host._commands import quote_path
-from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.own_arrays import OWN_PREFIX
-from faceloom.shards._format.record import SealedRecord
+from faceloom.host.messages.commands import quote_path
 from faceloom.shards.dataset import DatasetRecord, LayerFile, part_name
+from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.own_arrays import OWN_PREFIX
+from faceloom.shards.format.record import SealedRecord
 from faceloom.shards.schema import _TOKENS_FROM_KEY, ADDED_LAYERS, BASE_LAYER, SCHEMA_VERSION
-from faceloom.storage._whole_files import make_folder, read_bytes
 from faceloom.storage.location import AnyPath, location
+from faceloom.storage.whole_files import make_folder, read_bytes
 
 LAYERS_FOLDER = "layers"
 _OWN_LAYER_VERSION = 2

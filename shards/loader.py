@@ -34,12 +34,12 @@ import torch
 import torch.distributed
 
 from faceloom.errors import UserError
-from faceloom.shards._reading import skipped
-from faceloom.shards._reading.faults import DamageLimit
-from faceloom.shards._reading.gaps import TakedownGaps, TakenDown
 from faceloom.shards.index import DamageError
 from faceloom.shards.plan import Plan, rank_positions
 from faceloom.shards.reader import ShardedDataset, _make_all_taken_down_error
+from faceloom.shards.reading import skipped
+from faceloom.shards.reading.faults import DamageLimit
+from faceloom.shards.reading.gaps import TakedownGaps, TakenDown
 
 _MAX_PREFETCH_BATCHES = 32
 _MAX_REPLACEMENTS = 100
@@ -99,7 +99,7 @@ class Loader:
         threads: The number of reading threads. It is multiplied by four if a dataset is remote.
         prefetch_mib: The memory for batches that are read ahead. At least 1 batch is read ahead, and at most 32.
         max_damaged_share: The fraction of damaged samples above which iterating raises :class:`DamageError`. See
-            :class:`faceloom.shards._reading.faults.DamageLimit`.
+            :class:`faceloom.shards.reading.faults.DamageLimit`.
         pin_memory: Whether tensors are in pinned memory. By default they are if CUDA is available.
 
     Raises:

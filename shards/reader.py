@@ -44,25 +44,25 @@ import numpy.typing as npt
 import torch
 
 from faceloom.errors import UserError
-from faceloom.host._files import read_into
-from faceloom.host._system import WINDOWS
-from faceloom.shards._format.own_arrays import EXTENSION_BY_DTYPE, OWN_PREFIX
-from faceloom.shards._format.unfinished import warn_of_missing_steps
-from faceloom.shards._reading import skipped
-from faceloom.shards._reading.files import UNNAMED, DatasetFiles
-from faceloom.shards._reading.gaps import TakedownGaps, TakenDown, read_first_available
-from faceloom.shards._reading.join import FieldName, Join
-from faceloom.shards._reading.own_fields import resolve_own_field
-from faceloom.shards._reading.ranges import TarMember, coalesce_members
-from faceloom.shards._reading.remote_tar import RemoteTar
-from faceloom.shards._reading.rows import FieldRows
-from faceloom.shards._reading.watch import TakedownWatcher
+from faceloom.host.files import read_into
+from faceloom.host.system import WINDOWS
 from faceloom.shards.cache import FetchError, ShardCache
+from faceloom.shards.format.own_arrays import EXTENSION_BY_DTYPE, OWN_PREFIX
+from faceloom.shards.format.unfinished import warn_of_missing_steps
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import amended_meta
 from faceloom.shards.plan import _draw_numbers
+from faceloom.shards.reading import skipped
+from faceloom.shards.reading.files import UNNAMED, DatasetFiles
+from faceloom.shards.reading.gaps import TakedownGaps, TakenDown, read_first_available
+from faceloom.shards.reading.join import FieldName, Join
+from faceloom.shards.reading.own_fields import resolve_own_field
+from faceloom.shards.reading.ranges import TarMember, coalesce_members
+from faceloom.shards.reading.remote_tar import RemoteTar
+from faceloom.shards.reading.rows import FieldRows
+from faceloom.shards.reading.watch import TakedownWatcher
 from faceloom.shards.schema import FLOW_LAYER, TOKENS_LAYER, _decompress
-from faceloom.storage._threads import map_ahead
+from faceloom.storage.threads import map_ahead
 
 logger = logging.getLogger(__name__)
 

@@ -7,7 +7,7 @@ A *layer* is a group of fields with its own tars, and the *base* is the layer th
 another model makes another layer of the same kind, whose name continues after a hyphen: ``latents``, ``latents-fp32``.
 Flow and face tokens are fields of the base, but may also come later, in the :data:`ADDED_LAYERS`.
 
-A user's own layer has fields without a row, which :mod:`faceloom.shards._format.own_arrays` names.
+A user's own layer has fields without a row, which :mod:`faceloom.shards.format.own_arrays` names.
 
 The less obvious fields are:
 
@@ -37,7 +37,7 @@ from typing import Any
 import numpy as np
 import safetensors
 
-from faceloom.shards._format.own_arrays import (
+from faceloom.shards.format.own_arrays import (
     COMPRESSED_EXTENSION,
     EXTENSION_BY_DTYPE,
     MAX_SAMPLE_BYTES,

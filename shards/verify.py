@@ -7,7 +7,7 @@ outcome of each of its clips. A clip that yields several samples has one row of 
 
 The chain of trust starts at ``dataset.json`` and, for a further layer, at ``layers/<layer>.json``. Each contains its
 own checksum and the sha256 of every tar, index and ledger fragment. From there,
-:mod:`faceloom.shards._format.tar_check` continues byte by byte.
+:mod:`faceloom.shards.format.tar_check` continues byte by byte.
 """
 
 import hashlib
@@ -22,17 +22,12 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.host._commands import format_command
-from faceloom.host._files import FILE_BROWSER_FILES
-from faceloom.shards._contents.kinds import DATASET_FILE_KINDS, SHARDS_CARD_NAME
-from faceloom.shards._contents.presence import find_lost_files
-from faceloom.shards._format.catalogue_files import check_catalogue
-from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.inventory import LostFile
-from faceloom.shards._format.layer_files import list_stored_layers
-from faceloom.shards._format.spreading import map_large_parts
-from faceloom.shards._format.tar_check import Problem, cannot_read, check_tar
-from faceloom.shards._side_tables.analysis_check import check_analysis
+from faceloom.host.files import FILE_BROWSER_FILES
+from faceloom.host.messages.commands import format_command
+from faceloom.shards.catalogue.files import check_catalogue
+from faceloom.shards.catalogue.parallel_map import map_large_parts
+from faceloom.shards.contents.kinds import DATASET_FILE_KINDS, SHARDS_CARD_NAME
+from faceloom.shards.contents.presence import find_lost_files
 from faceloom.shards.dataset import (
     LEDGER_FOLDER,
     NEXT_RECORD_NAME,
@@ -44,6 +39,10 @@ from faceloom.shards.dataset import (
     part_name,
     tar_path,
 )
+from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.inventory import LostFile
+from faceloom.shards.format.layer_files import list_stored_layers
+from faceloom.shards.format.tar_check import Problem, cannot_read, check_tar
 from faceloom.shards.index import DamageError, read_layer_file
 from faceloom.shards.layers import (
     LAYERS_FOLDER,
@@ -55,8 +54,9 @@ from faceloom.shards.layers import (
     layer_record_path,
 )
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.storage._whole_files import is_temporary, map_parts, read_bytes
+from faceloom.shards.side_tables.analysis_check import check_analysis
 from faceloom.storage.location import AnyPath
+from faceloom.storage.whole_files import is_temporary, map_parts, read_bytes
 
 _UNEXPECTED_MESSAGE = "unexpected file: not listed in the dataset, and not part of a completed block"
 

@@ -10,8 +10,8 @@ import av
 import numpy as np
 from av.video.reformatter import VideoReformatter
 
-from faceloom.host._pyav import open_input
-from faceloom.shards._reading.decord_reader import decord_errors, open_reader
+from faceloom.host.pyav import open_input
+from faceloom.shards.reading.decord_reader import decord_errors, open_reader
 
 _MAX_FRAMES = 10_000
 """The decoding of a whole video stops after this many frames."""

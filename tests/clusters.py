@@ -11,8 +11,8 @@ from ray._private import ray_constants
 from ray._private.node import Node
 from ray.cluster_utils import Cluster
 
-from faceloom.runtime._nodes import lean_node
-from faceloom.runtime._nodes.slow_start import extend_startup_timeouts
+from faceloom.runtime.nodes import lean_node
+from faceloom.runtime.nodes.slow_start import extend_startup_timeouts
 from tests import STARTUP
 
 _STORE = 100 * 1024 * 1024

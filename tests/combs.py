@@ -5,11 +5,11 @@ from pathlib import Path
 
 import numpy as np
 
-from faceloom.curation._analyse.combs import InterlacingCheck
-from faceloom.curation._analyse.parts import SourceSegment, split_into_segments
-from faceloom.curation._analyse.store import AnalysisStore
-from faceloom.curation.footage.video import VideoConfig, probe
+from faceloom.curation.analysis.combs import InterlacingCheck
+from faceloom.curation.analysis.parts import SourceSegment, split_into_segments
+from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.manifest.clips import Clip
+from faceloom.video.probe import VideoConfig, probe
 
 _FIELDS = {"progressive": [2], "interlaced": [1], "shifted": [2], "telecine": [2, 3]}
 

@@ -68,7 +68,7 @@ def pytest_runtest_call(item: pytest.Function) -> Iterator[None]:
     """A cluster that was started in ``tmp_path`` ends with its test, because no worker can start in a removed folder."""
     import ray
 
-    from faceloom.runtime._nodes.disconnecting import disconnect
+    from faceloom.runtime.nodes.disconnecting import disconnect
 
     was_up = ray.is_initialized()
     try:
@@ -83,7 +83,7 @@ def _ray(request: pytest.FixtureRequest) -> Iterator[None]:
     """A cluster that a command starts in this process serves the other tests of the file, and ends with them."""
     import ray
 
-    from faceloom.runtime._nodes.disconnecting import disconnect
+    from faceloom.runtime.nodes.disconnecting import disconnect
     from tests.clusters import lean
     from tests.e2e.command import stop_clusters
 
@@ -114,7 +114,7 @@ def _networks(request: pytest.FixtureRequest) -> None:
 @pytest.fixture(scope="session", autouse=True)
 def _checked_video() -> None:
     """It is checked once per process, so that must not happen while a test counts or breaks the calls of PyAV."""
-    from faceloom.curation._running.self_test import check_video
+    from faceloom.curation.execution.self_test import check_video
 
     check_video()
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import av
 import numpy as np
 
-from faceloom.curation.footage._damage.decoding import DamageInspection
-from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.video.damage.decoding import DamageInspection
+from faceloom.video.probe import FrameReader, probe
 from tests.videos import add_audio, add_video
 
 FPS, FRAMES, GROUP = 25, 100, 12

@@ -15,13 +15,13 @@ from pathlib import Path
 import numpy as np
 from xxhash import xxh3_128
 
-from faceloom.curation._networks.dino import Dino
-from faceloom.curation._overlays.text_networks import LineFinder
-from faceloom.curation.character._dlib_resnet import DlibResnet
-from faceloom.curation.character._silhouettes import SilhouetteFinder
-from faceloom.landmarks.face_networks import FaceMesh
-from faceloom.landmarks.hand_networks import HandFinder
-from faceloom.landmarks.litert import Detector
+from faceloom.curation.character.dlib_resnet import DlibResnet
+from faceloom.curation.character.silhouettes import SilhouetteFinder
+from faceloom.curation.networks.dino import Dino
+from faceloom.curation.overlays.text_networks import LineFinder
+from faceloom.landmarks.mediapipe.face_networks import FaceMesh
+from faceloom.landmarks.mediapipe.hand_networks import HandFinder
+from faceloom.landmarks.mediapipe.litert import Detector
 
 _METHODS = {
     Detector: "detect",

@@ -18,27 +18,27 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import faceloom as package
-from faceloom.audit import inspect
+from faceloom.audit.sheets import kept as inspect
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.containers import MAX_FRAMES, MAX_PIXELS
 from faceloom.curation.ledger import Decision
-from faceloom.curation.manifest.adapters import dfew, panda70m
-from faceloom.curation.manifest.adapters.annotations import list_literal
-from faceloom.curation.manifest.adapters.entries import Notice
-from faceloom.curation.manifest.adapters.table import FOLDER
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.curation.manifest.ingest import ingest
+from faceloom.curation.manifest.entries import Notice
 from faceloom.curation.preflight import prepare
 from faceloom.curation.rules.outcome import Failed, Kept
 from faceloom.errors import UserError
-from faceloom.host.terminal import PlainConsole
-from faceloom.shards._format import writer
-from faceloom.shards._selecting.closed_sql import closed_database
+from faceloom.host.messages.terminal import PlainConsole
+from faceloom.ingest.corpora import dfew, panda70m
+from faceloom.ingest.corpora.annotations import list_literal
+from faceloom.ingest.corpora.table import FOLDER
+from faceloom.ingest.run import ingest
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format import writer
 from faceloom.shards.index import DamageError, Entry, read_field
+from faceloom.shards.query.closed_sql import closed_database
 from faceloom.shards.schema import CLIP_ID
 from faceloom.shards.verify import verify
 from faceloom.shards.video import decode_video
+from faceloom.video.containers import MAX_FRAMES, MAX_PIXELS
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.curation.ledgers import decided, write_whole_dataset
 from tests.videos import numbered, write
@@ -77,7 +77,7 @@ def test_no_code_of_the_project_runs_text_or_loads_a_pickle():
     running = {"eval", "exec", "compile", "pickle.load", "pickle.loads", "os.system", "yaml.load"}
     # The one exception: a measure that the user names is run, and travels from the driver to the workers.
     assert sorted((file, called) for file, called, _ in calls() if called in running) == [
-        ("curation/measure/_loading/code.py", called) for called in ("compile", "exec", "pickle.loads")
+        ("curation/measure/loading/code.py", called) for called in ("compile", "exec", "pickle.loads")
     ]
     for file, called, node in calls():
         given = {keyword.arg: getattr(keyword.value, "value", None) for keyword in node.keywords}
@@ -328,10 +328,10 @@ def test_the_consoles_own_colours_do_reach_the_terminal():
 def test_footage_is_opened_at_one_place():
     opened = {file for file, called, _ in calls() if called in ("av.open", "open_input")}
     assert opened == {
-        "faceloom/host/_pyav.py",
-        "curation/footage/containers.py",
-        "curation/footage/mp4.py",
-        "curation/footage/_composite/assembled.py",
+        "faceloom/host/pyav.py",
+        "faceloom/video/containers.py",
+        "faceloom/video/mp4.py",
+        "faceloom/video/playlists/assembled.py",
         "shards/video.py",
     }
     # The others write, or read the MP4s that the project wrote.

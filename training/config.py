@@ -25,11 +25,11 @@ from typing import ClassVar, Literal
 from pydantic import Field, field_validator, model_validator
 
 from faceloom.config import Section
-from faceloom.host._advice import Suggestion
-from faceloom.host.device import Device
-from faceloom.runtime.workers import WorkersConfig
-from faceloom.shards._reading.motion_weight import Variant
+from faceloom.host.gpu.device import Device
+from faceloom.host.messages.advice import Suggestion
+from faceloom.runtime.pools.workers import WorkersConfig
 from faceloom.shards.cache import CACHE_MIB
+from faceloom.shards.reading.motion_weight import Variant
 from faceloom.shards.schema import LATENT_HEIGHT, LATENT_WIDTH
 
 SCRATCH = "scratch"
@@ -269,7 +269,7 @@ class ReferenceConfig(Section):
 
 
 class WeightConfig(Section):
-    """The face-aware loss weight (SkyReels-A1 Eq. 7); see :func:`faceloom.shards._reading.motion_weight.motion_weight`."""
+    """The face-aware loss weight (SkyReels-A1 Eq. 7); see :func:`faceloom.shards.reading.motion_weight.motion_weight`."""
 
     variant: Literal[Variant, "landmarks"] = "norm"
     """How optical flow is normalised before Eq. 7 turns it into a loss weight. ``norm`` divides it by its 99.5th

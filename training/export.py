@@ -37,29 +37,33 @@ from torch.distributed.checkpoint.state_dict_loader import load as dcp_load
 
 import faceloom
 from faceloom.errors import CheckFailed, UserError
-from faceloom.host._commands import format_command
-from faceloom.shards._reading.local_copy import local_folder, local_model
+from faceloom.host.messages.commands import format_command
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.reading.local_copy import local_folder, local_model
 from faceloom.shards.schema import FPS
-from faceloom.storage._urls import is_remote
-from faceloom.storage._whole_files import make_folder, move_folder
 from faceloom.storage.location import AnyPath, location
-from faceloom.training._lora.base import check_base_model, find_base_model, is_based_on_release
-from faceloom.training._lora.files import read_adapter, write_adapter
-from faceloom.training._lora.layers import merge_adapter
-from faceloom.training._model_tensors import iter_model_tensors
-from faceloom.training._stand_ins.preview import get_preview_note
-from faceloom.training._steering.towers import find_run_towers
-from faceloom.training.batches._towers import TowerIdentity, describe_towers, serialise_towers
-from faceloom.training.checkpoint import Checkpoint, _compute_crc32c, latest_checkpoint, read_checkpoint
+from faceloom.storage.urls import is_remote
+from faceloom.storage.whole_files import make_folder, move_folder
+from faceloom.training.batches.towers import TowerIdentity, describe_towers, serialise_towers
+from faceloom.training.checkpoints.files import Checkpoint, _compute_crc32c, latest_checkpoint, read_checkpoint
+from faceloom.training.checkpoints.model_tensors import iter_model_tensors
+from faceloom.training.checkpoints.release_drawings import drawings_note
+from faceloom.training.checkpoints.release_parts import (
+    _copy_tower,
+    _describe_tower_remedy,
+    copy_siglip,
+    write_text_parts,
+)
 from faceloom.training.config import ModelConfig, TrainConfig
+from faceloom.training.cpu_models.preview import get_preview_note
 from faceloom.training.encoding.vae import load_vae
+from faceloom.training.lora.base import check_base_model, find_base_model, is_based_on_release
+from faceloom.training.lora.files import read_adapter, write_adapter
+from faceloom.training.lora.layers import merge_adapter
 from faceloom.training.networks.convert import to_release
 from faceloom.training.networks.guider import LandmarkGuider
 from faceloom.training.networks.model import PortraitModel, build_model, guider_source, load_schedule_config
 from faceloom.training.networks.pretrained import CONFIG, WEIGHTS, find_part
-from faceloom.training.release_drawings import drawings_note
-from faceloom.training.release_parts import _copy_tower, _describe_tower_remedy, copy_siglip, write_text_parts
 from faceloom.training.run_folder import (
     _FROM_RELEASE_KEY,
     BASE,
@@ -69,6 +73,7 @@ from faceloom.training.run_folder import (
     read_record,
 )
 from faceloom.training.run_folder import RECORD as RUN_RECORD
+from faceloom.training.runs.towers import find_run_towers
 
 Layout = Literal["release", "diffusers", "adapter"]
 

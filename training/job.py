@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from faceloom.host._launchers import RankLauncher
-from faceloom.shards._format.finding import find_dataset
+from faceloom.host.launchers import RankLauncher
+from faceloom.shards.format.finding import find_dataset
 from faceloom.storage.location import AnyPath, location
 from faceloom.training.config import TrainConfig
 

@@ -5,8 +5,8 @@ from collections.abc import Iterable
 import torch
 from torch import nn
 
-from faceloom.training._stand_ins.muon import Muon
 from faceloom.training.config import OptimizerConfig, StageConfig
+from faceloom.training.cpu_models.muon import Muon
 
 
 def adamw(parameters: Iterable[nn.Parameter], config: OptimizerConfig) -> torch.optim.AdamW:

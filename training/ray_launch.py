@@ -19,30 +19,30 @@ from ray.train.v2.api.data_parallel_trainer import DataParallelTrainer
 from ray.util.placement_group import PlacementGroup, placement_group_table, remove_placement_group
 
 from faceloom.errors import CheckFailed, UserError
-from faceloom.host._launchers import RankLauncher
-from faceloom.runtime._nodes.disconnecting import disconnect
-from faceloom.runtime._nodes.needs import NodeRequirement, requirement_scope
-from faceloom.runtime._nodes.roster import watch_nodes
+from faceloom.host.launchers import RankLauncher
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.logs import NOTE
-from faceloom.storage import _board
-from faceloom.storage._urls import file_system, is_remote
-from faceloom.training._dividing import check_rank_count
-from faceloom.training._hosts.gpus import count_ranks
-from faceloom.training._hosts.nodes import select_nodes
-from faceloom.training._hosts.ranks import list_required_records, provisional_folder
-from faceloom.training._hosts.relay import post_log_records, show_output_of_ranks
-from faceloom.training._hosts.rendezvous import PlainBackendConfig, enter_rank_environment, read_network_variables
-from faceloom.training._steering.course import count_done_steps, find_start_checkpoint
-from faceloom.training._steering.split import resolve_run_split
-from faceloom.training._steering.state import RunStateWriter
-from faceloom.training.checkpoint import latest_checkpoint
-from faceloom.training.estimates._on_cpus import warn_if_large_for_cpu
+from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.needs import NodeRequirement, requirement_scope
+from faceloom.runtime.nodes.roster import watch_nodes
+from faceloom.storage import board as _board
+from faceloom.storage.urls import file_system, is_remote
+from faceloom.training.checkpoints.files import latest_checkpoint
+from faceloom.training.course import count_done_steps, find_start_checkpoint
+from faceloom.training.distributed.dividing import check_rank_count
+from faceloom.training.distributed.gpus import count_ranks
+from faceloom.training.distributed.nodes import select_nodes
+from faceloom.training.distributed.ranks import list_required_records, provisional_folder
+from faceloom.training.distributed.relay import post_log_records, show_output_of_ranks
+from faceloom.training.distributed.rendezvous import PlainBackendConfig, enter_rank_environment, read_network_variables
+from faceloom.training.distributed.room import wait_for_room
+from faceloom.training.estimates.on_cpus import warn_if_large_for_cpu
+from faceloom.training.failure import RankFailure, find_failure
 from faceloom.training.job import Job
-from faceloom.training.ranks._failure import RankFailure, find_failure
-from faceloom.training.room import wait_for_room
 from faceloom.training.run import train
 from faceloom.training.run_folder import CHECKPOINTS, refuse_second_start
+from faceloom.training.runs.split import resolve_run_split
+from faceloom.training.runs.state import RunStateWriter
 
 logger = logging.getLogger(__name__)
 

@@ -33,78 +33,83 @@ import torch
 import torch.distributed as dist
 
 from faceloom.errors import UserError
-from faceloom.host._advice import format_next
-from faceloom.host._commands import format_command
-from faceloom.host._gpu_errors import is_gpu_full
-from faceloom.host._launchers import detect_launcher
-from faceloom.host._old_gpus import is_old_gpu
-from faceloom.host.device import gpu_fault
-from faceloom.managing._lineage.recording import record_run
-from faceloom.managing._sample_people import find_first_samples
+from faceloom.host.gpu.device import gpu_fault
+from faceloom.host.gpu.errors import is_gpu_full
+from faceloom.host.gpu.old_gpus import is_old_gpu
+from faceloom.host.launchers import detect_launcher
+from faceloom.host.messages.advice import format_next
+from faceloom.host.messages.commands import format_command
+from faceloom.lineage.recording import record_run
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.loader import resume
-from faceloom.storage._whole_files import file_names, remove_folder
-from faceloom.training import _rehearsal
-from faceloom.training._dividing import check_batch
-from faceloom.training._failing import FailureWatch
-from faceloom.training._hosts.gpus import GpuSpec, find_limiting_gpu
-from faceloom.training._hosts.ranks import check_ranks
-from faceloom.training._hosts.relay import RelayedDisplay
-from faceloom.training._left_out import LeftOutSamples
-from faceloom.training._lora.base import (
-    describe_drawing_mismatch,
-    describe_mode_problem,
-    find_base_model,
-    hash_base_model,
-)
-from faceloom.training._lora.layers import add_adapter, check_trainable
-from faceloom.training._saving import _SAVE_TIMEOUT_S, CheckpointSaver, check_disk_space, count_checkpoint_bytes
-from faceloom.training._stand_ins.preview import get_preview_note
-from faceloom.training._steering.course import claim_run_folder, resolve_loss_weight, restore_activation_settings
-from faceloom.training._steering.known import find_run_record
-from faceloom.training._steering.split import resolve_run_split
-from faceloom.training._steering.state import RunStateWriter
-from faceloom.training._steering.status import LAUNCHER_KEY, suggest_export, suggest_resume
-from faceloom.training._steering.towers import check_towers
-from faceloom.training._validating.cadence import count_verdict_samples, find_first_verdict_step, list_validation_steps
-from faceloom.training._validating.guard import ValidationGuard
-from faceloom.training._validating.headcount import Headcount
-from faceloom.training._validating.people import count_run_people
-from faceloom.training._validating.strangers import pair_with_other_people
-from faceloom.training._validating.uses import conclude_preview, describe_unused_inputs, list_trained_inputs
-from faceloom.training.batches._shuffled import ShuffledHeldOut
-from faceloom.training.batches._towers import serialise_towers
+from faceloom.splits.sample_people import find_first_samples
+from faceloom.storage.whole_files import file_names, remove_folder
+from faceloom.training import rehearsal as _rehearsal
 from faceloom.training.batches.datasets import Batches, HeldOut, TrainingData
 from faceloom.training.batches.prepared import Prepared, Recipe
-from faceloom.training.checkpoint import INTERIM, Checkpoint, Checkpoints
+from faceloom.training.batches.shuffled import ShuffledHeldOut
+from faceloom.training.batches.towers import serialise_towers
+from faceloom.training.checkpoints.files import INTERIM, Checkpoint, Checkpoints
+from faceloom.training.checkpoints.release_drawings import drawings_note
+from faceloom.training.checkpoints.saving import (
+    _SAVE_TIMEOUT_S,
+    CheckpointSaver,
+    check_disk_space,
+    count_checkpoint_bytes,
+)
 from faceloom.training.config import TrainConfig
+from faceloom.training.course import claim_run_folder, resolve_loss_weight, restore_activation_settings
+from faceloom.training.cpu_models.preview import get_preview_note
 from faceloom.training.diffusion.schedule import NoiseSchedule
-from faceloom.training.estimates._fit import check_stages_fit, resolve_train_config
-from faceloom.training.estimates._keeping import (
+from faceloom.training.distributed.dividing import check_batch
+from faceloom.training.distributed.failing import FailureWatch
+from faceloom.training.distributed.gpus import GpuSpec, find_limiting_gpu
+from faceloom.training.distributed.heartbeat import Heartbeat
+from faceloom.training.distributed.parallel import World, finish, start
+from faceloom.training.distributed.ranks import check_ranks
+from faceloom.training.distributed.relay import RelayedDisplay
+from faceloom.training.distributed.stop import Stop
+from faceloom.training.distributed.together import raise_on_all_ranks, run_on_all_ranks, run_on_rank_zero
+from faceloom.training.estimates.fit import check_stages_fit, resolve_train_config
+from faceloom.training.estimates.flops import _count_model_flops, peak_flops
+from faceloom.training.estimates.keeping import (
     ActivationChoice,
     choose_activations,
     release_memory,
     suggest_memory_override,
 )
-from faceloom.training.estimates._on_cpus import warn_if_large_for_cpu
-from faceloom.training.estimates.flops import _count_model_flops, peak_flops
+from faceloom.training.estimates.on_cpus import warn_if_large_for_cpu
 from faceloom.training.job import Job
-from faceloom.training.metrics import CONTINUED, Metrics
+from faceloom.training.left_out import LeftOutSamples
+from faceloom.training.lora.base import (
+    describe_drawing_mismatch,
+    describe_mode_problem,
+    find_base_model,
+    hash_base_model,
+)
+from faceloom.training.lora.layers import add_adapter, check_trainable
 from faceloom.training.networks.guider import PictureEncoder
 from faceloom.training.networks.model import PortraitModel, build_model, load_schedule_config
 from faceloom.training.networks.pretrained import fetch_pipeline
-from faceloom.training.overlap import _list_lineage_notes
 from faceloom.training.position import Position
-from faceloom.training.ranks._together import raise_on_all_ranks, run_on_all_ranks, run_on_rank_zero
-from faceloom.training.ranks.heartbeat import Heartbeat
-from faceloom.training.ranks.parallel import World, finish, start
-from faceloom.training.ranks.stop import Stop
-from faceloom.training.release_drawings import drawings_note
-from faceloom.training.report import Reporter
+from faceloom.training.reports.metrics import CONTINUED, Metrics
+from faceloom.training.reports.uploads import growing_files
 from faceloom.training.run_folder import BASE, CHECKPOINTS, HEARTBEATS, METRICS, RECORD, read_record
+from faceloom.training.runs.known import find_run_record
+from faceloom.training.runs.split import resolve_run_split
+from faceloom.training.runs.state import RunStateWriter
+from faceloom.training.runs.status import LAUNCHER_KEY, suggest_export, suggest_resume
+from faceloom.training.runs.towers import check_towers
 from faceloom.training.stage import Stage, check_patterns
-from faceloom.training.uploads import growing_files
-from faceloom.training.validation import Validation
+from faceloom.training.step_report import Reporter
+from faceloom.training.validation.cadence import count_verdict_samples, find_first_verdict_step, list_validation_steps
+from faceloom.training.validation.guard import ValidationGuard
+from faceloom.training.validation.headcount import Headcount
+from faceloom.training.validation.leakage import _list_lineage_notes
+from faceloom.training.validation.people import count_run_people
+from faceloom.training.validation.run import Validation
+from faceloom.training.validation.strangers import pair_with_other_people
+from faceloom.training.validation.uses import conclude_preview, describe_unused_inputs, list_trained_inputs
 
 logger = logging.getLogger(__name__)
 

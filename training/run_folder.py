@@ -7,11 +7,11 @@ that used it.
 
     run.json          configuration, datasets, skipped samples, initial weights and launcher
     lineage.parquet   the samples of this run and of the runs that it started from, for takedowns
-    checkpoints/      step-00000200 … (see faceloom.training.checkpoint)
+    checkpoints/      step-00000200 … (see faceloom.training.checkpoints.files)
     metrics.jsonl     one line per report; tensorboard/ holds the same
     log.jsonl         the progress, warnings and errors that the run has printed
     validation/       videos of held-out clips
-    heartbeats/       what each rank is doing (see faceloom.training.ranks.heartbeat), and whether the run is running
+    heartbeats/       what each rank is doing (see faceloom.training.distributed.heartbeat), and whether the run is running
 """
 
 import json
@@ -22,11 +22,11 @@ from typing import Any
 import faceloom
 from faceloom.config import differences
 from faceloom.errors import UserError
-from faceloom.shards._side_tables.receipts import told_of
-from faceloom.storage._whole_files import file_names, make_folder, read_bytes, write_atomic
+from faceloom.shards.side_tables.receipts import told_of
 from faceloom.storage.location import AnyPath, location
-from faceloom.training._steering.changes import find_conflicts
+from faceloom.storage.whole_files import file_names, make_folder, read_bytes, write_atomic
 from faceloom.training.position import Position
+from faceloom.training.runs.changes import find_conflicts
 
 RECORD = "run.json"
 CHECKPOINTS = "checkpoints"

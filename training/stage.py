@@ -15,20 +15,20 @@ import torch
 from torch import Tensor
 
 from faceloom.errors import CheckFailed, UserError
-from faceloom.training._guider_cache import GuiderCache
 from faceloom.training.batches.prepared import Prepared
-from faceloom.training.checkpoint import Checkpoint, Checkpoints
+from faceloom.training.checkpoints.files import Checkpoint, Checkpoints
 from faceloom.training.config import StageConfig, TrainConfig
 from faceloom.training.diffusion.conditioning import model_inputs
 from faceloom.training.diffusion.objective import velocity_loss
 from faceloom.training.diffusion.schedule import NoiseSchedule
+from faceloom.training.distributed.parallel import World, accumulation, clip_grad_norm, parallelize
+from faceloom.training.distributed.selective import KeptActivations
+from faceloom.training.distributed.state import optimizer_state, parameter_name, trainable_state
 from faceloom.training.ema import Ema
+from faceloom.training.guider_cache import GuiderCache
 from faceloom.training.networks.guider import PictureEncoder
 from faceloom.training.networks.model import PortraitModel
 from faceloom.training.optimizer import adamw, learning_rate, set_learning_rate
-from faceloom.training.ranks._activations.selective import KeptActivations
-from faceloom.training.ranks.parallel import World, accumulation, clip_grad_norm, parallelize
-from faceloom.training.ranks.state import optimizer_state, parameter_name, trainable_state
 
 logger = logging.getLogger(__name__)
 

@@ -27,12 +27,12 @@ from pathlib import Path
 
 import numpy as np
 
-from faceloom.curation._audio.said import LEAST_CONFIDENCE, Transcript
-from faceloom.curation._audio.speech import SOUND_RATE
-from faceloom.curation._audio.transcribing import LazyTranscriber
-from faceloom.curation.footage.containers import open_footage
-from faceloom.curation.footage.sample_video import read_sound
-from faceloom.curation.measure._transcript import CPU_MODEL, Transcription
+from faceloom.curation.audio.said import LEAST_CONFIDENCE, Transcript
+from faceloom.curation.audio.speech import SOUND_RATE
+from faceloom.curation.audio.transcribing import LazyTranscriber
+from faceloom.curation.measure.transcript import CPU_MODEL, Transcription
+from faceloom.video.containers import open_footage
+from faceloom.video.sample_video import read_sound
 
 _CLIP_S, _WRONG = 5.0, 0.15
 _BANDS = (0.0, 0.6, 0.7, 0.75, 0.8, 0.85, 0.9, 1.0)

@@ -52,21 +52,21 @@ from scipy.io import wavfile
 
 from bench.audio.speakers_small import shrunk
 from bench.audio.sync import Video, read
-from faceloom.building._recipe import BuildRecipe
+from faceloom.builder.recipe import BuildRecipe
 from faceloom.config import load
-from faceloom.curation._audio.lip_sync import LipSync
-from faceloom.curation._audio.roles import LISTENING_COLUMN, MAX_OVERLAP_S, OVERLAP_COLUMN, describe_other_voice
-from faceloom.curation._audio.speech import FRAME_S, SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
-from faceloom.curation._audio.turns import SpeakerTurns
-from faceloom.curation._audio.voices import LipTrack
+from faceloom.curation.audio.lip_sync import LipSync
+from faceloom.curation.audio.roles import LISTENING_COLUMN, MAX_OVERLAP_S, OVERLAP_COLUMN, describe_other_voice
+from faceloom.curation.audio.speech import FRAME_S, SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
+from faceloom.curation.audio.turns import SpeakerTurns
+from faceloom.curation.audio.voices import LipTrack
 from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure._loading.own import LoadedMeasure
-from faceloom.curation.measure._speaker import Speaker, summarise_voices
+from faceloom.curation.measure.loading.own import LoadedMeasure
 from faceloom.curation.measure.sound import SoundTools
+from faceloom.curation.measure.speaker import Speaker, summarise_voices
 from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.curation.rules.table import first_failure
-from faceloom.curation.workers import FaceWork
 from faceloom.weights.models import model_path
 
 LEVELS_DB = {"2 s, -12 dB": -12, "2 s, -6 dB": -6, "2 s, 0 dB": 0, "2 s, +6 dB": 6}

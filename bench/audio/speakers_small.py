@@ -11,14 +11,14 @@ import numpy as np
 
 from bench.audio.sync import Video
 from faceloom.config import load
-from faceloom.curation._analyse.track import sight
-from faceloom.curation._audio.lip_sync import lip_shape
-from faceloom.curation.character._character import Cast
-from faceloom.curation.character._faces import FaceFinder
+from faceloom.curation.analysis.track import sight
+from faceloom.curation.audio.lip_sync import lip_shape
+from faceloom.curation.character.faces import FaceFinder
+from faceloom.curation.character.main_person import Cast
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.landmarks.geometry import metric_landmarks, read_geometry
 from faceloom.landmarks.landmarker import Box
+from faceloom.video.probe import FrameReader, probe
 from faceloom.weights.models import model_path
 
 

@@ -22,21 +22,21 @@ import cv2
 import numpy as np
 
 from bench.fitting.refitting import add_source_option, store_version
-from faceloom.curation._analyse.census import census_times
-from faceloom.curation._analyse.looks import scan_census_frames
-from faceloom.curation._analyse.sampling import sample
-from faceloom.curation._analyse.track import sight
-from faceloom.curation._audio.lip_sync import IN_SYNC_MS, LEAST_GAIN, LipSync, lip_features, lip_shape, sound_features
-from faceloom.curation._audio.speech import FRAME_S, SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
-from faceloom.curation._audio.sync_fit import Talk, fit, speech_in_steps
-from faceloom.curation.character._character import find_cast
-from faceloom.curation.character._faces import FaceFinder
+from faceloom.curation.analysis.census import census_times
+from faceloom.curation.analysis.census_scan import scan_census_frames
+from faceloom.curation.analysis.sampling import sample
+from faceloom.curation.analysis.track import sight
+from faceloom.curation.audio.lip_sync import IN_SYNC_MS, LEAST_GAIN, LipSync, lip_features, lip_shape, sound_features
+from faceloom.curation.audio.speech import FRAME_S, SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
+from faceloom.curation.audio.sync_fit import Talk, fit, speech_in_steps
+from faceloom.curation.character.faces import FaceFinder
+from faceloom.curation.character.main_person import find_cast
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.sample_video import read_sound
-from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.model_files import census_weights
+from faceloom.curation.planning.model_files import census_weights
 from faceloom.landmarks.geometry import metric_landmarks, read_geometry
+from faceloom.video.probe import FrameReader, probe
+from faceloom.video.sample_video import read_sound
 from faceloom.weights.models import model_path
 
 LENGTHS_S = (4.0, 8.0, 16.0)

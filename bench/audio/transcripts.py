@@ -29,10 +29,10 @@ from typing import Any
 import numpy as np
 from scipy.signal import resample_poly
 
-from faceloom.curation._audio.said import TimedWord, Transcript
-from faceloom.curation._audio.speech import SOUND_RATE
-from faceloom.curation._audio.transcribing import LazyTranscriber
-from faceloom.curation.measure._transcript import CPU_MODEL, Transcription
+from faceloom.curation.audio.said import TimedWord, Transcript
+from faceloom.curation.audio.speech import SOUND_RATE
+from faceloom.curation.audio.transcribing import LazyTranscriber
+from faceloom.curation.measure.transcript import CPU_MODEL, Transcription
 
 TEXTS = (
     "Good morning, and thank you all for coming. I would like to tell you about the village where I grew up. "

@@ -29,7 +29,7 @@ import av
 import numpy as np
 
 from faceloom.landmarks.landmarker import landmarker_file
-from faceloom.landmarks.mediapipe_graph import FaceGraph
+from faceloom.landmarks.mediapipe.mediapipe_graph import FaceGraph
 from faceloom.landmarks.topology import LIPS
 from tests import videos
 

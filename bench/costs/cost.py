@@ -37,9 +37,9 @@ from rich.table import Table
 from bench.costs.curation import ONE_THREAD, Video, console, list_videos
 from faceloom import config
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.model_files import weights
+from faceloom.curation.planning.model_files import weights
 from faceloom.errors import UserError
-from faceloom.host.device import computes_bfloat16
+from faceloom.host.gpu.device import computes_bfloat16
 from faceloom.weights.node_models import bring_to_node
 
 Answer = dict[str, Any]

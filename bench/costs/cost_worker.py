@@ -18,15 +18,15 @@ import cv2
 import numpy as np
 
 from faceloom.config import load
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._clock import StepClock
-from faceloom.curation._cut.finish import FlowTools, finish
-from faceloom.curation._pipeline.clip import ClipPipeline
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop._crop import render_window
-from faceloom.curation.footage.video import probe
+from faceloom.curation.crop.window import render_window
+from faceloom.curation.cutting.finish import FlowTools, finish
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.shards.video import decode_video
+from faceloom.video.probe import probe
 from faceloom.weights.models import model_path
 
 

@@ -41,23 +41,23 @@ from rich.table import Table
 
 from faceloom import config
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.video import VideoError, probe
+from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.ledger import Decision, read_ledger
-from faceloom.curation.manifest.adapters.table import FOLDER
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
-from faceloom.curation.manifest.ingest import ingest
-from faceloom.curation.model_files import weights
+from faceloom.curation.planning.model_files import weights
 from faceloom.curation.preflight import PoolSizes, pool_sizes, prepare
 from faceloom.curation.run import Runner
-from faceloom.curation.workers import FaceWork, FlowWork
 from faceloom.errors import UserError
-from faceloom.runtime._nodes.disconnecting import disconnect
+from faceloom.ingest.corpora.table import FOLDER
+from faceloom.ingest.run import ingest
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.engine import Engine
-from faceloom.shards._format.writer import write_layer
+from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.shards.dataset import DatasetRecord, index_path
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.index import read_index
 from faceloom.shards.schema import BASE_LAYER
+from faceloom.video.probe import VideoError, probe
 from faceloom.weights.models import files, model_path
 from faceloom.weights.node_models import bring_to_node
 

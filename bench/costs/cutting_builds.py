@@ -17,7 +17,7 @@ import psutil
 from faceloom.audit.sql import ask
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.manifest.clips import Clip, open_manifest
-from faceloom.exports._record import read_record
+from faceloom.exports.record import read_record
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import read_field, read_index
 from faceloom.shards.schema import HEIGHT, decode_field

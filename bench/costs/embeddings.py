@@ -23,15 +23,15 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from bench.costs.second_cut import run
-from faceloom.curation.character._dlib_resnet import DLIB_FILE, DlibResnet
-from faceloom.curation.character._face_chip import CHIP_POINTS, CHIP_SIDE, extract_face_chip
-from faceloom.curation.character._faces import CensusConfig, FaceFinder
+from faceloom.curation.character.dlib_resnet import DLIB_FILE, DlibResnet
+from faceloom.curation.character.face_chip import CHIP_POINTS, CHIP_SIDE, extract_face_chip
+from faceloom.curation.character.faces import CensusConfig, FaceFinder
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.video import FrameReader, probe
-from faceloom.curation.model_files import census_weights
-from faceloom.shards._side_tables.analysis import ANALYSIS_FOLDER
-from faceloom.shards._side_tables.people import EMBEDDINGS_TABLE
+from faceloom.curation.planning.model_files import census_weights
 from faceloom.shards.dataset import _TELEMETRY_FOLDER
+from faceloom.shards.side_tables.analysis import ANALYSIS_FOLDER
+from faceloom.shards.side_tables.people import EMBEDDINGS_TABLE
+from faceloom.video.probe import FrameReader, probe
 from faceloom.weights.node_models import bring_to_node
 
 _FRAMES, _ENLARGED = 12, 4

@@ -14,10 +14,10 @@ import tempfile
 import time
 from pathlib import Path
 
-from faceloom.exports._targets.target import CAPTION
-from faceloom.exports.cutting import ClipCutter
+from faceloom.exports.clips.cutting import ClipCutter
 from faceloom.exports.plan import prepare
-from faceloom.runtime.memory_limit import resident_mib
+from faceloom.exports.targets.target import CAPTION
+from faceloom.runtime.pools.memory_limit import resident_mib
 from faceloom.storage.transfers import StorageConfig
 
 

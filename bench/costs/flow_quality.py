@@ -36,13 +36,13 @@ from rich.table import Table
 from bench.costs.curation import console
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.flow._camera import _mask_background
-from faceloom.curation.flow._flow import STRIDE, FlowEstimator, _to_full_size, foreground
+from faceloom.curation.flow.camera import _mask_background
+from faceloom.curation.flow.estimator import STRIDE, FlowEstimator, _to_full_size, foreground
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.landmarks.topology import LIPS
-from faceloom.shards._reading.motion_weight import FACE_GROWTH
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import read_field, read_index
+from faceloom.shards.reading.motion_weight import FACE_GROWTH
 from faceloom.shards.schema import HEIGHT, WIDTH, decode_field
 from faceloom.shards.video import decode_video
 from faceloom.weights.node_models import bring_to_node

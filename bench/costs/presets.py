@@ -14,8 +14,8 @@ import av
 import cv2
 import numpy as np
 
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
-from faceloom.curation.footage.video import FrameReader, probe, sample_indices
+from faceloom.video.probe import FrameReader, probe, sample_indices
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 
 FRAMES, FPS, PIXELS = 49, 12, 720 * 480
 TRIED = (("veryfast", "crf", 11), ("ultrafast", "qp", 12), ("ultrafast", "crf", 13))

@@ -24,7 +24,7 @@ from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
 
-from faceloom.storage._file_kinds import VIDEO_SUFFIXES
+from faceloom.storage.file_kinds import VIDEO_SUFFIXES
 
 _HERE = Path(__file__).parents[2]
 _VIDEOS, _BOXES = "VIDEOS", "boxes.csv"

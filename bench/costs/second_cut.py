@@ -31,7 +31,7 @@ import psutil
 from bench.scaling.long_source import peak_mib
 from faceloom.curation.ledger import manifest_rows, read_ledger
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, part_name
-from faceloom.storage._whole_files import files_below
+from faceloom.storage.whole_files import files_below
 from tests.e2e.command import kill_with_descendants, tree
 
 ROOT = Path(__file__).parents[2]

@@ -35,10 +35,10 @@ from rich.table import Table
 
 from faceloom.cli.demo import DEMO_BUILD_OVERRIDES
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.face_tokens._face_tokens import FaceConfig, fetch_encoder
-from faceloom.curation.manifest.adapters.table import DEMO
-from faceloom.curation.manifest.ingest import ingest
-from faceloom.curation.model_files import weights
+from faceloom.curation.face_tokens.encoder import FaceConfig, fetch_encoder
+from faceloom.curation.planning.model_files import weights
+from faceloom.ingest.corpora.table import DEMO
+from faceloom.ingest.run import ingest
 from faceloom.weights.node_models import bring_to_node
 from tests.e2e.command import kill_with_descendants
 

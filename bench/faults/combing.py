@@ -18,9 +18,9 @@ import av
 import cv2
 import numpy as np
 
-from faceloom.curation._analyse.combs import detect_interlacing_around
-from faceloom.curation.footage.fields import _build_filter_graph, _drain_filter_graph
-from faceloom.curation.footage.video import FrameReader, Probe, VideoError, probe
+from faceloom.curation.analysis.combs import detect_interlacing_around
+from faceloom.video.fields import _build_filter_graph, _drain_filter_graph
+from faceloom.video.probe import FrameReader, Probe, VideoError, probe
 from tests.combs import find_parts, pair_fields, weave
 from tests.videos import write
 

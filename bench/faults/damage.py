@@ -18,8 +18,8 @@ from tempfile import TemporaryDirectory
 import av
 import numpy as np
 
-from faceloom.curation.footage._soundtrack.hearing import VoiceSource, read_voice_audio
-from faceloom.curation.footage.video import VideoError, probe
+from faceloom.video.audio.hearing import VoiceSource, read_voice_audio
+from faceloom.video.probe import VideoError, probe
 from tests.damage import damage_at_random, play, salvage
 from tests.videos import add_audio
 

@@ -38,16 +38,16 @@ from bench.faults.fuzz_parsers import fuzz_parsers
 from bench.faults.mutations import KINDS, mutate
 from faceloom import config
 from faceloom.curation import run
-from faceloom.curation._blame import BAD_FILE_ERRORS
-from faceloom.curation._cut.drafts import Draft
+from faceloom.curation.blame import BAD_FILE_ERRORS
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.cutting.drafts import Draft
+from faceloom.curation.execution.workers import FlowWork
 from faceloom.curation.ledger import Decision, read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.rules.outcome import Rejected
-from faceloom.curation.workers import FlowWork
-from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime.cluster import connect
+from faceloom.runtime.nodes.disconnecting import disconnect
 
 DEADLINE_S, MEMORY_MIB = 60.0, 1536
 SETTINGS = (

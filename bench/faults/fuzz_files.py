@@ -8,8 +8,8 @@ from pathlib import Path
 import av
 import numpy as np
 
-from faceloom.curation.footage.sample_video import read_sound
-from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.video.probe import FrameReader, probe
+from faceloom.video.sample_video import read_sound
 from faceloom.weights.models import model_path
 from tests.videos import add_audio
 

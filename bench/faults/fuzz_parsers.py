@@ -13,12 +13,12 @@ from collections import Counter
 from pathlib import Path
 from unittest.mock import patch
 
-from faceloom.curation.footage._composite.finding import CompositeSource, find_playlists
-from faceloom.curation.footage._composite.sources import measure_length_s
-from faceloom.storage._archives.entries import ArchiveError
-from faceloom.storage._archives.index import read_index
+from faceloom.storage.archives.entries import ArchiveError
+from faceloom.storage.archives.index import read_index
 from faceloom.storage.location import location
 from faceloom.storage.transfers import read_bytes
+from faceloom.video.playlists.finding import CompositeSource, find_playlists
+from faceloom.video.playlists.sources import measure_length_s
 
 _MEMBERS = {"a.txt": b"talks", f"{'é' * 60}/b.mp4": bytes(range(50)) * 170, "c.json": b"{}" * 90, "empty": b""}
 _MEDIA = (

@@ -13,10 +13,10 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from faceloom.curation._cut.drafts import Draft
+from faceloom.curation.cutting.drafts import Draft
+from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.workers import FaceWork, FlowWork
 
 
 @dataclass(frozen=True)

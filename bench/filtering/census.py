@@ -4,7 +4,7 @@
 
 Faces from each video are pasted with a soft edge into frames of the others, next to the person there, at 0.03 to 0.40 of
 the frame height, forehead to chin. Every detector sees the same images, in one thread; all but those marked "bare" are
-verified as in ``faceloom.curation.character._faces``. A face is found if a verified box contains its centre. False
+verified as in ``faceloom.curation.character.faces``. A face is found if a verified box contains its centre. False
 detections are counted in frames without a pasted face. The recorded result used ``--frames 2``.
 
 Its footage is eight driving videos of SkyReels-A1.
@@ -21,10 +21,10 @@ import numpy as np
 from rich.console import Console
 from rich.table import Table
 
-from faceloom.curation.character._faces import MTCNN_FILES, CensusConfig, FaceFinder
-from faceloom.curation.character._mtcnn import Mtcnn
-from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.curation.character.faces import MTCNN_FILES, CensusConfig, FaceFinder
+from faceloom.curation.character.mtcnn import Mtcnn
 from faceloom.landmarks.landmarker import Box
+from faceloom.video.probe import FrameReader, probe
 from faceloom.weights.models import model_path
 
 HEIGHTS = (0.03, 0.04, 0.06, 0.08, 0.10, 0.12, 0.15, 0.20, 0.30, 0.40)

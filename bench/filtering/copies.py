@@ -26,16 +26,16 @@ import cv2
 import numpy as np
 from rich.console import Console
 
-from faceloom.curation.character._likeness import face_hash, signature
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
-from faceloom.curation.footage.video import FrameReader, in_span, probe
-from faceloom.curation.manifest.adapters.folder import entries
+from faceloom.curation.character.likeness import face_hash, signature
 from faceloom.curation.manifest.clips import Clip
+from faceloom.duplicates.copies import find_links
+from faceloom.ingest.corpora.folder import entries
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry
 from faceloom.landmarks.landmarker import Face, Landmarker
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
-from faceloom.managing._copies.copies import find_links
-from faceloom.shards._side_tables.signatures import LOOKS_PER_S, MIRRORED, MOTIONS, TURNED, Signature, Signatures
+from faceloom.shards.side_tables.signatures import LOOKS_PER_S, MIRRORED, MOTIONS, TURNED, Signature, Signatures
+from faceloom.video.probe import FrameReader, in_span, probe
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from faceloom.weights.models import model_path
 from tests.shards.footage import BIASED
 

@@ -18,17 +18,17 @@ import numpy as np
 from bench.filtering.composites import ASPECT, Person, widened
 from bench.filtering.filter_cases import FPS, Composite, composites
 from bench.filtering.filter_labels import Result, Sample
-from faceloom.curation._cut.drafts import Draft
 from faceloom.curation.config import CurationConfig, with_measures
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
-from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.curation.cutting.drafts import Draft
+from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Outcome, Rejected
-from faceloom.curation.workers import FaceWork
 from faceloom.landmarks.landmarker import landmark_box
 from faceloom.landmarks.record import dequantise
 from faceloom.shards.schema import WIDTH, decode_field
-from faceloom.storage._whole_files import write_atomic
+from faceloom.storage.whole_files import write_atomic
+from faceloom.video.probe import FrameReader, probe
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 
 Job, Answer = TypeVar("Job"), TypeVar("Answer")
 

@@ -57,16 +57,16 @@ from bench.filtering.filter_runs import Footage, look_at_composites, look_at_vid
 from bench.filtering.robustness import compare_variants
 from faceloom import config
 from faceloom.audit.explain import source_text
-from faceloom.audit.reviews import read_reviews
-from faceloom.building._recipe import BuildRecipe
-from faceloom.curation.character._character import CharacterConfig
+from faceloom.audit.thresholds.reviews import read_reviews
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.character.main_person import CharacterConfig
 from faceloom.curation.config import CurationConfig, with_measures
-from faceloom.curation.manifest.adapters.folder import entries
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.model_files import face_weights
+from faceloom.curation.planning.model_files import face_weights
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.table import RULES
 from faceloom.errors import UserError
+from faceloom.ingest.corpora.folder import entries
 from faceloom.weights.node_models import bring_to_node
 from tests.footage import CLIPS, write_clips
 

@@ -32,11 +32,11 @@ import scipy
 from bench.filtering.people import embed_photos, make_lanes, scores
 from bench.verdicts.labelling import OURS, read_makers
 from faceloom.curation.ledger import read_ledger
-from faceloom.managing._people.lanes import read_lanes
-from faceloom.managing._people.run import MAX_DISTANCE_BY_MODEL, cluster_lanes
-from faceloom.managing._splitting.drawing import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE, draw_sides
-from faceloom.shards._format.finding import find_dataset
+from faceloom.people.lanes import read_lanes
+from faceloom.people.run import MAX_DISTANCE_BY_MODEL, cluster_lanes
+from faceloom.shards.format.finding import find_dataset
 from faceloom.shards.plan import permutation
+from faceloom.splits.drawing import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE, draw_sides
 from faceloom.weights.models import file_sha256
 
 _LIMIT = MAX_DISTANCE_BY_MODEL["dlib"]

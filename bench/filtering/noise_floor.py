@@ -16,15 +16,15 @@ from pathlib import Path
 import cv2
 import numpy as np
 
-from faceloom.curation.character._faces import CensusConfig, FaceFinder
-from faceloom.curation.footage.video import FrameReader, probe
-from faceloom.curation.motion._motion import MotionConfig, statistics_of_motion
+from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.motion.statistics import MotionConfig, statistics_of_motion
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.landmarks.extract import measured_record
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Box, Face
 from faceloom.landmarks.mouth import lip_gap_cm, mouth_aspect_ratio
 from faceloom.shards.schema import FPS, FRAMES
+from faceloom.video.probe import FrameReader, probe
 from faceloom.weights.models import model_path
 
 SHIFT_PX = 2

@@ -24,8 +24,6 @@ import cv2
 import numpy as np
 
 from bench.filtering.wearing import worn_by
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
-from faceloom.curation.footage.video import VideoError
 from faceloom.errors import UserError
 from faceloom.evaluation.footage import Footage, of_file, of_frames
 from faceloom.evaluation.pairing.agreement import compare
@@ -37,6 +35,8 @@ from faceloom.landmarks.extract import extract
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Landmarker
 from faceloom.landmarks.record import LandmarkRecord
+from faceloom.video.probe import VideoError
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from faceloom.weights.models import model_path
 
 LINES = 480

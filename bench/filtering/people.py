@@ -39,11 +39,11 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.managing._people.lanes import LANES_SCHEMA, LaneEmbeddings, read_lanes
-from faceloom.managing._people.run import MAX_DISTANCE_BY_MODEL, cluster_lanes, find_people, get_max_distance
-from faceloom.shards._side_tables.analysis import write_analysis
-from faceloom.shards._side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
+from faceloom.people.lanes import LANES_SCHEMA, LaneEmbeddings, read_lanes
+from faceloom.people.run import MAX_DISTANCE_BY_MODEL, cluster_lanes, find_people, get_max_distance
 from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, DatasetRecord, ManifestSummary, ledger_path
+from faceloom.shards.side_tables.analysis import write_analysis
+from faceloom.shards.side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
 
 _SHARES = np.array([0.4, 0.425, 0.45, 0.475, 0.5, 0.525, 0.55]) / 0.45
 _PHOTOS_EACH = 10
@@ -108,8 +108,8 @@ def footage(given: Path, work: Path, labels: Path) -> None:
 
 def _sheets(dataset: Path, lanes: LaneEmbeddings, person: np.ndarray, work: Path, labels: Path) -> None:
     """The best view of each lane, group by group, with its row in the table and its group."""
-    from faceloom.curation.footage.video import FrameReader, probe
     from faceloom.curation.ledger import read_ledger
+    from faceloom.video.probe import FrameReader, probe
 
     paths = {row["clip_id"]: row["path"] for row in read_ledger(dataset, ["clip_id", "path"]).to_pylist()}
     rows = [row | {"group": group} for row, group in zip(lanes.rows.to_pylist(), _numbers(person), strict=True)]
@@ -137,11 +137,11 @@ def _sheets(dataset: Path, lanes: LaneEmbeddings, person: np.ndarray, work: Path
 
 def embed_photos(folders: Sequence[Path], work: Path, each: int = _PHOTOS_EACH) -> tuple[np.ndarray, ...]:
     """Embedding, person and skin's L* of the photos with a face in the middle, ``each`` a person. ``work`` keeps them."""
-    from faceloom.curation.character._faces import CensusConfig, FaceFinder
-    from faceloom.curation.character._recognition import Embedder
-    from faceloom.curation.footage.given_files import read_image
+    from faceloom.curation.character.faces import CensusConfig, FaceFinder
+    from faceloom.curation.character.recognition import Embedder
     from faceloom.curation.measure.occlusion import skin_colours, skin_points
     from faceloom.landmarks.geometry import read_geometry
+    from faceloom.video.files.given_files import read_image
     from faceloom.weights.models import model_path
 
     by_person = defaultdict(list)

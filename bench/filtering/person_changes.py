@@ -27,25 +27,25 @@ import cv2
 import numpy as np
 
 from faceloom import config as settings
-from faceloom.audit._cuts import _read_shots
-from faceloom.audit._reselect.block import COLUMNS
-from faceloom.curation._analyse.footage import SegmentReader
-from faceloom.curation._analyse.lanes import AnalysedLane, SegmentAnalyser
-from faceloom.curation._analyse.parts import split_into_segments
-from faceloom.curation._analyse.store import AnalysisStore
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._clock import StepClock
-from faceloom.curation._select.trial import WindowTrial
-from faceloom.curation.character._character import face_height_px
+from faceloom.audit.cuts import _read_shots
+from faceloom.audit.prediction.block import COLUMNS
+from faceloom.curation.analysis.lanes import AnalysedLane, SegmentAnalyser
+from faceloom.curation.analysis.parts import split_into_segments
+from faceloom.curation.analysis.segment_reader import SegmentReader
+from faceloom.curation.analysis.store.cache import AnalysisStore
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.character.main_person import face_height_px
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig, recorded_config
-from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.ledger import manifest_rows, read_fragments
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.selection.trial import WindowTrial
 from faceloom.landmarks.extract import extract
 from faceloom.landmarks.landmarker import Landmarker
 from faceloom.landmarks.record import interpolate_missing
-from faceloom.shards._side_tables.analysis import BlockAnalysis, list_analysed_parts
 from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.side_tables.analysis import BlockAnalysis, list_analysed_parts
+from faceloom.video.probe import FrameReader, probe
 from faceloom.weights.models import model_path
 from tests import videos
 

@@ -16,13 +16,13 @@ from bench.filtering.composites import moved
 from bench.filtering.filter_labels import Result
 from bench.filtering.filter_runs import FPS, Footage, Store, decide, digest, file_digest, in_pool, look_at_videos, stage
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
-from faceloom.curation.footage.video import FrameReader, in_span, probe
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import RULES, Rule
 from faceloom.shards.schema import FRAMES
+from faceloom.video.probe import FrameReader, in_span, probe
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 
 
 def _scaled(frames: np.ndarray, scale: float) -> np.ndarray:

@@ -22,9 +22,9 @@ import av
 import cv2
 import numpy as np
 
-from faceloom.curation.character._faces import CensusConfig, FaceFinder
-from faceloom.exports._cutting.poses import PoseModels
-from faceloom.landmarks._skeleton import HEAD, NECK, POINTS
+from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.exports.clips.poses import PoseModels
+from faceloom.landmarks.body.skeleton import HEAD, NECK, POINTS
 from faceloom.landmarks.landmarker import Box, landmarker_file
 
 PARTS = {"head": HEAD, "body": [i for i in range(20) if i not in (*HEAD, NECK)], "hands": list(range(20, POINTS))}

@@ -32,10 +32,10 @@ import numpy as np
 from scipy.spatial.transform import Rotation
 
 from bench.filtering.noise_floor import SIGMA, followed
-from faceloom.curation.character._character import face_height_px
-from faceloom.curation.character._faces import CensusConfig, FaceFinder
+from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.measure.occlusion import skin_colours, skin_points
-from faceloom.curation.motion._motion import (
+from faceloom.curation.motion.statistics import (
     MotionConfig,
     keep_own_motion,
     measure_jitter_cm,

@@ -28,10 +28,10 @@ import numpy as np
 from scipy.stats import kruskal
 
 from bench.training.expressions import read_people
-from faceloom.curation.footage.video import FrameReader, probe
-from faceloom.curation.motion._motion import measure_expression_strength
+from faceloom.curation.motion.statistics import measure_expression_strength
 from faceloom.landmarks.face_reader import FaceReader
-from faceloom.shards._selecting.traits import _EXPRESSION_BINS
+from faceloom.shards.query.traits import _EXPRESSION_BINS
+from faceloom.video.probe import FrameReader, probe
 
 _FPS = 4
 

@@ -14,12 +14,12 @@ from pathlib import Path
 import cv2
 import numpy as np
 
-from faceloom.curation._overlays.text_networks import TextFinder
-from faceloom.curation.character._faces import CensusConfig, FaceFinder
-from faceloom.curation.crop._crop import CropConfig, choose_window
-from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.crop.window import CropConfig, choose_window
 from faceloom.curation.measure.text import TEXT_FILES, find_text
+from faceloom.curation.overlays.text_networks import TextFinder
 from faceloom.landmarks.landmarker import landmarker_file
+from faceloom.video.probe import FrameReader, probe
 from faceloom.weights.models import model_path
 
 LIMITS = (0.001, 0.002, 0.005, 0.01, 0.02)

@@ -7,7 +7,7 @@ import numpy as np
 from scipy.interpolate import LinearNDInterpolator
 
 from faceloom.landmarks.geometry import CanonicalFace
-from faceloom.landmarks.mediapipe_backend import MediaPipeBackend
+from faceloom.landmarks.mediapipe.backend import MediaPipeBackend
 from faceloom.landmarks.record import LandmarkRecord
 
 _STEP_PX = 4

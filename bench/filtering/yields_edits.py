@@ -12,16 +12,16 @@ from scenedetect import AdaptiveDetector, ContentDetector, detect
 
 from bench.filtering.composites import KEEP_REPLAYS
 from bench.filtering.yields_programmes import Talker, frames_of, written
-from faceloom.building._recipe import BuildRecipe
-from faceloom.curation._analyse.footage import SegmentReader
-from faceloom.curation._analyse.lanes import SegmentAnalyser
-from faceloom.curation._analyse.parts import split_into_segments
-from faceloom.curation._analyse.store import AnalysisStore
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._clock import StepClock
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.analysis.lanes import SegmentAnalyser
+from faceloom.curation.analysis.parts import split_into_segments
+from faceloom.curation.analysis.segment_reader import SegmentReader
+from faceloom.curation.analysis.store.cache import AnalysisStore
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.video import probe
 from faceloom.curation.manifest.clips import Clip
+from faceloom.video.probe import probe
 from faceloom.weights.models import model_path
 
 _APART_S, _REMOVED_S, _TRANSITION_S = (1.5, 2.0), (0.7, 2.0), 0.3

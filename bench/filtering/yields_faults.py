@@ -14,15 +14,15 @@ from bench.filtering import yields_people as people
 from bench.filtering.composites import KEEP_REPLAYS
 from bench.filtering.yields_programmes import Talker, written
 from bench.filtering.yields_scenes import Marked, Scene, covered, scene_of
-from faceloom.building._recipe import BuildRecipe
-from faceloom.curation._analyse.store import AnalysisStore
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._clock import StepClock
-from faceloom.curation._pipeline.clip import ClipPipeline
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.analysis.store.cache import AnalysisStore
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop._crop import CropWindow
-from faceloom.curation.footage.video import probe
+from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.video.probe import probe
 from faceloom.weights.models import model_path
 
 CHECKS_OFF = (

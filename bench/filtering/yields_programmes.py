@@ -10,12 +10,12 @@ import numpy as np
 from scenedetect import AdaptiveDetector, ContentDetector, detect
 
 from bench.costs.curation import Video
-from faceloom.curation._audio.speech import SPEECH, SPEECH_FILE, SpeechFinder
-from faceloom.curation._frames.shrinking import shrunk
-from faceloom.curation.character._faces import CensusConfig, FaceFinder
-from faceloom.curation.footage.mp4 import AUDIO_RATE, Mp4Writer
-from faceloom.curation.footage.sample_video import read_sound, sound_blocks
-from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.curation.audio.speech import SPEECH, SPEECH_FILE, SpeechFinder
+from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.frames.shrinking import shrunk
+from faceloom.video.mp4 import AUDIO_RATE, Mp4Writer
+from faceloom.video.probe import FrameReader, probe
+from faceloom.video.sample_video import read_sound, sound_blocks
 from faceloom.weights.models import model_path
 
 WIDTH, HEIGHT, FPS = 1680, 720, 25

@@ -8,9 +8,9 @@ import cv2
 import numpy as np
 
 from bench.filtering.yields_programmes import Talker, frames_of
-from faceloom.curation.character._silhouettes import SEGMENTATION_FILE
-from faceloom.curation.footage.video import probe
-from faceloom.landmarks.litert import load
+from faceloom.curation.character.silhouettes import SEGMENTATION_FILE
+from faceloom.landmarks.mediapipe.litert import load
+from faceloom.video.probe import probe
 from faceloom.weights.models import model_path
 
 _BAR_LEVEL = 24

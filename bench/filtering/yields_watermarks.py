@@ -12,18 +12,18 @@ from rich.table import Table
 from bench.filtering.composites import KEEP_REPLAYS
 from bench.filtering.yields_programmes import Talker
 from bench.filtering.yields_scenes import Layer, Scene, covered, scene_of
-from faceloom.building._recipe import BuildRecipe
-from faceloom.curation._analyse.store import AnalysisStore
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._clock import StepClock
-from faceloom.curation._overlays.overlay_search import choose_search_frames
-from faceloom.curation._overlays.text_networks import LineFinder
-from faceloom.curation._overlays.watermarks import WatermarkFinder
-from faceloom.curation._pipeline.clip import ClipPipeline
-from faceloom.curation.character._faces import CensusConfig, FaceFinder
-from faceloom.curation.footage.mp4 import Mp4Writer
-from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.analysis.store.cache import AnalysisStore
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.clock import StepClock
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.overlays.overlay_search import choose_search_frames
+from faceloom.curation.overlays.text_networks import LineFinder
+from faceloom.curation.overlays.watermarks import WatermarkFinder
+from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.video.mp4 import Mp4Writer
+from faceloom.video.probe import FrameReader, probe
 from faceloom.weights.models import model_path
 
 _SETTINGS = (KEEP_REPLAYS, "measures={}", "occlusion.hands=false", "people.find=false")

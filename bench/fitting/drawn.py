@@ -15,7 +15,7 @@ from PIL import Image, ImageOps
 
 from bench.fitting.refitting import store_version
 from faceloom import Window
-from faceloom.curation.measure._siglip import fetch_model
+from faceloom.curation.measure.siglip import fetch_model
 from faceloom.curation.measure.words import Words
 from faceloom.errors import UserError
 from faceloom.landmarks.face_reader import FaceReader

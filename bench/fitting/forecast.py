@@ -4,7 +4,7 @@
     python -m bench.cutting FOOTAGE --keep WAN
     python -m bench.forecast DATASET/build WAN/build
 
-It prints the content of ``faceloom/building/_forecast/measured.py``; ``costs.py`` beside it explains the entries. Both builds
+It prints the content of ``faceloom/builder/forecast/measured.py``; ``costs.py`` beside it explains the entries. Both builds
 must have run without GPUs. Most entries are sums of their telemetry, of their processes' CPU time, or of their files. Three
 are timed here: RAFT, the flow without it, and making the prompts. That takes some seconds.
 """
@@ -22,34 +22,34 @@ import cv2
 import numpy as np
 
 from bench.costs.cutting_builds import DRIVER, EXPORT, RAY, START, WORKERS, Built
-from faceloom.building._forecast.costs import BuildCosts, MeasuredCosts
-from faceloom.building._forecast.operations import count_raft_operations
-from faceloom.building._forecast.pixel_rate import read_pixel_rate
-from faceloom.building._forecast.work import estimate_feature_bytes
-from faceloom.building._hardware import GPU_FLOW_SETTINGS
-from faceloom.building._prompts.storing import make_fallback_captions
-from faceloom.building._prompts.view import ClipFormat
+from faceloom.builder.forecast.costs import BuildCosts, MeasuredCosts
+from faceloom.builder.forecast.operations import count_raft_operations
+from faceloom.builder.forecast.pixel_rate import read_pixel_rate
+from faceloom.builder.forecast.work import estimate_feature_bytes
+from faceloom.captions.prompts.storing import make_fallback_captions
+from faceloom.captions.prompts.view import ClipFormat
 from faceloom.config import load
-from faceloom.curation._cut.finish import sample_flow
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.flow._flow import FlowConfig, FlowEstimator
-from faceloom.curation.footage._length import read_local_duration_s
+from faceloom.curation.cutting.finish import sample_flow
+from faceloom.curation.flow.estimator import FlowConfig, FlowEstimator
+from faceloom.curation.planning.hardware import GPU_FLOW_SETTINGS
 from faceloom.host import machine
-from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 from faceloom.shards.schema import _TOKENS_FROM_KEY
+from faceloom.shards.side_tables.receipts import kept_out
 from faceloom.shards.video import decode_video
+from faceloom.video.files.length import read_local_duration_s
 from faceloom.weights.node_models import bring_to_node
 
 _HEAD = '''"""Measured costs and yields, as ``python -m bench.forecast`` prints them.
 
 They are the basis of the forecast of ``build --plan``. ``dataset`` is a build of the paper's dataset, and
 ``for_trainer`` one that exports clips for another trainer. Fields that end in ``_s`` are CPU seconds per unit of work,
-and ``kept`` is the fraction of the footage that became samples. :mod:`faceloom.building._forecast.costs` states the
+and ``kept`` is the fraction of the footage that became samples. :mod:`faceloom.builder.forecast.costs` states the
 unit of each field.
 """
 
-from faceloom.building._forecast.costs import BuildCosts, MeasuredCosts
+from faceloom.builder.forecast.costs import BuildCosts, MeasuredCosts
 '''
 _TIMED_SAMPLES = 8
 

@@ -21,21 +21,21 @@ from scipy.special import expit
 
 from bench.fitting.refitting import add_source_option, store_version
 from bench.verdicts.labelling import OURS, Video, read_makers
-from faceloom.building._recipe import BuildRecipe
-from faceloom.curation._analyse.footage import SegmentReader
-from faceloom.curation._analyse.lanes import SegmentAnalyser
-from faceloom.curation._analyse.parts import split_into_segments
-from faceloom.curation._analyse.store import AnalysisStore
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._clock import StepClock
-from faceloom.curation._frames.changes import ChangeFinder
-from faceloom.curation._shots.edits import EditConfig, compute_jump_scores
-from faceloom.curation._shots.jumps import MIN_JUMP_LOG_ODDS, extract_jump_features, run_jump_model
-from faceloom.curation._shots.steps import FrameStepFinder
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.analysis.lanes import SegmentAnalyser
+from faceloom.curation.analysis.parts import split_into_segments
+from faceloom.curation.analysis.segment_reader import SegmentReader
+from faceloom.curation.analysis.store.cache import AnalysisStore
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.curation.frames.changes import ChangeFinder
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.model_files import census_weights
+from faceloom.curation.planning.model_files import census_weights
+from faceloom.curation.shots.edits import EditConfig, compute_jump_scores
+from faceloom.curation.shots.jumps import MIN_JUMP_LOG_ODDS, extract_jump_features, run_jump_model
+from faceloom.curation.shots.steps import FrameStepFinder
+from faceloom.video.probe import FrameReader, probe
 from faceloom.weights.models import file_sha256, model_path
 
 _MADE = {"time left out": 24, "punch-in": 2, "lost frames": 10, "jolt": 4, "light": 2, "key frame": 6}

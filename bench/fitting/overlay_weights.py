@@ -16,13 +16,13 @@ from scipy.special import expit
 
 from bench.fitting.refitting import add_source_option, store_version
 from bench.verdicts.labelling import OURS, Video, read_makers
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._overlays.laid_text import TextOverlayFeatures, bound_line, measure_text_features
-from faceloom.curation._overlays.text_networks import Line
-from faceloom.curation._overlays.views import POSSIBLE_PROBABILITY, SURE_PROBABILITY, OverlaySearchFrames
+from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.video import FrameReader, probe
-from faceloom.curation.model_files import _overlay_weights, census_weights
+from faceloom.curation.overlays.laid_text import TextOverlayFeatures, bound_line, measure_text_features
+from faceloom.curation.overlays.text_networks import Line
+from faceloom.curation.overlays.views import POSSIBLE_PROBABILITY, SURE_PROBABILITY, OverlaySearchFrames
+from faceloom.curation.planning.model_files import _overlay_weights, census_weights
+from faceloom.video.probe import FrameReader, probe
 from faceloom.weights.models import file_sha256, model_path
 
 _SECONDS = 16  # of each video

@@ -17,11 +17,11 @@ import numpy as np
 from bench.fitting.patches_drawn import paste_overlays, paste_surround, wear
 from bench.fitting.refitting import add_source_option, store_version
 from bench.verdicts.labelling import OURS, Video, read_makers
-from faceloom.curation._overlays.bars import BarFinder
-from faceloom.curation._overlays.patches import PATCH_GRID_SIZE, compute_patch_logits, load_patch_encoder, score_patches
-from faceloom.curation._quality.covers import DINO_FILE
-from faceloom.curation.character._faces import CensusConfig, FaceFinder
-from faceloom.curation.footage.video import FrameReader, VideoError, probe
+from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.overlays.bars import BarFinder
+from faceloom.curation.overlays.patches import PATCH_GRID_SIZE, compute_patch_logits, load_patch_encoder, score_patches
+from faceloom.curation.quality.covers import DINO_FILE
+from faceloom.video.probe import FrameReader, VideoError, probe
 from faceloom.weights.models import file_sha256, model_path
 
 _FRAMES, _CROPS, _PASTED, _FOLDS = 4, 2, 2, 4  # of a video, of a frame, of a crop, and of the makers

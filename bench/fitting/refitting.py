@@ -10,7 +10,7 @@ from pathlib import Path
 
 from bench.verdicts.labelling import OURS
 from faceloom.weights import models
-from faceloom.weights._own import PROVENANCE_SUFFIX, WeightsConfig, WeightsProvenance, list_versions, locate_weights
+from faceloom.weights.own import PROVENANCE_SUFFIX, WeightsConfig, WeightsProvenance, list_versions, locate_weights
 
 Sources = Sequence[Sequence[str]]
 """The values of ``--source``: a file or folder, its origin, and its licence."""

@@ -19,12 +19,12 @@ from tempfile import TemporaryDirectory
 import pyarrow.parquet as pq
 
 from bench.faults.fuzz_parsers import pack_tar, pack_zip
-from faceloom.building._footage import list_footage
-from faceloom.building._neighbours.run import SidecarFiles
-from faceloom.curation.manifest._beside import BesideConfig
-from faceloom.curation.manifest._listing import ListingConfig
-from faceloom.curation.manifest._stamps import read_stamps
-from faceloom.curation.manifest._survey import use_listing_cache
+from faceloom.builder.sources.listing import list_footage
+from faceloom.builder.steps.sidecars import SidecarFiles
+from faceloom.curation.manifest.beside import BesideConfig
+from faceloom.curation.manifest.listing import ListingConfig
+from faceloom.curation.manifest.stamps import read_stamps
+from faceloom.curation.manifest.survey import use_listing_cache
 from tests.s3 import BUCKET, Endpoint, Request, s3_endpoint
 
 

@@ -15,12 +15,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.shards._format.ledger_columns import STRETCHES_TYPE
-from faceloom.shards._selecting.choosing import choose_samples
-from faceloom.shards._selecting.composition import compute_composition
-from faceloom.shards._selecting.selection import parse_sample_quota
-from faceloom.shards._selecting.traits import SampleTraits, read_traits
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord, ManifestSummary, ledger_path
+from faceloom.shards.format.ledger_columns import STRETCHES_TYPE
+from faceloom.shards.query.choosing import choose_samples
+from faceloom.shards.query.composition import compute_composition
+from faceloom.shards.query.selection import parse_sample_quota
+from faceloom.shards.query.traits import SampleTraits, read_traits
 
 _SECONDS = 49 / 12
 

@@ -28,11 +28,11 @@ import cv2
 import numpy as np
 import psutil
 
-from faceloom.curation.footage.mp4 import AUDIO_RATE, Mp4Writer
-from faceloom.curation.footage.sample_video import read_sound
-from faceloom.curation.footage.video import FrameReader, probe, sample_indices
 from faceloom.curation.ledger import read_ledger
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.video.mp4 import AUDIO_RATE, Mp4Writer
+from faceloom.video.probe import FrameReader, probe, sample_indices
+from faceloom.video.sample_video import read_sound
 from tests.e2e.command import kill_with_descendants, tree
 
 FPS, LINES = 25, 480

@@ -16,14 +16,14 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 import faceloom
-from faceloom._opening import loading, streaming  # noqa: F401 - imports are not timed
-from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision, Scope, append_decisions
-from faceloom.shards._decisions.places import SAMPLE_SPANS_SCHEMA
-from faceloom.shards._decisions.sample_places import SAMPLE_SPANS_TABLE, pack_ids
-from faceloom.shards._format.catalogue import Catalogue
-from faceloom.shards._side_tables import people, worse_copies
+from faceloom.reading import loading, streaming
+from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, Scope, append_decisions
+from faceloom.shards.decisions.places import SAMPLE_SPANS_SCHEMA
+from faceloom.shards.decisions.sample_places import SAMPLE_SPANS_TABLE, pack_ids
 from faceloom.shards.reader import ShardedDataset
+from faceloom.shards.side_tables import people, worse_copies
 from tests.shards.casts import Role, cast, scene
 
 

@@ -21,8 +21,8 @@ import psutil
 from faceloom.curation.ledger import Decision, write_fragment
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
-from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import ledger_path
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.schema import encode_field
 from tests.curation.datasets import blank_sample, record_of
 

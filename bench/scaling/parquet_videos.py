@@ -15,7 +15,7 @@ from tempfile import TemporaryDirectory
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.storage._archives.paths import MemberPath
+from faceloom.storage.archives.paths import MemberPath
 
 VIDEOS, VIDEO_BYTES = 64, 4 << 20
 

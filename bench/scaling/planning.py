@@ -25,13 +25,13 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from rich.console import Console
 
-from faceloom._arrow.changed_columns import with_columns
-from faceloom.building import _setup
-from faceloom.building._curating import _store_listing
-from faceloom.building._request import BuildRequest
-from faceloom.building._sources.relisting import Relisting
-from faceloom.curation._planning import pieces
+from faceloom.arrow.changed_columns import with_columns
+from faceloom.builder import setup as _setup
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.sources.relisting import Relisting
+from faceloom.builder.steps.curate import _store_listing
 from faceloom.curation.manifest.clips import Clip, record_batches
+from faceloom.curation.planning import pieces
 from faceloom.curation.preflight import CurationPlan
 from faceloom.runtime.cluster import connect
 from faceloom.shards.dataset import ledger_path

@@ -33,13 +33,13 @@ from rich.console import Console
 from rich.table import Table
 
 from bench.scaling.ledgers import _fragments
-from faceloom.exports._record import RECORD, ExportRecord
-from faceloom.exports._targets.target import CAPTION
 from faceloom.exports.outcomes import SCHEMA, fragment_path
-from faceloom.shards._decisions.places import iter_ledger_fragments
-from faceloom.shards._side_tables.captions import Caption, write_captions
+from faceloom.exports.record import RECORD, ExportRecord
+from faceloom.exports.targets.target import CAPTION
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.storage._whole_files import write_table
+from faceloom.shards.decisions.places import iter_ledger_fragments
+from faceloom.shards.side_tables.captions import Caption, write_captions
+from faceloom.storage.whole_files import write_table
 from tests import fetched, videos
 from tests.browser import READY, chromium
 from tests.curation.large_ledgers import add_people, write_fragments

@@ -28,7 +28,7 @@ start = time.monotonic()
 assert len(ShardedDataset(sys.argv[1], ["meta.json"], leave_out=True))
 print(time.monotonic() - start)"""
 _LANES = """import pathlib, sys
-from faceloom.managing._stills.needs import StillsPlanner
+from faceloom.stills.needs import StillsPlanner
 print(StillsPlanner(pathlib.Path(sys.argv[1]), 0).people.nbytes / 2**20)"""
 _FEWEST = 100_000
 _BY_BLOCK = "--by-block", "--block-videos=200"

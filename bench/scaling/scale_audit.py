@@ -34,26 +34,26 @@ import pyarrow.parquet as pq
 from werkzeug.utils import send_file
 
 from bench.scaling.ledgers import _renamed, _with_renamed_samples
-from faceloom._arrow.changed_columns import with_columns
-from faceloom.building._overview.doubt import get_rule_statistics
-from faceloom.building._overview.run import update_overview
+from faceloom.arrow.changed_columns import with_columns
+from faceloom.builder.overview.doubt import get_rule_statistics
+from faceloom.builder.overview.run import update_overview
 from faceloom.curation.config import recorded_config
 from faceloom.exports import outcomes
-from faceloom.exports._record import RECORD, ExportRecord
-from faceloom.exports._targets.target import CAPTION
-from faceloom.managing._people.run import find_people
-from faceloom.shards._decisions.decisions import ReviewDecision, write_decisions
-from faceloom.shards._decisions.places import (
+from faceloom.exports.record import RECORD, ExportRecord
+from faceloom.exports.targets.target import CAPTION
+from faceloom.people.run import find_people
+from faceloom.shards.catalogue.tables import Catalogue
+from faceloom.shards.dataset import DatasetRecord, LayerFile, ManifestSummary, ledger_path, tar_path
+from faceloom.shards.decisions.decisions import ReviewDecision, write_decisions
+from faceloom.shards.decisions.places import (
     choose_anchor_spans,
     extract_sample_spans,
     get_face_span,
     read_sample_spans,
 )
-from faceloom.shards._decisions.sample_places import READER_CATALOGUE_TABLES
-from faceloom.shards._format.catalogue import Catalogue
-from faceloom.shards._format.inventory import add_to_inventory
-from faceloom.shards._side_tables import captions, people, worse_copies
-from faceloom.shards.dataset import DatasetRecord, LayerFile, ManifestSummary, ledger_path, tar_path
+from faceloom.shards.decisions.sample_places import READER_CATALOGUE_TABLES
+from faceloom.shards.format.inventory import add_to_inventory
+from faceloom.shards.side_tables import captions, people, worse_copies
 from tests.browser import READY, chromium
 from tests.curation.large_ledgers import as_built
 from tests.review.serving import served

@@ -33,26 +33,26 @@ from rich.console import Console
 
 from bench.scaling.scale_meter import Meter
 from bench.scaling.scale_workers import SECONDS, StandIn, analyse, decide_block, search_without_pixels
-from faceloom.building._finishing import update
-from faceloom.building._request import BuildRequest
-from faceloom.building._run import BuildRunner
-from faceloom.building._steps import BuildStep, StepDisplay
-from faceloom.building._stills.option import MAX_STILLS_PER_PERSON
-from faceloom.building._stills.run import update_stills
+from faceloom.builder.progress import BuildStep, StepDisplay
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.run import BuildRunner
+from faceloom.builder.steps import update
+from faceloom.builder.steps.stills_option import MAX_STILLS_PER_PERSON
 from faceloom.curation import run
-from faceloom.curation._card import card
-from faceloom.curation._planning import pieces
-from faceloom.curation._planning.lengths import LengthReader
-from faceloom.managing._people import index
-from faceloom.managing._people import run as sorting
-from faceloom.managing._stills import runner as stills
-from faceloom.managing._stills.needs import StillsPlanner
-from faceloom.runtime._nodes.disconnecting import disconnect
-from faceloom.runtime._tasks import map_tasks
-from faceloom.shards._decisions import decisions, places
-from faceloom.shards._format import aside
-from faceloom.shards._side_tables import people
+from faceloom.curation.card import card
+from faceloom.curation.planning import pieces
+from faceloom.curation.planning.lengths import LengthReader
+from faceloom.people import run as sorting
+from faceloom.people.clustering import index
+from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.tasks import map_tasks
+from faceloom.shards.catalogue import aside
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions import decisions, places
+from faceloom.shards.side_tables import people
+from faceloom.stills import runner as stills
+from faceloom.stills.needs import StillsPlanner
+from faceloom.stills.update import update_stills
 from tests.clusters import add_node
 from tests.ray_calls import counting_calls
 

@@ -5,15 +5,15 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
-from faceloom.building._forecast import overhead
-from faceloom.building._forecast.footage import FootageSize
-from faceloom.building._forecast.machines import find_slowest_gpu, parse_machine_spec
-from faceloom.building._forecast.measured import MEASURED_COSTS
-from faceloom.building._forecast.pace import estimate_wall_time
-from faceloom.building._forecast.work import PIXELS_PER_S_720P, add_export_work, estimate_curation_work
-from faceloom.building._request import BuildRequest
+from faceloom.builder.forecast import overhead
+from faceloom.builder.forecast.footage import FootageSize
+from faceloom.builder.forecast.machines import find_slowest_gpu, parse_machine_spec
+from faceloom.builder.forecast.measured import MEASURED_COSTS
+from faceloom.builder.forecast.pace import estimate_wall_time
+from faceloom.builder.forecast.work import PIXELS_PER_S_720P, add_export_work, estimate_curation_work
+from faceloom.builder.request import BuildRequest
 from faceloom.curation.preflight import pool_sizes
-from faceloom.exports.targets import target_of
+from faceloom.exports.registry import target_of
 
 SAMPLES_PER_VIDEO = 3
 _SIZES = (10_000, 16), (100_000, 128)

@@ -28,16 +28,16 @@ from rich.console import Console
 from rich.table import Table
 
 from faceloom.curation import run
-from faceloom.curation._cut.drafts import Draft
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.cutting.drafts import Draft
+from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, record_batches, write_batches
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
-from faceloom.curation.workers import FaceWork, FlowWork
-from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime.cluster import connect
-from faceloom.runtime.memory_limit import resident_mib
+from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.pools.memory_limit import resident_mib
 from faceloom.runtime.progress import Progress
 
 

@@ -28,14 +28,14 @@ import pyarrow as pa
 
 import faceloom
 from bench.scaling.ledgers import _fragments
-from faceloom._opening.searching import get_query_vector
-from faceloom.managing.adding._search.embedding import Search
-from faceloom.runtime._tasks import map_tasks
-from faceloom.shards._format.catalogue import Catalogue
-from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
-from faceloom.shards._side_tables.measures import catalogue_measures
-from faceloom.shards._side_tables.vectors import pack_vector
+from faceloom.features.search.embedding import Search
+from faceloom.reading.searching import get_query_vector
+from faceloom.runtime.tasks import map_tasks
+from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.side_tables.measures import catalogue_measures
+from faceloom.shards.side_tables.vectors import pack_vector
 from tests.curation.large_ledgers import add_vectors, write_fragments
 
 PHRASES = (

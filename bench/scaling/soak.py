@@ -18,8 +18,8 @@ from pathlib import Path
 import numpy as np
 import psutil
 
-from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.index import read_index
 from faceloom.shards.loader import Loader, resume
 from faceloom.shards.plan import DatasetShape, Plan

@@ -20,11 +20,11 @@ import pyarrow.parquet as pq
 from werkzeug.utils import send_file
 
 import faceloom
-from faceloom.shards._reading.join import FieldName
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.loader import Loader
 from faceloom.shards.plan import DatasetShape, Plan
-from faceloom.storage._column_ranges import _fetch_tail
+from faceloom.shards.reading.join import FieldName
+from faceloom.storage.column_ranges import _fetch_tail
 from faceloom.training.batches.opening import open_datasets
 from faceloom.training.config import DataConfig
 from tests.s3 import BUCKET, Endpoint, Request, s3_endpoint

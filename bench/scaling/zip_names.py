@@ -15,7 +15,7 @@ from pathlib import Path
 
 from charset_normalizer import from_bytes
 
-from faceloom.storage._archives.code_pages import _list_languages, decode_zip_name, guess_code_page
+from faceloom.storage.archives.code_pages import _list_languages, decode_zip_name, guess_code_page
 
 PAGES = {"zh_CN": 936, "zh_TW": 950, "ja": 932, "ko": 949, "ru": 866, "el": 737, "he": 862, "ar": 720, "th": 874}
 PAGES |= {"de": 850, "fr": 850, "pt": 850, "da": 850, "pl": 852, "cs": 852, "tr": 857, "lt": 775}

@@ -19,15 +19,15 @@ from pathlib import Path
 import numpy as np
 from PIL import Image
 
-from faceloom.landmarks._eyes import SHUT_EYE_THRESHOLD, measure_eye_opening
-from faceloom.landmarks._gaze import measure_gaze
-from faceloom.landmarks._travel import add_head_translation
+from faceloom.landmarks.eyes import SHUT_EYE_THRESHOLD, measure_eye_opening
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.landmarker import Box
-from faceloom.landmarks.mediapipe_backend import MediaPipeBackend, _measure_centred_faces, _transfer_motion_in_chunks
+from faceloom.landmarks.mediapipe.backend import MediaPipeBackend, _measure_centred_faces, _transfer_motion_in_chunks
 from faceloom.landmarks.mouth import lip_gap_cm, mouth_aspect_ratio
 from faceloom.landmarks.record import LandmarkRecord
+from faceloom.landmarks.retargeting.gaze import measure_gaze
+from faceloom.landmarks.retargeting.travel import add_head_translation
 from faceloom.landmarks.smoothing import smooth
 from faceloom.landmarks.topology import MOUTH_CORNERS
 

@@ -29,10 +29,9 @@ from torch import Tensor
 from faceloom.config import load
 from faceloom.curation.samples import kept_sample
 from faceloom.errors import UserError
-from faceloom.training._validating.redrawing import mask_boxes
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.batches.prepared import Prepared, Recipe
-from faceloom.training.checkpoint import latest_checkpoint
+from faceloom.training.checkpoints.files import latest_checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.diffusion.conditioning import model_inputs
 from faceloom.training.diffusion.sampling import DDIM, sample
@@ -43,6 +42,7 @@ from faceloom.training.job import Job
 from faceloom.training.networks.model import PortraitModel, build_model, load_schedule_config
 from faceloom.training.run import train
 from faceloom.training.run_folder import CHECKPOINTS
+from faceloom.training.validation.redrawing import mask_boxes
 
 
 def compare(data: Path, held_out: Path, out: Path, seeds: int, overrides: list[str]) -> None:

@@ -47,17 +47,17 @@ import numpy as np
 from mediapipe.tasks.python import BaseOptions, vision
 
 from bench.training.expressions import deviation, print_expressions, read_people, transfer
-from faceloom.curation.footage.video import FrameReader, probe, sample_indices
 from faceloom.landmarks.drawing import STYLES, draw_clip
 from faceloom.landmarks.extract import extract
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry, reproject
 from faceloom.landmarks.landmarker import Landmarker
-from faceloom.landmarks.mediapipe_backend import MediaPipeBackend, _measure_centred_faces
+from faceloom.landmarks.mediapipe.backend import MediaPipeBackend, _measure_centred_faces
 from faceloom.landmarks.mouth import lip_gap_cm
 from faceloom.landmarks.record import LandmarkRecord, dequantise, interpolate_missing, quantise, to_crop
-from faceloom.landmarks.retarget import transfer_rotation
+from faceloom.landmarks.retargeting.transfer import transfer_rotation
 from faceloom.landmarks.topology import EYES
 from faceloom.shards.schema import FPS, FRAMES, HEIGHT, WIDTH
+from faceloom.video.probe import FrameReader, probe, sample_indices
 from faceloom.weights.models import model_path
 
 REPEATS = 15

@@ -60,8 +60,8 @@ from rich.table import Table
 
 import faceloom.training.run
 from bench.scaling.reader import MEMORY, SCRIPTS, Contender, Figure, console, machine, require_version
-from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import (
     BASE_LAYER,
@@ -87,8 +87,8 @@ from faceloom.training.encoding.latents import CHANNELS, bfloat16_bits
 from faceloom.training.job import Job
 from faceloom.training.networks.model import PortraitModel, build_model, load_schedule_config
 from faceloom.training.position import Position
-from faceloom.training.report import Reporter
 from faceloom.training.stage import StepResult
+from faceloom.training.step_report import Reporter
 
 SAMPLES, SHARDS, MICRO = 32, 4, 2
 WARM_UP, STEADY, USING_UP = 2, 10, 2

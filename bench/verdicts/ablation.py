@@ -22,22 +22,22 @@ from pydantic import TypeAdapter
 from bench.verdicts.figures import pool, print_table
 from bench.verdicts.labelling import OURS, read_makers
 from bench.verdicts.scoring import Delivered, Lost, Verdicts, score
-from faceloom.building._recipe import BuildRecipe
-from faceloom.curation._analyse import footage
-from faceloom.curation._analyse.parts import SourceSegment
-from faceloom.curation._analyse.store import AnalysisStore, AnalysisTable, hash_inputs
-from faceloom.curation._analyse.tables import EMBLEMS_TABLE, OVERLAYS_TABLE, PANELS_TABLE
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._clock import StepClock
-from faceloom.curation._overlays import overlay_search
-from faceloom.curation._overlays.emblems import EmblemFinder
-from faceloom.curation._overlays.overlay_search import OverlaySearch
-from faceloom.curation._overlays.overlays import ShotOverlays
-from faceloom.curation._pipeline.clip import ClipPipeline
-from faceloom.curation._select.selection import WindowSelection
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.analysis import segment_reader as footage
+from faceloom.curation.analysis.parts import SourceSegment
+from faceloom.curation.analysis.store.cache import AnalysisStore, AnalysisTable, hash_inputs
+from faceloom.curation.analysis.store.tables import EMBLEMS_TABLE, OVERLAYS_TABLE, PANELS_TABLE
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.video import Probe, probe
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.overlays import overlay_search
+from faceloom.curation.overlays.emblems import EmblemFinder
+from faceloom.curation.overlays.overlay_search import OverlaySearch
+from faceloom.curation.overlays.overlays import ShotOverlays
+from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.selection.selection import WindowSelection
+from faceloom.video.probe import Probe, probe
 from faceloom.weights.models import file_sha256, model_path
 
 

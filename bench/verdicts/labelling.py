@@ -8,7 +8,7 @@ from typing import Any, Literal, NamedTuple, Self
 from pydantic import BaseModel, ConfigDict, ValidationError, field_validator, model_validator
 
 from faceloom.errors import UserError
-from faceloom.inputs.settings_yaml import load_yaml
+from faceloom.text.settings_yaml import load_yaml
 
 OURS = Path(__file__).with_name("labels")
 Word = Literal[

@@ -7,23 +7,23 @@ from pathlib import Path
 import numpy as np
 
 from bench.verdicts.scoring import Delivered, Lost, Verdicts
-from faceloom._review.clips import ReviewClips
-from faceloom.audit._reselect.block import _CLIP_COLUMNS, COLUMNS, _load_canonical_face
-from faceloom.building._overview.run import ReviewOverview
-from faceloom.curation._analyse.first_look import SKIPPED_KEY
-from faceloom.curation._analyse.store import AnalysisStore, iter_stored_results
-from faceloom.curation._analyse.tables import PARTS
-from faceloom.curation._clock import StepClock
-from faceloom.curation._pipeline.clip import ClipPipeline
+from faceloom.audit.prediction.block import _CLIP_COLUMNS, COLUMNS, _load_canonical_face
+from faceloom.builder.overview.run import ReviewOverview
+from faceloom.curation.analysis.first_look import SKIPPED_KEY
+from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
+from faceloom.curation.analysis.store.tables import PARTS
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.manifest.clips import Clip
-from faceloom.shards._decisions.places import iter_ledger_fragments
-from faceloom.shards._decisions.replaced import read_replaced
-from faceloom.shards._side_tables.analysis import BlockAnalysis, ClipTables
-from faceloom.shards._side_tables.sources import MovedSources
+from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.review.clips import ReviewClips
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
+from faceloom.shards.decisions.places import iter_ledger_fragments
+from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.index import read_field, read_index
 from faceloom.shards.schema import decode_field
+from faceloom.shards.side_tables.analysis import BlockAnalysis, ClipTables
+from faceloom.shards.side_tables.sources import MovedSources
 
 _PIECE_S = 49 / 16  # Wan's shortest usual clip
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 import numpy as np
 
 from bench.verdicts.labelling import Video
-from faceloom.curation._frames.spans import runs_of
+from faceloom.curation.frames.spans import runs_of
 
 _STEP_S = 0.02
 _SHORTEST_S = 3.0

@@ -24,14 +24,14 @@ from numpy.typing import NDArray
 
 from faceloom.curation.manifest.edited import as_meant
 from faceloom.errors import UserError
-from faceloom.host._commands import quote_path
-from faceloom.host._plural import pluralize
-from faceloom.storage._urls import is_remote
-from faceloom.storage._whole_files import write_atomic
+from faceloom.host.messages.commands import quote_path
+from faceloom.host.messages.plural import pluralize
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import has_columns
 from faceloom.storage.storage_errors import holds_secret
 from faceloom.storage.transfers import current, download
+from faceloom.storage.urls import is_remote
+from faceloom.storage.whole_files import write_atomic
 
 SCHEMA = pa.schema(
     [

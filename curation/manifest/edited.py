@@ -14,9 +14,9 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation.manifest._box_values import parse_box_numbers, validate_box
+from faceloom.curation.manifest.box_values import parse_box_numbers, validate_box
 from faceloom.errors import UserError
-from faceloom.inputs.cell_values import is_missing, seconds, truth
+from faceloom.tables.cell_values import is_missing, seconds, truth
 
 _NULL_TEXTS = ("", "nan", "NaN", "<NA>", "NaT", "None")
 """The texts that mean null in a nullable column. In other columns only "" does, because a folder may be called ``None``."""

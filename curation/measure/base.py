@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Annotated, Any, ClassVar, Self
 from pydantic import BaseModel, Field
 
 from faceloom.config import Section
-from faceloom.weights._own import WeightsConfig
 from faceloom.weights.models import file_sha256, sha256_of
+from faceloom.weights.own import WeightsConfig
 
 if TYPE_CHECKING:
     import numpy as np

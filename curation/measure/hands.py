@@ -16,8 +16,8 @@ from pydantic import Field
 
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SourceWindow, Window
-from faceloom.landmarks.hand_networks import HandFinder
 from faceloom.landmarks.landmarker import landmark_box
+from faceloom.landmarks.mediapipe.hand_networks import HandFinder
 from faceloom.weights.models import model_path
 
 HAND_FILES = ("palm_detection", "hand_landmark")

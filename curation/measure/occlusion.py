@@ -11,10 +11,10 @@ from pydantic import Field
 
 from faceloom.config import Section
 from faceloom.curation.measure.hands import Hands
-from faceloom.landmarks._ranks import column_medians, percentile
 from faceloom.landmarks.angles import angles_to_mean_deg
 from faceloom.landmarks.geometry import MESH_POINTS, CanonicalFace
 from faceloom.landmarks.landmarker import Face
+from faceloom.landmarks.percentiles import column_medians, percentile
 
 
 class _SkinColourSettings(Section):

@@ -25,20 +25,20 @@ import av
 import numpy as np
 from pydantic import Field, model_validator
 
-from faceloom.curation._audio.lip_sync import LEAST_GAIN, LipSync, lip_features, sound_features
-from faceloom.curation._audio.roles import TURNS_REVISION, is_silent_or_listening
-from faceloom.curation._audio.speech import FRAME_S, SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
-from faceloom.curation.footage._soundtrack import hearing
-from faceloom.curation.footage._soundtrack.mixing import SILENCE_AMPLITUDE, peak_amplitude
-from faceloom.curation.footage.video import FrameReader
-from faceloom.curation.measure._speaker import measure_speaker_role
-from faceloom.curation.measure._turns import find_shot_turns, measure_shot_lips
+from faceloom.curation.audio.lip_sync import LEAST_GAIN, LipSync, lip_features, sound_features
+from faceloom.curation.audio.roles import TURNS_REVISION, is_silent_or_listening
+from faceloom.curation.audio.speech import FRAME_S, SOUND_RATE, SPEECH, SPEECH_FILE, SpeechFinder
 from faceloom.curation.measure.base import Limit, Measure
+from faceloom.curation.measure.speaker import measure_speaker_role
+from faceloom.curation.measure.turns import find_shot_turns, measure_shot_lips
 from faceloom.curation.measure.view import Shot, SourceWindow, Window
+from faceloom.video.audio import hearing
+from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
+from faceloom.video.probe import FrameReader
 from faceloom.weights.models import file_sha256, model_path, user_path
 
 if TYPE_CHECKING:
-    from faceloom.curation._audio.syncnet import SyncNet
+    from faceloom.curation.audio.syncnet import SyncNet
 
 SPEECH_KEY = "sound.measure"
 """The config key that enables this measure, and with it the speech detector."""
@@ -165,7 +165,7 @@ class SoundConfig(Measure):
         turns_revision = [f"turns {TURNS_REVISION}"] if self.own_turns or self.allow_silent else []
         if not self.syncnet:
             return [*super().weight_hashes(), self._read_fit().fingerprint, *turns_revision]
-        from faceloom.curation._audio.syncnet import SyncNet
+        from faceloom.curation.audio.syncnet import SyncNet
 
         file = user_path(SYNCNET_FILE, SYNCNET_KEY)
         SyncNet(file)  # Validate the file now, or a wrong one would fail only in the workers.
@@ -249,7 +249,7 @@ class SoundTools:
         """
         syncnet = None
         if config.syncnet:
-            from faceloom.curation._audio.syncnet import SyncNet
+            from faceloom.curation.audio.syncnet import SyncNet
 
             syncnet = SyncNet(user_path(SYNCNET_FILE, SYNCNET_KEY))
         return cls(SpeechFinder(model_path(SPEECH_FILE, SPEECH_KEY)), config._read_fit(), syncnet)
@@ -398,7 +398,7 @@ def _sync(
         delay = tools.sync.delay(lip_motion, audio_features)
         min_gain = LEAST_GAIN
     else:
-        from faceloom.curation._audio.syncnet_input import LEAST_CONFIDENCE, PICTURES_PER_S
+        from faceloom.curation.audio.syncnet_input import LEAST_CONFIDENCE, PICTURES_PER_S
 
         face_times_s = start_s + np.arange(audio.shape[1] * PICTURES_PER_S // SOUND_RATE) / PICTURES_PER_S
         faces = _crop_syncnet_faces(shot, np.flatnonzero(is_compared)[has_face], face_times_s)
@@ -414,7 +414,7 @@ def _crop_syncnet_faces(shot: Shot, face_frames: np.ndarray, times_s: np.ndarray
     Args:
         face_frames: The indices of the shot's frames in which the face was found. Its box is interpolated between them.
     """
-    from faceloom.curation._audio.syncnet_input import face_picture, face_places  # imports SciPy
+    from faceloom.curation.audio.syncnet_input import face_picture, face_places  # imports SciPy
 
     record = shot.record
     points = record.points[face_frames, :, :2] * [record.width, record.height]

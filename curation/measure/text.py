@@ -19,10 +19,10 @@ import cv2
 import numpy as np
 from pydantic import Field
 
-from faceloom.curation._overlays.text_networks import TextFinder, refuse_old_opencv
-from faceloom.curation.crop._crop import CropWindow, render_window
+from faceloom.curation.crop.window import CropWindow, render_window
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.view import SourceWindow, Window
+from faceloom.curation.overlays.text_networks import TextFinder, refuse_old_opencv
 from faceloom.landmarks.record import to_crop
 from faceloom.shards.schema import HEIGHT
 from faceloom.weights.models import model_path

@@ -14,14 +14,14 @@ from typing import Any
 import av
 import numpy as np
 
-from faceloom.curation._audio.speech import SOUND_RATE
-from faceloom.curation.crop._crop import CropWindow, render_window
-from faceloom.curation.face_tokens._face_tokens import align_face
-from faceloom.curation.footage._soundtrack.hearing import VoiceSource, read_voice_audio
-from faceloom.curation.footage.video import FrameReader, Probe
+from faceloom.curation.audio.speech import SOUND_RATE
+from faceloom.curation.crop.window import CropWindow, render_window
+from faceloom.curation.face_tokens.encoder import align_face
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.landmarker import Region
 from faceloom.landmarks.record import LandmarkRecord, to_crop
+from faceloom.video.audio.hearing import VoiceSource, read_voice_audio
+from faceloom.video.probe import FrameReader, Probe
 
 
 class Window(ABC):

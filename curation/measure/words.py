@@ -14,9 +14,9 @@ import numpy as np
 from pydantic import BeforeValidator, Field, StringConstraints, field_validator
 
 from faceloom.config import Section
-from faceloom.curation.face_tokens._face_tokens import FaceConfig, describe_encoder
-from faceloom.curation.measure._siglip import TextTower, VisionTower, fetch_model, hash_model, load_model
+from faceloom.curation.face_tokens.encoder import FaceConfig, describe_encoder
 from faceloom.curation.measure.base import Limit, Measure
+from faceloom.curation.measure.siglip import TextTower, VisionTower, fetch_model, hash_model, load_model
 from faceloom.curation.measure.view import Window
 
 _MODEL_KEY = "measures.words.model"

@@ -2,5 +2,5 @@
 
 The input is the landmarks of a *window*, a range of frames that can become a training sample. The output is statistics
 of head and mouth motion, which the filters in ``curation/rules/table.py`` compare with their thresholds. A build calls
-:func:`statistics_of_motion` from ``curation/_select/trial.py``.
+:func:`statistics_of_motion` from ``curation/selection/trial.py``.
 """

@@ -24,7 +24,7 @@ from faceloom.curation.measure.sound import SoundConfig
 from faceloom.curation.rules.expressions import Less, minimum, setting, statistic
 from faceloom.curation.rules.statistics import STATISTICS, Scope
 from faceloom.shards.schema import FRAMES, HEIGHT
-from faceloom.weights._own import list_measure_weights
+from faceloom.weights.own import list_measure_weights
 
 Kind = Literal["threshold", "measurement", "sample", "nothing"]
 """What a setting affects.
@@ -236,7 +236,7 @@ EFFECTS: tuple[Effect, ...] = (
         "controls where a shot ends",
         stale=_collect_statistics_from("track"),
     ),
-    # This does not affect every clip. `faceloom.curation.character._leap_marks` tells which ones it does.
+    # This does not affect every clip. `faceloom.curation.character.leap_marks` tells which ones it does.
     Effect(
         ("continuity",), "measurement", "controls where a jump ends a shot", stale=_collect_statistics_from("track")
     ),

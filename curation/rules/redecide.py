@@ -23,7 +23,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.statistics import statistics_under
 from faceloom.curation.rules.table import rules_under
-from faceloom.shards._format.ledger_columns import CUT_COLUMN
+from faceloom.shards.format.ledger_columns import CUT_COLUMN
 
 OUTCOMES: Final = ("kept", "rejected", "failed", "unknown")
 """The outcome names. :attr:`Decisions.outcome` holds indices into this tuple.

@@ -27,10 +27,9 @@ from typing import Any, get_args
 
 import numpy as np
 
-from faceloom.curation._audio.roles import LISTENING_COLUMN, MAX_LISTENER_SPEECH_S, SPEAKING_COLUMN
+from faceloom.curation.audio.roles import LISTENING_COLUMN, MAX_LISTENER_SPEECH_S, SPEAKING_COLUMN
 from faceloom.curation.config import CurationConfig, built_in, declarations
 from faceloom.curation.measure.base import Limit
-from faceloom.curation.rules._telling import RuleCurve, RuleDisplay
 from faceloom.curation.rules.expressions import (
     Applied,
     Choice,
@@ -50,6 +49,7 @@ from faceloom.curation.rules.expressions import (
 )
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.statistics import Scope
+from faceloom.curation.rules.telling import RuleCurve, RuleDisplay
 from faceloom.shards.schema import FRAMES, HEIGHT
 
 _DEFAULTS = CurationConfig()

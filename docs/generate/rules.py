@@ -7,13 +7,13 @@ from docs.generate.formulas import formula
 from docs.generate.markdown import table, text
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig, added_measures
-from faceloom.curation.measure._loading.code import BUILTIN_MEASURES
 from faceloom.curation.measure.base import Measure
-from faceloom.curation.rules._descriptions import DESCRIPTIONS, describe_statistic
-from faceloom.curation.rules._telling import reword_reason
+from faceloom.curation.measure.loading.code import BUILTIN_MEASURES
+from faceloom.curation.rules.descriptions import DESCRIPTIONS, describe_statistic
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import RULES, Rule
+from faceloom.curation.rules.telling import reword_reason
 
 _OF_RULES = """\
 A rule is a filter that compares a statistic with a threshold.

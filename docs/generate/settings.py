@@ -8,14 +8,14 @@ from typing import Any
 
 from docs.generate.formulas import formula
 from docs.generate.markdown import is_long, table, text
-from faceloom._history import HISTORY_ONLY_SETTINGS
-from faceloom.building._hardware import ClusterHardware
-from faceloom.building._recipe import BuildRecipe
+from faceloom.builder.recipe import BuildRecipe
 from faceloom.cli.settings import _CONFIGS
 from faceloom.config import Setting, leaves, load, settings_of, values
 from faceloom.curation.config import CurationConfig, added_measures
-from faceloom.curation.measure._loading.code import BUILTIN_MEASURES
+from faceloom.curation.measure.loading.code import BUILTIN_MEASURES
+from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.rules.effects import EFFECTS
+from faceloom.history import HISTORY_ONLY_SETTINGS
 
 _NODE = {"CPU": 64.0, "memory": 512.0 * 2**30}
 """Large enough that every setting that follows the hardware leaves its default."""

@@ -27,27 +27,27 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import yaml
 
-from faceloom._arrow.nulls import null_unless
+from faceloom.arrow.nulls import null_unless
 from faceloom.audit.what_if import WhatIf, what_if
 from faceloom.config import set_leaf
 from faceloom.curation.config import CurationConfig, other_than_default, reconfigured, recorded_config
 from faceloom.curation.ledger import read_ledger
-from faceloom.curation.manifest._unboxed import is_clip_taken_down
 from faceloom.curation.manifest.clips import Clip, is_manifest, write_manifest
+from faceloom.curation.manifest.unboxed import is_clip_taken_down
 from faceloom.curation.rules.redecide import KEPT, NO_RULE, OUTCOMES, UNKNOWN
 from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
-from faceloom.host._commands import format_command
-from faceloom.host._plural import pluralize
+from faceloom.host.messages.commands import format_command
+from faceloom.host.messages.plural import pluralize
 from faceloom.managing.repack import Repacked, open_source, rewrite
-from faceloom.shards._decisions.replaced import ReplacedRows
-from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.tracks import update_stretch_outcomes
-from faceloom.shards._side_tables.receipts import KeptOut, kept_out, refuse_put_back
-from faceloom.shards._side_tables.sources import MovedSources
-from faceloom.storage._whole_files import make_folder, write_atomic
+from faceloom.shards.decisions.replaced import ReplacedRows
+from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.tracks import update_stretch_outcomes
+from faceloom.shards.side_tables.receipts import KeptOut, kept_out, refuse_put_back
+from faceloom.shards.side_tables.sources import MovedSources
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import begins_with, refuse_foreign
+from faceloom.storage.whole_files import make_folder, write_atomic
 
 logger = getLogger(__name__)
 

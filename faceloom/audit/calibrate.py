@@ -22,21 +22,21 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.audit._marking.learning import describe_mark_caveats, propose_limits_from_marks
-from faceloom.audit._marking.marked import merge_spot_check_marks, read_marks
-from faceloom.audit.limits import Limit, Values, limits_under
-from faceloom.audit.proposals import LEAST_CORRECTED, against_noise
-from faceloom.audit.reviews import Review, RuleScore, score
+from faceloom.audit.marks.learning import describe_mark_caveats, propose_limits_from_marks
+from faceloom.audit.marks.marked import merge_spot_check_marks, read_marks
+from faceloom.audit.thresholds.limits import Limit, Values, limits_under
+from faceloom.audit.thresholds.proposals import LEAST_CORRECTED, against_noise
+from faceloom.audit.thresholds.reviews import Review, RuleScore, score
 from faceloom.audit.what_if import rows_of_manifest
 from faceloom.config import set_leaf
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.rules.statistics import Statistic, statistics_under
 from faceloom.errors import UserError
-from faceloom.host._plural import pluralize
-from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._decisions.decisions import read_decisions
-from faceloom.shards._format.finding import find_dataset
+from faceloom.host.messages.plural import pluralize
+from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.decisions import read_decisions
+from faceloom.shards.format.finding import find_dataset
 from faceloom.storage.location import AnyPath, location
 
 PERCENTILES = (1, 5, 10, 25, 50, 75, 90, 95, 99)

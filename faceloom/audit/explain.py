@@ -23,11 +23,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from faceloom.curation._stretches import LEFTOVER_REASON
-from faceloom.curation._time.people import add_person_columns
-from faceloom.curation._time.reading import get_window_frames, list_clips_without_span, read_part_sample_spans
-from faceloom.curation._time.table import COLUMNS, build_stretch_table
-from faceloom.curation._time.words import SHORT_SHOT_RULE
+from faceloom.curation.accounting.people import add_person_columns
+from faceloom.curation.accounting.reading import get_window_frames, list_clips_without_span, read_part_sample_spans
+from faceloom.curation.accounting.stretches import LEFTOVER_REASON
+from faceloom.curation.accounting.table import COLUMNS, build_stretch_table
+from faceloom.curation.accounting.words import SHORT_SHOT_RULE
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
@@ -35,23 +35,23 @@ from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.statistics import own_texts, statistics_under
 from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
-from faceloom.exports._updating.differences import describe_differences
-from faceloom.host._commands import quote_path
-from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._contents.looking_up import ClipFinder, find_source_rows
-from faceloom.shards._decisions.left_out import REPLACED_REASON
-from faceloom.shards._decisions.replaced import read_replaced
-from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.inventory import open_if_exists
-from faceloom.shards._format.ledger_columns import CUT_COLUMN
-from faceloom.shards._format.source_identity import format_sources, list_possible_keys, match_source_name
-from faceloom.shards._format.ustar import BLOCK, padding
-from faceloom.shards._side_tables.people_of_samples import read_matching_lanes
+from faceloom.exports.updates.differences import describe_differences
+from faceloom.host.messages.commands import quote_path
+from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.looking_up import ClipFinder, find_source_rows
 from faceloom.shards.dataset import _TELEMETRY_FOLDER, DatasetRecord, index_path, part_name, tar_path
+from faceloom.shards.decisions.left_out import REPLACED_REASON
+from faceloom.shards.decisions.replaced import read_replaced
+from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.inventory import open_if_exists
+from faceloom.shards.format.ledger_columns import CUT_COLUMN
+from faceloom.shards.format.source_identity import format_sources, list_possible_keys, match_source_name
+from faceloom.shards.format.ustar import BLOCK, padding
 from faceloom.shards.layers import layer_names
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.storage._reading_once import cache_reads
+from faceloom.shards.side_tables.people_of_samples import read_matching_lanes
 from faceloom.storage.location import AnyPath
+from faceloom.storage.reading_once import cache_reads
 
 _WINDOW_COLUMNS = ("clip_id", "window", "t0_s", "t1_s", "outcome", "rule", "value", "threshold")
 _OUTCOME_COLUMNS = ("outcome", "rule", "value", "threshold", "stage", "error", "message")
@@ -380,7 +380,7 @@ def _list_stretches(
     table = add_person_columns(dataset, table, rows)
     stretches = table.drop_columns(["dataset", "source_key", "seconds", "person_seconds"]).to_pylist()
     if any(stretch["rule"] in (SHORT_SHOT_RULE, LEFTOVER_REASON) for stretch in stretches):
-        from faceloom.audit._cuts import add_cut_times  # This is slow to import.
+        from faceloom.audit.cuts import add_cut_times  # This is slow to import.
 
         stretches = add_cut_times(dataset, config, stretches, clip_rows.to_pylist())
     return [{name: value for name, value in stretch.items() if name != "clip_id"} for stretch in stretches]

@@ -23,21 +23,21 @@ import pyarrow as pa
 import pyarrow.dataset as ds
 import pyarrow.parquet as pq
 
-from faceloom._text.cells import guarded
 from faceloom.audit.views import _BESIDE_LEDGER_TABLE, _join_added_columns, _open_parquet_dataset, views
-from faceloom.curation._time.reading import iter_stretch_batches
-from faceloom.curation._time.table import SCHEMA as STRETCH_SCHEMA
+from faceloom.curation.accounting.reading import iter_stretch_batches
+from faceloom.curation.accounting.table import SCHEMA as STRETCH_SCHEMA
 from faceloom.errors import UserError
-from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.places import list_committed_parts
-from faceloom.shards._decisions.replaced import read_replaced
-from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._selecting.closed_sql import closed_database
-from faceloom.shards._selecting.sample_view import format_people_hint
-from faceloom.shards._side_tables import people
-from faceloom.shards._side_tables.people_of_samples import has_people
-from faceloom.shards._side_tables.worse_copies import read_copies
+from faceloom.shards.contents.table import SampleTable
+from faceloom.shards.decisions.places import list_committed_parts
+from faceloom.shards.decisions.replaced import read_replaced
+from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.query.closed_sql import closed_database
+from faceloom.shards.query.sample_view import format_people_hint
+from faceloom.shards.side_tables import people
+from faceloom.shards.side_tables.people_of_samples import has_people
+from faceloom.shards.side_tables.worse_copies import read_copies
 from faceloom.storage.location import AnyPath, location
+from faceloom.text.cells import guarded
 
 
 @dataclass(frozen=True)

@@ -24,15 +24,15 @@ from faceloom.curation.ledger import TELEMETRY_SCHEMA
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.errors import UserError
-from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._selecting.sample_view import SampleView, list_visible_columns
-from faceloom.shards._side_tables import captions, relations
-from faceloom.shards._side_tables.measures import mentions_columns
+from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import _TELEMETRY_FOLDER, LEDGER_FOLDER, SHARD_FOLDER, DatasetRecord
 from faceloom.shards.index import INDEX_SCHEMA
-from faceloom.storage._urls import is_remote
-from faceloom.storage._whole_files import is_temporary, parquet_source
+from faceloom.shards.query.sample_view import SampleView, list_visible_columns
+from faceloom.shards.side_tables import captions, relations
+from faceloom.shards.side_tables.measures import mentions_columns
 from faceloom.storage.location import AnyPath, location
+from faceloom.storage.urls import is_remote
+from faceloom.storage.whole_files import is_temporary, parquet_source
 
 _BESIDE_LEDGER_TABLE = "beside_ledger"
 """The name of the table with the columns that are stored outside the ledger, and joined to it."""

@@ -26,7 +26,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation.character._leap_marks import shots_differ
+from faceloom.curation.character.leap_marks import shots_differ
 from faceloom.curation.config import CurationConfig, reconfigured, recorded_config
 from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.rules.effects import EFFECTS, Change, changes
@@ -45,12 +45,12 @@ from faceloom.curation.rules.redecide import (
     statistics_of_rules,
 )
 from faceloom.curation.rules.table import Rule, rules_under
-from faceloom.shards._contents import clips as _clips
-from faceloom.shards._contents.batches import NameFactorizer
-from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.ledger_columns import CUT_COLUMN
+from faceloom.shards.contents import clips as _clips
+from faceloom.shards.contents.batches import NameFactorizer
+from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.ledger_columns import CUT_COLUMN
 from faceloom.storage.location import AnyPath
 
 Columns = Mapping[str, npt.NDArray[np.float64]]

@@ -47,15 +47,16 @@ from faceloom.cli import (
     takedown,
     train,
 )
-from faceloom.cli._repeats import warn_on_repeated_options
+from faceloom.cli.repeats import warn_on_repeated_options
 from faceloom.errors import CheckFailed, UserError
-from faceloom.host._defects import describe_missing_package
-from faceloom.host._system import WINDOWS, refuse_windows
+from faceloom.host.messages.defects import describe_missing_package
+from faceloom.host.messages.terminal import PlainConsole
+from faceloom.host.system import WINDOWS, refuse_windows
 from faceloom.host.system_libraries import missing_library
-from faceloom.host.terminal import PlainConsole
 from faceloom.host.text_encoding import escape_unprintable, restart_in_utf8
-from faceloom.runtime import _termination, logs
-from faceloom.runtime._nodes.needs import requirement_scope
+from faceloom.runtime import logs
+from faceloom.runtime.jobs import termination as _termination
+from faceloom.runtime.nodes.needs import requirement_scope
 from faceloom.storage.storage_errors import is_of_storage, reason, remedy
 
 _SIGINT_EXIT_CODE = 128 + signal.SIGINT

@@ -76,7 +76,7 @@ def add(
     The dataset must be finished. Everything is computed from its shards, so the source videos are not needed. To resume
     an interrupted run, or to process samples that were added later, run the same command again.
     """
-    from faceloom.building._adding import AddRequest, run_add
+    from faceloom.features.api import AddRequest, run_add
 
     request = AddRequest(
         dataset, layers, source, overrides or (), address, log_file, phrases or (), replace=replace, plan_only=plan

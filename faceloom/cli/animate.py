@@ -15,8 +15,8 @@ from faceloom import config
 from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import AsJson, ConfigSource, LogFile, Overrides, RayAddress
 from faceloom.errors import UserError
-from faceloom.host._advice import format_next
-from faceloom.host._commands import find_free_name, format_command
+from faceloom.host.messages.advice import format_next
+from faceloom.host.messages.commands import find_free_name, format_command
 from faceloom.runtime import logs
 from faceloom.storage.location import local_path
 
@@ -155,8 +155,8 @@ def animate(
     settings = config.load(AnimateConfig, source, [*(overrides or ()), *option_overrides, *_adapter_setting(adapter)])
 
     if batch is not None:
-        from faceloom.evaluation._held_out.folder import FOLDER
-        from faceloom.evaluation._held_out.inputs import TABLE
+        from faceloom.evaluation.held_out.folder import FOLDER
+        from faceloom.evaluation.held_out.inputs import TABLE
 
         if portrait or driving or side_by_side:
             raise UserError("--batch reads its inputs from the table; remove --portrait, --driving and --side-by-side")
@@ -247,15 +247,15 @@ def _animate_batch(
     Raises:
         typer.Exit: With code 1, if a pair has failed.
     """
-    from faceloom.animation.batch import BatchRunner, batch_pool_size, plan_batch
+    from faceloom.animation.batch.pairs import read_pairs, refuse_absent
+    from faceloom.animation.batch.run import BatchRunner, batch_pool_size, plan_batch
     from faceloom.animation.checkpoint import find_checkpoint
     from faceloom.animation.display import outcome_lines
-    from faceloom.animation.pairs import read_pairs, refuse_absent
     from faceloom.landmarks.landmarker import landmarker_file
-    from faceloom.runtime._nodes.outside import refuse_external_driver
     from faceloom.runtime.cluster import connect
+    from faceloom.runtime.nodes.outside import refuse_external_driver
+    from faceloom.runtime.pools.workers import idle_gpus_note
     from faceloom.runtime.progress import progress_display
-    from faceloom.runtime.workers import idle_gpus_note
 
     console = text_console(stderr=as_json)
     pairs = read_pairs(
@@ -329,7 +329,7 @@ def serve_app(
     from contextlib import suppress
 
     from faceloom.animation.animate_config import AnimateConfig
-    from faceloom.animation.app import serving
+    from faceloom.animation.app.page import serving
     from faceloom.animation.checkpoint import check_steps, find_checkpoint
     from faceloom.landmarks.landmarker import landmarker_file
 

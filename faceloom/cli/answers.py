@@ -6,7 +6,7 @@ from collections.abc import Mapping
 import typer
 from rich.console import Console
 
-from faceloom.host.terminal import PlainConsole
+from faceloom.host.messages.terminal import PlainConsole
 
 
 def text_console(*, stderr: bool = False) -> Console:

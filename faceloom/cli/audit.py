@@ -32,8 +32,8 @@ from faceloom.cli.options import (
     SizeOption,
 )
 from faceloom.errors import UserError
-from faceloom.host._commands import quote_path
-from faceloom.host._plural import pluralize
+from faceloom.host.messages.commands import quote_path
+from faceloom.host.messages.plural import pluralize
 from faceloom.storage.location import local_path, location
 
 
@@ -89,7 +89,7 @@ def audit_page(
     If the build has an export, kept footage is shown from the exported clips.
     """
     from faceloom.audit.page.page import write_page
-    from faceloom.building._finishing.audit_page import find_build_export, list_rebuild_commands
+    from faceloom.builder.steps.audit_page import find_build_export, list_rebuild_commands
 
     console = text_console()
     with console.status("reading the ledger") as status:
@@ -170,7 +170,11 @@ def calibrate(
     if out is not None:
         raise UserError("--out names the file that --sync writes; add --sync, or remove --out")
     from faceloom.audit.calibrate import calibrate as calibrate_dataset
-    from faceloom.audit.calibrate_display import _format_brief_calibration, calibration_json, calibration_lines
+    from faceloom.audit.thresholds.calibrate_display import (
+        _format_brief_calibration,
+        calibration_json,
+        calibration_lines,
+    )
 
     if quantile is not None and labels is not None:
         raise UserError("--quantile and --labels cannot be combined; choose one")
@@ -186,7 +190,7 @@ def calibrate(
 
 def _calibrate_sync(dataset: Path, out: Path) -> None:
     """Fit the comparison of lips and audio to a dataset's samples, write the fit to ``out``, and print how well it does."""
-    from faceloom.audit.calibrate_sync import ENOUGH_S, calibrate_sync
+    from faceloom.audit.thresholds.calibrate_sync import ENOUGH_S, calibrate_sync
 
     with text_console().status("reading the samples") as status:
         sync_fit = calibrate_sync(dataset, out, status.update)
@@ -252,13 +256,13 @@ def what_if(
     stored analysis, the new thresholds are applied to the statistics in the ledger, the table of per-video results.
     The settings are the dataset's own, or those of --config, with the changes from --set.
     """
-    from faceloom.audit._what_if_report import make_what_if_report
     from faceloom.audit.display import moves_table, what_if_as_json, what_if_tables
-    from faceloom.audit.moves import _move_to_json
+    from faceloom.audit.prediction.from_ledger import make_what_if_report
+    from faceloom.audit.prediction.moves import _move_to_json
     from faceloom.curation.config import reconfigured, recorded_config
-    from faceloom.curation.rules._idle import describe_ineffective_settings
-    from faceloom.shards._side_tables.analysis import list_analysed_parts
+    from faceloom.curation.rules.idle import describe_ineffective_settings
     from faceloom.shards.dataset import DatasetRecord
+    from faceloom.shards.side_tables.analysis import list_analysed_parts
 
     record = DatasetRecord.load(dataset)
 
@@ -279,8 +283,8 @@ def what_if(
             "--out only works for changed thresholds; with --for, --frames, --size or --framing, use --samples instead"
         )
     if changes_export or samples or list_analysed_parts(dataset):
-        from faceloom.building._recipe import BuildRecipe
-        from faceloom.building._reporting.what_if import predict_rebuild
+        from faceloom.builder.recipe import BuildRecipe
+        from faceloom.builder.summary.what_if import predict_rebuild
 
         recipe = BuildRecipe(target, frames, size, framing, config=source, overrides=overrides or ())
         rebuild = predict_rebuild(dataset, recipe, hours, limit, samples)
@@ -342,14 +346,14 @@ def explain(
     ] = False,
 ) -> None:
     """Show which parts of a video were kept or rejected, why, and which settings would keep more."""
-    from faceloom.audit._answer import render_short_explanation
-    from faceloom.audit._stills import describe_still_attempts, find_still_attempts
+    from faceloom.audit.answer import render_short_explanation
     from faceloom.audit.display import story_as_json, story_tables
     from faceloom.audit.explain import explain as story_of
-    from faceloom.building._reporting.what_if import advise_check
+    from faceloom.audit.stills import describe_still_attempts, find_still_attempts
+    from faceloom.builder.summary.what_if import advise_check
     from faceloom.curation.config import recorded_config
     from faceloom.shards.dataset import DatasetRecord
-    from faceloom.storage._reading_once import cache_reads
+    from faceloom.storage.reading_once import cache_reads
 
     # `clip` may name a still, a clip or a source. An *attempt* is the record of one try at making a still, and a
     # *story* is what became of a clip. A still's id has no story. For a clip, the attempts of its whole source are
@@ -492,7 +496,7 @@ def inspect(
     Each sheet is a PNG file that is named after its source video. To draw a rejection, the video is analysed again,
     which takes as long as it did the first time.
     """
-    from faceloom.audit.inspect import inspect as draw
+    from faceloom.audit.sheets.kept import inspect as draw
     from faceloom.curation.config import recorded_config
     from faceloom.curation.rules.table import rules_under
     from faceloom.shards.dataset import DatasetRecord

@@ -1,6 +1,6 @@
 """``faceloom build``: turn footage into a dataset, or into clips for another trainer.
 
-This module checks the options and packs them into a request. :mod:`faceloom.building` does the work. With ``--plan``,
+This module checks the options and packs them into a request. :mod:`faceloom.builder` does the work. With ``--plan``,
 the command only prints a *forecast*. With ``--sample N`` as well, it curates N random clips and prints an *estimate*
 from them.
 """
@@ -41,7 +41,7 @@ from faceloom.cli.options import (
     VoiceReferences,
 )
 from faceloom.errors import CheckFailed, UserError
-from faceloom.host.terminal import PlainConsole
+from faceloom.host.messages.terminal import PlainConsole
 from faceloom.runtime import logs
 from faceloom.storage.location import location
 
@@ -257,11 +257,11 @@ def build(
     adapted to your hardware; `faceloom settings build` prints them. Add --plan to estimate the time and storage
     that a build will need.
     """
-    from faceloom.building._reporting.verdict import BuildSuccessLimits
-    from faceloom.building._request import BuildRequest
-    from faceloom.building._run import BuildRunner
-    from faceloom.runtime._calls import list_paths
-    from faceloom.shards._selecting.selection import parse_sample_quota
+    from faceloom.builder.request import BuildRequest
+    from faceloom.builder.run import BuildRunner
+    from faceloom.builder.summary.verdict import BuildSuccessLimits
+    from faceloom.runtime.calls import list_paths
+    from faceloom.shards.query.selection import parse_sample_quota
 
     for option, value in {"--machine": machine, "--hours": hours}.items():
         if value is not None and (sample or not plan):

@@ -15,7 +15,7 @@ import typer
 from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import AsJson, DatasetFolder, RayAddress
 from faceloom.errors import UserError
-from faceloom.host._plural import pluralize
+from faceloom.host.messages.plural import pluralize
 from faceloom.storage.location import local_path
 
 commands = typer.Typer()
@@ -82,9 +82,9 @@ def captions(
     page also use them. Without --endpoint, a --model runs on Ray, with one worker per GPU, or one per node if there are no
     GPUs.
     """
-    from faceloom.exports._updating.outdated import describe_old_prompts
-    from faceloom.managing.captions import sources
-    from faceloom.managing.captions.run import give_captions
+    from faceloom.captions import sources
+    from faceloom.captions.run import give_captions
+    from faceloom.exports.updates.outdated import describe_old_prompts
 
     if table is not None and endpoint is not None:
         raise UserError("--table and --endpoint cannot be combined; run the command once with each")
@@ -107,9 +107,9 @@ def captions(
 
     # A model without an endpoint runs on Ray workers. The other three sources are asked from this process.
     if model is not None and endpoint is None:
-        from faceloom.managing.captions._model_run import CaptionModelRunner
-        from faceloom.runtime._nodes.outside import refuse_external_driver
+        from faceloom.captions.model_run import CaptionModelRunner
         from faceloom.runtime.cluster import connect
+        from faceloom.runtime.nodes.outside import refuse_external_driver
         from faceloom.runtime.progress import progress_display
 
         refuse_external_driver(address)
@@ -120,7 +120,7 @@ def captions(
     else:
         source = sources.MEASURED  # The default: a sentence made from the sample's landmarks and statistics.
         if table is not None:
-            from faceloom.managing.captions._table import match_caption_table
+            from faceloom.captions.user_table import match_caption_table
 
             table_match = match_caption_table(table, dataset)
             source = sources._make_table_source(table_match.texts)

@@ -11,7 +11,7 @@ import typer
 
 from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import AsJson, locate_dataset
-from faceloom.host._plural import pluralize
+from faceloom.host.messages.plural import pluralize
 
 commands = typer.Typer()
 
@@ -41,7 +41,7 @@ def copies(
     The command compares face tracks (one person in one shot). It adds the columns copy_of and person_group to the ledger,
     the dataset's table of results. You can use them in `faceloom audit sql` and `faceloom shards repack`.
     """
-    from faceloom.managing._copies.best_copies import choose_best_copies
+    from faceloom.duplicates.best_copies import choose_best_copies
     from faceloom.managing.relations import relate
 
     console = text_console()

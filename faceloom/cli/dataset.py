@@ -18,14 +18,14 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from faceloom.cli._spreading import cluster_with_progress
 from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import AsJson, DatasetFolder, RayAddress, locate_dataset
+from faceloom.cli.spreading import cluster_with_progress
 from faceloom.errors import CheckFailed, UserError
-from faceloom.host._plural import pluralize
+from faceloom.host.messages.plural import pluralize
 
 if TYPE_CHECKING:
-    from faceloom.shards._format.tar_check import Problem
+    from faceloom.shards.format.tar_check import Problem
 
 commands = typer.Typer()
 
@@ -73,8 +73,8 @@ def verify(
     An export made with --for webdataset is checked too, whether you pass the export or its build. For other exports,
     this prints the command that checks them.
     """
-    from faceloom.shards._format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
-    from faceloom.shards._side_tables.analysis import list_analysed_parts
+    from faceloom.shards.format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
+    from faceloom.shards.side_tables.analysis import list_analysed_parts
     from faceloom.shards.verify import verify as problems_of
 
     if forget:
@@ -119,8 +119,8 @@ def verify(
 
 def _is_export(folder: Path) -> bool:
     """Return whether a folder is an export: it has an ``export.json``, and no dataset record."""
-    from faceloom.shards._format.finding import _lacks_file
     from faceloom.shards.dataset import RECORD_NAME
+    from faceloom.shards.format.finding import _lacks_file
 
     return not _lacks_file(folder, "export.json") and _lacks_file(folder, RECORD_NAME)
 
@@ -134,7 +134,7 @@ def _verify_export(export_folder: Path, prefix: str) -> tuple[list["Problem"], s
     Returns:
         The problems, and a message if the export's clips could not be checked.
     """
-    from faceloom.exports._verifying import verify_export
+    from faceloom.exports.verifying import verify_export
 
     problems, unchecked_message = verify_export(export_folder)
     return [replace(problem, file=prefix + problem.file) for problem in problems], unchecked_message
@@ -145,8 +145,8 @@ def _advise_repair(dataset: Path, damaged_files: list[str]) -> str:
 
     The result is empty unless a damaged file belongs to a block, and the dataset can be repaired.
     """
-    from faceloom.shards._repairing.damage import is_block_file, is_repairable
     from faceloom.shards.dataset import DatasetRecord
+    from faceloom.shards.repair.damage import is_block_file, is_repairable
 
     if any(map(is_block_file, damaged_files)) and is_repairable(DatasetRecord.load(dataset)):
         return "; to rebuild the damaged files, run the same `build` or `curate` command with --repair"
@@ -162,18 +162,18 @@ def _accept_losses(dataset: Path, names: list[str]) -> None:
     Args:
         names: The values of ``--forget``, which name files and folders within the dataset.
     """
-    from faceloom.shards._contents.presence import forget_lost_files
-    from faceloom.shards._format.leases import lease_for_writing
-    from faceloom.shards._format.own_arrays import OWN_PREFIX
-    from faceloom.shards._repairing.discarding import (
+    from faceloom.shards.contents.presence import forget_lost_files
+    from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
+    from faceloom.shards.format.leases import lease_for_writing
+    from faceloom.shards.format.own_arrays import OWN_PREFIX
+    from faceloom.shards.layers import LAYERS_FOLDER
+    from faceloom.shards.repair.discarding import (
         DISCARDABLE_NAMES,
         DISCARDABLE_PREFIXES,
         discard_damaged,
         discard_layer_or_measure,
     )
-    from faceloom.shards._side_tables.derivatives import DERIVATIVES_FOLDER
-    from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
-    from faceloom.shards.layers import LAYERS_FOLDER
+    from faceloom.shards.side_tables.derivatives import DERIVATIVES_FOLDER
 
     names = [name.rstrip("/") for name in names]
 
@@ -185,7 +185,7 @@ def _accept_losses(dataset: Path, names: list[str]) -> None:
         discard_layer_or_measure(dataset, name)
         typer.echo(f"deleted {name}", err=True)
     if any(name.startswith(f"{LAYERS_FOLDER}/{OWN_PREFIX}") for name in layers_and_measures):
-        from faceloom.curation._card.card import update_arrays_in_card
+        from faceloom.curation.card.card import update_arrays_in_card
 
         update_arrays_in_card(dataset)
     if not (names := [name for name in names if name not in (*DISCARDABLE_NAMES, *layers_and_measures)]):
@@ -194,7 +194,7 @@ def _accept_losses(dataset: Path, names: list[str]) -> None:
     with lease_for_writing(dataset, "verify"):
         for name in names:
             if name == SHARD_FOLDER:
-                from faceloom.curation._repair.run import empty_damaged_blocks
+                from faceloom.curation.repair.run import empty_damaged_blocks
 
                 emptied_text = pluralize(len(empty_damaged_blocks(dataset)), "damaged block")
                 typer.echo(
@@ -203,7 +203,7 @@ def _accept_losses(dataset: Path, names: list[str]) -> None:
                 )
                 continue
             if name == DERIVATIVES_FOLDER:
-                from faceloom._takedown.derivatives.finding import prune_derivative_entries
+                from faceloom.takedown.derivatives.finding import prune_derivative_entries
 
                 forgotten_names = ", ".join(prune_derivative_entries(dataset))
                 takedown_warning = (
@@ -247,11 +247,11 @@ def status(
     The state is running, stopped, failed or complete. For a dataset, this also shows how many videos were kept,
     rejected or could not be processed. For a training run, it shows the step, the loss and the latest validation.
     """
-    from faceloom.curation.display import _build_time_table, outcome_table, print_clips
+    from faceloom.curation.planning.display import _build_time_table, outcome_table, print_clips
     from faceloom.curation.status import status_of
-    from faceloom.shards._contents.clips import ClipTable
-    from faceloom.training._steering.known import find_run_unless_dataset
-    from faceloom.training._steering.status import describe_status, read_status
+    from faceloom.shards.contents.clips import ClipTable
+    from faceloom.training.runs.known import find_run_unless_dataset
+    from faceloom.training.runs.status import describe_status, read_status
 
     # The folder may be a training run, an export, a build without a dataset so far, or a dataset. Try them in this
     # order.
@@ -295,14 +295,14 @@ def _show_status_without_dataset(folder: Path, as_json: bool) -> bool:
     Returns:
         Whether a status was printed. It is False for a dataset, for any other folder, and if the storage cannot be read.
     """
-    from faceloom.shards._format.finding import _lacks_file
     from faceloom.shards.dataset import RECORD_NAME
+    from faceloom.shards.format.finding import _lacks_file
 
     if not _lacks_file(folder, RECORD_NAME):
         return False
-    from faceloom.exports._job import find_export_jobs
-    from faceloom.runtime._job import find_unfinished_jobs, summarise_jobs
-    from faceloom.shards._format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
+    from faceloom.exports.job import find_export_jobs
+    from faceloom.runtime.jobs.state import find_unfinished_jobs, summarise_jobs
+    from faceloom.shards.format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
 
     try:
         # None means that the folder is not an export, and an empty list that it is a finished one. Any other folder

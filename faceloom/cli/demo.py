@@ -26,12 +26,12 @@ from faceloom.cli.build import build
 from faceloom.cli.dataset import verify
 from faceloom.cli.runs import _encode
 from faceloom.cli.train import train
-from faceloom.curation.manifest.adapters.table import DEMO
 from faceloom.errors import CheckFailed, UserError
-from faceloom.host._advice import hide_advice
-from faceloom.host._commands import format_command, quote_path
-from faceloom.storage._whole_files import write_atomic
-from faceloom.training._stand_ins.preview import get_preview_note
+from faceloom.host.messages.advice import hide_advice
+from faceloom.host.messages.commands import format_command, quote_path
+from faceloom.ingest.corpora.table import DEMO
+from faceloom.storage.whole_files import write_atomic
+from faceloom.training.cpu_models.preview import get_preview_note
 
 if TYPE_CHECKING:
     from faceloom.animation.animate_config import AnimateConfig
@@ -87,11 +87,11 @@ def demo(
     of which only the strength is learned, so the animation is not evidence of learning.
     """
     from faceloom.animation.animate_config import AnimateConfig
-    from faceloom.audit.inspect import inspect
+    from faceloom.audit.sheets.kept import inspect
     from faceloom.curation.config import CurationConfig
-    from faceloom.curation.demo import landmark_videos, outcome_lines
-    from faceloom.managing._next_steps import fits_preview
-    from faceloom.shards._contents.clips import ClipTable
+    from faceloom.ingest.corpora.demo import landmark_videos, outcome_lines
+    from faceloom.shards.contents.clips import ClipTable
+    from faceloom.splits.next_steps import fits_preview
     from faceloom.training.config import EncodeConfig, TrainConfig
     from faceloom.training.demo import loss_line
 
@@ -182,7 +182,7 @@ def _print_next_steps(out: Path, preview_folder: Path | None) -> None:
     Args:
         preview_folder: The folder of the preview model's run and export, or None if it was not trained.
     """
-    from faceloom.managing._next_steps import suggest_animating
+    from faceloom.splits.next_steps import suggest_animating
 
     typer.echo()
     activate_script = Path(sys.prefix, "bin/activate")
@@ -218,7 +218,7 @@ def _is_warp_run(run: Path) -> bool:
 
 def _read_recorded_config(run: Path) -> dict[str, Any]:
     """Return the configuration with which a training run started, or an empty dictionary if there is no such run."""
-    from faceloom.training._steering.known import find_run_record
+    from faceloom.training.runs.known import find_run_record
 
     with suppress(UserError):  # `_train` moves a damaged run out of the way later.
         return dict(find_run_record(run).get("config", {}))
@@ -231,7 +231,7 @@ def _fetch_face_encoder(overrides: list[str], console: Console) -> str:
     If the model is unavailable, print a note and return ``patches``, which uses pixels instead of an embedding.
     """
     from faceloom.curation.config import CurationConfig
-    from faceloom.curation.face_tokens._face_tokens import fetch_encoder
+    from faceloom.curation.face_tokens.encoder import fetch_encoder
 
     face_config = config.load(CurationConfig, None, ["face.encoder=siglip", *overrides]).face
     try:
@@ -255,7 +255,7 @@ def _animate_astronaut(folder: Path, videos: Path, settings: "AnimateConfig", co
     from faceloom.animation.animate import Pair, animate, prepare
     from faceloom.animation.checkpoint import find_checkpoint
     from faceloom.animation.loading import load_pipeline
-    from faceloom.curation.demo import _is_outdated
+    from faceloom.ingest.corpora.demo import _is_outdated
     from faceloom.landmarks.face_reader import FaceReader
     from faceloom.training.export import export
     from faceloom.training.run_folder import CHECKPOINT_RECORD, CHECKPOINTS, EXPORT_RECORD
@@ -311,7 +311,7 @@ def _make_dataset(out: Path, settings: str, curating: list[str], encoding: list[
         curating: The overrides for the build.
         encoding: The overrides for encoding the latents.
     """
-    from faceloom.curation.manifest.ingest import ingest
+    from faceloom.ingest.run import ingest
 
     manifest = out / "manifest.parquet"
     dataset = out / "dataset"
@@ -334,10 +334,10 @@ def can_resume_demo(
     Args:
         config_name: The ``--config`` of the build.
     """
-    from faceloom.building._recipe import BuildRecipe
-    from faceloom.building._request import read_settings
+    from faceloom.builder.recipe import BuildRecipe
+    from faceloom.builder.request import read_settings
     from faceloom.curation.preflight import prepare
-    from faceloom.runtime.lease_file import lease_path, sighting
+    from faceloom.runtime.jobs.lease_file import lease_path, sighting
     from faceloom.shards.verify import verify as problems_of
     from faceloom.training.config import EncodeConfig
     from faceloom.training.encoding.plan import prepare as prepare_encoding

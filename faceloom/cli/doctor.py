@@ -22,12 +22,12 @@ from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import AsJson
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host import installation, machine
-from faceloom.host._advice import Suggestion
-from faceloom.host._commands import format_command
-from faceloom.host._defects import REINSTALL_ADVICE, describe_broken_install
-from faceloom.host._old_gpus import list_old_gpu_names
-from faceloom.host.device import computes_bfloat16
+from faceloom.host.gpu.device import computes_bfloat16
+from faceloom.host.gpu.old_gpus import list_old_gpu_names
 from faceloom.host.machine import Gpu
+from faceloom.host.messages.advice import Suggestion
+from faceloom.host.messages.commands import format_command
+from faceloom.host.messages.defects import REINSTALL_ADVICE, describe_broken_install
 from faceloom.runtime.subprocesses import apart
 from faceloom.weights import models
 
@@ -182,7 +182,7 @@ def _try_libraries(landmarker: str) -> tuple[list[str], list[str]]:
     """
     passed_tests = []
     try:
-        from faceloom.curation._running.self_test import check_face_model, check_video
+        from faceloom.curation.execution.self_test import check_face_model, check_video
 
         check_video()
         passed_tests.append(_VIDEO_TEST_NAME)
@@ -215,7 +215,7 @@ def _model_states() -> Iterator[ModelState]:
     users must supply themselves.
     """
     from faceloom.curation.config import CurationConfig
-    from faceloom.curation.model_files import weights
+    from faceloom.curation.planning.model_files import weights
     from faceloom.weights import hub
 
     for names, group_name, needed_by in (

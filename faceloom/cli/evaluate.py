@@ -20,10 +20,10 @@ from faceloom.cli.animate import AdapterOption, _adapter_setting, _animate_batch
 from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import AsJson, ConfigSource, Overrides, RayAddress, locate_dataset
 from faceloom.errors import CheckFailed, UserError
-from faceloom.host._advice import format_next
-from faceloom.host._commands import format_command, quote_path
-from faceloom.host._launchers import format_address_option
-from faceloom.host._plural import pluralize
+from faceloom.host.launchers import format_address_option
+from faceloom.host.messages.advice import format_next
+from faceloom.host.messages.commands import format_command, quote_path
+from faceloom.host.messages.plural import pluralize
 from faceloom.storage.location import local_path
 
 if TYPE_CHECKING:
@@ -139,7 +139,7 @@ def evaluate(
     from faceloom.evaluation.config import EvaluateConfig
     from faceloom.evaluation.output import check_folder
     from faceloom.evaluation.pairs import from_folders, from_table
-    from faceloom.managing._next_steps import count_gpus, suggest_animating
+    from faceloom.splits.next_steps import count_gpus, suggest_animating
 
     def print_note(line: str) -> None:
         typer.echo(f"note: {line}", err=True)
@@ -156,9 +156,9 @@ def evaluate(
     )
     model_note = num_people = None
     if held_out is not None:
-        from faceloom.evaluation._held_out.folder import FOLDER
-        from faceloom.evaluation._held_out.inputs import TABLE, count_portrait_people, pair_results, write_inputs
-        from faceloom.training._steering.known import SPLIT_KEY, find_held_out, find_run_unless_dataset
+        from faceloom.evaluation.held_out.folder import FOLDER
+        from faceloom.evaluation.held_out.inputs import TABLE, count_portrait_people, pair_results, write_inputs
+        from faceloom.training.runs.known import SPLIT_KEY, find_held_out, find_run_unless_dataset
 
         if pairs or references or driving or truth:
             raise UserError("--held-out provides all inputs; remove --pairs, --references, --driving and --truth")
@@ -233,7 +233,7 @@ def _score(
     Raises:
         CheckFailed: If no video could be measured. The files are written nevertheless.
     """
-    from faceloom.evaluation._conclusion import conclude
+    from faceloom.evaluation.conclusion import conclude
     from faceloom.evaluation.display import _list_remarks, absent_lines, summary_table
     from faceloom.evaluation.output import check_folder, write_tables
     from faceloom.evaluation.page import PAGE_FILE, write_page
@@ -290,7 +290,7 @@ def _animate_held_out(
     """
     from faceloom.animation.animate_config import AnimateConfig
     from faceloom.animation.checkpoint import find_checkpoint
-    from faceloom.managing._next_steps import count_gpus
+    from faceloom.splits.next_steps import count_gpus
 
     # Without stitching, the result is the model's own frame, and is not pasted back into the portrait. Each worker gets
     # one GPU if there are any.

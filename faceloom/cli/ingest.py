@@ -16,11 +16,11 @@ from typer.core import TyperGroup
 
 from faceloom.cli.answers import print_json
 from faceloom.cli.options import AsJson, ListColumns
-from faceloom.curation.manifest.adapters.table import DATASETS, DEMO, FOLDER, LIST, PANDA70M, Dataset
 from faceloom.errors import UserError
-from faceloom.host._advice import format_next
-from faceloom.host._commands import find_free_name, format_command
-from faceloom.host._plural import pluralize
+from faceloom.host.messages.advice import format_next
+from faceloom.host.messages.commands import find_free_name, format_command
+from faceloom.host.messages.plural import pluralize
+from faceloom.ingest.corpora.table import DATASETS, DEMO, FOLDER, LIST, PANDA70M, Dataset
 from faceloom.storage.location import local_path, location
 
 
@@ -111,7 +111,7 @@ def _make_ingest_command(dataset: Dataset) -> Callable[..., None]:
             ),
         ] = None,
     ) -> None:
-        from faceloom.curation.manifest.ingest import ingest
+        from faceloom.ingest.run import ingest
 
         report = ingest(
             dataset,

@@ -12,9 +12,9 @@ import threading
 from pathlib import Path
 from types import FrameType
 
-from faceloom.host._commands import quote_word
-from faceloom.host._launchers import detect_launcher, format_train_command
-from faceloom.host._slurm import EXIT_FILE_VARIABLE, format_sbatch_command, list_sbatch_arguments
+from faceloom.host.launchers import detect_launcher, format_train_command
+from faceloom.host.messages.commands import quote_word
+from faceloom.host.slurm import EXIT_FILE_VARIABLE, format_sbatch_command, list_sbatch_arguments
 
 _RESUME_OPTION_BY_COMMAND = dict.fromkeys(
     ("build", "curate", "add", "measure", "encode", "demo", "pairs", "takedown"), ""

@@ -120,8 +120,8 @@ def landmarks_retarget(
     driving = driving or next(positional_files, None)
     if portrait is None or driving is None or next(positional_files, None):
         raise UserError("pass one portrait and one driving video, for example: me.jpg talk.mp4")
-    from faceloom.shards._format.photos import is_photo
-    from faceloom.storage._file_kinds import VIDEO_SUFFIXES
+    from faceloom.shards.format.photos import is_photo
+    from faceloom.storage.file_kinds import VIDEO_SUFFIXES
 
     if portrait.suffix.lower() in VIDEO_SUFFIXES and is_photo(driving.name):
         raise UserError(f"the portrait must come before the driving video; swap them: {driving} {portrait}")
@@ -130,7 +130,7 @@ def landmarks_retarget(
         # These two values are the options' defaults, so anything else was passed by the user.
         if (style, backend) != ("a1_3d", "mediapipe"):
             raise UserError("--like uses the export's drawing style and landmark model; remove --style and --backend")
-        from faceloom.exports._driving import retarget_for_export
+        from faceloom.exports.clips.inference_inputs import retarget_for_export
 
         retarget_for_export(like, portrait, driving, out, frames, smoothed, typer.echo)
         return

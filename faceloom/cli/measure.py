@@ -84,14 +84,14 @@ def measure(
     ]:
         raise UserError(f"{misplaced_options[0]} works only with {'--table' if measures else '--measure'}; remove it")
     if table is None:
-        from faceloom.managing.adding._columns.api import run_measure_plans
-        from faceloom.managing.adding._columns.plan import prepare_measure_plans
+        from faceloom.features.columns.api import run_measure_plans
+        from faceloom.features.columns.plan import prepare_measure_plans
 
         plans = prepare_measure_plans(dataset, measures or (), source, overrides or (), replace=replace)
         run_measure_plans(plans, text_console(), address, log_file, plan_only=plan)
         return
-    from faceloom.exports._updating.outdated import describe_old_choices
-    from faceloom.managing.adding._columns.table import join_table
+    from faceloom.exports.updates.outdated import describe_old_choices
+    from faceloom.features.columns.table import join_table
 
     join_result = join_table(
         dataset,

@@ -20,7 +20,8 @@ from faceloom import config
 from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import AsJson, ConfigSource, MeasuresOption, Overrides
 from faceloom.errors import CheckFailed, UserError
-from faceloom.weights import _own, hub, models
+from faceloom.weights import hub, models
+from faceloom.weights import own as _own
 
 group = typer.Typer(
     name="models",
@@ -120,7 +121,7 @@ def models_fetch(
     pass to `faceloom build`. That build then needs no further downloads, with or without GPUs.
     """
     if captioner:
-        from faceloom.building._prompts.captioner import fetch_captioner_model, normalise_captioner
+        from faceloom.captions.prompts.captioner import fetch_captioner_model, normalise_captioner
 
         typer.echo(
             f"{captioner}: "
@@ -168,7 +169,7 @@ def models_of(source: str, overrides: Sequence[str] = ()) -> list[str]:
         source: A YAML file or the name of a packaged config, as for ``--config``.
     """
     from faceloom.curation.config import CurationConfig
-    from faceloom.curation.model_files import weights
+    from faceloom.curation.planning.model_files import weights
 
     return [*weights(config.load(CurationConfig, source, overrides))]
 
@@ -195,9 +196,9 @@ def _fetch_for_run(
             build's models or to fetch the large ones is only a warning.
         config_source: The value of ``--config``.
     """
-    from faceloom.building._models import BuildModels
-    from faceloom.building._recipe import BuildRecipe
-    from faceloom.exports.targets import TARGETS
+    from faceloom.builder.models import BuildModels
+    from faceloom.builder.recipe import BuildRecipe
+    from faceloom.exports.registry import TARGETS
 
     if trainer_or_config is None or trainer_or_config in TARGETS or config_source is not None:
         build_models = BuildModels.from_recipe(

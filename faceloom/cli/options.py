@@ -15,7 +15,7 @@ from typing import Annotated
 
 import typer
 
-from faceloom.exports._trainers.table import list_target_names
+from faceloom.exports.trainers.table import list_target_names
 from faceloom.storage.location import local_path
 
 
@@ -23,7 +23,7 @@ def locate_dataset(text: str) -> Path:
     """Parse a folder or URL from the command line. For a build, return its dataset's folder, and otherwise the path
     itself.
     """
-    from faceloom.shards._format.finding import find_dataset
+    from faceloom.shards.format.finding import find_dataset
 
     return find_dataset(text)
 

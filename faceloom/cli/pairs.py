@@ -13,7 +13,7 @@ from faceloom import config
 from faceloom.cli.answers import print_json
 from faceloom.cli.options import AsJson, ConfigSource, Overrides
 from faceloom.errors import CheckFailed
-from faceloom.host._plural import pluralize
+from faceloom.host.messages.plural import pluralize
 from faceloom.storage.location import local_path
 
 commands = typer.Typer()

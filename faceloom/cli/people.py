@@ -15,7 +15,7 @@ from rich.table import Table
 from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import AsJson, locate_dataset
 from faceloom.errors import UserError
-from faceloom.host._plural import pluralize
+from faceloom.host.messages.plural import pluralize
 
 commands = typer.Typer()
 
@@ -41,11 +41,11 @@ def people(
     """
     import pyarrow.compute as pc
 
-    from faceloom.managing._people.listing import list_people
-    from faceloom.managing._people.run import find_people
-    from faceloom.shards._decisions.replaced import ReplacedRows
-    from faceloom.shards._selecting.traits import read_traits
+    from faceloom.people.listing import list_people
+    from faceloom.people.run import find_people
     from faceloom.shards.dataset import DatasetRecord
+    from faceloom.shards.decisions.replaced import ReplacedRows
+    from faceloom.shards.query.traits import read_traits
 
     with text_console(stderr=True).status("clustering faces by identity"):
         lanes = find_people(dataset)  # One row per lane, with the id of its person.
@@ -106,7 +106,7 @@ def _format_person_row(person: Mapping[str, Any]) -> list[str]:
             the person's samples and ``seen_s`` that of all their lanes. ``seen`` is the moment that shows them best.
             ``chosen`` is False if other people were chosen for exports and training, as with ``build --person``.
     """
-    from faceloom.curation._time.words import format_source_time
+    from faceloom.curation.accounting.words import format_source_time
 
     best_moment = person["seen"]
     location_text = format_source_time(best_moment["source_key"], best_moment["time_s"])

@@ -65,7 +65,7 @@ def review(
     The command prints a URL to open. If the build has an export, the page plays the exported clips, exactly as the trainer
     will see them. Each decision is saved immediately in decisions.jsonl. No decision deletes any data.
     """
-    from faceloom._review import server
+    from faceloom.review import server
 
     console = text_console()
 
@@ -75,7 +75,7 @@ def review(
     if not update:
         server.serve_review(folder, port, marks or [], print_line, origin, host, spot_check)
         return
-    from faceloom.building._finishing.update import update_export
+    from faceloom.builder.steps.update import update_export
 
     if spot_check:
         raise UserError(

@@ -30,10 +30,10 @@ from faceloom.cli.options import (
     RepairOption,
     RetryFailed,
 )
-from faceloom.host._advice import filter_advice, format_next
-from faceloom.host._commands import format_command
+from faceloom.host.messages.advice import filter_advice, format_next
+from faceloom.host.messages.commands import format_command
 from faceloom.runtime import logs
-from faceloom.runtime._nodes.needs import require_on_nodes
+from faceloom.runtime.nodes.needs import require_on_nodes
 from faceloom.storage.location import location
 from faceloom.storage.transfers import attempts
 
@@ -90,23 +90,23 @@ def curate(
 
     This is the central step of `faceloom build`, with different default settings. Most users should run `build` instead.
     """
-    from faceloom.curation._planning.revisions import find_failed_clips, plan_revision
-    from faceloom.curation._repair.run import repair_blocks
     from faceloom.curation.config import CurationConfig, with_measures
-    from faceloom.curation.display import outcome_table, plan_rows, plan_table
     from faceloom.curation.manifest.clips import open_manifest
-    from faceloom.curation.model_files import fetch_large_models, weights
-    from faceloom.curation.notes import _describe_small_faces, plan_notes
+    from faceloom.curation.planning.display import outcome_table, plan_rows, plan_table
+    from faceloom.curation.planning.model_files import fetch_large_models, weights
+    from faceloom.curation.planning.notes import _describe_small_faces, plan_notes
+    from faceloom.curation.planning.revisions import find_failed_clips, plan_revision
     from faceloom.curation.preflight import _prepare_plan, advice, pool_sizes
-    from faceloom.curation.rules._idle import describe_ineffective_settings
+    from faceloom.curation.repair.run import repair_blocks
+    from faceloom.curation.rules.idle import describe_ineffective_settings
     from faceloom.curation.run import Runner
-    from faceloom.runtime._nodes import foreseen
-    from faceloom.runtime._nodes.outside import refuse_external_driver
     from faceloom.runtime.cluster import connect
+    from faceloom.runtime.nodes import foreseen
+    from faceloom.runtime.nodes.outside import refuse_external_driver
     from faceloom.runtime.progress import progress_display
-    from faceloom.shards._contents.clips import ClipTable
-    from faceloom.shards._repairing.damage import find_damaged_blocks
-    from faceloom.storage._runs import run_as_driver
+    from faceloom.shards.contents.clips import ClipTable
+    from faceloom.shards.repair.damage import find_damaged_blocks
+    from faceloom.storage.runs import run_as_driver
     from faceloom.weights.node_models import bring_to_node
 
     if not plan:
@@ -163,7 +163,7 @@ def curate(
                     console.print(plan_table(curation_plan, resources, workers_per_pool))
                 sample_budget = None
                 if sample:
-                    from faceloom.building.budget import budget
+                    from faceloom.builder.forecast.budget import budget
 
                     # Curate random clips into a temporary dataset, and estimate the remaining work from them.
                     with progress_display(text_console(stderr=True), "processing a random subset") as report_progress:
@@ -232,7 +232,7 @@ def _encode(
     Returns:
         The command to suggest next, or None for a plan.
     """
-    from faceloom.shards._format.unfinished import make_layer_job
+    from faceloom.shards.format.unfinished import make_layer_job
     from faceloom.shards.layers import layer_record_path
     from faceloom.training.encoding.plan import _check_layer_name
 
@@ -260,15 +260,15 @@ def _encode_layer(
         The command to suggest next, or None for a plan.
     """
     from faceloom.landmarks.backend import load_backend
-    from faceloom.managing._next_steps import find_layer, find_split_halves
-    from faceloom.runtime._nodes import foreseen
-    from faceloom.runtime._nodes.outside import refuse_external_driver
     from faceloom.runtime.cluster import connect
+    from faceloom.runtime.nodes import foreseen
+    from faceloom.runtime.nodes.outside import refuse_external_driver
+    from faceloom.runtime.pools.workers import idle_gpus_note
     from faceloom.runtime.progress import progress_display
-    from faceloom.runtime.workers import idle_gpus_note
-    from faceloom.shards._contents.table import SampleTable
-    from faceloom.shards._deriving.layer_ledger import read_outcomes
+    from faceloom.shards.contents.table import SampleTable
     from faceloom.shards.dataset import DatasetRecord
+    from faceloom.shards.derivation.layer_ledger import read_outcomes
+    from faceloom.splits.next_steps import find_layer, find_split_halves
     from faceloom.training.config import EncodeConfig
     from faceloom.training.encoding.display import (
         _describe_kept_settings,
@@ -280,7 +280,7 @@ def _encode_layer(
     from faceloom.training.encoding.plan import _prepare_encode_plan, pool_size
     from faceloom.training.encoding.run import EncodeRunner
     from faceloom.training.encoding.vae import fetch_vae
-    from faceloom.training.estimates._encoding.surplus import describe_surplus
+    from faceloom.training.estimates.surplus import describe_surplus
 
     def print_note(note: str) -> None:
         for line in filter_advice([f"note: {note}"]):
@@ -318,7 +318,7 @@ def _encode_layer(
         if idle_note and settings.codec.codec == "vae":
             print_note(idle_note)
         if plan:
-            from faceloom.training.estimates._encoding.hours import describe_encoding_time
+            from faceloom.training.estimates.hours import describe_encoding_time
 
             console.print(plan_table(encode_plan, resources, num_workers))
             time_text = describe_encoding_time(
@@ -328,8 +328,8 @@ def _encode_layer(
                 console.print(line, highlight=False, soft_wrap=True)
             return None
         if settings.codec.codec == "vae" and not encode_plan.config.run.gpus:
-            from faceloom.host._cpu_time import warn_about_cpu_time
-            from faceloom.training.estimates._encoding.hours import count_sample_flops
+            from faceloom.host.messages.cpu_time import warn_about_cpu_time
+            from faceloom.training.estimates.hours import count_sample_flops
 
             flops = count_sample_flops(encode_plan.config.codec) * (encode_plan.samples - encode_plan.samples_done)
             warn_about_cpu_time("the VAE", flops, num_workers * encode_plan.config.run.cpus)

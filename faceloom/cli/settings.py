@@ -75,8 +75,8 @@ def settings(
     if measures and command not in ("build", "curate"):
         raise UserError("--measure adds settings to build and curate only; run: faceloom settings build --measure …")
     if command == "build":
-        from faceloom.building._hardware import ClusterHardware
-        from faceloom.building._recipe import BuildRecipe
+        from faceloom.builder.recipe import BuildRecipe
+        from faceloom.curation.planning.hardware import ClusterHardware
 
         recipe = BuildRecipe(target, frames, size, framing, other_voices, source, overrides or (), measures or ())
         recipe = replace(recipe, fps=fps, silent_share=silent_share)

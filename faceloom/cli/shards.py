@@ -18,7 +18,6 @@ from typing import Annotated
 import typer
 from rich.table import Table
 
-from faceloom.cli._spreading import cluster_with_progress
 from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import (
     TRAINERS_HELP,
@@ -38,10 +37,11 @@ from faceloom.cli.options import (
     TakeOption,
     VoiceReferences,
 )
+from faceloom.cli.spreading import cluster_with_progress
 from faceloom.errors import CheckFailed, UserError
-from faceloom.host._advice import format_next
-from faceloom.host._plural import pluralize
-from faceloom.runtime._nodes.needs import require_on_nodes
+from faceloom.host.messages.advice import format_next
+from faceloom.host.messages.plural import pluralize
+from faceloom.runtime.nodes.needs import require_on_nodes
 from faceloom.storage.location import local_path, location
 
 _Where = Annotated[
@@ -64,8 +64,8 @@ group = typer.Typer(
 @group.command("stats", epilog="Example: faceloom shards stats talks --json")
 def shards_stats(dataset: DatasetFolder, as_json: AsJson = False) -> None:
     """Show the number of shards, samples and bytes in a dataset, for each field and each layer (group of fields)."""
-    from faceloom.shards._contents.stats import analysis_stats, stats
-    from faceloom.shards._contents.table import SampleTable
+    from faceloom.shards.contents.stats import analysis_stats, stats
+    from faceloom.shards.contents.table import SampleTable
 
     layers = stats(dataset)
     analysis = analysis_stats(dataset)
@@ -127,13 +127,13 @@ def shards_composition(
 
     With --where, --take, --max-per-person or --max-per-source, this previews what `shards repack` would select.
     """
-    from faceloom.shards._contents.table import SampleTable
-    from faceloom.shards._decisions.left_out import describe_barred
-    from faceloom.shards._selecting.choosing import choose_samples
-    from faceloom.shards._selecting.composition import compute_composition, describe_selection, format_composition
-    from faceloom.shards._selecting.selection import parse_sample_quota
-    from faceloom.shards._selecting.traits import mask_matching_samples, read_traits
+    from faceloom.shards.contents.table import SampleTable
     from faceloom.shards.dataset import DatasetRecord
+    from faceloom.shards.decisions.left_out import describe_barred
+    from faceloom.shards.query.choosing import choose_samples
+    from faceloom.shards.query.composition import compute_composition, describe_selection, format_composition
+    from faceloom.shards.query.selection import parse_sample_quota
+    from faceloom.shards.query.traits import mask_matching_samples, read_traits
 
     quota = parse_sample_quota(max_per_person, max_per_source, take, seed)
     record = DatasetRecord.load(dataset)
@@ -218,8 +218,8 @@ def shards_repack(
 
     Added layers are copied too if they are complete. All data is verified against its checksums.
     """
-    from faceloom.managing._next_steps import advise_on_preparing, find_layer, suggest_training
     from faceloom.managing.repack import repack
+    from faceloom.splits.next_steps import advise_on_preparing, find_layer, suggest_training
 
     with cluster_with_progress("repacking", address):
         result = repack(
@@ -364,23 +364,23 @@ def export_clips(
             "--out is missing; pass an output folder for the export, or pass --check to validate an existing folder"
         )
     from faceloom.config import load
-    from faceloom.exports._job import open_export_job
-    from faceloom.exports._refusing import remove_export_on_refusal
-    from faceloom.exports._storage import ExportSettings
-    from faceloom.exports._targets.target import CAPTION
     from faceloom.exports.display import outcome_lines
+    from faceloom.exports.job import open_export_job
     from faceloom.exports.outcomes import read_outcomes
     from faceloom.exports.plan import prepare
+    from faceloom.exports.refusing import remove_export_on_refusal
+    from faceloom.exports.registry import TARGETS
     from faceloom.exports.run import ExportRunner, _finish_without_cutting
-    from faceloom.exports.targets import TARGETS
+    from faceloom.exports.storage import ExportSettings
+    from faceloom.exports.targets.target import CAPTION
     from faceloom.runtime import logs
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display
-    from faceloom.shards._format.finding import find_dataset
-    from faceloom.shards._format.spreading import allow_cluster
-    from faceloom.shards._format.unfinished import warn_of_missing_steps
-    from faceloom.shards._selecting.selection import parse_sample_quota
-    from faceloom.storage._runs import run_as_driver
+    from faceloom.shards.catalogue.parallel_map import allow_cluster
+    from faceloom.shards.format.finding import find_dataset
+    from faceloom.shards.format.unfinished import warn_of_missing_steps
+    from faceloom.shards.query.selection import parse_sample_quota
+    from faceloom.storage.runs import run_as_driver
     from faceloom.storage.transfers import attempts
 
     quota = parse_sample_quota(max_per_person, max_per_source, take, seed)
@@ -460,13 +460,13 @@ def _check_trainer_folder(
     Raises:
         CheckFailed: If a row has a fault.
     """
-    from faceloom.exports._checking.voice_faults import prepare_speech_check
-    from faceloom.exports._targets.control import add_control_columns, parse_control
-    from faceloom.exports.check import check, wants_decord
+    from faceloom.exports.checks.folders import _read_exported_control, exported_frames
+    from faceloom.exports.checks.run import check, wants_decord
+    from faceloom.exports.checks.voice_faults import prepare_speech_check
     from faceloom.exports.display import tell_faults
-    from faceloom.exports.folders import _read_exported_control, exported_frames
-    from faceloom.exports.targets import target_of
-    from faceloom.shards._decisions.decisions import DECISIONS_NAME
+    from faceloom.exports.registry import target_of
+    from faceloom.exports.targets.control import add_control_columns, parse_control
+    from faceloom.shards.decisions.decisions import DECISIONS_NAME
 
     folder = path if path.is_dir() else path.parent
     recorded_frames, recorded_fps = exported_frames(folder, trainer)
@@ -483,7 +483,7 @@ def _check_trainer_folder(
 
     # If the folder lies beside a reviewed dataset, it may not yet reflect the reviewers' decisions.
     if (path.absolute().parent / "dataset" / DECISIONS_NAME).is_file():
-        from faceloom._review.behind import describe_stale_export
+        from faceloom.review.behind import describe_stale_export
 
         if note := describe_stale_export(path.absolute()):
             typer.echo(f"note: {note}", err=True)

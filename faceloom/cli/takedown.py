@@ -1,6 +1,6 @@
 """``faceloom takedown``: remove what came from a source, a person or a licence, and keep it out of later runs.
 
-:mod:`faceloom._takedown` finds and removes the footage. This module reports what is removed, and what is left for the
+:mod:`faceloom.takedown` finds and removes the footage. This module reports what is removed, and what is left for the
 user to do. It uses these terms:
 
 - A *source* is an input video. A *lane* is one face tracked through one shot, and a *track* is a lane that has samples.
@@ -20,17 +20,17 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from faceloom.cli._spreading import cluster_with_progress
 from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import AsJson, PlanOnly, RayAddress, locate_dataset
-from faceloom.host._commands import format_command
-from faceloom.host._plural import pluralize
-from faceloom.storage._urls import is_remote
+from faceloom.cli.spreading import cluster_with_progress
+from faceloom.host.messages.commands import format_command
+from faceloom.host.messages.plural import pluralize
+from faceloom.storage.urls import is_remote
 
 if TYPE_CHECKING:
-    from faceloom._takedown.derivatives.takedown import TakedownPlan
-    from faceloom._takedown.findings import Found
-    from faceloom._takedown.people_shown import TrackSummary
+    from faceloom.takedown.derivatives.takedown import TakedownPlan
+    from faceloom.takedown.findings import Found
+    from faceloom.takedown.search.people_shown import TrackSummary
 
 commands = typer.Typer()
 
@@ -149,10 +149,10 @@ def takedown(
     Without --source, --person, --licence, --same-person-as or --track, the command repeats earlier takedowns: footage that
     was taken down in one of the listed datasets is deleted from the others too.
     """
-    from faceloom._takedown.derivatives.reach import TakedownReach
-    from faceloom._takedown.derivatives.takedown import TakedownPlan
-    from faceloom._takedown.findings import Request
-    from faceloom._takedown.takedown import reserved
+    from faceloom.takedown.derivatives.reach import TakedownReach
+    from faceloom.takedown.derivatives.takedown import TakedownPlan
+    from faceloom.takedown.findings import Request
+    from faceloom.takedown.takedown import reserved
 
     # The request's fields are in this order. If it names nothing, earlier takedowns are applied to all the datasets.
     request = Request(*(tuple(names or ()) for names in (sources, persons, licences, same_person, tracks)))
@@ -298,7 +298,7 @@ def _iter_track_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
 
     Nothing is yielded unless other tracks stay in these sources, or a dry run finds a source with several tracks.
     """
-    from faceloom.curation._time.words import format_video_time
+    from faceloom.curation.accounting.words import format_video_time
 
     # A track's source is a pair of the corpus name and the source key. `tracks` has all tracks of the sources that were
     # named or that lose a single track, and `other_tracks` counts those that stay in the latter.
@@ -333,7 +333,7 @@ def _iter_person_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
 
     They cover lanes without samples, unsure tracks (only in a dry run), doubtful tracks, and unsearched footage.
     """
-    from faceloom.curation._time.words import format_video_time
+    from faceloom.curation.accounting.words import format_video_time
 
     if lanes := findings.bare_lanes:
         sources_text = pluralize(len({lane.source for lane in lanes}), "video")

@@ -24,15 +24,15 @@ from faceloom import config
 from faceloom.cli.answers import text_console, warn_ignored_options
 from faceloom.cli.options import ConfigSource, Overrides, RayAddress, locate_dataset
 from faceloom.errors import CheckFailed, UserError
-from faceloom.host._advice import format_next
-from faceloom.host._commands import find_free_name, format_command
-from faceloom.host._launchers import RankLauncher, format_train_command
+from faceloom.host.launchers import RankLauncher, format_train_command
+from faceloom.host.messages.advice import format_next
+from faceloom.host.messages.commands import find_free_name, format_command
 from faceloom.storage.location import local_path, location
 from faceloom.storage.storage_errors import is_of_storage, reason, remedy
 
 if TYPE_CHECKING:
-    from faceloom.training._hosts.gpus import HardwareSurvey
     from faceloom.training.config import TrainConfig
+    from faceloom.training.distributed.gpus import HardwareSurvey
     from faceloom.training.job import Job
 
 commands = typer.Typer()
@@ -152,8 +152,8 @@ def train(
     On SIGTERM or Ctrl-C, the run saves a checkpoint and exits with code 143 or 130. With --ray, it exits without saving.
     """
     from faceloom.shards.dataset import RECORD_NAME
-    from faceloom.training._steering.known import SPLIT_KEY, find_run_record, find_start_record
     from faceloom.training.job import Job
+    from faceloom.training.runs.known import SPLIT_KEY, find_run_record, find_start_record
 
     if hold_out_people is not None and math.isnan(hold_out_people):
         raise UserError("--hold-out-people needs a fraction, such as 0.1")
@@ -200,14 +200,14 @@ def train(
         raise UserError(f"{out} contains no run to resume; to start one, pass --data DATASET")
     if not data or out is None:
         raise UserError("faceloom train needs --data DATASET and --out RUN; only --plan works without them")
-    from faceloom.training._rehearsal import make_rehearsal_job
+    from faceloom.training.rehearsal import make_rehearsal_job
 
     job = Job(settings, tuple(data), out, held_out, resume, start=start, hold_out_people=hold_out_people)
     if rehearse:
         job = make_rehearsal_job(job)
     if on_ray:
-        from faceloom.training._steering.status import describe_status, read_status
         from faceloom.training.ray_launch import launch
+        from faceloom.training.runs.status import describe_status, read_status
 
         launch(job, address, workers)
         if not rehearse:
@@ -218,9 +218,9 @@ def train(
 
 def _train_as_rank(job: "Job") -> None:
     """Train in this process, and exit with a code that tells the launcher whether to start the ranks again."""
-    from faceloom.training._hosts.gpus import read_world_sizes
-    from faceloom.training.ranks._failure import RETRY_EXIT_CODE, find_failure
-    from faceloom.training.ranks.stop import Stop
+    from faceloom.training.distributed.gpus import read_world_sizes
+    from faceloom.training.distributed.stop import Stop
+    from faceloom.training.failure import RETRY_EXIT_CODE, find_failure
     from faceloom.training.run import train as train_here
 
     has_peers = read_world_sizes()[0] > 1  # The first value is the total number of ranks.
@@ -256,7 +256,7 @@ def _warn_about_idle_gpus(settings: "TrainConfig", context: typer.Context | None
         context: The parsed command line, from which a torchrun command is suggested. It is None if :func:`train` was
             called from Python.
     """
-    from faceloom.training._hosts.gpus import describe_idle_gpus, list_visible_gpu_specs, read_world_sizes
+    from faceloom.training.distributed.gpus import describe_idle_gpus, list_visible_gpu_specs, read_world_sizes
 
     num_ranks, num_local_ranks = read_world_sizes()
 
@@ -304,7 +304,7 @@ def _survey_hardware(
         is_hypothetical: Whether ``--gpus`` sets the number of GPUs to plan for. On this machine, all visible GPUs are
             then considered, and their number is not checked.
     """
-    from faceloom.training._hosts.gpus import (
+    from faceloom.training.distributed.gpus import (
         HardwareSurvey,
         count_ranks,
         find_limiting_gpu,
@@ -313,7 +313,7 @@ def _survey_hardware(
     )
 
     if cluster is not None and cluster != "local":
-        from faceloom.training._hosts.nodes import survey_cluster
+        from faceloom.training.distributed.nodes import survey_cluster
 
         return survey_cluster(cluster, job, workers, out)
     gpu_specs = list_visible_gpu_specs()
@@ -341,15 +341,15 @@ def _print_plan(
         gpu_model: The GPU to plan for, such as ``H100``. If None, it is the survey's GPU, or else an A800.
         mfu: The model FLOPs utilisation that a run reported, or None to use a guess.
     """
-    from faceloom.host._old_gpus import is_old_gpu_name
-    from faceloom.training._data_plan import check_data_opens, describe_data, describe_people, list_missing_data
-    from faceloom.training._hosts.gpus import GpuSpec
-    from faceloom.training._steering.split import resolve_run_split
-    from faceloom.training._steering.towers import check_towers
-    from faceloom.training.estimates._fit import check_stages_fit, resolve_train_config
-    from faceloom.training.estimates._missing import list_missing_models, replace_absent_models
+    from faceloom.host.gpu.old_gpus import is_old_gpu_name
+    from faceloom.training.data_plan import check_data_opens, describe_data, describe_people, list_missing_data
+    from faceloom.training.distributed.gpus import GpuSpec
     from faceloom.training.estimates.display import plan_text
+    from faceloom.training.estimates.fit import check_stages_fit, resolve_train_config
+    from faceloom.training.estimates.missing import list_missing_models, replace_absent_models
     from faceloom.training.estimates.plan import plan
+    from faceloom.training.runs.split import resolve_run_split
+    from faceloom.training.runs.towers import check_towers
 
     def warn(fault: object) -> None:
         typer.echo(f"warning: this run cannot start yet: {fault}", err=True)
@@ -405,8 +405,8 @@ def _load_settings(
         config_source: The value of ``--config``. If None, the overrides are applied to ``stored_config``.
         stored_config: The config of the run that is resumed or started from, or an empty mapping.
     """
-    from faceloom.training._steering.known import choose_face_tokens
     from faceloom.training.config import TrainConfig
+    from faceloom.training.runs.known import choose_face_tokens
 
     settings = config.load(TrainConfig, config_source, overrides, defaults=() if config_source else [stored_config])
     face_token_kind = config.leaves(stored_config).get("data.face_tokens")
@@ -490,11 +490,11 @@ def _suggest_use(checkpoint: Path, out: Path, is_adapter: bool) -> str:
         out: The folder of the exported model.
         is_adapter: Whether only an adapter was exported, so that the command must also name its base model.
     """
-    from faceloom.host._launchers import format_address_option
-    from faceloom.managing._next_steps import suggest_animating
-    from faceloom.training._steering.known import find_run_record
-    from faceloom.training._steering.status import LAUNCHER_KEY
+    from faceloom.host.launchers import format_address_option
+    from faceloom.splits.next_steps import suggest_animating
     from faceloom.training.run_folder import CHECKPOINTS
+    from faceloom.training.runs.known import find_run_record
+    from faceloom.training.runs.status import LAUNCHER_KEY
 
     run = checkpoint
     if not (run / CHECKPOINTS).is_dir():

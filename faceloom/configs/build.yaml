@@ -2,7 +2,7 @@
 # A build adapts them to your hardware and to --for; `faceloom settings build` prints the result.
 # `faceloom curate --config build` uses them unchanged, with the flow and face tokens of a build without a GPU.
 # In the comments, "default" is the default of `faceloom curate`.
-extends: _history                # quick.yaml, and the fixes in faceloom/_history.py
+extends: _history                # quick.yaml, and the fixes in faceloom/history.py
 curate:
   video:
     piece_s: 60                  # default 0; long videos are split into segments that are processed in parallel

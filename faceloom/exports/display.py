@@ -18,31 +18,31 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._audio.roles import LISTENING_REASON, OVERLAP_REASON
-from faceloom.curation._blame import is_defect
-from faceloom.exports._choosing.audio_notes import describe_audio_problems
-from faceloom.exports._prompts.words import has_speech_sentence, quotes_chinese
-from faceloom.exports._reason_texts import describe_stored_reason
-from faceloom.exports._references.origins import (
+from faceloom.curation.audio.roles import LISTENING_REASON, OVERLAP_REASON
+from faceloom.curation.blame import is_defect
+from faceloom.exports.outcomes import fragment_path
+from faceloom.exports.plan import ExportPlan
+from faceloom.exports.prompts.words import has_speech_sentence, quotes_chinese
+from faceloom.exports.reason_texts import describe_stored_reason
+from faceloom.exports.reference_origins import (
     Kind,
     ReferenceProximity,
     count_reference_origins,
     describe_reference_origins,
 )
-from faceloom.exports._states import ClipExportState, is_retryable_failure
-from faceloom.exports._storage import get_trainer_path
-from faceloom.exports._targets.contents import README
-from faceloom.exports._targets.frames import describe_lengths
-from faceloom.exports.outcomes import fragment_path
-from faceloom.exports.plan import ExportPlan
-from faceloom.exports.rows import Row
-from faceloom.host._commands import quote_path
-from faceloom.host._plural import pluralize
+from faceloom.exports.selection.audio_notes import describe_audio_problems
+from faceloom.exports.states import ClipExportState, is_retryable_failure
+from faceloom.exports.storage import get_trainer_path
+from faceloom.exports.targets.contents import README
+from faceloom.exports.targets.frames import describe_lengths
+from faceloom.exports.targets.rows import Row
+from faceloom.host.messages.commands import quote_path
+from faceloom.host.messages.plural import pluralize
 from faceloom.runtime.failures import failure_lines
-from faceloom.shards._decisions.left_out import COPY_REASON_PREFIX, DROPPED_REASON
-from faceloom.shards._format.clip_shards import find_clip_shards
-from faceloom.shards._format.own_layers import list_dataset_arrays
-from faceloom.storage._urls import is_remote
+from faceloom.shards.decisions.left_out import COPY_REASON_PREFIX, DROPPED_REASON
+from faceloom.shards.format.clip_shards import find_clip_shards
+from faceloom.shards.format.own_layers import list_dataset_arrays
+from faceloom.storage.urls import is_remote
 
 _MAX_REASON_LINES = 10
 """How many reasons for leaving clips out get a line of their own."""

@@ -26,21 +26,21 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
-from faceloom.exports._mirror import OUTCOMES, mirror_fragments
-from faceloom.exports._record import RECORD, ExportRecord
-from faceloom.exports._references import origins
-from faceloom.exports._states import SET_ASIDE_STATES, ClipExportState, is_waiting
-from faceloom.exports._storage import read_bytes_if_exists
-from faceloom.exports._targets.contents import TrainerListEntry
-from faceloom.host._counting import iter_with_progress
-from faceloom.shards._format.ledger_columns import CUT_COLUMN
+from faceloom.exports import reference_origins as origins
+from faceloom.exports.mirror import OUTCOMES, mirror_fragments
+from faceloom.exports.record import RECORD, ExportRecord
+from faceloom.exports.states import SET_ASIDE_STATES, ClipExportState, is_waiting
+from faceloom.exports.storage import read_bytes_if_exists
+from faceloom.exports.targets.contents import TrainerListEntry
+from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.shards.dataset import part_name
-from faceloom.storage._urls import is_remote
-from faceloom.storage._whole_files import parquet_source, part_numbers, remove_files, write_table
+from faceloom.shards.format.ledger_columns import CUT_COLUMN
 from faceloom.storage.location import AnyPath, location
+from faceloom.storage.urls import is_remote
+from faceloom.storage.whole_files import parquet_source, part_numbers, remove_files, write_table
 
 if TYPE_CHECKING:  # That module imports Ray, which `explain` must not wait for.
-    from faceloom.exports.cutting import Cut
+    from faceloom.exports.clips.cutting import Cut
 
 SCHEMA = pa.schema(
     [

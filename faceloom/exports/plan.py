@@ -29,32 +29,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from faceloom.curation._pipeline import judged
 from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.pipeline import judged
 from faceloom.errors import UserError
-from faceloom.exports._choosing.audio_rules import find_unfit_audio
-from faceloom.exports._choosing.chosen import ExportClipChoice, read_previous_choice, select_export_clips
-from faceloom.exports._choosing.silence import SURPLUS_SILENCE_MESSAGE, find_silent, validate_silent_share
-from faceloom.exports._cutting.reframing import ExportCrops
-from faceloom.exports._cutting.takes import KeptClip
-from faceloom.exports._prompts.spoken import read_single_voice_transcripts
-from faceloom.exports._record import RECORD, ExportRecord, read_record
-from faceloom.exports._references.choosing import ReferenceChooser
-from faceloom.exports._references.voices import VOICE_REFERENCES_OPTION, validate_voice_references
-from faceloom.exports._states import ClipExportState, ExportExclusionReason
-from faceloom.exports._storage import read_bytes_if_exists
-from faceloom.exports._targets.control import add_control_videos, parse_control
-from faceloom.exports._targets.frames import Frames, Lengths, describe_lengths, is_auto
-from faceloom.exports._targets.shapes import resolve_export_crops, resolve_lengths, window_seconds
-from faceloom.exports._targets.target import SAMPLE_S, Target
-from faceloom.exports._updating.edits import is_moved
-from faceloom.exports._updating.left_out import ExportExclusions
-from faceloom.exports._updating.planner import Scope, plan_changes
-from faceloom.exports._updating.recaptioning import resolve_export_captions
-from faceloom.exports._updating.report import ExportChanges
-from faceloom.exports._updating.writer import apply_changes
-from faceloom.exports.cutting import _REFERENCE_META
-from faceloom.exports.drivers import Drivers
+from faceloom.exports.clips.cutting import _REFERENCE_META
+from faceloom.exports.clips.drivers import Drivers
+from faceloom.exports.clips.spoken import read_single_voice_transcripts
+from faceloom.exports.clips.takes import KeptClip
 from faceloom.exports.outcomes import (
     SCHEMA,
     _find_fragment,
@@ -63,31 +44,50 @@ from faceloom.exports.outcomes import (
     committed_parts,
     is_set_aside,
 )
-from faceloom.exports.targets import target_of
-from faceloom.host._commands import quote_path
-from faceloom.landmarks._control import choose_thickness
-from faceloom.managing._music import find_music
-from faceloom.managing._other_voices import find_other_voices
-from faceloom.runtime._job import exclude_job_files
-from faceloom.runtime._tasks import map_tasks
-from faceloom.runtime.lease import Lease
-from faceloom.runtime.lease_file import lease_path
-from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._contents.presence import raise_if_files_lost
-from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.sample_captions import SampleCaptions
-from faceloom.shards._format.build_folder import DATASET_FOLDER
-from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.ledger_columns import CUT_COLUMN
-from faceloom.shards._selecting.selection import SampleQuota
-from faceloom.shards._side_tables.derivatives import Derivative, register_derivative
-from faceloom.shards._side_tables.people_of_samples import has_people
-from faceloom.shards._side_tables.receipts import COLUMNS, kept_out, read_receipts, told_of
+from faceloom.exports.record import RECORD, ExportRecord, read_record
+from faceloom.exports.references.choosing import ReferenceChooser
+from faceloom.exports.references.voices import VOICE_REFERENCES_OPTION, validate_voice_references
+from faceloom.exports.reframing import ExportCrops
+from faceloom.exports.registry import target_of
+from faceloom.exports.selection.audio_rules import find_unfit_audio
+from faceloom.exports.selection.chosen import ExportClipChoice, read_previous_choice, select_export_clips
+from faceloom.exports.selection.left_out import ExportExclusions
+from faceloom.exports.selection.silence import SURPLUS_SILENCE_MESSAGE, find_silent, validate_silent_share
+from faceloom.exports.states import ClipExportState, ExportExclusionReason
+from faceloom.exports.storage import read_bytes_if_exists
+from faceloom.exports.targets.control import add_control_videos, parse_control
+from faceloom.exports.targets.frames import Frames, Lengths, describe_lengths, is_auto
+from faceloom.exports.targets.shapes import resolve_export_crops, resolve_lengths, window_seconds
+from faceloom.exports.targets.target import SAMPLE_S, Target
+from faceloom.exports.updates.edits import is_moved
+from faceloom.exports.updates.planner import Scope, plan_changes
+from faceloom.exports.updates.recaptioning import resolve_export_captions
+from faceloom.exports.updates.report import ExportChanges
+from faceloom.exports.updates.writer import apply_changes
+from faceloom.features.music import find_music
+from faceloom.features.other_voices import find_other_voices
+from faceloom.host.messages.commands import quote_path
+from faceloom.landmarks.control import choose_thickness
+from faceloom.runtime.jobs.lease import Lease
+from faceloom.runtime.jobs.lease_file import lease_path
+from faceloom.runtime.jobs.state import exclude_job_files
+from faceloom.runtime.tasks import map_tasks
+from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.presence import raise_if_files_lost
+from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord, index_path
+from faceloom.shards.decisions.sample_captions import SampleCaptions
+from faceloom.shards.format.build_folder import DATASET_FOLDER
+from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.ledger_columns import CUT_COLUMN
 from faceloom.shards.index import DamageError, read_index
+from faceloom.shards.query.selection import SampleQuota
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.storage._whole_files import file_names, make_folder, resolve
+from faceloom.shards.side_tables.derivatives import Derivative, register_derivative
+from faceloom.shards.side_tables.people_of_samples import has_people
+from faceloom.shards.side_tables.receipts import COLUMNS, kept_out, read_receipts, told_of
 from faceloom.storage.location import AnyPath, location
+from faceloom.storage.whole_files import file_names, make_folder, resolve
 
 _SAMPLE_FIELDS = ("meta.json", "landmarks.u16.npy")
 """The fields of a clip's own sample that cutting reads."""
@@ -583,7 +583,7 @@ def _find_matching_clips(dataset: Path, base: DatasetRecord, where: str, out: Pa
 
     Raises :class:`UserError` if no sample meets it and the export has no committed part.
     """
-    from faceloom.shards._selecting.where import select_ids  # DuckDB is slow to import.
+    from faceloom.shards.query.where import select_ids  # DuckDB is slow to import.
 
     table = SampleTable(dataset, base)
     previous_choice = read_previous_choice(out, committed_parts(out, base.manifest.blocks))

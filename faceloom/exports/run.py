@@ -20,40 +20,40 @@ from typing import Any, cast
 
 import ray
 
-from faceloom.curation._pipeline.fetch import list_files, remote_source
+from faceloom.curation.pipeline.fetch import list_files, remote_source
 from faceloom.errors import UserError
-from faceloom.exports._cutting.checksums import ExportChecksums
-from faceloom.exports._cutting.committing import ExportPartCommitter, PartCommitResult
-from faceloom.exports._cutting.placing import PrecutPlacer
-from faceloom.exports._cutting.precuts import can_precut
-from faceloom.exports._cutting.takes import KeptClip
-from faceloom.exports._mirror import update_catalogue
-from faceloom.exports._packing.run import ClipShardPacker
-from faceloom.exports._targets.lists import write_all_lists
-from faceloom.exports._updating.clip_files import mark_files_dirty, remove_unfinished, sync_files_with_rows
-from faceloom.exports._updating.planner import plan_changes
-from faceloom.exports._updating.recut import restore_recut_texts
-from faceloom.exports._updating.still_files import sync_stills
-from faceloom.exports._updating.writer import apply_changes
-from faceloom.exports.cutting import Cut, CutWorker, models_of, write_black
+from faceloom.exports.clip_files import mark_files_dirty, remove_unfinished, sync_files_with_rows
+from faceloom.exports.clips.checksums import ExportChecksums
+from faceloom.exports.clips.committing import ExportPartCommitter, PartCommitResult
+from faceloom.exports.clips.cutting import Cut, CutWorker, models_of, write_black
+from faceloom.exports.clips.placing import PrecutPlacer
+from faceloom.exports.clips.precuts import can_precut
+from faceloom.exports.clips.takes import KeptClip
+from faceloom.exports.mirror import update_catalogue
 from faceloom.exports.outcomes import _list_clips, _store_record, committed_parts
 from faceloom.exports.plan import ExportPlan, _ExportPartRequest
-from faceloom.runtime._dealing.crew import copy_procedure_for_node
-from faceloom.runtime._nodes.needs import NodeRequirement, get_node_wait_s
-from faceloom.runtime._nodes.placing import apply_placement, can_grow
-from faceloom.runtime._nodes.roster import refuse_unchecked_node
-from faceloom.runtime._runner import SinglePoolRunner, make_write_error
-from faceloom.runtime._task_queue import MAX_CONCURRENT_TASKS
-from faceloom.runtime._tasks import map_tasks
+from faceloom.exports.targets.lists import write_all_lists
+from faceloom.exports.tars.run import ClipShardPacker
+from faceloom.exports.updates.planner import plan_changes
+from faceloom.exports.updates.recut import restore_recut_texts
+from faceloom.exports.updates.still_files import sync_stills
+from faceloom.exports.updates.writer import apply_changes
 from faceloom.runtime.engine import _WRITER_OPTIONS, Engine
 from faceloom.runtime.failures import Failure
-from faceloom.runtime.pool import Verdict
+from faceloom.runtime.nodes.needs import NodeRequirement, get_node_wait_s
+from faceloom.runtime.nodes.placing import apply_placement, can_grow
+from faceloom.runtime.nodes.roster import refuse_unchecked_node
+from faceloom.runtime.pools.pool import Verdict
+from faceloom.runtime.pools.workers import WorkersConfig, fits
 from faceloom.runtime.progress import Progress
-from faceloom.runtime.workers import WorkersConfig, fits
+from faceloom.runtime.runner import SinglePoolRunner, make_write_error
+from faceloom.runtime.scheduler.crew import copy_procedure_for_node
+from faceloom.runtime.task_queue import MAX_CONCURRENT_TASKS
+from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.dataset import _PRECUT_FOLDER
-from faceloom.storage._urls import is_remote
-from faceloom.storage._whole_files import file_names
 from faceloom.storage.transfers import current
+from faceloom.storage.urls import is_remote
+from faceloom.storage.whole_files import file_names
 from faceloom.weights.node_models import bring_to_node
 
 LEASE = "driver.json"

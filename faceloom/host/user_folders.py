@@ -4,7 +4,7 @@ import os
 import tempfile
 from pathlib import Path
 
-from faceloom.host._system import refuse_windows
+from faceloom.host.system import refuse_windows
 
 
 def in_home(name: str) -> Path | None:

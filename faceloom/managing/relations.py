@@ -30,24 +30,24 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import scipy
 
-from faceloom._arrow.changed_columns import with_columns
-from faceloom.errors import UserError
-from faceloom.managing._copies.copies import Link, find_links
-from faceloom.managing._copies.groups import (
+from faceloom.arrow.changed_columns import with_columns
+from faceloom.duplicates.copies import Link, find_links
+from faceloom.duplicates.groups import (
     MIN_SIMILARITY,
     codes_of,
     kept_clips,
 )
-from faceloom.managing._copies.people import find_people
-from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.inventory import add_to_inventory
-from faceloom.shards._format.leases import lease_for_writing
-from faceloom.shards._format.source_identity import identify_sources
-from faceloom.shards._side_tables.relations import RELATIONS_NAME, SCHEMA
-from faceloom.shards._side_tables.signatures import gathered
+from faceloom.duplicates.people import find_people
+from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.storage._whole_files import write_table
+from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.inventory import add_to_inventory
+from faceloom.shards.format.leases import lease_for_writing
+from faceloom.shards.format.source_identity import identify_sources
+from faceloom.shards.side_tables.relations import RELATIONS_NAME, SCHEMA
+from faceloom.shards.side_tables.signatures import gathered
 from faceloom.storage.location import AnyPath
+from faceloom.storage.whole_files import write_table
 
 _MIN_COPY_FRACTION = 0.5
 """A clip counts as a copy of a better clip if that shows at least this fraction of it."""

@@ -31,43 +31,43 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation._card.card import update_card
-from faceloom.curation._card.sections import CHECKS_KEY, inherit_checks, summarise_spot_checks
+from faceloom.curation.card.card import update_card
+from faceloom.curation.card.sections import CHECKS_KEY, inherit_checks, summarise_spot_checks
 from faceloom.errors import UserError
-from faceloom.host._commands import quote_path
-from faceloom.managing._lineage.originals import link_repack
-from faceloom.managing._lineage.recording import adopt_derivatives
-from faceloom.managing._splitting.drawing import HELD_OUT_SIDE, TRAINING_SIDE
-from faceloom.managing._splitting.earlier import HELD_OUT_SUFFIX
-from faceloom.managing._splitting.split import split_people
-from faceloom.shards._contents.carrying import DerivedDataset
-from faceloom.shards._contents.copied_parts import KeyedLayer, copy_parts
-from faceloom.shards._contents.kinds import DATASET_FILE_KINDS
-from faceloom.shards._contents.new_dataset import create_derived_dataset, refuse_existing
-from faceloom.shards._contents.presence import update_inventory
-from faceloom.shards._contents.stored_layer import StoredLayer
-from faceloom.shards._contents.table import META_JSON_COLUMNS, SampleTable
-from faceloom.shards._decisions.left_out import describe_barred
-from faceloom.shards._decisions.sample_places import READER_CATALOGUE_TABLES
-from faceloom.shards._format.catalogue import Catalogue
-from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.public_names import redact_source_paths
-from faceloom.shards._format.tracks import get_track_ids
-from faceloom.shards._format.unfinished import warn_of_missing_steps
-from faceloom.shards._selecting.choosing import choose_samples
-from faceloom.shards._selecting.composition import describe_selection
-from faceloom.shards._selecting.selection import parse_sample_quota
-from faceloom.shards._selecting.traits import read_traits
-from faceloom.shards._side_tables.captions import CAPTIONS, COLUMNS
-from faceloom.shards._side_tables.measures import MEASURES_FOLDER, read_measures
-from faceloom.shards._side_tables.receipts import kept_out
+from faceloom.host.messages.commands import quote_path
+from faceloom.lineage.originals import link_repack
+from faceloom.lineage.recording import adopt_derivatives
+from faceloom.shards.catalogue.tables import Catalogue
+from faceloom.shards.contents.carrying import DerivedDataset
+from faceloom.shards.contents.copied_parts import KeyedLayer, copy_parts
+from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
+from faceloom.shards.contents.new_dataset import create_derived_dataset, refuse_existing
+from faceloom.shards.contents.presence import update_inventory
+from faceloom.shards.contents.stored_layer import StoredLayer
+from faceloom.shards.contents.table import META_JSON_COLUMNS, SampleTable
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary
+from faceloom.shards.decisions.left_out import describe_barred
+from faceloom.shards.decisions.sample_places import READER_CATALOGUE_TABLES
+from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.public_names import redact_source_paths
+from faceloom.shards.format.tracks import get_track_ids
+from faceloom.shards.format.unfinished import warn_of_missing_steps
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_names
 from faceloom.shards.plan import permutation
+from faceloom.shards.query.choosing import choose_samples
+from faceloom.shards.query.composition import describe_selection
+from faceloom.shards.query.selection import parse_sample_quota
+from faceloom.shards.query.traits import read_traits
 from faceloom.shards.schema import BASE_LAYER
-from faceloom.storage._whole_files import make_folder
+from faceloom.shards.side_tables.captions import CAPTIONS, COLUMNS
+from faceloom.shards.side_tables.measures import MEASURES_FOLDER, read_measures
+from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.splits.drawing import HELD_OUT_SIDE, TRAINING_SIDE
+from faceloom.splits.earlier import HELD_OUT_SUFFIX
+from faceloom.splits.split import split_people
 from faceloom.storage.location import AnyPath, location
+from faceloom.storage.whole_files import make_folder
 
 
 @dataclass(frozen=True)
@@ -345,7 +345,7 @@ def _select_rows(table: SampleTable, base: StoredLayer, where: str | None, scope
     """
     is_selected = np.ones(len(base.rows), bool)
     if where is not None:
-        from faceloom.shards._selecting.where import select_ids  # DuckDB is slow to import
+        from faceloom.shards.query.where import select_ids  # DuckDB is slow to import
 
         clip_ids = select_ids(table, where, "training" if scope == "training" else "not_dropped")
         is_selected &= pc.is_in(base.rows["clip_id"], clip_ids).to_numpy()

@@ -11,7 +11,7 @@ from typing import Generic, TypeVar
 
 import ray
 
-from faceloom.runtime._gpus import GpuLocation
+from faceloom.runtime.pools.gpus import GpuLocation
 
 ItemT = TypeVar("ItemT")
 ResultT = TypeVar("ResultT")

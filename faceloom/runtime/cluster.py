@@ -21,13 +21,13 @@ from ray._private import ray_constants, services, utils
 from ray.exceptions import AuthenticationError
 
 from faceloom.errors import UserError
-from faceloom.host._files import MAX_SOCKET_PATH_BYTES
-from faceloom.runtime._nodes.closed_node import restrict_node_access
-from faceloom.runtime._nodes.disconnecting import disconnect
-from faceloom.runtime._nodes.lean_node import use_lean_startup
-from faceloom.runtime._nodes.node_size import find_limits_ray_misses
-from faceloom.runtime._nodes.outside import explain_external_driver, refuse_external_driver
-from faceloom.runtime._nodes.slow_start import extend_startup_timeouts
+from faceloom.host.files import MAX_SOCKET_PATH_BYTES
+from faceloom.runtime.nodes.closed_node import restrict_node_access
+from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.lean_node import use_lean_startup
+from faceloom.runtime.nodes.node_size import find_limits_ray_misses
+from faceloom.runtime.nodes.outside import explain_external_driver, refuse_external_driver
+from faceloom.runtime.nodes.slow_start import extend_startup_timeouts
 
 _SOCKET_PATH_SUFFIX = "/session_2026-12-31_23-59-59_999999_4194304/sockets/plasma_store"
 """The part of a socket's path that Ray appends to its temporary folder, with the longest possible process id."""

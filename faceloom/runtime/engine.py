@@ -17,8 +17,8 @@ that a later pool starts in advance if it might otherwise find no room.
 If a worker is lost, its item is tried once more, and is given up after a second loss. The first three losses of a whole
 node do not count, and neither do GPU errors. During an *outage* of remote storage, items and blocks wait.
 
-On a cluster, each node can run its own engine (see :mod:`faceloom.runtime._dealing.dealer`). A node must pass a check
-before it gets work, and one that fails is *barred* (see :mod:`faceloom.runtime._nodes.roster`). A job that meets a full
+On a cluster, each node can run its own engine (see :mod:`faceloom.runtime.scheduler.dealer`). A node must pass a check
+before it gets work, and one that fails is *barred* (see :mod:`faceloom.runtime.nodes.roster`). A job that meets a full
 disk there is *parked* until it is clear whether to retry it.
 
 Each :class:`Pool` holds its workers in one of these states: ``starting``, ``idle``, ``busy``, or *in doubt* after a
@@ -43,11 +43,13 @@ import ray
 from ray.exceptions import ActorUnavailableError, RayActorError, RayError, RayTaskError
 
 from faceloom.errors import UserError
-from faceloom.host._gpu_errors import GpuError, is_gpu_error, summarise_gpu_error
-from faceloom.runtime._nodes.needs import require_on_nodes
-from faceloom.runtime._nodes.placing import list_nodes
-from faceloom.runtime._nodes.room import DISK_FULL_MESSAGE, FullDiskEvent, FullDiskJudge, FullDiskRuling
-from faceloom.runtime._nodes.roster import (
+from faceloom.host.gpu.errors import GpuError, is_gpu_error, summarise_gpu_error
+from faceloom.runtime.blocks import Block, Case, ItemT, Job, ResultT
+from faceloom.runtime.failures import Loss, _OversizedItemLoss
+from faceloom.runtime.nodes.needs import require_on_nodes
+from faceloom.runtime.nodes.placing import list_nodes
+from faceloom.runtime.nodes.room import DISK_FULL_MESSAGE, FullDiskEvent, FullDiskJudge, FullDiskRuling
+from faceloom.runtime.nodes.roster import (
     NODE_ERRORS,
     Resources,
     blame_node,
@@ -58,10 +60,8 @@ from faceloom.runtime._nodes.roster import (
     record_work_started,
     was_misplaced,
 )
-from faceloom.runtime._pause import OutagePause
-from faceloom.runtime.blocks import Block, Case, ItemT, Job, ResultT
-from faceloom.runtime.failures import Loss, _OversizedItemLoss
-from faceloom.runtime.pool import Pool, PoolSpec, Verdict, Worker
+from faceloom.runtime.pause import OutagePause
+from faceloom.runtime.pools.pool import Pool, PoolSpec, Verdict, Worker
 from faceloom.runtime.progress import Oldest, Progress
 from faceloom.runtime.ray_errors import lost_object, reason
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Self
 
-from faceloom.host._gpu_errors import GpuError, is_caused_by_gpu, is_gpu_error
+from faceloom.host.gpu.errors import GpuError, is_caused_by_gpu, is_gpu_error
 
 _MAX_LISTED_FAILURES = 20
 

@@ -21,9 +21,9 @@ from logging.handlers import RotatingFileHandler
 from pathlib import Path
 from typing import Any, TextIO
 
-from faceloom.storage._urls import is_remote
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import begins_with, refuse_foreign
+from faceloom.storage.urls import is_remote
 
 NOTE = 25
 """The log level of messages that people should see although nothing is wrong."""

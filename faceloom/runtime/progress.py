@@ -21,7 +21,7 @@ from rich.progress import Progress as Bar
 from rich.text import Text
 from typing_extensions import TypedDict  # pydantic takes typing's only from Python 3.12 on
 
-from faceloom.host._plural import pluralize
+from faceloom.host.messages.plural import pluralize
 
 _PLAIN_EVERY_S = 10.0
 """The interval between progress lines when the output is not a terminal."""

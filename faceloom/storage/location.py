@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import cast
 
 from faceloom.errors import UserError
-from faceloom.storage._archives.names import split_member_path
-from faceloom.storage._urls import is_remote, parse_path
+from faceloom.storage.archives.names import split_member_path
+from faceloom.storage.urls import is_remote, parse_path
 
 AnyPath = str | os.PathLike[str]
 """What public functions accept as a path. :func:`location` converts it to a ``Path``."""
@@ -31,7 +31,7 @@ def location(text: AnyPath) -> Path:
     if not isinstance(text, str):
         return Path(text) if not hasattr(text, "iterdir") and isinstance(text, os.PathLike) else cast(Path, text)
     if archive_and_member := split_member_path(text):
-        from faceloom.storage._archives.paths import MemberPath  # Slow to import, and rarely needed.
+        from faceloom.storage.archives.paths import MemberPath  # Slow to import, and rarely needed.
 
         return cast(Path, MemberPath(str(parse_path(archive_and_member[0])), "") / archive_and_member[1])
     return parse_path(text)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from faceloom.errors import UserError
-from faceloom.storage._urls import is_remote
+from faceloom.storage.urls import is_remote
 
 Known = Callable[[Path], bool]
 """A function that returns whether Faceloom wrote the file at a path. It is called only for existing, non-empty files."""

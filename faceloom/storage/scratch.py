@@ -12,7 +12,7 @@ import tempfile
 from pathlib import Path
 
 from faceloom.errors import UserError
-from faceloom.host import _locks
+from faceloom.host import locks as _locks
 from faceloom.host.user_folders import temporary_folder
 
 _LOCK_SUFFIX = ".lock"

@@ -5,7 +5,7 @@ that still fails is repeated here from its beginning, in the same way for every 
 :class:`StorageConfig` says.
 
 A *run*, which is a long command with a driver process and its workers, also waits out *outages*, in which a whole
-object store fails. See :mod:`faceloom.storage._runs`. It waits only for a storage that has worked before, or that
+object store fails. See :mod:`faceloom.storage.runs`. It waits only for a storage that has worked before, or that
 throttles a worker.
 
 An error is *transient* if trying again may help, and *refused* if access is denied or there are no credentials. A
@@ -30,7 +30,7 @@ from fsspec.callbacks import Callback  # type: ignore[import-untyped]
 from pydantic import Field
 
 from faceloom.config import Section
-from faceloom.host import _files
+from faceloom.host import files as _files
 from faceloom.storage.scratch import Scratch
 from faceloom.storage.storage_errors import (
     _iter_error_chain,
@@ -348,7 +348,7 @@ def _as_os_error(error: Exception) -> Exception:
 
 
 class _Request(Protocol):
-    """What the retry loop needs from a failed request. :class:`faceloom.storage._guard.StorageRequest` implements it."""
+    """What the retry loop needs from a failed request. :class:`faceloom.storage.guard.StorageRequest` implements it."""
 
     def can_wait(self) -> bool: ...
     def is_checksum_unsupported(self, error: Exception) -> bool: ...
@@ -361,13 +361,13 @@ class _Request(Protocol):
 def _find_request(error: BaseException) -> _Request | None:
     """Return the object-store request that raised ``error``, or None.
 
-    :mod:`faceloom.storage._guard` attaches the request only to errors that may pass: transient ones and refusals.
+    :mod:`faceloom.storage.guard` attaches the request only to errors that may pass: transient ones and refusals.
     """
     return next(filter(None, (getattr(cause, "_failed_request", None) for cause in _iter_error_chain(error))), None)
 
 
 class _ArchivePath(Protocol):
-    """The methods of a path inside an archive. :class:`faceloom.storage._archives.paths.MemberPath` implements them."""
+    """The methods of a path inside an archive. :class:`faceloom.storage.archives.paths.MemberPath` implements them."""
 
     def read_bytes(self, start: int | None, stop: int | None) -> bytes: ...
     def download(self, local: Path, max_bytes: int | None) -> None: ...

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from faceloom.errors import UserError
-from faceloom.host import _locks
+from faceloom.host import locks as _locks
 
 FIRST_ANSWER_S = 4.0
 """How long a server other than the hub may take to accept a connection. Firewalls often drop requests silently."""

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from faceloom.errors import UserError
 from faceloom.runtime.logs import NOTE
-from faceloom.weights._cache import cache_folder
+from faceloom.weights.cache import cache_folder
 from faceloom.weights.downloads import one_process_at_a_time, writing_to
 from faceloom.weights.models import fetch, model_path, to_fetch
 

@@ -1,4 +1,4 @@
-"""What the process of :mod:`faceloom.animation.upload_process` does in its tests, which imports this module."""
+"""What the process of :mod:`faceloom.animation.app.upload_process` does in its tests, which imports this module."""
 
 import os
 import signal

@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 
 from faceloom.animation.animate_config import AnimateConfig
-from faceloom.animation.worker import PairAnimator
+from faceloom.animation.batch.worker import PairAnimator
 from faceloom.landmarks.face_reader import FaceReader
 
 DIES, DIES_ONCE = 1, 2

@@ -6,9 +6,9 @@ import numpy as np
 
 from faceloom.animation.driving import DrivingVideo
 from faceloom.animation.portrait import Portrait
-from faceloom.curation.crop._crop import CropWindow
-from faceloom.curation.footage.video import probe, sample_indices
+from faceloom.curation.crop.window import CropWindow
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
+from faceloom.video.probe import probe, sample_indices
 
 
 def blank_record(frames: int, width: int, height: int) -> LandmarkRecord:

@@ -10,10 +10,10 @@ from faceloom.animation.animate import ANIMATING, FINDING, Pair, animate, prepar
 from faceloom.animation.animate_config import AnimateConfig
 from faceloom.animation.checkpoint import RELEASE
 from faceloom.config import load
-from faceloom.curation.footage.sample_video import read_sound
 from faceloom.errors import UserError
 from faceloom.shards.video import decode_video
 from faceloom.training.config import EncodeConfig
+from faceloom.video.sample_video import read_sound
 from tests import videos
 from tests.animation.conftest import Inverting
 from tests.videos import write_image

@@ -20,10 +20,10 @@ from PIL import Image
 from playwright.sync_api import Browser, Page
 
 from faceloom.animation.animate_config import AnimateConfig
-from faceloom.animation.app import Studio, serving
-from faceloom.animation.app import page as build_page
-from faceloom.animation.app_gate import Gate, names_address
-from faceloom.animation.app_work import PreviewAsk, Previewer, check_limits
+from faceloom.animation.app.gate import Gate, names_address
+from faceloom.animation.app.page import Studio, serving
+from faceloom.animation.app.page import page as build_page
+from faceloom.animation.app.work import PreviewAsk, Previewer, check_limits
 from faceloom.errors import UserError
 from tests import videos
 from tests.animation.exports import save_export

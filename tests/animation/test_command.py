@@ -11,11 +11,11 @@ import ray
 
 from faceloom.animation import loading
 from faceloom.animation.animate_config import AnimateConfig
-from faceloom.animation.batch import BatchRunner, plan_batch
-from faceloom.animation.pairs import Row
+from faceloom.animation.batch.pairs import Row
+from faceloom.animation.batch.results import TABLE
+from faceloom.animation.batch.run import BatchRunner, plan_batch
+from faceloom.animation.batch.worker import PairAnimator
 from faceloom.animation.pipeline import PortraitAnimationPipeline
-from faceloom.animation.results import TABLE
-from faceloom.animation.worker import PairAnimator
 from faceloom.errors import UserError
 from faceloom.runtime.failures import Loss
 from faceloom.runtime.ray_errors import reason
@@ -147,7 +147,7 @@ def test_the_app_begins_with_the_steps_that_are_configured(checkpoint, run, monk
     def serving(_checkpoint, config, *_):
         raise UserError(f"serving with {config.steps} steps")
 
-    monkeypatch.setattr("faceloom.animation.app.serving", serving)
+    monkeypatch.setattr("faceloom.animation.app.page.serving", serving)
     monkeypatch.setattr("signal.signal", lambda *_: None)
     assert run("app", "--checkpoint", checkpoint, "--set", "steps=12")[2] == "error: serving with 12 steps\n"
     assert "steps must be from 1 to 1000" in run("app", "--checkpoint", checkpoint, "--set", "steps=1001")[2]
@@ -194,7 +194,7 @@ def test_a_batch_animates_what_it_can_and_goes_on_where_it_was(checkpoint, files
 def test_a_pair_is_tried_again_when_its_worker_is_killed_and_has_failed_when_the_next_is_too(
     checkpoint, files, run, tmp_path, monkeypatch
 ):
-    monkeypatch.setattr("faceloom.animation.batch.AnimateWorker", ray.remote(DyingAnimator))
+    monkeypatch.setattr("faceloom.animation.batch.run.AnimateWorker", ray.remote(DyingAnimator))
     out, table = tmp_path / "out", files / "deadly.csv"
     lines = [f"man.png,talk.mp4,{name},{seed}" for name, seed in [("poison", DIES), ("good", 0), ("once", DIES_ONCE)]]
     table.write_text("\n".join(["portrait,driving,name,seed", *lines]))

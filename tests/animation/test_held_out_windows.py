@@ -9,12 +9,12 @@ import pytest
 
 from faceloom.animation import animate
 from faceloom.animation.animate_config import AnimateConfig
-from faceloom.animation.batch import plan_batch
-from faceloom.animation.pairs import read_pairs
-from faceloom.animation.results import write_results
+from faceloom.animation.batch.pairs import read_pairs
+from faceloom.animation.batch.results import write_results
+from faceloom.animation.batch.run import plan_batch
+from faceloom.animation.batch.worker import PairAnimator
 from faceloom.animation.windows import joined, window_drawings, windows
-from faceloom.animation.worker import PairAnimator
-from faceloom.evaluation._held_out.inputs import write_inputs
+from faceloom.evaluation.held_out.inputs import write_inputs
 from faceloom.training.run_folder import EXPORT_RECORD
 from tests import videos
 from tests.animation.exports import save_export

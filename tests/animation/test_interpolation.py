@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 from faceloom.animation.interpolation import at_rate, places
-from faceloom.curation.footage._interpolation import interpolated
+from faceloom.video.interpolation import interpolated
 from tests.animation.synthetic import driver_of
 from tests.videos import numbered, write
 

@@ -7,9 +7,9 @@ import numpy as np
 import pytest
 
 from faceloom.animation.output import find_sound, write_videos
-from faceloom.curation.footage.mp4 import is_video
-from faceloom.curation.footage.sample_video import SampleVideoConfig, read_sound
 from faceloom.errors import UserError
+from faceloom.video.mp4 import is_video
+from faceloom.video.sample_video import SampleVideoConfig, read_sound
 from tests.animation.synthetic import driver_of
 from tests.videos import clicks, first_click_s, number_of, numbered, write
 

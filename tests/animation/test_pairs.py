@@ -2,7 +2,7 @@ from pathlib import Path
 
 import pytest
 
-from faceloom.animation.pairs import read_pairs, refuse_absent
+from faceloom.animation.batch.pairs import read_pairs, refuse_absent
 from faceloom.errors import UserError
 
 

@@ -21,7 +21,7 @@ from transformers import SiglipVisionModel
 from faceloom.animation.pipeline import PortraitAnimationPipeline
 from faceloom.animation.seams import Ties
 from faceloom.animation.windows import cross_faded, windows
-from faceloom.curation.face_tokens._face_tokens import siglip_pixels
+from faceloom.curation.face_tokens.encoder import siglip_pixels
 from faceloom.errors import UserError
 from tests.animation.exports import save_release_again
 from tests.torch_settings import read_settings, use_unusual_settings

@@ -14,7 +14,7 @@ from faceloom.animation.animate_config import AnimateConfig
 from faceloom.animation.checkpoint import find_checkpoint
 from faceloom.errors import UserError
 from faceloom.landmarks.face_reader import FaceReader
-from faceloom.landmarks.smirk_motion import PARAMETERS, POSE, SHAPE, SmirkMotion
+from faceloom.landmarks.smirk.motion import PARAMETERS, POSE, SHAPE, SmirkMotion
 from faceloom.landmarks.topology import EYES
 from tests import videos
 from tests.landmarks import flame_files

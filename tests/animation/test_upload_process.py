@@ -2,7 +2,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from faceloom.animation.upload_process import Apart
+from faceloom.animation.app.upload_process import Apart
 from faceloom.errors import UserError
 from tests.animation.apart_work import impossible, obedient
 

@@ -4,7 +4,7 @@ import json
 import re
 from unittest.mock import patch
 
-from faceloom.audit import rejected_sheet
+from faceloom.audit.sheets import rejected as rejected_sheet
 from tests.review.serving import served
 
 

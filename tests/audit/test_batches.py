@@ -20,12 +20,12 @@ from faceloom.audit.what_if import what_if, what_if_of
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import read_ledger
 from faceloom.errors import UserError
-from faceloom.shards._contents.clips import ClipTable
-from faceloom.shards._selecting.composition import compute_composition
-from faceloom.shards._selecting.scratch_sql import open_scratch_database
-from faceloom.shards._selecting.traits import read_traits
-from faceloom.shards._side_tables.measures import read_measure_values, read_measures
+from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.query.composition import compute_composition
+from faceloom.shards.query.scratch_sql import open_scratch_database
+from faceloom.shards.query.traits import read_traits
+from faceloom.shards.side_tables.measures import read_measure_values, read_measures
 from tests.curation.large_ledgers import add_columns, add_people, add_relations, as_built, in_fragments, write_fragments
 from tests.curation.ledgers import CONFIG, decided, table_of
 
@@ -37,14 +37,14 @@ LEDGER = as_built(600, clips_per_source=4)
 @pytest.fixture(autouse=True)
 def small(monkeypatch):
     """Every fragment is a batch, and little fits into the page."""
-    monkeypatch.setattr("faceloom.shards._contents.clips.BATCH_ROWS", 1)
-    monkeypatch.setattr("faceloom.curation._time.sources._GROUP_ROWS", 150)
-    monkeypatch.setattr("faceloom.curation._time.sources._SPOOLED_BYTES", 1)
-    monkeypatch.setattr("faceloom.shards._selecting.scratch_sql._ROWS_PER_BATCH", 7)
+    monkeypatch.setattr("faceloom.shards.contents.clips.BATCH_ROWS", 1)
+    monkeypatch.setattr("faceloom.curation.accounting.sources._GROUP_ROWS", 150)
+    monkeypatch.setattr("faceloom.curation.accounting.sources._SPOOLED_BYTES", 1)
+    monkeypatch.setattr("faceloom.shards.query.scratch_sql._ROWS_PER_BATCH", 7)
     monkeypatch.setattr("faceloom.audit.page.histograms._MIN_TAIL_VALUES", 20)
-    monkeypatch.setattr("faceloom.audit.page._timelines.MAX_TIMELINE_STRETCHES", 200)
-    monkeypatch.setattr("faceloom.audit.page._timelines._HELD_TABLES", 2)
-    monkeypatch.setattr("faceloom.audit.page._sources.apart", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.audit.page.timelines.build.MAX_TIMELINE_STRETCHES", 200)
+    monkeypatch.setattr("faceloom.audit.page.timelines.build._HELD_TABLES", 2)
+    monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
 
 
 def spread(ledger):
@@ -132,7 +132,7 @@ def test_what_one_batch_shows_holds_for_the_rows_of_all():
 
 
 def test_fragments_of_an_earlier_version_have_null_in_later_columns(tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.shards._contents.clips.BATCH_ROWS", 100)  # still less than a fragment
+    monkeypatch.setattr("faceloom.shards.contents.clips.BATCH_ROWS", 100)  # still less than a fragment
     first, second = in_fragments(LEDGER, 300)
     root = write_fragments(tmp_path, [first.drop_columns(["leap_marks", "sharpness", "stretches"]), second], {})
     changed = CurationConfig(continuity={"min_sudden_ratio": 9})
@@ -182,7 +182,7 @@ def test_the_page_has_what_the_whole_ledger_gives(far_apart, tmp_path, monkeypat
     made_of = compute_composition(read_traits(root, DatasetRecord.load(root)), 8)
     assert page["composition"] == json.loads(json.dumps(made_of), parse_float=lambda text: round(float(text), 4))
 
-    monkeypatch.setattr("faceloom.shards._contents.clips.BATCH_ROWS", 600)
+    monkeypatch.setattr("faceloom.shards.contents.clips.BATCH_ROWS", 600)
     assert contents(root, frames_of=named) == page
 
 
@@ -194,7 +194,7 @@ def test_the_charts_of_a_build_have_all_its_time_whatever_the_batches(tmp_path, 
     yaws = sorted((row["yaw_p95_deg"], row["source_key"]) for row in LEDGER.to_pylist() if row["outcome"] == "kept")
     nearest = [yaws[-1][0], max(yaw for yaw, source in yaws if source != yaws[-1][1])]
     assert [each["value"] for each in cards["yaw"]["nearest"][0]] == pytest.approx(nearest, abs=1e-3)
-    monkeypatch.setattr("faceloom.shards._contents.clips.BATCH_ROWS", 600)
+    monkeypatch.setattr("faceloom.shards.contents.clips.BATCH_ROWS", 600)
     assert contents(root) == page
 
 
@@ -256,7 +256,7 @@ def large(tmp_path_factory):
 
 @pytest.mark.parametrize("command", ["what-if", "audit", "status"])
 def test_the_ledger_is_read_twice_and_never_held(command, large, tmp_path, run, monkeypatch):
-    monkeypatch.setattr("faceloom.curation._time.sources._GROUP_ROWS", 2000)
+    monkeypatch.setattr("faceloom.curation.accounting.sources._GROUP_ROWS", 2000)
     read, held, reads = pq.ParquetFile.read, [], Counter()
     opened = pq.ParquetFile.__init__
 

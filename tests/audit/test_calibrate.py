@@ -11,8 +11,8 @@ import pytest
 
 from faceloom import config
 from faceloom.audit.calibrate import calibrate
-from faceloom.audit.calibrate_display import calibration_lines
-from faceloom.audit.limits import limits_under
+from faceloom.audit.thresholds.calibrate_display import calibration_lines
+from faceloom.audit.thresholds.limits import limits_under
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision, read_ledger, write_fragment
 from faceloom.curation.manifest.clips import Clip

@@ -3,15 +3,15 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from faceloom.audit import calibrate_sync as module
-from faceloom.audit.calibrate_sync import calibrate_sync
-from faceloom.curation._audio.lip_sync import LipSync
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
+from faceloom.audit.thresholds import calibrate_sync as module
+from faceloom.audit.thresholds.calibrate_sync import calibrate_sync
+from faceloom.curation.audio.lip_sync import LipSync
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
 from faceloom.landmarks.record import quantise
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.curation.pipeline.test_sound import HEIGHT, WIDTH, LoudIsSpeech, face
 from tests.curation.talkers import FPS, talker

@@ -6,18 +6,18 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from faceloom.audit import rejected_sheet
-from faceloom.audit._cuts import look_up_cut_times
-from faceloom.audit._face_paths import look_up_face_paths
+from faceloom.audit.cuts import look_up_cut_times
 from faceloom.audit.explain import explain
 from faceloom.audit.page.page import write_page
+from faceloom.audit.sheets import rejected as rejected_sheet
+from faceloom.audit.sheets.face_paths import look_up_face_paths
 from faceloom.curation import run as curation_run
-from faceloom.curation import workers
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._pipeline.judged import CuratedSource
-from faceloom.curation._time.words import describe_stretch_outcome
+from faceloom.curation.accounting.words import describe_stretch_outcome
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.execution import workers
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.judged import CuratedSource
 from faceloom.curation.rules.outcome import Kept
 from faceloom.shards.index import read_layer_file
 from faceloom.shards.schema import encode_field
@@ -85,7 +85,7 @@ def test_a_jump_cut_that_leaves_time_over_is_named(talk, task_file, tmp_path, ru
     assert {stretch["rule"] for stretch in stretches} == {None, "leftover"}
     assert [stretch["jump_cuts_s"] for stretch in leftovers] == [[pytest.approx(2.8, abs=0.09)]] * len(leftovers)
     assert "a jump cut at 0:02.8" in " ".join(run("explain", root, "a.mp4")[1].split())
-    monkeypatch.setattr("faceloom.audit.page._sources.apart", lambda work, items, *_: ["no frames"] * len(items))
+    monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: ["no frames"] * len(items))
     monkeypatch.setattr("faceloom.audit.page.page.chart_rules", lambda *_: None)  # the samples are blank
     write_page(root, tmp_path / "audit.html")
     assert "a jump cut at 0:02.8" in (tmp_path / "audit.html").read_text()
@@ -98,7 +98,7 @@ def test_a_face_is_located_in_a_video_with_cuts(edited):
 
 
 def test_the_timeline_gives_them_too(edited, tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.audit.page._sources.apart", lambda work, items, *_: ["no frames"] * len(items))
+    monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: ["no frames"] * len(items))
     write_page(edited[1], tmp_path / "audit.html")
     assert "a jump cut at 0:01.5 and a cut at 0:03.0" in (tmp_path / "audit.html").read_text()
 

@@ -8,12 +8,12 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom._review.media import making
-from faceloom._review.media.jobs import MediaItem, MediaRequest
-from faceloom.audit._face_paths import FacePath, look_up_face_paths
-from faceloom.audit.page import _timelines
-from faceloom.audit.page._people import add_fallback_portraits
 from faceloom.audit.page.page import write_page
+from faceloom.audit.page.people import add_fallback_portraits
+from faceloom.audit.page.timelines import build as _timelines
+from faceloom.audit.sheets.face_paths import FacePath, look_up_face_paths
+from faceloom.review.media import making
+from faceloom.review.media.jobs import MediaItem, MediaRequest
 from tests.audit.test_cuts import CONFIG, curate_frames
 from tests.curation.pipeline.test_edited_footage import FACE, FPS, HEIGHT, WIDTH, talk  # noqa: F401
 
@@ -52,7 +52,7 @@ def test_the_box_follows_the_face(walk):
 
 
 def test_the_page_draws_the_box_and_cuts_the_portrait_for_the_frame_that_it_shows(walk, tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.audit.page._sources.apart", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
     monkeypatch.setattr(_timelines, "choose_frame_times", lambda rows, _: [min(3.3, row["t1_s"] - 0.1) for row in rows])
     pictured = []
     merge = _timelines._merge_thumbnails

@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import numpy as np
 
-from faceloom._review.media.signals import overlay_signal
-from faceloom.audit import _heat
-from faceloom.audit.inspect import draw_sheet
+from faceloom.audit.sheets import heat as _heat
+from faceloom.audit.sheets.kept import draw_sheet
+from faceloom.review.media.signals import overlay_signal
 from faceloom.shards.schema import encode_field
 from tests.audit.test_inspect import KEPT, sample
 

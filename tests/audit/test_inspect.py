@@ -5,9 +5,8 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.audit import inspect
-from faceloom.audit.inspect import draw_sheet
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
+from faceloom.audit.sheets import kept as inspect
+from faceloom.audit.sheets.kept import draw_sheet
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
@@ -15,6 +14,7 @@ from faceloom.errors import UserError
 from faceloom.landmarks.record import quantise
 from faceloom.shards.dataset import tar_path
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests.curation.datasets import blank_sample, write_dataset
 
 KEPT = Clip("set", "dîner 晚饭.mp4", "/videos/a.mp4", licence="CC0")

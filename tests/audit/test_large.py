@@ -8,21 +8,21 @@ import pyarrow.parquet as pq
 import pytest
 
 from bench.scaling.scale_audit import write
-from faceloom._takedown.findings import Request
-from faceloom.audit._marking.drawing import sample_spot_check
-from faceloom.audit._reselect import drawing
 from faceloom.audit.explain import explain
+from faceloom.audit.marks.drawing import sample_spot_check
+from faceloom.audit.prediction import drawing
 from faceloom.errors import UserError
-from faceloom.managing._people.run import find_people
-from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.left_out import REPLACED_REASON, get_reasons_by_clip
-from faceloom.shards._decisions.places import read_sample_spans
-from faceloom.shards._decisions.sample_places import READER_CATALOGUE_TABLES
-from faceloom.shards._format import catalogue
-from faceloom.shards._format.catalogue import Catalogue
-from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.people.run import find_people
+from faceloom.shards.catalogue import tables as catalogue
+from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue.tables import Catalogue
+from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import NEXT_RECORD_NAME, DatasetRecord, ManifestSummary
+from faceloom.shards.decisions.left_out import REPLACED_REASON, get_reasons_by_clip
+from faceloom.shards.decisions.places import read_sample_spans
+from faceloom.shards.decisions.sample_places import READER_CATALOGUE_TABLES
 from faceloom.storage.location import location
+from faceloom.takedown.findings import Request
 from tests.curation.large_ledgers import write_fragments
 from tests.managing.copies.test_best_copies import ids
 from tests.shards.decided import decide

@@ -5,13 +5,13 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from faceloom.audit._marking.marks import import_marks
 from faceloom.audit.calibrate import calibrate
+from faceloom.audit.marks.marks import import_marks
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.errors import UserError
-from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision, append_decisions, read_decisions
-from faceloom.shards._decisions.left_out import read_left_out
+from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, append_decisions, read_decisions
+from faceloom.shards.decisions.left_out import read_left_out
 from tests.audit.test_calibrate import write
 from tests.audit.test_reviews import reviewed, table
 from tests.curation.ledgers import decided

@@ -6,11 +6,11 @@ from unittest.mock import Mock
 
 import pyarrow as pa
 
-from faceloom._review import spot_check
-from faceloom.audit._reselect import report
-from faceloom.audit._reselect.dataset import ReselectionResult
-from faceloom.audit._reselect.outlook import PredictedSample, ReselectionTotals
-from faceloom.shards._decisions.stills import SCHEMA, write_stills
+from faceloom.audit.prediction import report
+from faceloom.audit.prediction.dataset import ReselectionResult
+from faceloom.audit.prediction.outlook import PredictedSample, ReselectionTotals
+from faceloom.review import spot_check
+from faceloom.shards.decisions.stills import SCHEMA, write_stills
 from tests.audit.page.test_namesakes import NAMES, dataset  # noqa: F401
 from tests.curation.ledgers import CONFIG
 

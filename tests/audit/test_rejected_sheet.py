@@ -8,19 +8,19 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from faceloom.audit import rejected_sheet
-from faceloom.audit.evidence import Evidence, Trace, evidence
-from faceloom.audit.inspect import inspect
-from faceloom.audit.rejected_sheet import most_telling
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._clock import StepClock
-from faceloom.curation._pipeline.clip import ClipPipeline
-from faceloom.curation._pipeline.judged import CuratedSource
+from faceloom.audit.sheets import rejected as rejected_sheet
+from faceloom.audit.sheets.evidence import Evidence, Trace, evidence
+from faceloom.audit.sheets.kept import inspect
+from faceloom.audit.sheets.rejected import most_telling
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
-from faceloom.curation.footage.video import probe
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.judged import CuratedSource
 from faceloom.errors import UserError
+from faceloom.video.probe import probe
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests import videos
 
 CONFIG = CurationConfig.model_validate({"occlusion": {"hands": False}, "character": {"min_face_px": 20}})
@@ -104,7 +104,7 @@ def test_a_rejected_clip_is_drawn_with_its_frames_or_with_the_reason_why_not(
     path.write_bytes(encode_sample(man[:96:2], 12.0, None, SampleVideoConfig(crf=12)))
     read = rejected_sheet._write_sheets
     monkeypatch.setattr(
-        "faceloom.audit.inspect._write_sheets",
+        "faceloom.audit.sheets.kept._write_sheets",
         lambda root, out, rows, *rest: read(root, out, rows.set_column(*_column(rows, str(path))), *rest),
     )
     (sheet,) = inspect(dataset, tmp_path / "out", rules=["yaw"])

@@ -3,15 +3,15 @@ from pathlib import Path
 
 import pytest
 
-from faceloom._text.cells import guarded
 from faceloom.audit.calibrate import calibrate
-from faceloom.audit.calibrate_display import calibration_lines
-from faceloom.audit.reviews import read_reviews
+from faceloom.audit.thresholds.calibrate_display import calibration_lines
+from faceloom.audit.thresholds.reviews import read_reviews
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.errors import UserError
+from faceloom.text.cells import guarded
 from tests.audit.test_calibrate import clip, write
 from tests.curation.ledgers import decided
 from tests.curation.rules.test_table import GOOD

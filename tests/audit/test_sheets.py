@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from faceloom.audit.sheets import SHEET_WIDTH, free_path, sheet_name, write_sheet
+from faceloom.audit.sheets.layout import SHEET_WIDTH, free_path, sheet_name, write_sheet
 from faceloom.errors import UserError
 
 SHEET = np.zeros((40, SHEET_WIDTH, 3), np.uint8)

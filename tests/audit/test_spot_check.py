@@ -9,13 +9,13 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.audit._marking.drawing import sample_spot_check
-from faceloom.curation._card.card import update_card
+from faceloom.audit.marks.drawing import sample_spot_check
+from faceloom.curation.card.card import update_card
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
-from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.decisions import ReviewDecision, SpotCheckAnswer, append_decisions, read_decisions
-from faceloom.shards._decisions.spot_checks import compute_confidence_interval, describe_spot_check, list_spot_checks
+from faceloom.shards.contents.table import SampleTable
+from faceloom.shards.decisions.decisions import ReviewDecision, SpotCheckAnswer, append_decisions, read_decisions
+from faceloom.shards.decisions.spot_checks import compute_confidence_interval, describe_spot_check, list_spot_checks
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.curation.large_ledgers import as_built, in_fragments, write_fragments
 from tests.curation.shows import show
@@ -93,7 +93,7 @@ def dataset(tmp_path):
 
 
 def test_rejected_seconds_are_drawn_by_length_and_look_like_clips(dataset, monkeypatch):
-    monkeypatch.setattr("faceloom.shards._contents.clips.BATCH_ROWS", 1)
+    monkeypatch.setattr("faceloom.shards.contents.clips.BATCH_ROWS", 1)
     first, *lines = draw(dataset, 600)
     rules = Counter(each.rule for each in lines)
     assert (first.check.of_seconds, rules[None], rules.total()) == (4002, 4, 304)

@@ -9,10 +9,10 @@ import pytest
 from bench.filtering.yields_faults import CHECKS_OFF, Tally, count_clips, largest_share, made
 from bench.filtering.yields_scenes import Scene
 from faceloom import config
-from faceloom.curation._analyse.census import census_times
-from faceloom.curation._analyse.tools import FaceTools
+from faceloom.curation.analysis.census import census_times
+from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop._crop import CropWindow
+from faceloom.curation.crop.window import CropWindow
 
 GREEN = (0, 200, 0)
 

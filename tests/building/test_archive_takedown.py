@@ -4,7 +4,7 @@ import zlib
 
 import pyarrow.parquet as pq
 
-from faceloom.storage._archives.index import ensure_index_folder
+from faceloom.storage.archives.index import ensure_index_folder
 from tests.building.test_sources import studio, video  # noqa: F401 - a fixture
 from tests.curation.manifest.test_shapes import Listed, write
 

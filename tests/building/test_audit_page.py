@@ -14,15 +14,15 @@ import pyarrow.parquet as pq
 import pytest
 from rich.console import Console
 
-from faceloom._takedown.beside import BuildOutputs
-from faceloom.building._finishing.audit_page import update_audit_page, update_page_on_exit
-from faceloom.building._request import BuildRequest
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.steps.audit_page import update_audit_page, update_page_on_exit
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
-from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision, append_decisions
-from faceloom.shards._side_tables.captions import Caption, write_captions
 from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, append_decisions
+from faceloom.shards.side_tables.captions import Caption, write_captions
 from faceloom.storage.location import location
+from faceloom.takedown.erasure.beside import BuildOutputs
 from tests.audit.page.test_opening import TOLD, brightness, written
 from tests.exports.test_exports import dataset_of, decoded, export
 from tests.s3 import BUCKET
@@ -43,7 +43,7 @@ def original(tmp_path_factory):
 
 @pytest.fixture
 def built(original, tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.audit.page._sources.apart", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
     return BuildRequest(tmp_path, shutil.copytree(original[0], tmp_path / "my build")), original[1]
 
 

@@ -7,16 +7,16 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.building import budget
-from faceloom.building.budget import estimate, sample
+from faceloom.builder.forecast import budget
+from faceloom.builder.forecast.budget import estimate, sample
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision, write_fragment, write_telemetry
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import CurationPlan, prepare
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
-from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import tar_path
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.schema import BASE_LAYER, encode_field
 from tests.conftest import Run
 from tests.curation.datasets import blank_sample
@@ -132,7 +132,7 @@ def test_the_command_prints_plan_and_estimate(tmp_path: Path, run: Run, monkeypa
 
 def test_the_truth_lies_in_the_interval_as_often_as_it_says(monkeypatch: pytest.MonkeyPatch) -> None:
     """A third of the clips are kept, their costs vary by a factor of ten, and those of one source are alike."""
-    monkeypatch.setattr("faceloom.building.budget._RESAMPLES", 400)
+    monkeypatch.setattr("faceloom.builder.forecast.budget._RESAMPLES", 400)
     random = np.random.default_rng(1)
     of_source = np.repeat(random.lognormal(0, 1, 100), 20)
     costs = of_source * random.lognormal(0, 0.5, 2000) * (random.random(2000) < 1 / 3)

@@ -7,10 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from faceloom import Limit, Measure
-from faceloom._history import CURRENT_FIX_LEVEL
-from faceloom._takedown.beside import BuildOutputs
-from faceloom.building import _reuse
-from faceloom.building._changes import (
+from faceloom.builder import reuse as _reuse
+from faceloom.builder.changes import (
     format_rebuild_command,
     override_recipe,
     recover_recipe,
@@ -18,15 +16,17 @@ from faceloom.building._changes import (
     resolve_recipe_config,
     suggest_rebuild_command,
 )
-from faceloom.building._forecast.work import list_unknown_costs
-from faceloom.building._hardware import ClusterHardware
-from faceloom.building._recipe import BuildRecipe
-from faceloom.building._reporting import advice
-from faceloom.building._request import BuildRequest
+from faceloom.builder.forecast.work import list_unknown_costs
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.summary import advice
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig, reconfigured, recorded_config, with_measures
-from faceloom.curation.model_files import weights
+from faceloom.curation.planning.hardware import ClusterHardware
+from faceloom.curation.planning.model_files import weights
 from faceloom.errors import UserError
+from faceloom.history import CURRENT_FIX_LEVEL
+from faceloom.takedown.erasure.beside import BuildOutputs
 
 CPUS = ClusterHardware([{"CPU": 2}])
 

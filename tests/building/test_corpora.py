@@ -9,17 +9,17 @@ from unittest.mock import Mock
 import pytest
 
 import faceloom
-from faceloom.building._changes import format_rebuild_command, list_rebuild_options
-from faceloom.building._footage import list_footage
-from faceloom.building._neighbours.run import SidecarFiles
-from faceloom.building._request import BuildRequest
+from faceloom.builder.changes import format_rebuild_command, list_rebuild_options
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.sources.listing import list_footage
+from faceloom.builder.steps.sidecars import SidecarFiles
 from faceloom.curation.ledger import read_ledger
-from faceloom.curation.manifest._beside import BesideConfig
-from faceloom.curation.manifest._finding import walking
-from faceloom.curation.manifest._survey import use_listing_cache
-from faceloom.curation.manifest.adapters import panda70m
+from faceloom.curation.manifest.beside import BesideConfig
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
+from faceloom.curation.manifest.folders import walking
+from faceloom.curation.manifest.survey import use_listing_cache
 from faceloom.errors import UserError
+from faceloom.ingest.corpora import panda70m
 from faceloom.storage.location import location
 from tests.building.test_sources import studio as studio
 from tests.building.test_sources import video
@@ -141,9 +141,9 @@ def test_what_cannot_be_combined_is_refused(studio, corpora, other, told):
 
 def test_a_printed_second_cut_and_python_give_all_manifests(tmp_path, monkeypatch, run):
     monkeypatch.setattr(
-        "faceloom.building._api.BuildRunner", job := Mock()
+        "faceloom.builder.api.BuildRunner", job := Mock()
     )  # first, or it would import the mock for good
-    monkeypatch.setattr("faceloom.building._run.BuildRunner", job)
+    monkeypatch.setattr("faceloom.builder.run.BuildRunner", job)
     faceloom.build(["a.parquet", "s3://b/c d.parquet", "-e.parquet"], tmp_path / "out", limit=5)
     asked: BuildRequest = job.call_args.args[0]
     assert list(map(str, asked.all_footage)) == ["a.parquet", "s3://b/c d.parquet", "-e.parquet"]

@@ -6,15 +6,15 @@ from dataclasses import replace
 import pyarrow as pa
 import pytest
 
-from faceloom._takedown.findings import Request
-from faceloom.building._contents import record_contents
-from faceloom.building._decisions.cutting import make_cuts
-from faceloom.building._decisions.steps import describe_drops, mark_dataset_growing, sync_decisions
+from faceloom.builder.steps.decisions.cutting import make_cuts
+from faceloom.builder.steps.decisions.steps import describe_drops, mark_dataset_growing, sync_decisions
+from faceloom.builder.steps.inventory import record_contents
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
-from faceloom.shards._contents.presence import forget_lost_files
-from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.decisions import (
+from faceloom.shards.contents.presence import forget_lost_files
+from faceloom.shards.contents.table import SampleTable
+from faceloom.shards.dataset import ledger_path
+from faceloom.shards.decisions.decisions import (
     DECISIONS_NAME,
     FaceSpan,
     ReviewDecision,
@@ -22,10 +22,10 @@ from faceloom.shards._decisions.decisions import (
     read_decisions,
     write_decisions,
 )
-from faceloom.shards._decisions.verdicts import read_verdicts
-from faceloom.shards._side_tables.analysis import write_analysis
-from faceloom.shards._side_tables.people import PEOPLE_NAME
-from faceloom.shards.dataset import ledger_path
+from faceloom.shards.decisions.verdicts import read_verdicts
+from faceloom.shards.side_tables.analysis import write_analysis
+from faceloom.shards.side_tables.people import PEOPLE_NAME
+from faceloom.takedown.findings import Request
 from tests.curation.ledgers import decided, write_whole_dataset
 from tests.shards.casts import Role, cast, scene
 from tests.shards.decided import decide, decide_person, dropped_times, saved, undo

@@ -2,10 +2,10 @@
 
 import pytest
 
-from faceloom.building._hardware import ClusterHardware
-from faceloom.building._recipe import BuildRecipe
+from faceloom.builder.recipe import BuildRecipe
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig, other_than_default, with_measures
+from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.preflight import _compute_fingerprints
 
 CPUS = ClusterHardware([{"CPU": 4}])

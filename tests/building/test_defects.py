@@ -5,10 +5,10 @@ from dataclasses import replace
 import pytest
 
 from faceloom.curation import run as running
-from faceloom.curation._planning import revisions
-from faceloom.curation._planning.lengths import LengthReader
 from faceloom.curation.ledger import Decision, write_fragment
 from faceloom.curation.manifest.clips import open_manifest
+from faceloom.curation.planning import revisions
+from faceloom.curation.planning.lengths import LengthReader
 from faceloom.curation.rules.outcome import Failed, Kept
 from tests.building import test_sources
 from tests.building.test_sources import ABC, SETTINGS

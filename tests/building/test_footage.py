@@ -8,7 +8,7 @@ import pyarrow.parquet as pq
 import pytest
 
 import faceloom
-from faceloom.building._footage import list_footage
+from faceloom.builder.sources.listing import list_footage
 from faceloom.errors import UserError
 from faceloom.storage.location import location
 from tests.s3 import BUCKET

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from faceloom.audit._reselect.block import ReselectionQuery, count_covered_seconds
-from faceloom.audit._reselect.outlook import ReselectionTotals
-from faceloom.building._reporting import gains
+from faceloom.audit.prediction.block import ReselectionQuery, count_covered_seconds
+from faceloom.audit.prediction.outlook import ReselectionTotals
+from faceloom.builder.summary import gains
 from faceloom.curation.config import reconfigured
 from faceloom.curation.manifest.clips import Clip
 from tests.curation.ledgers import CONFIG, write_whole_dataset

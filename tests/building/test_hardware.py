@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from faceloom.building._hardware import ClusterHardware, describe_memory_shortage
-from faceloom.building._recipe import BuildRecipe
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.planning.hardware import ClusterHardware, describe_memory_shortage
 from faceloom.curation.preflight import measures_on_cpus, pool_sizes
 from faceloom.errors import UserError
 from faceloom.host.machine import Gpu

@@ -4,10 +4,10 @@ import pyarrow as pa
 import pytest
 
 import faceloom
-from faceloom.building._prompts.inheriting import inherit_captions
-from faceloom.shards._side_tables.analysis import write_analysis
-from faceloom.shards._side_tables.captions import Caption, write_captions
+from faceloom.captions.prompts.inheriting import inherit_captions
 from faceloom.shards.dataset import ledger_path
+from faceloom.shards.side_tables.analysis import write_analysis
+from faceloom.shards.side_tables.captions import Caption, write_captions
 from tests.building.test_decisions import build
 from tests.shards.casts import Role, cast, scene
 

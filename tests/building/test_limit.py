@@ -5,7 +5,9 @@ import shutil
 import pytest
 
 import faceloom
-from faceloom.building import _curating, _preview, _setup
+from faceloom.builder import setup as _setup
+from faceloom.builder.forecast import plan as _preview
+from faceloom.builder.steps import curate as _curating
 from faceloom.errors import UserError
 from tests import fetched
 

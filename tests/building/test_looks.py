@@ -7,24 +7,24 @@ import torch
 from tokenizers import Tokenizer, models, pre_tokenizers
 from transformers import SiglipConfig, SiglipModel
 
-from faceloom.building._reporting import drawn as _drawn
-from faceloom.building._reporting.drawn import describe_drawn_samples
-from faceloom.building._reporting.looks import (
+from faceloom.builder.summary import drawn as _drawn
+from faceloom.builder.summary.drawn import describe_drawn_samples
+from faceloom.builder.summary.looks import (
     describe_generated_footage,
     describe_squeezed_faces,
     describe_ungraded_samples,
 )
-from faceloom.building._reporting.variety import describe_variety
+from faceloom.builder.summary.variety import describe_variety
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.face_tokens._siglip_head import PoolingHead
+from faceloom.curation.face_tokens.siglip_head import PoolingHead
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.words import _DRAWN_FACE_PHRASE
 from faceloom.curation.preflight import tokens_fingerprint
 from faceloom.curation.rules.outcome import Kept, Rejected
-from faceloom.shards._contents.table import SampleTable
+from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
-from faceloom.weights import _own
+from faceloom.weights import own as _own
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.curation.ledgers import write_whole_dataset
 

@@ -2,12 +2,12 @@
 
 import pytest
 
-from faceloom.building._hardware import ClusterHardware
-from faceloom.building._recipe import BuildRecipe
-from faceloom.curation.model_files import weights
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.planning.hardware import ClusterHardware
+from faceloom.curation.planning.model_files import weights
 from faceloom.errors import UserError
-from faceloom.exports.cutting import models_of
-from faceloom.exports.targets import TARGETS
+from faceloom.exports.clips.cutting import models_of
+from faceloom.exports.registry import TARGETS
 from faceloom.weights import hub, models
 
 SIGLIP, WHISPER, TURBO = (
@@ -24,7 +24,7 @@ def fetch(run, monkeypatch):
     asked = set()
     monkeypatch.setattr(models, "fetch", lambda names, _report: asked.update(names) or {})
     monkeypatch.setattr(hub, "fetch", lambda model, **_: asked.add(model))
-    monkeypatch.setattr("faceloom.curation.measure._transcript.Transcription.fetch", lambda self: asked.add(self.model))
+    monkeypatch.setattr("faceloom.curation.measure.transcript.Transcription.fetch", lambda self: asked.add(self.model))
 
     def fetch(*options):
         asked.clear()

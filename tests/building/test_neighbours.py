@@ -14,20 +14,20 @@ import pyarrow.parquet as pq
 import pytest
 from markdown_it import MarkdownIt
 
-from faceloom._text.wording import find_caption_problem
 from faceloom.audit.page.page import write_page
-from faceloom.building._exporting import sync_existing_export
-from faceloom.building._footage import is_given_manifest, list_footage
-from faceloom.building._neighbours.folders import read_small_file
-from faceloom.building._neighbours.run import SidecarFiles
-from faceloom.building._recipe import BuildRecipe
-from faceloom.curation._card.card import update_card
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.builder.sources.listing import is_given_manifest, list_footage
+from faceloom.builder.steps.export import sync_existing_export
+from faceloom.builder.steps.sidecars import SidecarFiles
+from faceloom.curation.card.card import update_card
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.curation.rules.outcome import Kept, Rejected
-from faceloom.exports._record import RECORD, read_record
-from faceloom.shards._side_tables.captions import read_captions
+from faceloom.exports.record import RECORD, read_record
+from faceloom.ingest.sidecars.folders import read_small_file
+from faceloom.shards.side_tables.captions import read_captions
 from faceloom.storage.location import location
+from faceloom.text.wording import find_caption_problem
 from tests.curation.ledgers import write_whole_dataset
 from tests.exports.test_exports import dataset_of, export
 from tests.s3 import BUCKET
@@ -355,7 +355,7 @@ def test_a_later_run_reads_only_new_and_changed_files(anywhere, monkeypatch):
     said, read = anywhere.build(), []
     for module in ("captions", "downloads"):
         monkeypatch.setattr(
-            f"faceloom.building._neighbours.{module}.read_small_file",
+            f"faceloom.ingest.sidecars.{module}.read_small_file",
             lambda path, most: read.append(path.rpartition("/")[2]) or read_small_file(path, most),
         )
     assert anywhere.build() == said
@@ -371,7 +371,7 @@ def test_a_later_run_reads_only_new_and_changed_files(anywhere, monkeypatch):
 
 def test_captions_are_given_to_groups_of_blocks_and_a_copy_in_another_group_gives_its_own(here, monkeypatch):
     for name in ("VOLUME_BLOCKS", "_MIN_VOLUMES_PER_TASK"):
-        monkeypatch.setattr(f"faceloom.building._neighbours.captions.{name}", 1)
+        monkeypatch.setattr(f"faceloom.ingest.sidecars.captions.{name}", 1)
     here.write({"a.JPG": "same", "b.JPG": "b", "b.txt": "a boy", "c.JPG": "same", "c.txt": "a man", "d.JPG": "d"})
     list_footage(here.folder, here.manifest, photos=True)
     rules = ["photo", "photo", "duplicate", "photo"]

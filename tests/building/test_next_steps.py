@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from faceloom.building._display import advise_on_next_step
-from faceloom.building._request import BuildRequest
-from faceloom.building._transcripts import LateTranscripts
+from faceloom.builder.display import advise_on_next_step
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.steps.transcripts import LateTranscripts
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.training.config import EncodeConfig

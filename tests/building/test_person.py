@@ -6,19 +6,19 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from faceloom.building._person.choosing import choose_people
-from faceloom.building._person.wanted import PersonQuery
-from faceloom.building._reporting.variety import describe_variety
-from faceloom.building._request import BuildRequest
+from faceloom.builder.person.choosing import choose_people
+from faceloom.builder.person.wanted import PersonQuery
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.summary.variety import describe_variety
 from faceloom.curation.config import recorded_config
 from faceloom.curation.manifest.clips import write_manifest
 from faceloom.errors import UserError
-from faceloom.managing._people.photos import EmbeddedPhoto
-from faceloom.managing._people.run import find_people
-from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._side_tables.people import read_people
-from faceloom.shards._side_tables.prompts import PromptsRecord, write_prompts
+from faceloom.people.photos import EmbeddedPhoto
+from faceloom.people.run import find_people
+from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.side_tables.people import read_people
+from faceloom.shards.side_tables.prompts import PromptsRecord, write_prompts
 from tests.shards.embedded import Seen, embedded_dataset, face, video
 from tests.shards.reviewers import Reviewer
 
@@ -157,7 +157,7 @@ def test_the_same_choice_is_not_made_again_until_something_changes(tmp_path, mon
     out, photos = built(tmp_path, ANNA, BOB), [face("anna", 9)]
     told = choose(out, photos=photos)
     with monkeypatch.context() as patch:
-        patch.delattr("faceloom.building._person.choosing.count_per_person")
+        patch.delattr("faceloom.builder.person.choosing.count_per_person")
         assert choose(out, photos=photos) == told
     choose(out, who=["all"])
     assert (choose(out, photos=photos), chosen(out)) == (told, ["anna.mp4"])

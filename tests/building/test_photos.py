@@ -7,11 +7,12 @@ import pytest
 from PIL import Image
 
 import faceloom
-from faceloom.building import _curating, _setup
-from faceloom.curation.footage.video import FrameReader, probe
-from faceloom.curation.motion._geometry import AS_SEEN
+from faceloom.builder import setup as _setup
+from faceloom.builder.steps import curate as _curating
+from faceloom.curation.motion.geometry import AS_SEEN
 from faceloom.errors import UserError
-from faceloom.managing._people.photos import read_photos
+from faceloom.people.photos import read_photos
+from faceloom.video.probe import FrameReader, probe
 from tests import fetched
 
 BARE = {"flow.model": "none", "face.encoder": "none"}

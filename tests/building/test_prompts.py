@@ -18,28 +18,28 @@ from rich.console import Console
 from scipy.spatial.transform import Rotation
 
 import faceloom
-from faceloom.building._prompts.run import BuildPrompts
-from faceloom.building._prompts.stills import caption_stills
-from faceloom.building._prompts.view import ClipFormat
-from faceloom.building._prompts.voice import identify_voice
-from faceloom.building._request import BuildRequest
-from faceloom.curation._audio.said import Transcript
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.steps.captions import BuildPrompts
+from faceloom.captions.measured import describe
+from faceloom.captions.prompts.stills import caption_stills
+from faceloom.captions.prompts.view import ClipFormat
+from faceloom.captions.prompts.voice import identify_voice
+from faceloom.curation.audio.said import Transcript
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
-from faceloom.exports._targets.target import CAPTION
 from faceloom.exports.plan import _ClipReader
+from faceloom.exports.targets.target import CAPTION
 from faceloom.fingerprint import fingerprint
 from faceloom.landmarks.record import dequantise, quantise
-from faceloom.managing.captions.measured import describe
-from faceloom.shards._decisions.sample_captions import SampleCaptions
-from faceloom.shards._side_tables.analysis import write_analysis
-from faceloom.shards._side_tables.captions import Caption, read_captions, write_captions
-from faceloom.shards._side_tables.prompts import PromptsRecord, write_prompts
-from faceloom.shards._side_tables.trigger import add_trigger_word
 from faceloom.shards.dataset import ledger_path
+from faceloom.shards.decisions.sample_captions import SampleCaptions
 from faceloom.shards.schema import FRAMES
+from faceloom.shards.side_tables.analysis import write_analysis
+from faceloom.shards.side_tables.captions import Caption, read_captions, write_captions
+from faceloom.shards.side_tables.prompts import PromptsRecord, write_prompts
+from faceloom.shards.side_tables.trigger import add_trigger_word
 from faceloom.shards.video import encode_video
 from tests.building.test_limit import footage, runs  # noqa: F401
 from tests.building.test_neighbours import AS_TEXT, AWKWARD, Project
@@ -337,7 +337,7 @@ def test_a_captioner_sees_the_exported_span_without_bars_and_is_asked_again_only
 def test_a_clip_without_an_answer_falls_back_and_a_captioner_that_only_fails_ends_the_run(
     tmp_path, video, server, monkeypatch
 ):
-    monkeypatch.setattr("faceloom.managing.captions._captioning._MAX_CONSECUTIVE_FAILURES", 2)
+    monkeypatch.setattr("faceloom.captions.selection._MAX_CONSECUTIVE_FAILURES", 2)
     built = with_bars(tmp_path, video, 100, 200, 300, 400)
     server.answer = lambda width: {200: 400, 300: " "}.get(width, AWKWARD)
     with pytest.raises(UserError, match="see returned no caption 2 times in a row: the answer is empty"):
@@ -356,7 +356,7 @@ def test_a_clip_without_an_answer_falls_back_and_a_captioner_that_only_fails_end
 
 @pytest.mark.parametrize(("frames", "longer"), [(81, True), (49, False)])
 def test_a_captioner_sees_what_the_export_has_beyond_the_sample(tmp_path, video, server, monkeypatch, frames, longer):
-    monkeypatch.setattr("faceloom.curation._pipeline.judged.source_matches_sample", lambda *_: True)
+    monkeypatch.setattr("faceloom.curation.pipeline.judged.source_matches_sample", lambda *_: True)
     source, (y, x) = tmp_path / "a.mp4", np.mgrid[:160, :240]
     with av.open(source, "w") as file:  # red is x, green is y, and blue is twice the frame's number
         stream = add_video(file, "libx264", 16, {"crf": "5", "preset": "ultrafast"}, width=240, height=160)
@@ -380,7 +380,7 @@ def test_a_captioner_sees_what_the_export_has_beyond_the_sample(tmp_path, video,
 
 
 def test_refusals_fall_back_and_end_no_run(tmp_path, video, server, monkeypatch):
-    monkeypatch.setattr("faceloom.managing.captions._captioning._MAX_CONSECUTIVE_FAILURES", 1)
+    monkeypatch.setattr("faceloom.captions.selection._MAX_CONSECUTIVE_FAILURES", 1)
     built, server.answer = with_bars(tmp_path, video, 100), lambda _: SORRY
     assert "the captioner failed on 1 sample" in built.run(captioner=server.url)
     assert built.texts == [TALKS]
@@ -389,9 +389,9 @@ def test_refusals_fall_back_and_end_no_run(tmp_path, video, server, monkeypatch)
 @pytest.mark.parametrize("command", ["build", "captions"])
 @pytest.mark.parametrize("first", [SORRY, "A man."])
 def test_only_a_model_that_refuses_everything_is_given_up(tmp_path, video, server, run, monkeypatch, command, first):
-    monkeypatch.setattr("faceloom.managing.captions._captioning._MAX_REFUSALS", 2)
+    monkeypatch.setattr("faceloom.captions.selection._MAX_REFUSALS", 2)
     monkeypatch.setattr(
-        "faceloom.managing.captions.sources.pictures_of",
+        "faceloom.captions.sources.pictures_of",
         lambda sample: [Image.new("RGB", (8 if sample.source_key == "0.mp4" else 16, 8))],
     )
     built, server.answer = with_bars(tmp_path, video, 720, 720, 720), lambda width: first if width == 8 else SORRY
@@ -407,9 +407,9 @@ def test_only_a_model_that_refuses_everything_is_given_up(tmp_path, video, serve
 
 
 def test_a_remote_source_is_fetched_once_for_all_its_clips(tmp_path, video, server, monkeypatch):
-    fetched, fetch = [], "faceloom.curation._pipeline.fetch"
-    monkeypatch.setattr("faceloom.curation._pipeline.judged.source_matches_sample", lambda *_: True)
-    monkeypatch.setattr("faceloom.building._prompts.captioner._CONCURRENT_REQUESTS", 1)
+    fetched, fetch = [], "faceloom.curation.pipeline.fetch"
+    monkeypatch.setattr("faceloom.curation.pipeline.judged.source_matches_sample", lambda *_: True)
+    monkeypatch.setattr("faceloom.captions.prompts.captioner._CONCURRENT_REQUESTS", 1)
     monkeypatch.setattr(f"{fetch}.is_remote", lambda _: True)
     monkeypatch.setattr(f"{fetch}.download", lambda path, copy, _: (fetched.append(path.stem), shutil.copy(path, copy)))
     for name in "abc":

@@ -10,20 +10,20 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.building._footage import list_footage
-from faceloom.building._neighbours.run import SidecarFiles
-from faceloom.building._recipe import BuildRecipe
-from faceloom.curation.manifest._survey import use_listing_cache
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.builder.sources.listing import list_footage
+from faceloom.builder.steps.sidecars import SidecarFiles
+from faceloom.captions.user_table import read_caption_table
+from faceloom.curation.manifest.survey import use_listing_cache
 from faceloom.errors import UserError
-from faceloom.exports._packing.contents import ShardSlot
-from faceloom.exports._packing.samples import _apply_slot_labels, list_fields
-from faceloom.exports._targets.control import CONTROLS, add_control_videos
-from faceloom.exports._targets.target import TEXTS
-from faceloom.exports.cutting import ClipCutter
-from faceloom.exports.targets import TARGETS
-from faceloom.managing._matching import match_rows
-from faceloom.managing.captions._table import read_caption_table
-from faceloom.shards._decisions.sample_captions import SampleCaptions
+from faceloom.exports.clips.cutting import ClipCutter
+from faceloom.exports.registry import TARGETS
+from faceloom.exports.targets.control import CONTROLS, add_control_videos
+from faceloom.exports.targets.target import TEXTS
+from faceloom.exports.tars.contents import ShardSlot
+from faceloom.exports.tars.samples import _apply_slot_labels, list_fields
+from faceloom.ingest.joins.matching import match_rows
+from faceloom.shards.decisions.sample_captions import SampleCaptions
 from faceloom.storage.location import location
 from tests.building.test_neighbours import NEW, Project
 from tests.curation.manifest.test_shapes import MP4, write

@@ -14,26 +14,26 @@ from safetensors.numpy import load_file, save_file
 
 from bench.fitting.refitting import store_version
 from faceloom import config
-from faceloom.building._changes import recover_recipe, replace_config, resolve_recipe_config
-from faceloom.building._recipe import BuildRecipe
-from faceloom.building._request import read_settings
-from faceloom.curation._analyse.store import AnalysisStore, iter_stored_results
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._clock import StepClock
-from faceloom.curation._pipeline.clip import ClipPipeline
-from faceloom.curation._select.measures import MEASURES_TABLE
+from faceloom.builder.changes import recover_recipe, replace_config, resolve_recipe_config
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.builder.request import read_settings
+from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig, other_than_default, reconfigured, recorded_config, with_measures
-from faceloom.curation.footage.sample_video import read_sound
-from faceloom.curation.footage.video import probe
 from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.manifest.clips import Clip, write_manifest
+from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.curation.preflight import prepare
 from faceloom.curation.rules.effects import changes
+from faceloom.curation.selection.measures import MEASURES_TABLE
 from faceloom.errors import UserError
-from faceloom.managing._stills.checks import StillChecker
-from faceloom.managing.adding._columns import plan as measuring
+from faceloom.features.columns import plan as measuring
 from faceloom.shards.dataset import ledger_path
-from faceloom.weights import _own
+from faceloom.stills.checks import StillChecker
+from faceloom.video.probe import probe
+from faceloom.video.sample_video import read_sound
+from faceloom.weights import own as _own
 from faceloom.weights.models import file_sha256
 from tests import fetched, videos
 from tests.curation.datasets import write_dataset

@@ -9,17 +9,17 @@ from types import SimpleNamespace
 import pyarrow as pa
 import pytest
 
-from faceloom.audit._reselect.block import ReselectionQuery
-from faceloom.building._cataloguing import update_catalogue
-from faceloom.building._finishing.audit_page import update_audit_page
-from faceloom.building._remembering import memoise_in_catalogue
-from faceloom.building._reporting import advice
-from faceloom.building._reporting.summary import collect_sample_notes, count_yield
-from faceloom.building._request import BuildRequest
-from faceloom.curation._card.card import update_card
-from faceloom.curation._stretches import Stretch
-from faceloom.shards._format.catalogue import remove_volumes
-from faceloom.shards._side_tables.measures import MeasureColumn, MeasureRecord, write_parts
+from faceloom.audit.prediction.block import ReselectionQuery
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.steps.audit_page import update_audit_page
+from faceloom.builder.steps.catalogue import update_catalogue
+from faceloom.builder.summary import advice
+from faceloom.builder.summary.cache import memoise_in_catalogue
+from faceloom.builder.summary.summary import collect_sample_notes, count_yield
+from faceloom.curation.accounting.stretches import Stretch
+from faceloom.curation.card.card import update_card
+from faceloom.shards.catalogue.tables import remove_volumes
+from faceloom.shards.side_tables.measures import MeasureColumn, MeasureRecord, write_parts
 from faceloom.storage.location import location
 from tests.curation.ledgers import CONFIG, decided, write_whole_dataset
 from tests.s3 import BUCKET

@@ -6,20 +6,20 @@ from unittest.mock import Mock
 import pytest
 from rich.console import Console
 
-from faceloom._takedown import takedown
-from faceloom.building._hardware import ClusterHardware
-from faceloom.building._reporting.comparing import compare_builds, describe_comparison
-from faceloom.building._request import BuildRequest
-from faceloom.building._reuse import EarlierBuild
-from faceloom.building._setup import BuildSetup
-from faceloom.building.budget import sample
+from faceloom.builder.forecast.budget import sample
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.reuse import EarlierBuild
+from faceloom.builder.setup import BuildSetup
+from faceloom.builder.summary.comparing import compare_builds, describe_comparison
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.errors import UserError
-from faceloom.shards._side_tables.analysis import write_analysis
-from faceloom.shards._side_tables.receipts import kept_out
 from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.side_tables.analysis import write_analysis
+from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.takedown import takedown
 from tests.building.test_hardware import node
 from tests.curation.ledgers import write_whole_dataset
 from tests.curation.shows import show

@@ -13,7 +13,7 @@ import ray
 import torch
 
 import faceloom
-from faceloom.curation.face_tokens._face_tokens import TEMPLATE, five_points
+from faceloom.curation.face_tokens.encoder import TEMPLATE, five_points
 from faceloom.curation.rules.outcome import Failed, Rejected
 from faceloom.errors import UserError
 from faceloom.landmarks.extract import faces_of

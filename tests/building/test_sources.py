@@ -16,24 +16,24 @@ import pytest
 from PIL import Image
 from rich.console import Console
 
-from faceloom.building import _setup
-from faceloom.building._curating import run_curation_step
-from faceloom.building._request import BuildRequest
-from faceloom.building._sources.tables import take_rows
+from faceloom.builder import setup as _setup
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.steps.curate import run_curation_step
 from faceloom.curation import run as running
-from faceloom.curation._pipeline import contents
-from faceloom.curation._pipeline.fetch import read_checksum
-from faceloom.curation._planning.lengths import LengthReader
-from faceloom.curation.footage._length import read_local_duration_s
-from faceloom.curation.footage.video import VideoError
 from faceloom.curation.ledger import Decision, read_ledger
+from faceloom.curation.pipeline import contents
+from faceloom.curation.pipeline.fetch import read_checksum
+from faceloom.curation.planning.lengths import LengthReader
 from faceloom.curation.rules.outcome import Failed, Rejected
 from faceloom.errors import UserError
-from faceloom.shards._decisions.replaced import read_replaced
-from faceloom.shards._side_tables.sources import MovedSources
+from faceloom.ingest.changes.tables import take_rows
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.replaced import read_replaced
+from faceloom.shards.side_tables.sources import MovedSources
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
+from faceloom.video.files.length import read_local_duration_s
+from faceloom.video.probe import VideoError
 from tests.videos import add_video
 
 SETTINGS = ["flow.model=none", "face.encoder=none", "run.block_clips=2"]

@@ -13,9 +13,9 @@ from tests.e2e.command import FRESH, environment_with
 SLOW = {"torch", "transformers", "scenedetect", "scipy.special", "scipy.sparse", "scipy.linalg", "duckdb"}
 WORKERS = """
 import gc, sys
-from faceloom.building._recipe import BuildRecipe
-from faceloom.exports.cutting import CutWorker
-from faceloom.curation.workers import FaceWork, FlowWork
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.exports.clips.cutting import CutWorker
+from faceloom.curation.execution.workers import FaceWork, FlowWork
 
 config = BuildRecipe("musubi").make_config()
 FlowWork(config), FaceWork(type(config)())
@@ -31,7 +31,7 @@ def imported(code, folder):
 
 
 def test_the_driver_starts_without_what_only_workers_or_the_audit_page_need(tmp_path):
-    assert imported("import faceloom.cli, faceloom.building._run", tmp_path) & SLOW == set()
+    assert imported("import faceloom.cli, faceloom.builder.run", tmp_path) & SLOW == set()
 
 
 def test_workers_import_only_what_their_settings_need(tmp_path):

@@ -10,9 +10,9 @@ from unittest.mock import Mock
 import pytest
 from rich.console import Console
 
-from faceloom.building import _run
-from faceloom.building._finishing.copies import describe_copies
-from faceloom.building._steps import BuildStep, StepDisplay
+from faceloom.builder import run as _run
+from faceloom.builder.progress import BuildStep, StepDisplay
+from faceloom.builder.steps.copies import describe_copies
 from faceloom.errors import UserError
 from tests import fetched
 from tests.archives import unpack
@@ -73,7 +73,7 @@ def test_a_quiet_build_prints_nothing_and_spends_no_time_on_the_summary(build, m
 
 def test_a_log_gets_a_count_every_ten_seconds(monkeypatch):
     written, clock = io.StringIO(), [0]
-    monkeypatch.setattr("faceloom.building._steps.time.monotonic", lambda: clock[0])
+    monkeypatch.setattr("faceloom.builder.progress.time.monotonic", lambda: clock[0])
     steps = StepDisplay(Console(file=written, width=20))
 
     def work():

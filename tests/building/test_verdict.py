@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from faceloom.building import _run
-from faceloom.building._exporting import ExportSummary
-from faceloom.building._reporting.verdict import BuildSuccessLimits
-from faceloom.building._result import BuildResult
-from faceloom.building._steps import BuildStep
+from faceloom.builder import run as _run
+from faceloom.builder.progress import BuildStep
+from faceloom.builder.result import BuildResult
+from faceloom.builder.steps.export import ExportSummary
+from faceloom.builder.summary.verdict import BuildSuccessLimits
 from faceloom.errors import UserError
 from faceloom.runtime import logs
-from faceloom.shards._contents.erasing import _mentions_any
+from faceloom.shards.contents.erasing import _mentions_any
 from tests.building import test_sources, test_steps
 from tests.building.test_defects import fail
 

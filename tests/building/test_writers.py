@@ -8,18 +8,18 @@ import pyarrow as pa
 import pytest
 from rich.console import Console
 
-from faceloom.building._prompts.run import BuildPrompts
-from faceloom.building._prompts.view import ClipFormat
-from faceloom.building._request import BuildRequest
-from faceloom.curation._audio.said import WORDS_COLUMN
-from faceloom.curation._running import sealing, writing
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.steps.captions import BuildPrompts
+from faceloom.captions.prompts.view import ClipFormat
+from faceloom.curation.audio.said import WORDS_COLUMN
+from faceloom.curation.execution import sealing, writing
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.curation.rules.outcome import Kept
 from faceloom.landmarks.record import dequantise
-from faceloom.shards._side_tables.captions import Caption, read_captions, write_captions
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, index_path
 from faceloom.shards.schema import encode_field
+from faceloom.shards.side_tables.captions import Caption, read_captions, write_captions
 from faceloom.shards.verify import verify
 from faceloom.storage.transfers import StorageConfig
 from tests.building.test_prompts import FRAMED, LONGER, moving, poses
@@ -78,7 +78,7 @@ def test_the_writer_gives_the_captions_that_the_stored_samples_would_get(tmp_pat
     prompts_of(late, caption=caption).apply(VIEW, Console(quiet=True))
     seal(early, 1, {0: write(early, 0, prompts_of(early, caption=caption).prepare(VIEW, []).describe)})
     monkeypatch.setattr(
-        "faceloom.building._prompts.run.make_fallback_captions", lambda *_, **__: pytest.fail("described again")
+        "faceloom.builder.steps.captions.make_fallback_captions", lambda *_, **__: pytest.fail("described again")
     )
     prompts_of(early).apply(VIEW, Console(quiet=True))
     assert read_captions(early, 0) == read_captions(late, 0)

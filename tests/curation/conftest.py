@@ -10,7 +10,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.character._faces import CensusConfig, FaceFinder
+from faceloom.curation.character.faces import CensusConfig, FaceFinder
 from tests import fetched
 
 

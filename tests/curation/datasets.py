@@ -12,10 +12,10 @@ from faceloom.curation import ledger
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
-from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, ledger_path
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.schema import BASE_LAYER, FIELDS, FRAMES, META_KEYS, WIDTH, encode_field, layer_fields
-from faceloom.storage._whole_files import make_folder
+from faceloom.storage.whole_files import make_folder
 
 
 def blank_sample(clip: Clip) -> dict[str, Any]:

@@ -17,13 +17,13 @@ from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.redecide import FAILED, KEPT, OUTCOMES, REJECTED, redecide
 from faceloom.curation.rules.statistics import STATISTICS, Scope
 from faceloom.curation.rules.table import RULES
-from faceloom.shards._format.tracks import get_track_ids
-from faceloom.shards._side_tables import relations
-from faceloom.shards._side_tables.measures import MeasureColumn, MeasureRecord, write_part
-from faceloom.shards._side_tables.people import PEOPLE_NAME
-from faceloom.shards._side_tables.people import SCHEMA as PEOPLE_SCHEMA
 from faceloom.shards.dataset import LEDGER_FOLDER, DatasetRecord, ManifestSummary, ledger_path
-from faceloom.storage._whole_files import make_folder
+from faceloom.shards.format.tracks import get_track_ids
+from faceloom.shards.side_tables import relations
+from faceloom.shards.side_tables.measures import MeasureColumn, MeasureRecord, write_part
+from faceloom.shards.side_tables.people import PEOPLE_NAME
+from faceloom.shards.side_tables.people import SCHEMA as PEOPLE_SCHEMA
+from faceloom.storage.whole_files import make_folder
 
 STAGES: tuple[Scope, ...] = ("probe", "census", "track", "window", "flow")
 _FAILED_SHARE = 0.02

@@ -14,10 +14,10 @@ from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome
 from faceloom.curation.rules.statistics import STATISTICS, Statistic
 from faceloom.curation.rules.table import first_failure
-from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, ledger_path
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.schema import encode_field
-from faceloom.storage._whole_files import make_folder
+from faceloom.storage.whole_files import make_folder
 from tests.curation.datasets import blank_sample
 from tests.curation.rules.test_table import GOOD, TABLE
 

@@ -2,7 +2,7 @@
 
 from dataclasses import replace
 
-from faceloom.curation._stretches import Stretch
+from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.ledger import Decision
 from faceloom.curation.rules.outcome import Kept, Rejected
 

@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from faceloom.curation._audio.speech import SOUND_RATE
+from faceloom.curation.audio.speech import SOUND_RATE
 
 FPS = 12.0
 

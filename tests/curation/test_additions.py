@@ -7,20 +7,20 @@ from pathlib import Path
 
 import pytest
 
-from faceloom._takedown import takedown
-from faceloom._takedown.findings import Request
-from faceloom._takedown.takedown import reserved
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision, read_ledger, write_fragment
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import CurationPlan, prepare
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.errors import UserError
-from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import NEXT_RECORD_NAME, RECORD_NAME, ledger_path
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.index import read_layer_file
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.verify import verify
+from faceloom.takedown import takedown
+from faceloom.takedown.findings import Request
+from faceloom.takedown.takedown import reserved
 
 SETTINGS = CurationConfig.model_validate({"run": {"block_clips": 2}})
 

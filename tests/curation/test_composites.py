@@ -16,14 +16,14 @@ from bench.filtering.filter_cases import FPS, LENGTH, composites
 from bench.filtering.filter_labels import Label, Mark, Result, Sample, judge
 from bench.filtering.filter_runs import decide
 from faceloom import config
-from faceloom.building._recipe import BuildRecipe
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation.character._faces import FaceFinder
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
+from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.workers import FaceWork
 from faceloom.landmarks.geometry import read_geometry
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 
 SETTINGS = config.load(CurationConfig, "demo")
 RECIPE = BuildRecipe(config="demo", overrides=["window.most=100"]).make_config()

@@ -2,9 +2,9 @@ from pathlib import Path
 
 import pytest
 
-from faceloom.curation.demo import DEMO, PORTRAIT, demo_clips, outcome_lines
-from faceloom.curation.footage.video import TruncatedVideoError, probe
 from faceloom.curation.rules.table import RULES
+from faceloom.ingest.corpora.demo import DEMO, PORTRAIT, demo_clips, outcome_lines
+from faceloom.video.probe import TruncatedVideoError, probe
 from faceloom.weights import models
 from tests import fetched
 

@@ -6,13 +6,14 @@ from pathlib import Path
 import fsspec
 import pytest
 
-from faceloom.curation import ledger, workers
-from faceloom.curation._cut.drafts import Draft
-from faceloom.curation._pipeline import judged
-from faceloom.curation._pipeline.fetch import read_checksum
+from faceloom.curation import ledger
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.cutting.drafts import Draft
+from faceloom.curation.execution import workers
 from faceloom.curation.manifest.clips import Clip
-from faceloom.managing._stills.runner import compute_still_id
+from faceloom.curation.pipeline import judged
+from faceloom.curation.pipeline.fetch import read_checksum
+from faceloom.stills.runner import compute_still_id
 from faceloom.storage.transfers import StorageConfig
 from tests.curation.test_workers import candidate, passed
 

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from bench.faults.mutations import KINDS, mutate
-from faceloom.curation._analyse.sampling import sample
-from faceloom.curation.footage.sample_video import read_sound
-from faceloom.curation.footage.video import FrameReader, VideoConfig, VideoError, probe
+from faceloom.curation.analysis.sampling import sample
 from faceloom.curation.manifest.clips import Clip
-from faceloom.runtime.memory_limit import resident_mib
+from faceloom.runtime.pools.memory_limit import resident_mib
+from faceloom.video.probe import FrameReader, VideoConfig, VideoError, probe
+from faceloom.video.sample_video import read_sound
 from tests.videos import clicks, number_of, numbered, write
 
 FRAMES = [numbered(i) for i in range(30)]

@@ -4,8 +4,6 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
-from faceloom.curation.footage.video import probe
 from faceloom.curation.landmark_videos import render_clip, retarget
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
@@ -17,6 +15,8 @@ from faceloom.landmarks.landmarker import Landmarker
 from faceloom.landmarks.record import LandmarkRecord, quantise
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.shards.video import decode_video
+from faceloom.video.probe import probe
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests import videos
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.videos import write_image

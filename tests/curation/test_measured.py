@@ -4,9 +4,9 @@ from unittest.mock import patch
 
 import pyarrow as pa
 
-from faceloom.managing._measured import read_measure_rows
-from faceloom.shards._side_tables.measures import MeasureColumn, MeasureRecord, write_parts
+from faceloom.features.read_measures import read_measure_rows
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.side_tables.measures import MeasureColumn, MeasureRecord, write_parts
 from tests.curation.ledgers import decided, write_whole_dataset
 
 

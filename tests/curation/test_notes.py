@@ -8,7 +8,7 @@ from faceloom.config import load
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import SCHEMA, Decision, row
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.notes import _describe_small_faces
+from faceloom.curation.planning.notes import _describe_small_faces
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.shards.dataset import ledger_path
 

@@ -8,26 +8,27 @@ from itertools import pairwise, product
 import numpy as np
 import pytest
 
-from faceloom._takedown import takedown
-from faceloom._takedown.findings import Request
-from faceloom._takedown.takedown import reserved
-from faceloom.curation import preflight, workers
-from faceloom.curation._analyse.sampling import sample
-from faceloom.curation._pipeline import fetch
-from faceloom.curation._planning import lengths
-from faceloom.curation._planning import pieces as _pieces
-from faceloom.curation._planning.lengths import LengthReadOptions
-from faceloom.curation._planning.pieces import compute_piece_s
+from faceloom.curation import preflight
+from faceloom.curation.analysis.sampling import sample
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.video import Probe
+from faceloom.curation.execution import workers
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
+from faceloom.curation.pipeline import fetch
+from faceloom.curation.planning import lengths
+from faceloom.curation.planning import pieces as _pieces
+from faceloom.curation.planning.lengths import LengthReadOptions
+from faceloom.curation.planning.pieces import compute_piece_s
 from faceloom.curation.preflight import _estimate_samples_per_clip, _prepare_plan, large_block
-from faceloom.host._counting import use_progress_display
+from faceloom.host.messages.progress_hook import use_progress_display
 from faceloom.runtime.progress import Progress, describe, read_state
-from faceloom.shards._format import catalogue
-from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue import tables as catalogue
+from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.verify import verify
+from faceloom.takedown import takedown
+from faceloom.takedown.findings import Request
+from faceloom.takedown.takedown import reserved
+from faceloom.video.probe import Probe
 from tests.curation.test_additions import carry_out, whole
 
 SETTINGS = CurationConfig.model_validate({"video": {"piece_s": 60}, "window": {"most": 100_000}})

@@ -8,17 +8,17 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 
-from faceloom.curation._running.writing import list_signatures
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.execution.writing import list_signatures
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.curation.run import Runner, _drop_duplicate_windows
 from faceloom.runtime.failures import Loss
-from faceloom.runtime.lease_file import lease_path
+from faceloom.runtime.jobs.lease_file import lease_path
+from faceloom.runtime.jobs.supervision import Watch
 from faceloom.runtime.progress import Oldest, Progress, describe, read_state
-from faceloom.runtime.supervision import Watch
-from faceloom.shards._side_tables.signatures import Signature
+from faceloom.shards.side_tables.signatures import Signature
 from tests.curation.datasets import record_of
 
 LONG, LONGER = (Clip("set", "a.mp4", "/a.mp4", 0.0, t1_s) for t1_s in (20.0, 30.0))

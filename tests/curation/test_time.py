@@ -11,14 +11,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from faceloom.audit.sql import ask
-from faceloom.building._display import describe_yield
-from faceloom.building._request import BuildRequest
-from faceloom.building._result import compute_build_result
-from faceloom.curation._stretches import Stretch
-from faceloom.curation._time.account import compute_time_breakdown
-from faceloom.curation._time.reading import iter_stretch_batches
-from faceloom.curation._time.table import build_stretch_table
-from faceloom.curation._time.words import describe_stretch_outcome, format_footage_duration, format_video_time
+from faceloom.builder.display import describe_yield
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.result import compute_build_result
+from faceloom.curation.accounting.account import compute_time_breakdown
+from faceloom.curation.accounting.reading import iter_stretch_batches
+from faceloom.curation.accounting.stretches import Stretch
+from faceloom.curation.accounting.table import build_stretch_table
+from faceloom.curation.accounting.words import describe_stretch_outcome, format_footage_duration, format_video_time
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
@@ -106,7 +106,7 @@ def test_the_first_of_the_best_windows_is_found_in_its_sample_or_else_estimated(
     assert table["t0_s"].to_pylist() == pytest.approx([0, 6, 8, 8 + 49 / 12])
     assert spent(table) == {"kept": 6.0833, "not_chosen": 13.9167}
     assert not compute_time_breakdown([table]).estimated
-    monkeypatch.setattr("faceloom.curation._time.reading.MAX_SPAN_LOOKUPS", 0)
+    monkeypatch.setattr("faceloom.curation.accounting.reading.MAX_SPAN_LOOKUPS", 0)
     assert spent(*iter_stretch_batches(tmp_path)) == {"kept": 8.1667, "not_chosen": 11.8333}
     assert compute_time_breakdown(iter_stretch_batches(tmp_path)).estimated == 1
 
@@ -131,7 +131,7 @@ SPENT = {"kept": 50, "no_face": 30, "yaw": 24, "frozen": 10, "limit": 6, "EmptyF
 
 
 def test_a_source_is_counted_as_a_whole_however_far_apart_its_clips_are(built, monkeypatch):
-    monkeypatch.setattr("faceloom.shards._contents.clips.BATCH_ROWS", 1)
+    monkeypatch.setattr("faceloom.shards.contents.clips.BATCH_ROWS", 1)
     batches = list(iter_stretch_batches(built))
     assert [set(batch["source_key"].to_pylist()) for batch in batches] == [
         {"[b]title.mp4"},

@@ -8,20 +8,20 @@ from typing import Any
 import numpy as np
 import pytest
 
-from faceloom.curation import workers
-from faceloom.curation._analyse.lanes import AnalysedLane
-from faceloom.curation._analyse.sampling import Sampling
-from faceloom.curation._best.select import assign_window_clips
-from faceloom.curation._best.windows import best_measured, best_windows
-from faceloom.curation._cut.drafts import Draft
-from faceloom.curation._select.candidates import Candidate
-from faceloom.curation._select.selection import ChosenWindow, WindowSelection
+from faceloom.curation.analysis.lanes import AnalysedLane
+from faceloom.curation.analysis.sampling import Sampling
+from faceloom.curation.best_windows.select import assign_window_clips
+from faceloom.curation.best_windows.windows import best_measured, best_windows
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.cutting.drafts import Draft
+from faceloom.curation.execution import workers
+from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.curation.rules.statistics import STATISTICS
-from faceloom.curation.workers import FaceWork
+from faceloom.curation.selection.candidates import Candidate
+from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
 from tests.curation.rules.test_table import GOOD
 
 CLIP = Clip("set", "a.mp4", "/a.mp4", t0_s=10.0, t1_s=40.0, person_id="ann", licence="CC0")

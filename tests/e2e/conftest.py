@@ -8,9 +8,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
-from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip, write_manifest
+from faceloom.video.probe import FrameReader, probe
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from faceloom.weights import models
 from faceloom.weights.models import model_path
 from tests.e2e.command import BARE, curate

@@ -15,7 +15,7 @@ from tempfile import NamedTemporaryFile
 
 import pytest
 
-from faceloom.weights._cache import cache_folder
+from faceloom.weights.cache import cache_folder
 from tests import STARTUP
 
 SHARED = Path("/mnt/shared")
@@ -56,7 +56,8 @@ cat
 _RAY = """
 from pathlib import Path
 from ray.scripts.scripts import main
-from faceloom.runtime._nodes import lean_node, slow_start
+from faceloom.runtime.nodes import lean_node
+from faceloom.runtime.nodes import slow_start
 with slow_start.extend_startup_timeouts(), lean_node.use_lean_startup({}, Path.cwd()):
     main()
 """

@@ -16,14 +16,14 @@ from transformers import SiglipVisionConfig, SiglipVisionModel
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.samples import kept_samples
 from faceloom.errors import UserError
-from faceloom.managing.adding.plan import prepare
-from faceloom.managing.adding.run import AddRunner
-from faceloom.managing.adding.worker import AddWork
+from faceloom.features.layers.plan import prepare
+from faceloom.features.layers.run import AddRunner
+from faceloom.features.layers.worker import AddWork
 from faceloom.managing.repack import repack, rewrite
-from faceloom.runtime.lease import Lease
-from faceloom.runtime.lease_file import lease_path
-from faceloom.shards._contents.stats import stats
+from faceloom.runtime.jobs.lease import Lease
+from faceloom.runtime.jobs.lease_file import lease_path
 from faceloom.shards.cache import ShardCache
+from faceloom.shards.contents.stats import stats
 from faceloom.shards.dataset import DatasetRecord, tar_path
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.verify import verify
@@ -212,8 +212,12 @@ def test_neither_drivers_nor_workers_without_networks_import_torch(bare, manifes
 import sys
 from pathlib import Path
 from faceloom.config import load
-from faceloom.curation import config, preflight, run, workers
-from faceloom.managing.adding import plan, run
+from faceloom.curation import config
+from faceloom.curation import preflight
+from faceloom.curation import run
+from faceloom.curation.execution import workers
+from faceloom.features.layers import plan
+from faceloom.features.layers import run
 
 settings = load(config.CurationConfig, None, ["face.encoder=siglip", {siglip!r}])
 preflight.prepare(settings, Path({str(manifest)!r}), Path({str(tmp_path)!r}))

@@ -11,9 +11,9 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
+from faceloom.video.probe import FrameReader, probe
 from tests import videos
 from tests.e2e.command import BARE, CHEAP_SETTINGS, faceloom
 

@@ -10,7 +10,7 @@ import av
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.building._request import BuildRequest
+from faceloom.builder.request import BuildRequest
 from tests import videos as filming
 from tests.e2e.command import environment_with, faceloom, shared_cluster, tree
 from tests.e2e.conftest import long_man

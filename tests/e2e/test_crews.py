@@ -12,11 +12,11 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.run import Runner
 from faceloom.exports.run import _count_workers
-from faceloom.runtime._dealing.crew import MAX_TURN_S
-from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.engine import Engine
-from faceloom.runtime.workers import WorkersConfig
+from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.pools.workers import WorkersConfig
+from faceloom.runtime.scheduler.crew import MAX_TURN_S
 from tests.clusters import add_node
 from tests.e2e.command import CHEAP_SETTINGS, tree
 from tests.ray_calls import counting_calls

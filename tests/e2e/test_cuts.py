@@ -7,17 +7,17 @@ import numpy as np
 import pytest
 
 from faceloom.audit.what_if import what_if_of
-from faceloom.building._finishing.update import update_export
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
+from faceloom.builder.steps.update import update_export
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.run import Runner
-from faceloom.shards._decisions.cuts import read_cuts
-from faceloom.shards._decisions.decisions import ReviewDecision, read_decisions
-from faceloom.shards._decisions.places import OVERLAP_TOLERANCE_S, get_face_span, read_sample_spans
-from faceloom.shards._decisions.replaced import read_replaced
-from faceloom.shards._side_tables.captions import Caption, read_captions, write_captions
-from faceloom.shards._side_tables.people import read_people
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.cuts import read_cuts
+from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions
+from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S, get_face_span, read_sample_spans
+from faceloom.shards.decisions.replaced import read_replaced
+from faceloom.shards.side_tables.captions import Caption, read_captions, write_captions
+from faceloom.shards.side_tables.people import read_people
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests import fetched
 from tests.e2e.command import BARE
 from tests.e2e.test_takedown import sets

@@ -18,19 +18,19 @@ import pyarrow.compute as pc
 import pytest
 import webdataset
 
-from faceloom.audit import rejected_sheet
-from faceloom.audit.rejected_sheet import _write_sheets
+from faceloom.audit.sheets import rejected as rejected_sheet
+from faceloom.audit.sheets.rejected import _write_sheets
 from faceloom.cli.demo import DEMO_BUILD_OVERRIDES, _choose_steps, can_resume_demo
 from faceloom.config import load
-from faceloom.curation.character._faces import FaceFinder
+from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.config import CurationConfig, recorded_config
-from faceloom.curation.demo import DEMO
 from faceloom.curation.ledger import manifest_rows, read_ledger
+from faceloom.ingest.corpora.demo import DEMO
 from faceloom.landmarks.record import dequantise, to_crop
-from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.decisions import read_decisions
-from faceloom.shards._decisions.verdicts import read_verdicts
+from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.decisions import read_decisions
+from faceloom.shards.decisions.verdicts import read_verdicts
 from faceloom.shards.schema import BASE_LAYER, FIELDS, FRAMES, HEIGHT, WIDTH, decode_field, layer_fields
 from faceloom.shards.video import decode_video
 from faceloom.weights.models import model_path

@@ -10,8 +10,8 @@ import pytest
 import torch
 
 from faceloom.errors import UserError
-from faceloom.shards._deriving.layer_ledger import read_outcomes
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
+from faceloom.shards.derivation.layer_ledger import read_outcomes
 from faceloom.shards.index import read_index
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.reader import ShardedDataset

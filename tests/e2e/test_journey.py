@@ -13,10 +13,10 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.audit.sql import ask
-from faceloom.curation._audio.roles import LISTENING_REASON
-from faceloom.curation.footage.sample_video import read_sound
-from faceloom.shards._side_tables.people import read_people
-from faceloom.shards._side_tables.signatures import read_signatures
+from faceloom.curation.audio.roles import LISTENING_REASON
+from faceloom.shards.side_tables.people import read_people
+from faceloom.shards.side_tables.signatures import read_signatures
+from faceloom.video.sample_video import read_sound
 from tests import fetched, videos
 from tests.curation.audio.test_whisper import random_whisper
 from tests.e2e.command import CHEAP_SETTINGS, committed, faceloom, kill_at, tree

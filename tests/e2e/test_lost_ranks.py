@@ -18,7 +18,7 @@ import pytest
 import yaml
 from ray.cluster_utils import Cluster
 
-from faceloom.training._steering.status import describe_status, read_status
+from faceloom.training.runs.status import describe_status, read_status
 from tests.clusters import add_node
 from tests.e2e.command import PROJECT, environment_with, kill_with_descendants, lives, shared_cluster
 from tests.faceloom import test_batch_files

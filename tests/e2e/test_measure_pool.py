@@ -10,17 +10,17 @@ import ray
 from ray.cluster_utils import Cluster
 
 from faceloom.config import load
-from faceloom.curation._audio.transcribing import TranscriptionTools
+from faceloom.curation.audio.transcribing import TranscriptionTools
 from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.run import Runner
-from faceloom.curation.workers import FaceWork
 from faceloom.errors import UserError
-from faceloom.runtime._nodes.disconnecting import disconnect
-from faceloom.runtime.pool import Pool
+from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.pools.pool import Pool
 from tests import videos
 from tests.clusters import add_node
 from tests.curation.measure.test_transcript import SPANS, ByPitch, Loudness, talk

@@ -3,7 +3,7 @@
 import pytest
 
 from faceloom.curation.ledger import manifest_rows, read_ledger
-from faceloom.shards._side_tables.people import read_people
+from faceloom.shards.side_tables.people import read_people
 from tests.e2e.command import faceloom, tree
 from tests.e2e.conftest import long_man
 from tests.s3 import BUCKET

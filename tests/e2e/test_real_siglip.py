@@ -12,8 +12,8 @@ from huggingface_hub import constants
 from transformers import AutoImageProcessor, SiglipVisionModel
 
 from faceloom.cli.demo import can_resume_demo
-from faceloom.curation._cut.finish import sample_face
-from faceloom.curation.face_tokens._face_tokens import FaceConfig, describe_encoder
+from faceloom.curation.cutting.finish import sample_face
+from faceloom.curation.face_tokens.encoder import FaceConfig, describe_encoder
 from faceloom.curation.manifest.clips import write_manifest
 from faceloom.shards.video import decode_video
 from faceloom.weights import hub

@@ -17,8 +17,8 @@ from transformers import Sam2VideoModel, Sam2VideoProcessor, Wav2Vec2FeatureExtr
 
 import faceloom as package
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.index import read_field, read_index
 from faceloom.shards.schema import encode_field
 from tests import fetched

@@ -14,8 +14,8 @@ import numpy as np
 import pytest
 from ray.cluster_utils import Cluster
 
-from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.shards.reader import ShardedDataset
+from faceloom.video.probe import FrameReader, probe
 from faceloom.weights.models import model_path, user_files
 from tests import onnx_file, videos
 from tests.clusters import add_node

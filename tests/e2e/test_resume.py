@@ -13,7 +13,7 @@ from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import PoolSizes, prepare
 from faceloom.curation.run import Runner
 from faceloom.errors import UserError
-from faceloom.runtime.lease_file import lease_path
+from faceloom.runtime.jobs.lease_file import lease_path
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
 from tests import fetched
 from tests.e2e.command import (

@@ -10,8 +10,8 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.runtime.lease import Lease
-from faceloom.runtime.lease_file import Holder, lease_path, write
+from faceloom.runtime.jobs.lease import Lease
+from faceloom.runtime.jobs.lease_file import Holder, lease_path, write
 from tests import fetched, recordings, videos
 from tests.e2e.command import BARE, SMALL_FACES, faceloom, shared_cluster
 from tests.review.cutting import drag, locate, read_editor

@@ -43,11 +43,11 @@ main()
 """
 PLACES = {
     "filtering videos and writing samples": (
-        "faceloom.runtime.supervision:Watch",
+        "faceloom.runtime.jobs.supervision:Watch",
         "spent",
     ),  # a clip is decided, but not yet committed
     # The first command that gets here has curated, so Ray is connected.
-    "finding duplicate footage": ("faceloom.building._finishing.update", "mark_worse_copies"),
+    "finding duplicate footage": ("faceloom.builder.steps.update", "mark_worse_copies"),
     "exporting": ("faceloom.exports.run", "write_all_lists"),  # the clips are there, but not their lists
 }
 

@@ -15,8 +15,8 @@ import psutil
 import pytest
 import yaml
 
-from faceloom.training._steering.status import read_status
-from faceloom.training.checkpoint import latest_checkpoint
+from faceloom.training.checkpoints.files import latest_checkpoint
+from faceloom.training.runs.status import read_status
 from tests.e2e.command import BARE, CHEAP_SETTINGS, committed, environment_with, lives, tree
 from tests.e2e.test_train import reported
 from tests.slurm import NODES, Job, running

@@ -8,8 +8,8 @@ import pytest
 
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.samples import kept_sample
-from faceloom.landmarks.smirk_backend import load_smirk_backend
-from faceloom.landmarks.smirk_motion import PARAMETERS, SHAPE
+from faceloom.landmarks.smirk.backend import load_smirk_backend
+from faceloom.landmarks.smirk.motion import PARAMETERS, SHAPE
 from faceloom.landmarks.stored import record_of
 from faceloom.shards.video import decode_video
 from faceloom.weights import models

@@ -49,4 +49,4 @@ def test_a_build_calls_each_linked_step_and_nothing_of_plain_curate(tmp_path, mo
 
     calls = set(log.read_text().splitlines())
     assert {f"{file} {function}" for function, file in steps} - calls == set()
-    assert {call.split()[1] for call in calls if call.startswith("curation/_best/")} == {"<module>"}
+    assert {call.split()[1] for call in calls if call.startswith("curation/best_windows/")} == {"<module>"}

@@ -12,25 +12,25 @@ import pytest
 import ray
 from PIL import Image, ImageOps
 
-from faceloom.building._finishing.update import update_export
-from faceloom.building._stills.run import StillsRequest, update_stills
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
-from faceloom.managing._stills import runner
-from faceloom.managing._stills.checks import StillChecker
-from faceloom.managing._stills.frames import StillCandidateFinder
-from faceloom.runtime._nodes.disconnecting import disconnect
-from faceloom.shards._decisions.decisions import TAKEDOWN_DOUBT_RULE, ReviewDecision, append_decisions
-from faceloom.shards._decisions.places import choose_anchor_spans, get_face_span
-from faceloom.shards._decisions.stills import (
+from faceloom.builder.steps.update import update_export
+from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.shards.decisions.decisions import TAKEDOWN_DOUBT_RULE, ReviewDecision, append_decisions
+from faceloom.shards.decisions.places import choose_anchor_spans, get_face_span
+from faceloom.shards.decisions.stills import (
     get_still_span,
     get_stills_per_person,
     read_stills,
     resolve_still_decisions,
     write_stills,
 )
-from faceloom.shards._side_tables.people import read_people
-from faceloom.storage._outage import OutageError
+from faceloom.shards.side_tables.people import read_people
+from faceloom.stills import runner
+from faceloom.stills.checks import StillChecker
+from faceloom.stills.frames import StillCandidateFinder
+from faceloom.stills.update import StillsRequest, update_stills
 from faceloom.storage.location import location
+from faceloom.storage.outage import OutageError
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests import fetched
 from tests.e2e.command import BARE
 from tests.e2e.test_takedown import sets, traces
@@ -192,7 +192,7 @@ def test_a_picture_that_raises_or_ends_the_process_is_one_failed_row(out, build,
     update_stills(out / "dataset", StillsRequest(), None)
     assert {row["source_key"] for row in rows_of(out, outcome="failed")} == failed.keys()
     if upgraded:
-        monkeypatch.setattr("faceloom.building._stills.run.identify_installation", lambda: "another")
+        monkeypatch.setattr("faceloom.stills.update.identify_installation", lambda: "another")
     update_stills(out / "dataset", StillsRequest(retry_failed=not upgraded), None)
     assert not rows_of(out, outcome="failed")
     assert still_of(out, "her.jpg")["sha256"] == her["sha256"]
@@ -261,7 +261,7 @@ def test_a_takedown_leaves_nothing_of_people_without_clips(out, build, run, monk
         path.write_text("mine")
 
     with monkeypatch.context() as patch:
-        patch.setattr("faceloom._takedown.takedown.remove_stray_stills", lambda _: sys.exit(1))
+        patch.setattr("faceloom.takedown.takedown.remove_stray_stills", lambda _: sys.exit(1))
         assert run("takedown", out, "--person", photo["person"])[0]
     assert "4 stills removed" in done(run("takedown", out, "--person", photo["person"]))
     for _ in range(2):

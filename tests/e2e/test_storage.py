@@ -12,9 +12,9 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
-from faceloom.shards._contents.kinds import CARD_NAME, SHARDS_CARD_NAME
-from faceloom.shards._reading.files import DatasetFiles
 from faceloom.shards.cache import ShardCache
+from faceloom.shards.contents.kinds import CARD_NAME, SHARDS_CARD_NAME
+from faceloom.shards.reading.files import DatasetFiles
 from faceloom.storage.location import location
 from tests import s3 as faults
 from tests.e2e.command import BARE, curate_arguments, faceloom, started, tree, wait_until

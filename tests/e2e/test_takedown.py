@@ -8,9 +8,9 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.audit.sql import ask
-from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime.cluster import connect
-from faceloom.shards._decisions.decisions import read_decisions
+from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.shards.decisions.decisions import read_decisions
 from tests.e2e.command import shared_cluster
 from tests.exports.test_drivers import ledger
 from tests.shards.decided import undo

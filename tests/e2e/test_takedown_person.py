@@ -19,8 +19,8 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.ledger import read_ledger
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests import fetched
 from tests.e2e.command import BARE, SMALL_FACES
 from tests.e2e.test_takedown import command, sets, traces  # noqa: F401

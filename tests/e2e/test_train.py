@@ -26,11 +26,11 @@ from faceloom.config import load
 from faceloom.errors import UserError
 from faceloom.runtime.logs import NOTE
 from faceloom.training import ray_launch
-from faceloom.training._steering.status import suggest_resume
-from faceloom.training.checkpoint import latest_checkpoint
+from faceloom.training.checkpoints.files import latest_checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.job import Job
 from faceloom.training.run import train
+from faceloom.training.runs.status import suggest_resume
 from tests.clusters import add_node
 from tests.e2e.command import FRESH, PROJECT, environment_with, faceloom, kill_with_descendants, lives, wait_until
 from tests.training.datasets import add_latents, write_base

@@ -14,8 +14,8 @@ import numpy as np
 import pytest
 from safetensors.numpy import load_file
 
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.manifest.clips import Clip, write_manifest
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests.demo_man import man
 from tests.e2e.command import BARE, curate, faceloom
 

@@ -14,15 +14,15 @@ import ray
 from prometheus_client.parser import text_string_to_metric_families
 
 from faceloom import config
-from faceloom.curation._cut.drafts import Draft
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.cutting.drafts import Draft
+from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.ledger import Decision, read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.run import Runner
-from faceloom.curation.workers import FaceWork, FlowWork
-from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime.cluster import connect
+from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.runtime.progress import Progress
 from faceloom.shards.verify import verify
 from tests.e2e.command import CHEAP_SETTINGS

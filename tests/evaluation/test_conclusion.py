@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from faceloom.evaluation._conclusion import conclude
 from faceloom.evaluation.compare import against_driver
+from faceloom.evaluation.conclusion import conclude
 from faceloom.evaluation.measure import Measure
 from faceloom.evaluation.track import FaceTrack
 from faceloom.evaluation.video import VideoReport

@@ -7,10 +7,10 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from faceloom.animation.pairs import read_pairs
+from faceloom.animation.batch.pairs import read_pairs
 from faceloom.errors import UserError
-from faceloom.evaluation._held_out.inputs import pair_results
-from faceloom.shards._side_tables.people import SCHEMA, write_people
+from faceloom.evaluation.held_out.inputs import pair_results
+from faceloom.shards.side_tables.people import SCHEMA, write_people
 from faceloom.shards.video import decode_video
 from tests.shards.decided import decide
 from tests.training.datasets import OWN_FRAMES, clip, sample_of, write_base
@@ -37,7 +37,7 @@ def test_results_are_measured_against_their_samples_even_without_dlib(command, r
     assert "has no video of these samples" in run(*command, "--results", tmp_path)[2]
     write(row.pair(tmp_path).out, list(frames[:8]), rate=12)
     written = row.driving.stat().st_mtime_ns
-    monkeypatch.setattr("faceloom.evaluation.networks.bring_to_node", refuse)
+    monkeypatch.setattr("faceloom.evaluation.networks.loading.bring_to_node", refuse)
     told = json.loads(
         run(*command, "--results", tmp_path, "--set", "workers=1", "--set", "shown_videos=0", "--json")[1]
     )

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 import torch
 
-from faceloom.evaluation import legacy
+from faceloom.evaluation.paper_scripts import scores as legacy
 
 
 def released_fid(real: np.ndarray, fake: np.ndarray) -> float:

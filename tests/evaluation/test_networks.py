@@ -17,14 +17,15 @@ from torch import Tensor, nn
 from torchvision.models import inception_v3
 
 from faceloom.errors import UserError
-from faceloom.evaluation import networks, scrfd
-from faceloom.evaluation.checkpoints import load_into
-from faceloom.evaluation.curricular import CurricularFace, Ir101
-from faceloom.evaluation.inception import Inception
-from faceloom.evaluation.legacy_faces import legacy_face, norm_crop
-from faceloom.evaluation.legacy_video import legacy_measures
 from faceloom.evaluation.metrics import METRICS
-from faceloom.evaluation.openpose import OpenPose, OpenPoseBody, peaks
+from faceloom.evaluation.networks import loading as networks
+from faceloom.evaluation.networks import scrfd
+from faceloom.evaluation.networks.checkpoints import load_into
+from faceloom.evaluation.networks.curricular import CurricularFace, Ir101
+from faceloom.evaluation.networks.inception import Inception
+from faceloom.evaluation.networks.openpose import OpenPose, OpenPoseBody, peaks
+from faceloom.evaluation.paper_scripts.faces import legacy_face, norm_crop
+from faceloom.evaluation.paper_scripts.video import legacy_measures
 from faceloom.evaluation.similarity import face_similarity
 from faceloom.weights import models
 from tests.videos import write

@@ -4,11 +4,11 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.character._recognition import TEMPLATE, align
-from faceloom.curation.face_tokens._face_tokens import NOSE
+from faceloom.curation.character.recognition import TEMPLATE, align
+from faceloom.curation.face_tokens.encoder import NOSE
 from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.footage import of_frames
-from faceloom.evaluation.networks import Networks
+from faceloom.evaluation.networks.loading import Networks
 from faceloom.evaluation.video import Measurer, shrunk
 from faceloom.landmarks.topology import EYES, MOUTH_CORNERS
 

@@ -2,7 +2,7 @@ from unittest.mock import patch
 
 import pytest
 
-from faceloom.curation.footage.mp4 import Mp4Writer
+from faceloom.video.mp4 import Mp4Writer
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -12,5 +12,5 @@ def _quick_compression():
     def writer(*given, **named):
         return Mp4Writer(*given, **named | {"preset": "ultrafast", "quick": True})
 
-    with patch("faceloom.exports.cutting.Mp4Writer", writer):
+    with patch("faceloom.exports.clips.cutting.Mp4Writer", writer):
         yield

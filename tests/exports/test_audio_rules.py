@@ -6,14 +6,14 @@ from dataclasses import replace
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.building._request import BuildRequest
+from faceloom.builder.request import BuildRequest
 from faceloom.config import values
-from faceloom.curation.measure._transcript import Transcription
-from faceloom.exports.cutting import Cut
+from faceloom.curation.measure.transcript import Transcription
+from faceloom.exports.clips.cutting import Cut
 from faceloom.exports.display import _format_reason_lines, outcome_lines
 from faceloom.exports.outcomes import read_outcomes, write_fragment
 from faceloom.exports.plan import prepare
-from faceloom.managing.adding._columns.stored_window import StoredWindow, add_speaker_statistics, iter_stored_samples
+from faceloom.features.columns.stored_window import StoredWindow, add_speaker_statistics, iter_stored_samples
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from tests.curation.ledgers import decided, write_whole_dataset
 

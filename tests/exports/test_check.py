@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.exports.check import check
-from faceloom.exports.targets import TARGETS
+from faceloom.exports.checks.run import check
+from faceloom.exports.registry import TARGETS
 from tests import videos
 from tests.recordings import tone
 

@@ -11,11 +11,11 @@ from fractions import Fraction
 import av
 import pytest
 
-from faceloom.exports import decord_trial
-from faceloom.exports.check import check
-from faceloom.exports.decord_trial import DecordTrial
-from faceloom.exports.targets import TARGETS
-from faceloom.shards._reading.decord_reader import import_decord
+from faceloom.exports.checks import decord_trial
+from faceloom.exports.checks.decord_trial import DecordTrial
+from faceloom.exports.checks.run import check
+from faceloom.exports.registry import TARGETS
+from faceloom.shards.reading.decord_reader import import_decord
 from tests import videos
 
 FRAMES = [videos.numbered(number) for number in range(40)]

@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 import yaml
 
-from faceloom.exports.check import check
-from faceloom.exports.targets import TARGETS
+from faceloom.exports.checks.run import check
+from faceloom.exports.registry import TARGETS
 from tests import videos
 from tests.exports.test_check import sound
 from tests.exports.writing import write_lists

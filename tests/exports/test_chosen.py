@@ -2,13 +2,13 @@
 
 import pytest
 
-from faceloom.building._request import BuildRequest
+from faceloom.builder.request import BuildRequest
 from faceloom.errors import UserError
-from faceloom.exports.cutting import Cut
+from faceloom.exports.clips.cutting import Cut
 from faceloom.exports.outcomes import write_fragment
 from faceloom.exports.plan import prepare
-from faceloom.shards._selecting.selection import parse_sample_quota
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.query.selection import parse_sample_quota
 from tests.curation.ledgers import write_whole_dataset
 from tests.takedown.test_takedown import decision, take, texts
 

@@ -2,7 +2,7 @@
 
 from itertools import product
 
-from faceloom.exports._clip_ids import ClipIds
+from faceloom.exports.clip_ids import ClipIds
 
 
 def test_it_answers_as_a_set():

@@ -7,10 +7,10 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.crop._crop import CropWindow
-from faceloom.curation.crop._planes import FrameCropper
-from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.curation.crop.planes import FrameCropper
+from faceloom.curation.crop.window import CropWindow
 from faceloom.shards.video import decode_video
+from faceloom.video.probe import FrameReader, probe
 from tests import videos
 from tests.exports.test_exports import CROP, HEIGHT, WIDTH, dataset_of, export
 

@@ -11,12 +11,12 @@ import pytest
 import yaml
 
 from faceloom.errors import UserError
-from faceloom.exports._references.voices import add_voice_references
-from faceloom.exports._targets.control import add_control_videos
-from faceloom.exports._updating.clip_files import remove_files
-from faceloom.exports.check import check
-from faceloom.exports.targets import TARGETS
-from faceloom.landmarks._control import draw_control
+from faceloom.exports.checks.run import check
+from faceloom.exports.clip_files import remove_files
+from faceloom.exports.references.voices import add_voice_references
+from faceloom.exports.registry import TARGETS
+from faceloom.exports.targets.control import add_control_videos
+from faceloom.landmarks.control import draw_control
 from tests.exports.test_check_flat import video
 from tests.exports.test_travelling import ODD, relocate
 from tests.exports.writing import write_lists

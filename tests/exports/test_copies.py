@@ -4,14 +4,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from faceloom._takedown.findings import Request
 from faceloom.exports import outcomes
-from faceloom.exports.cutting import Cut
+from faceloom.exports.clips.cutting import Cut
 from faceloom.exports.outcomes import read_outcomes
 from faceloom.exports.plan import prepare
 from faceloom.exports.run import ExportRunner
 from faceloom.runtime.failures import Failure
-from faceloom.shards._selecting.selection import parse_sample_quota
+from faceloom.shards.query.selection import parse_sample_quota
+from faceloom.takedown.findings import Request
 from tests.managing.copies.test_best_copies import CAMERA, OTHER, PROXY, built, ids
 from tests.takedown.test_takedown import take, texts
 

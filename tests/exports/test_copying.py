@@ -7,15 +7,15 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 
-from faceloom.curation.footage.sample_video import SampleVideoConfig
-from faceloom.exports import cutting, run
-from faceloom.exports._cutting import takes
-from faceloom.exports._cutting.checksums import ExportChecksums
-from faceloom.exports._targets.target import CAPTION
+from faceloom.exports import run
+from faceloom.exports.clips import cutting, takes
+from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.outcomes import fragment_path, write_fragment
 from faceloom.exports.plan import prepare
-from faceloom.shards._side_tables.analysis import EXPORT_TABLE, table_path, write_analysis
+from faceloom.exports.targets.target import CAPTION
+from faceloom.shards.side_tables.analysis import EXPORT_TABLE, table_path, write_analysis
 from faceloom.storage.transfers import StorageConfig, attempts
+from faceloom.video.sample_video import SampleVideoConfig
 from tests import videos
 from tests.exports.test_exports import dataset_of
 

@@ -11,11 +11,11 @@ import pytest
 
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
-from faceloom.exports._targets.target import CAPTION
-from faceloom.exports.check import check
+from faceloom.exports.checks.run import check
 from faceloom.exports.pairs import SCHEMA, read_pairs
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets import TARGETS
+from faceloom.exports.registry import TARGETS
+from faceloom.exports.targets.target import CAPTION
 from tests import videos
 from tests.exports.test_exports import CROP, dataset_of, decoded, export, number_of, numbered
 

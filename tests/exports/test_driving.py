@@ -10,10 +10,10 @@ import numpy as np
 import pytest
 from PIL import Image, PngImagePlugin
 
-from faceloom.curation.crop._export_crop import ExportConfig
-from faceloom.exports._record import ExportRecord, read_record
-from faceloom.exports._targets.contents import TrainerListEntry
-from faceloom.exports._targets.lists import write_all_lists
+from faceloom.curation.crop.export_crop import ExportConfig
+from faceloom.exports.record import ExportRecord, read_record
+from faceloom.exports.targets.contents import TrainerListEntry
+from faceloom.exports.targets.lists import write_all_lists
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.record import quantise
 from faceloom.storage.location import location

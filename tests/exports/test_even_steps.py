@@ -6,16 +6,16 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.building._reporting.looks import describe_uneven_motion
+from faceloom.builder.summary.looks import describe_uneven_motion
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop._export_crop import ExportConfig
+from faceloom.curation.crop.export_crop import ExportConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
-from faceloom.exports._cutting.reframing import ExportCrops
-from faceloom.exports._targets.target import CAPTION
-from faceloom.exports.cutting import ClipCutter
+from faceloom.exports.clips.cutting import ClipCutter
 from faceloom.exports.plan import prepare
+from faceloom.exports.reframing import ExportCrops
+from faceloom.exports.targets.target import CAPTION
 from faceloom.storage.transfers import StorageConfig
 from tests import videos
 from tests.curation.ledgers import write_whole_dataset

@@ -14,18 +14,18 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
-from faceloom.exports._targets.lists import write_all_lists
-from faceloom.exports._targets.target import CAPTION, SAMPLE_S
-from faceloom.exports.cutting import ClipCutter, write_black
+from faceloom.exports.clips.cutting import ClipCutter, write_black
+from faceloom.exports.clips.faces import face_boxes
 from faceloom.exports.display import outcome_lines
-from faceloom.exports.faces import face_boxes
 from faceloom.exports.outcomes import _list_clips, read_outcomes, write_fragment
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets import TARGETS
+from faceloom.exports.registry import TARGETS
+from faceloom.exports.targets.lists import write_all_lists
+from faceloom.exports.targets.target import CAPTION, SAMPLE_S
 from faceloom.landmarks.record import quantise
-from faceloom.shards._side_tables.receipts import Receipt, key_of, write_receipt
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import FRAMES
+from faceloom.shards.side_tables.receipts import Receipt, key_of, write_receipt
 from faceloom.storage.transfers import StorageConfig
 from tests import videos
 from tests.curation.datasets import blank_sample, write_dataset

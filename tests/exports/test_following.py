@@ -12,38 +12,38 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom._takedown.findings import Request
-from faceloom.building import _exporting
-from faceloom.building._exporting import sync_existing_export
-from faceloom.building._finishing.update import update_export
-from faceloom.curation._audio.said import TimedWord, Transcript
+from faceloom.builder.steps import export as _exporting
+from faceloom.builder.steps.export import sync_existing_export
+from faceloom.builder.steps.update import update_export
+from faceloom.curation.audio.said import TimedWord, Transcript
 from faceloom.errors import UserError
-from faceloom.exports._cutting.checksums import ExportChecksums
-from faceloom.exports._files import find_exported_file, find_exported_video
-from faceloom.exports._record import RECORD, read_record
-from faceloom.exports._targets.target import CAPTION
-from faceloom.exports.check import check
-from faceloom.exports.cutting import ClipCutter
+from faceloom.exports.checks.run import check
+from faceloom.exports.clips.checksums import ExportChecksums
+from faceloom.exports.clips.cutting import ClipCutter
+from faceloom.exports.files import find_exported_file, find_exported_video
 from faceloom.exports.outcomes import fragment_path, read_fragment
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets import TARGETS
+from faceloom.exports.record import RECORD, read_record
+from faceloom.exports.registry import TARGETS
+from faceloom.exports.targets.target import CAPTION
 from faceloom.managing.repack import repack
-from faceloom.runtime.lease import Lease
-from faceloom.runtime.lease_file import lease_path
-from faceloom.shards._decisions.decisions import (
+from faceloom.runtime.jobs.lease import Lease
+from faceloom.runtime.jobs.lease_file import lease_path
+from faceloom.shards.dataset import DatasetRecord, _Revision, ledger_path
+from faceloom.shards.decisions.decisions import (
     DECISIONS_NAME,
     ReviewDecision,
     append_decisions,
     lease_for_decisions,
     write_decisions,
 )
-from faceloom.shards._decisions.left_out import DROPPED_REASON, REPLACED_REASON
-from faceloom.shards._decisions.places import get_face_span, read_sample_spans
-from faceloom.shards._decisions.sample_captions import SampleCaptions
-from faceloom.shards._selecting.selection import parse_sample_quota
-from faceloom.shards._side_tables.analysis import write_analysis
-from faceloom.shards._side_tables.captions import Caption, read_captions, write_captions
-from faceloom.shards.dataset import DatasetRecord, _Revision, ledger_path
+from faceloom.shards.decisions.left_out import DROPPED_REASON, REPLACED_REASON
+from faceloom.shards.decisions.places import get_face_span, read_sample_spans
+from faceloom.shards.decisions.sample_captions import SampleCaptions
+from faceloom.shards.query.selection import parse_sample_quota
+from faceloom.shards.side_tables.analysis import write_analysis
+from faceloom.shards.side_tables.captions import Caption, read_captions, write_captions
+from faceloom.takedown.findings import Request
 from tests.exports import test_copies, test_exports, test_references
 from tests.exports.test_references import InProcess, Sample, dataset_of, export
 from tests.exports.test_takedown import two_people

@@ -13,18 +13,19 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom._review.media import making as media_making
-from faceloom._review.media.jobs import MediaFile, MediaItem, MediaRequest
-from faceloom.audit.page import _stills, previews
-from faceloom.curation._pipeline.fetch import read_checksum
-from faceloom.curation._pipeline.judged import SourceFinder
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
+from faceloom.audit.page import previews
+from faceloom.audit.page import stills as _stills
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
-from faceloom.exports._cutting import takes
-from faceloom.shards._side_tables import sources
+from faceloom.curation.pipeline.fetch import read_checksum
+from faceloom.curation.pipeline.judged import SourceFinder
+from faceloom.exports.clips import takes
+from faceloom.review.media import making as media_making
+from faceloom.review.media.jobs import MediaFile, MediaItem, MediaRequest
 from faceloom.shards.dataset import ledger_path
+from faceloom.shards.side_tables import sources
 from faceloom.storage.transfers import StorageConfig
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests import videos
 from tests.exports.test_drivers import ledger
 from tests.exports.test_exports import CROP, dataset_of, decoded, export, number_of, numbered, sampled

@@ -10,27 +10,27 @@ import pyarrow as pa
 import pytest
 
 from bench.costs.control_points import compare
-from faceloom.building._recipe import BuildRecipe
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.workers import FaceWork, FlowWork
-from faceloom.exports._cutting.copying import REUSABLE_FILES_SCHEMA
-from faceloom.exports._cutting.landmarks import MEASURED, ClipFaceTracker, write_landmark_file
-from faceloom.exports._cutting.placing import PrecutPlacer
-from faceloom.exports._cutting.precutting import Precutter
-from faceloom.exports._cutting.reframing import ExportCrops
-from faceloom.exports._cutting.timeline import UnfitError
-from faceloom.exports._targets.target import CAPTION
-from faceloom.exports.cutting import ClipCutter
+from faceloom.exports.clips.copying import REUSABLE_FILES_SCHEMA
+from faceloom.exports.clips.cutting import ClipCutter
+from faceloom.exports.clips.landmarks import MEASURED, ClipFaceTracker, write_landmark_file
+from faceloom.exports.clips.placing import PrecutPlacer
+from faceloom.exports.clips.precutting import Precutter
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets import TARGETS
+from faceloom.exports.reframing import ExportCrops
+from faceloom.exports.registry import TARGETS
+from faceloom.exports.targets.target import CAPTION
+from faceloom.exports.timeline import UnfitError
 from faceloom.landmarks.drawing import draw_clip
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.landmarker import Landmarker
 from faceloom.landmarks.record import quantise
 from faceloom.shards.schema import decode_field
-from faceloom.storage._whole_files import files_below, read_bytes
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
+from faceloom.storage.whole_files import files_below, read_bytes
 from tests import videos
 from tests.curation.datasets import write_dataset
 from tests.exports.test_reframing import CHEAP

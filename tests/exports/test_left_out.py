@@ -4,10 +4,10 @@ import pyarrow as pa
 import pytest
 
 from faceloom.audit.explain import explain
-from faceloom.exports._updating import writer
 from faceloom.exports.plan import prepare
-from faceloom.shards._selecting.selection import parse_sample_quota
-from faceloom.shards._side_tables.people import SCHEMA, mark_chosen_people, write_people
+from faceloom.exports.updates import writer
+from faceloom.shards.query.selection import parse_sample_quota
+from faceloom.shards.side_tables.people import SCHEMA, mark_chosen_people, write_people
 from tests.exports.test_copies import Pretending, export
 from tests.managing.copies.test_best_copies import CAMERA, PROXY, built, ids, trained_on, video
 

@@ -11,19 +11,19 @@ import numpy as np
 import pytest
 import yaml
 
-from faceloom.building._changes import format_rebuild_command, recover_recipe
-from faceloom.building._recipe import BuildRecipe
+from faceloom.builder.changes import format_rebuild_command, recover_recipe
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.workers import FaceWork, FlowWork
 from faceloom.errors import UserError
-from faceloom.exports._targets.shapes import resolve_lengths
-from faceloom.exports._targets.target import CAPTION
-from faceloom.exports.check import check
-from faceloom.exports.folders import exported_frames
+from faceloom.exports.checks.folders import exported_frames
+from faceloom.exports.checks.run import check
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets import TARGETS
-from faceloom.shards._selecting.selection import parse_sample_quota
+from faceloom.exports.registry import TARGETS
+from faceloom.exports.targets.shapes import resolve_lengths
+from faceloom.exports.targets.target import CAPTION
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.query.selection import parse_sample_quota
 from faceloom.shards.schema import decode_field
 from tests import videos
 from tests.curation.datasets import write_dataset
@@ -52,7 +52,7 @@ def built(folder, man, recipe, rate, *counts):
 def numbers_in(man, monkeypatch):
     """Which frames of the man a video shows. So that they can be compared, the export does not crop them."""
     monkeypatch.setattr(
-        "faceloom.exports.cutting.FrameCropper.render", lambda _, frame, __: frame.to_ndarray(format="rgb24")
+        "faceloom.exports.clips.cutting.FrameCropper.render", lambda _, frame, __: frame.to_ndarray(format="rgb24")
     )
     known = man[:, ::3, ::3].astype(np.int16)
 

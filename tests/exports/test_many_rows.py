@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from faceloom.exports.display import _format_reason_lines, _merge_copies
-from faceloom.exports.targets import TARGETS
+from faceloom.exports.registry import TARGETS
 from tests.exports.writing import write_lists
 
 CLIP, PROMPT = "0123456789abcdef", '{0} {1} %s "é" \\ud800 \n\0\u2028'

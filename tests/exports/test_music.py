@@ -3,12 +3,12 @@
 import pyarrow as pa
 import pytest
 
-from faceloom.building._reporting.audio_notes import describe_music
-from faceloom.curation._audio.said import Transcript
+from faceloom.builder.summary.audio_notes import describe_music
+from faceloom.curation.audio.said import Transcript
 from faceloom.curation.config import CurationConfig
-from faceloom.exports._prompts.words import build_prompt
-from faceloom.shards._side_tables.measures import MeasureColumn, MeasureRecord, write_parts
+from faceloom.exports.prompts.words import build_prompt
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.side_tables.measures import MeasureColumn, MeasureRecord, write_parts
 from tests.exports import test_references
 from tests.exports.test_following import decide
 from tests.exports.test_references import Sample, dataset_of, export

@@ -12,21 +12,21 @@ import av
 import numpy as np
 import pytest
 
-from faceloom._takedown.findings import Request
 from faceloom.errors import UserError
-from faceloom.exports._cutting.checksums import ExportChecksums
-from faceloom.exports._files import find_exported_video
-from faceloom.exports._packing import contents, volumes
-from faceloom.exports._packing.run import ClipShardPacker
-from faceloom.exports._targets.shapes import resolve_lengths
-from faceloom.exports._targets.target import CAPTION
-from faceloom.exports.check import check
+from faceloom.exports.checks.run import check
+from faceloom.exports.clips.checksums import ExportChecksums
+from faceloom.exports.files import find_exported_video
 from faceloom.exports.plan import frames_of, prepare
-from faceloom.exports.targets import TARGETS, target_of
+from faceloom.exports.registry import TARGETS, target_of
+from faceloom.exports.targets.shapes import resolve_lengths
+from faceloom.exports.targets.target import CAPTION
+from faceloom.exports.tars import contents, volumes
+from faceloom.exports.tars.run import ClipShardPacker
 from faceloom.landmarks.record import LandmarkRecord
-from faceloom.shards._format.clip_shards import read_clip_shards
-from faceloom.shards._side_tables.analysis import write_analysis
+from faceloom.shards.format.clip_shards import read_clip_shards
+from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.storage.location import location
+from faceloom.takedown.findings import Request
 from tests.exports import test_remote
 from tests.exports.test_following import decide, speaking, tree, undo
 from tests.exports.test_references import SQUARE, InProcess, Sample, write_people
@@ -56,7 +56,7 @@ class Killed(BaseException):
 
 @pytest.fixture(autouse=True)
 def _small(monkeypatch, task_file):
-    monkeypatch.setattr("faceloom.exports.cutting.ClipFaceTracker", Follower)
+    monkeypatch.setattr("faceloom.exports.clips.cutting.ClipFaceTracker", Follower)
     monkeypatch.setattr(volumes, "FEWEST_CLIPS", 2)
 
 
@@ -206,7 +206,7 @@ def test_a_kill_during_a_repair_loses_no_clip(made):
     export(dataset, out)
     wanted, tar = unpack(out), out / "shards/96x64x9-00000-0000.tar"
     os.truncate(tar, tar.stat().st_size * 3 // 4)
-    with patch("faceloom.exports._packing.run.commit_volume", side_effect=Killed), pytest.raises(Killed):
+    with patch("faceloom.exports.tars.run.commit_volume", side_effect=Killed), pytest.raises(Killed):
         export(dataset, out)
     export(dataset, out)
     assert unpack(out).keys() == wanted.keys()
@@ -225,7 +225,7 @@ def test_a_dropped_clip_leaves_its_tar_even_if_no_worker_can_start(made):
 
 def test_clips_that_never_arrive_end_the_run(made):
     with (
-        patch("faceloom.exports._packing.tars.read_loose_files", return_value=None),
+        patch("faceloom.exports.tars.tars.read_loose_files", return_value=None),
         pytest.raises(UserError, match="all nodes share this folder"),
     ):
         export(*made[:2])

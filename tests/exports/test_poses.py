@@ -2,9 +2,9 @@
 
 import json
 
-from faceloom.exports.check import check
-from faceloom.exports.cutting import write_black
-from faceloom.exports.targets import TARGETS
+from faceloom.exports.checks.run import check
+from faceloom.exports.clips.cutting import write_black
+from faceloom.exports.registry import TARGETS
 from tests import videos
 from tests.exports.test_exports import dataset_of, export
 

@@ -10,29 +10,29 @@ from unittest.mock import patch
 import numpy as np
 import pytest
 
-from faceloom.building._recipe import BuildRecipe
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.workers import FaceWork, FlowWork
 from faceloom.exports import run
-from faceloom.exports._cutting.checksums import ExportChecksums
-from faceloom.exports._cutting.copying import REUSABLE_FILES_SCHEMA
-from faceloom.exports._cutting.precuts import StoredPrecut, remove_leftover_precuts, remove_precuts
-from faceloom.exports._cutting.precutting import Precutter
-from faceloom.exports._cutting.reframing import ExportCrops
-from faceloom.exports._targets.target import CAPTION
-from faceloom.exports.cutting import ClipCutter
+from faceloom.exports.clips.checksums import ExportChecksums
+from faceloom.exports.clips.copying import REUSABLE_FILES_SCHEMA
+from faceloom.exports.clips.cutting import ClipCutter
+from faceloom.exports.clips.precuts import StoredPrecut, remove_leftover_precuts, remove_precuts
+from faceloom.exports.clips.precutting import Precutter
 from faceloom.exports.plan import prepare
-from faceloom.exports.targets import TARGETS
-from faceloom.runtime import lease
-from faceloom.runtime._nodes.disconnecting import disconnect
+from faceloom.exports.reframing import ExportCrops
+from faceloom.exports.registry import TARGETS
+from faceloom.exports.targets.target import CAPTION
 from faceloom.runtime.cluster import connect
-from faceloom.shards._side_tables.analysis import write_analysis
+from faceloom.runtime.jobs import lease
+from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.shards.schema import decode_field
-from faceloom.storage._outage import OutageError
-from faceloom.storage._runs import run_as_driver
-from faceloom.storage._whole_files import files_below, read_bytes, write_atomic
+from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.storage.location import location
+from faceloom.storage.outage import OutageError
+from faceloom.storage.runs import run_as_driver
 from faceloom.storage.transfers import StorageConfig
+from faceloom.storage.whole_files import files_below, read_bytes, write_atomic
 from tests import videos
 from tests.curation.datasets import write_dataset
 from tests.exports.test_reframing import CHEAP

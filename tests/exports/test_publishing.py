@@ -12,8 +12,8 @@ from huggingface_hub.utils import filter_repo_objects
 
 from faceloom.curation.manifest.clips import Clip
 from faceloom.managing.repack import repack
-from faceloom.shards._decisions.decisions import append_decisions
-from faceloom.shards._format.public_names import redact_source_paths
+from faceloom.shards.decisions.decisions import append_decisions
+from faceloom.shards.format.public_names import redact_source_paths
 from tests.audit.test_spot_check import answer, draw
 from tests.exports import test_packing
 from tests.exports.test_following import speaking, tree

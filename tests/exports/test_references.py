@@ -16,32 +16,32 @@ import pyarrow.parquet as pq
 import pytest
 import yaml
 
-from faceloom._takedown.findings import Request
-from faceloom.building._request import BuildRequest as BuildRequest
-from faceloom.curation._audio.said import TimedWord, Transcript
+from faceloom.builder.request import BuildRequest as BuildRequest
+from faceloom.curation.audio.said import TimedWord, Transcript
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
-from faceloom.exports._cutting.checksums import ExportChecksums
-from faceloom.exports._prompts.words import build_prompt, format_reference_prompt
-from faceloom.exports._record import read_record
-from faceloom.exports._states import LOST
-from faceloom.exports._targets.target import CAPTION
-from faceloom.exports.check import check
-from faceloom.exports.cutting import ClipCutter
+from faceloom.exports.checks.run import check
+from faceloom.exports.clips.checksums import ExportChecksums
+from faceloom.exports.clips.cutting import ClipCutter
 from faceloom.exports.display import outcome_lines
 from faceloom.exports.outcomes import read_outcomes
 from faceloom.exports.plan import prepare
+from faceloom.exports.prompts.words import build_prompt, format_reference_prompt
+from faceloom.exports.record import read_record
+from faceloom.exports.registry import TARGETS
 from faceloom.exports.run import ExportRunner
-from faceloom.exports.targets import TARGETS
+from faceloom.exports.states import LOST
+from faceloom.exports.targets.target import CAPTION
+from faceloom.ingest.corrections.writing import amend_dataset
 from faceloom.landmarks.record import quantise
-from faceloom.managing._amending.writing import amend_dataset
-from faceloom.shards._side_tables import people, worse_copies
-from faceloom.shards._side_tables.analysis import write_analysis
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.schema import FRAMES
+from faceloom.shards.side_tables import people, worse_copies
+from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.storage.transfers import StorageConfig
+from faceloom.takedown.findings import Request
 from tests import videos
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.exports.test_check import sound
@@ -175,7 +175,7 @@ class InProcess(ExportRunner):
 
 @pytest.fixture(autouse=True)
 def _no_skeletons(monkeypatch):
-    monkeypatch.setattr("faceloom.exports.cutting._has_skeleton", lambda _: False)
+    monkeypatch.setattr("faceloom.exports.clips.cutting._has_skeleton", lambda _: False)
 
 
 def export(dataset, trainer="folder", frames=9, **options):

@@ -8,15 +8,15 @@ import numpy as np
 import pytest
 
 from faceloom import config as configs
-from faceloom.building._request import BuildRequest
-from faceloom.curation.character._faces import CensusConfig, FaceFinder
+from faceloom.builder.request import BuildRequest
+from faceloom.curation.character.faces import CensusConfig, FaceFinder
 from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.base import Measure
-from faceloom.curation.workers import FaceWork, FlowWork
 from faceloom.errors import UserError
-from faceloom.exports._targets.target import CAPTION
 from faceloom.exports.plan import prepare
+from faceloom.exports.targets.target import CAPTION
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import decode_field
 from tests import videos

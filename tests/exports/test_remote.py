@@ -6,25 +6,25 @@ from pathlib import Path
 
 import pytest
 
-from faceloom._takedown.beside import BuildOutputs
-from faceloom._takedown.findings import Request
-from faceloom.building._finishing.audit_page import find_build_export
+from faceloom.builder.steps.audit_page import find_build_export
 from faceloom.errors import UserError
-from faceloom.exports import _mirror
-from faceloom.exports._targets.target import CAPTION
-from faceloom.exports._updating import recaptioning
-from faceloom.exports.check import check
+from faceloom.exports import mirror as _mirror
+from faceloom.exports.checks.run import check
 from faceloom.exports.display import outcome_lines
 from faceloom.exports.outcomes import read_outcomes
 from faceloom.exports.plan import prepare
+from faceloom.exports.registry import TARGETS
 from faceloom.exports.run import _finish_without_cutting
-from faceloom.exports.targets import TARGETS
-from faceloom.runtime import lease
-from faceloom.shards._decisions.sample_places import READER_CATALOGUE_TABLES
-from faceloom.shards._format.catalogue import Catalogue
-from faceloom.shards._side_tables.captions import CAPTIONS
+from faceloom.exports.targets.target import CAPTION
+from faceloom.exports.updates import recaptioning
+from faceloom.runtime.jobs import lease
+from faceloom.shards.catalogue.tables import Catalogue
+from faceloom.shards.decisions.sample_places import READER_CATALOGUE_TABLES
+from faceloom.shards.side_tables.captions import CAPTIONS
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
+from faceloom.takedown.erasure.beside import BuildOutputs
+from faceloom.takedown.findings import Request
 from tests.e2e.command import faceloom
 from tests.exports import test_references
 from tests.exports.test_copies import Pretending
@@ -78,7 +78,7 @@ def comparable(files, out=OUT):
     ],
 )
 def test_it_follows_as_a_local_one_does(tmp_path, footage, s3, monkeypatch, trainer, options, cached):
-    monkeypatch.setattr("faceloom.exports._targets.target._FLAT_CLIPS", 3)
+    monkeypatch.setattr("faceloom.exports.targets.target._FLAT_CLIPS", 3)
     monkeypatch.setattr(recaptioning, "_FEW_PARTS", 2)
     (dataset, (a, b, c)), local = three(tmp_path, footage), tmp_path / "out"
 
@@ -184,7 +184,7 @@ def test_only_a_new_large_export_has_subfolders(tmp_path, footage, monkeypatch, 
     dataset, clips = three(tmp_path, footage)
     export(dataset, begun := tmp_path / "begun", trainer)
     (begun / "outcomes/part-00001.parquet").unlink()
-    monkeypatch.setattr("faceloom.exports._targets.target._FLAT_CLIPS", 3)
+    monkeypatch.setattr("faceloom.exports.targets.target._FLAT_CLIPS", 3)
     for out, digits in ((begun, 0), (tmp_path / "new", 2 * nested)):
         export(dataset, out, trainer)
         assert set(out.rglob("*.mp4")) == {out / "videos" / clip[:digits] / f"{clip}.mp4" for clip in clips}

@@ -5,11 +5,11 @@ import hashlib
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.building._changes import format_rebuild_command
-from faceloom.building._request import BuildRequest
+from faceloom.builder.changes import format_rebuild_command
+from faceloom.builder.request import BuildRequest
 from faceloom.errors import UserError
-from faceloom.exports._record import read_record
 from faceloom.exports.plan import _sync_with_dataset
+from faceloom.exports.record import read_record
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from tests.exports import test_following
 from tests.exports.test_following import decide, prompts, speaking

@@ -8,8 +8,8 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.exports._cutting.poses import POSE_MODELS, PoseModels, encode_points_npy, map_points_to_crop
-from faceloom.landmarks._skeleton import HANDS, HEAD, NECK, NOSE, SHOULDERS
+from faceloom.exports.clips.poses import POSE_MODELS, PoseModels, encode_points_npy, map_points_to_crop
+from faceloom.landmarks.body.skeleton import HANDS, HEAD, NECK, NOSE, SHOULDERS
 from tests import fetched
 
 PRESIDENT, VICE_PRESIDENT = (178, 36, 221, 88), (67, 57, 102, 98)  # their faces in the first frames

@@ -5,10 +5,10 @@ import re
 import numpy as np
 import pytest
 
-from faceloom.building._recipe import BuildRecipe
-from faceloom.exports._checking.repeats import RepeatedFrameMonitor, estimate_repeat_fraction
-from faceloom.exports.check import check
-from faceloom.exports.targets import TARGETS
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.exports.checks.repeats import RepeatedFrameMonitor, estimate_repeat_fraction
+from faceloom.exports.checks.run import check
+from faceloom.exports.registry import TARGETS
 from faceloom.shards.dataset import DatasetRecord
 from tests import videos
 from tests.exports.test_exports import export

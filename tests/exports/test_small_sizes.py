@@ -3,10 +3,10 @@
 import numpy as np
 import pytest
 
-from faceloom.building._recipe import BuildRecipe
-from faceloom.curation._select.sizing import blame_enlargement, frame_subject
-from faceloom.curation.crop._surroundings import Surroundings
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.crop.surroundings import Surroundings
 from faceloom.curation.rules.table import first_failure
+from faceloom.curation.selection.sizing import blame_enlargement, frame_subject
 from faceloom.landmarks.landmarker import Box
 from tests.exports.test_exports import export
 from tests.exports.test_reframing import CHEAP, curated, first_frame

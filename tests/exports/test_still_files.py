@@ -8,12 +8,12 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from faceloom.exports import _stills
-from faceloom.exports._targets.still_buckets import choose_buckets, separate_sizes
-from faceloom.exports._updating import still_files
-from faceloom.exports._updating.still_files import StillChanges, sync_stills
-from faceloom.exports.targets import TARGETS
-from faceloom.shards._decisions.stills import STILLS_FOLDER
+from faceloom.exports import stills as _stills
+from faceloom.exports.registry import TARGETS
+from faceloom.exports.targets.still_buckets import choose_buckets, separate_sizes
+from faceloom.exports.updates import still_files
+from faceloom.exports.updates.still_files import StillChanges, sync_stills
+from faceloom.shards.decisions.stills import STILLS_FOLDER
 from tests import videos
 
 

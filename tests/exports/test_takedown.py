@@ -9,10 +9,10 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.curation.manifest.clips import Clip
-from faceloom.exports._targets.target import CAPTION
 from faceloom.exports.plan import prepare
-from faceloom.shards._side_tables.receipts import read_receipts, write_receipt
+from faceloom.exports.targets.target import CAPTION
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.side_tables.receipts import read_receipts, write_receipt
 from tests.exports.test_drivers import ledger
 from tests.exports.test_exports import dataset_of, export
 from tests.exports.writing import follow_takedowns

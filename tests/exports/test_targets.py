@@ -11,10 +11,10 @@ import yaml
 
 from faceloom.cli.options import TRAINERS_HELP
 from faceloom.errors import UserError
-from faceloom.exports._references.voices import add_voice_references
-from faceloom.exports._targets.target import SAMPLE_S
-from faceloom.exports._updating.clip_files import remove_files
-from faceloom.exports.targets import TARGETS
+from faceloom.exports.clip_files import remove_files
+from faceloom.exports.references.voices import add_voice_references
+from faceloom.exports.registry import TARGETS
+from faceloom.exports.targets.target import SAMPLE_S
 from tests.exports.writing import write_lists
 
 SIZES = {"a": (832, 480), "b": (480, 832), "c": (640, 640)}

@@ -7,7 +7,7 @@ import av
 import numpy as np
 import pytest
 
-from faceloom.exports.targets import TARGETS
+from faceloom.exports.registry import TARGETS
 from faceloom.shards.dataset import DatasetRecord
 from tests import videos
 from tests.exports.test_exports import CROP, HEIGHT, WIDTH, dataset_of, export, phone
@@ -69,8 +69,8 @@ def flashes_and_beeps(out, target, clip_id):
 
 @pytest.mark.parametrize("rate", RATES)
 def test_flashes_and_beeps_agree_within_a_frame_in_every_target_with_audio(tmp_path, monkeypatch, rate):
-    monkeypatch.setattr("faceloom.exports.cutting._has_skeleton", lambda _: False)
-    monkeypatch.setattr("faceloom.exports.cutting.ClipCutter._write_reference", lambda *_: None)
+    monkeypatch.setattr("faceloom.exports.clips.cutting._has_skeleton", lambda _: False)
+    monkeypatch.setattr("faceloom.exports.clips.cutting.ClipCutter._write_reference", lambda *_: None)
     dataset = flashing(tmp_path, RATES[rate])
     for number, name in enumerate(HEARD):
         (row,), _ = export(dataset, tmp_path / f"{number}", name)

@@ -12,12 +12,13 @@ from pathlib import Path
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.exports import _trainers, targets
-from faceloom.exports._record import ExportRecord
-from faceloom.exports._targets.control import add_control_videos
-from faceloom.exports._trainers.table import TRAINERS
-from faceloom.exports.check import check
-from faceloom.exports.targets import TARGETS, target_of
+from faceloom.exports import registry as targets
+from faceloom.exports import trainers as _trainers
+from faceloom.exports.checks.run import check
+from faceloom.exports.record import ExportRecord
+from faceloom.exports.registry import TARGETS, target_of
+from faceloom.exports.targets.control import add_control_videos
+from faceloom.exports.trainers.table import TRAINERS
 from tests.exports import test_following
 from tests.exports.writing import write_lists
 

@@ -1,9 +1,9 @@
 """Write parts of an export without running one."""
 
-from faceloom.exports._targets.contents import TrainerListEntry
-from faceloom.exports._targets.frames import parse_frames
-from faceloom.exports._targets.lists import write_all_lists
 from faceloom.exports.plan import _sync_with_dataset
+from faceloom.exports.targets.contents import TrainerListEntry
+from faceloom.exports.targets.frames import parse_frames
+from faceloom.exports.targets.lists import write_all_lists
 from faceloom.storage.location import location
 
 

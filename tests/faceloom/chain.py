@@ -13,15 +13,15 @@ from typing import Any
 import ray
 from ray.exceptions import ObjectLostError
 
-from faceloom.runtime._dealing.dealer import BlockScheduler
-from faceloom.runtime._nodes.placing import apply_placement
-from faceloom.runtime._nodes.roster import refuse_unchecked_node
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Loss, _OversizedItemLoss
-from faceloom.runtime.pool import PoolSpec, Verdict
+from faceloom.runtime.nodes.placing import apply_placement
+from faceloom.runtime.nodes.roster import refuse_unchecked_node
+from faceloom.runtime.pools.pool import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
-from faceloom.storage._outage import OutageError
+from faceloom.runtime.scheduler.dealer import BlockScheduler
 from faceloom.storage.location import location
+from faceloom.storage.outage import OutageError
 
 
 def count_free() -> int:

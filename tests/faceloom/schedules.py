@@ -9,14 +9,14 @@ from functools import partial
 from random import Random
 
 from faceloom.errors import UserError
-from faceloom.host._waiting import list_wait_reasons
-from faceloom.runtime._dealing.dealer import BlockScheduler
-from faceloom.runtime._nodes.placing import _preferred_node
+from faceloom.host.messages.waiting import list_wait_reasons
 from faceloom.runtime.engine import Engine
-from faceloom.runtime.lease_file import Holder
-from faceloom.runtime.pool import PoolSpec, Verdict
+from faceloom.runtime.jobs.lease_file import Holder
+from faceloom.runtime.nodes.placing import _preferred_node
+from faceloom.runtime.pools.pool import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
-from faceloom.storage._outage import OutageError
+from faceloom.runtime.scheduler.dealer import BlockScheduler
+from faceloom.storage.outage import OutageError
 from tests.faceloom.virtual_ray import Ref, VirtualRay, fail
 
 LAYOUTS = ("one pool", "alike", "separate GPUs")

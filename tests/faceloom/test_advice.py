@@ -12,16 +12,16 @@ import pytest
 import typer
 
 from faceloom import config
-from faceloom.building._recipe import BuildRecipe
+from faceloom.builder.recipe import BuildRecipe
 from faceloom.cli import app, doctor
 from faceloom.cli.settings import _CONFIGS
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.host import installation, machine
-from faceloom.host._advice import Suggestion
 from faceloom.host.machine import Gpu
-from faceloom.managing import _next_steps
-from faceloom.managing._people_needed import MIN_PREVIEW_PEOPLE
+from faceloom.host.messages.advice import Suggestion
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.splits import next_steps as _next_steps
+from faceloom.splits.people_needed import MIN_PREVIEW_PEOPLE
 from faceloom.training.config import EncodeConfig
 from faceloom.training.encoding.plan import _prepare_encode_plan
 from tests import videos
@@ -30,7 +30,7 @@ from tests.training.datasets import write_base
 
 ROOT = Path(__file__).parents[2]
 PACKAGES = ("faceloom", "curation", "shards", "landmarks", "training", "evaluation", "animation")
-ADVICE_MODULE = "faceloom/host/_advice.py"
+ADVICE_MODULE = "faceloom/host/messages/advice.py"
 SETTINGS_OF = {"build": "curate", "add": "curate", "measure": "curate", "what-if": "curate", "app": "animate"}
 """The command whose settings another one takes, where that is not itself."""
 UNKNOWN = "\N{HORIZONTAL ELLIPSIS}"
@@ -173,7 +173,7 @@ def add_gpu(monkeypatch):
     monkeypatch.setattr(machine, "gpus", lambda: (Gpu("NVIDIA A800", 81920, 81000, "580.65"),))
     monkeypatch.setattr(installation, "cuda_fault", lambda _: None)
     node = {"CPU": 16.0, "GPU": 1.0, "memory": 2.0**37}
-    monkeypatch.setattr("faceloom.runtime._nodes.foreseen.predict_node_resources", lambda _: [node])
+    monkeypatch.setattr("faceloom.runtime.nodes.foreseen.predict_node_resources", lambda _: [node])
 
 
 def list_commands(text):

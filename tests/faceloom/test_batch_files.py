@@ -50,14 +50,14 @@ WITHOUT_RAY = """
 import runpy, sys
 from unittest.mock import MagicMock
 
-node = sys.modules["faceloom.runtime._nodes.job_node"] = MagicMock()
+node = sys.modules["faceloom.runtime.nodes.job_node"] = MagicMock()
 head = node.JobNode().__enter__()
 head.address = "first:1"
 head.describe_death.return_value = None
 head.list_cluster_nodes.return_value = [MagicMock()]
 head.list_abandoned_nodes.return_value = set()
 node.JobNode().__exit__.return_value = False
-sys.modules["faceloom.runtime._nodes.job_address"] = MagicMock()
+sys.modules["faceloom.runtime.nodes.job_address"] = MagicMock()
 del sys.argv[1:4]
 runpy.run_module("faceloom.slurm", run_name="__main__")
 """

@@ -7,12 +7,12 @@ import av
 import pytest
 
 from faceloom.cli import doctor
-from faceloom.curation._running import self_test
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.workers import FaceWork
+from faceloom.curation.execution import self_test
+from faceloom.curation.execution.workers import FaceWork
 from faceloom.errors import UserError
-from faceloom.host import _defects
-from faceloom.landmarks.face_networks import FaceMesh
+from faceloom.host.messages import defects as _defects
+from faceloom.landmarks.mediapipe.face_networks import FaceMesh
 from tests.building.test_sources import SETTINGS, video
 
 REMOVED = "open() got an unexpected keyword argument 'options'"

@@ -15,7 +15,7 @@ from ray.autoscaler._private.util import prepare_config, validate_config
 from faceloom import config
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.preflight import large_block, pool_sizes
-from faceloom.runtime.workers import PoolConfig
+from faceloom.runtime.pools.workers import PoolConfig
 
 ROOT = Path(__file__).parents[2]
 LAUNCHED = yaml.safe_load((ROOT / "ray_cluster.yaml").read_text("utf-8"))

@@ -48,7 +48,9 @@ def test_the_report_is_for_strangers(run, tmp_path, monkeypatch):
 
 
 def test_missing_models_are_told_with_the_command_that_gets_them(run, registry, monkeypatch):
-    monkeypatch.setattr("faceloom.curation.model_files.weights", lambda _config: dict.fromkeys(registry, "a key"))
+    monkeypatch.setattr(
+        "faceloom.curation.planning.model_files.weights", lambda _config: dict.fromkeys(registry, "a key")
+    )
     (row,) = [row for row in report(run)["models"] if "curate" in row["needed_by"] and "RAFT" in row["models"]]
     assert not row["ready"]
     assert row["get"].endswith("faceloom models fetch weights-a weights-b")

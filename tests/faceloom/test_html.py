@@ -3,7 +3,7 @@ from pathlib import Path
 
 import pytest
 
-from faceloom.page.html import assemble
+from faceloom.html.page import assemble
 
 
 @pytest.fixture

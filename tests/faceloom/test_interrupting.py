@@ -10,15 +10,16 @@ import pytest
 from ray.train.torch import TorchTrainer
 
 from faceloom import cli, config
-from faceloom.runtime.supervision import Watch
+from faceloom.runtime.jobs.supervision import Watch
+from faceloom.training.distributed.stop import Stop
 from faceloom.training.job import Job
-from faceloom.training.ranks.stop import Stop
 from faceloom.training.ray_launch import _RayTrainer
 from tests.e2e.command import environment_with, shared_cluster
 
 _SLOW_TO_STOP = """
 import signal, time
-from faceloom import cli, config
+from faceloom import cli
+from faceloom import config
 
 def load(*_):
     try:
@@ -49,7 +50,7 @@ main()
 _ON_RAY = """
 import signal
 from ray._private import worker
-from faceloom.runtime._nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.runtime.cluster import connect
 
 def connect_terminated(*arguments, before=worker.connect, **named):

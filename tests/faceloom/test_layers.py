@@ -81,7 +81,7 @@ def graph():
 
 def test_imports_go_one_way(graph):
     assert points_up("faceloom.shards.reader", "faceloom.curation.flow")
-    assert points_up("faceloom.curation.flow._flow", "faceloom.curation._cut.finish")
+    assert points_up("faceloom.curation.flow.estimator", "faceloom.curation.cutting.finish")
     # These two kinds start a command, and install the former names.
     pairs = [
         (name, each)
@@ -147,8 +147,10 @@ def test_few_modules_outside_shards_touch_the_ledger():
         for node in ast.walk(ast.parse(file.read_text("utf-8")))
         if isinstance(node, ast.ImportFrom) and doors & {each.name for each in node.names}
     }
-    users -= {ROOT / "curation/manifest/_finding/photos.py"}  # it recognises a dataset by the name of that folder
+    users -= {ROOT / "curation/manifest/folders/photos.py"}  # it recognises a dataset by the name of that folder
     # These jobs rewrite the ledger, or make the tables that say which rows count.
-    inside = r"shards/|curation/_card/|faceloom/(_takedown/|managing/(_amending|_copies|_people|_splitting|relations|repack))"
+    inside = (
+        r"shards/|curation/card/|faceloom/(_takedown/|managing/(_amending|_copies|_people|_splitting|relations|repack))"
+    )
     outside = sorted(name for file in users if not re.match(inside, name := str(file.relative_to(ROOT))))
     assert 0 < len(outside) <= 15, " ".join(outside)

@@ -84,7 +84,7 @@ def test_a_users_program_is_checked_against_our_types(installed, tmp_path):
         "from faceloom.weights.models import model_path\nsize: int = model_path('face_landmarker', 'my program')\n"
     )
     (tmp_path / "mypy.ini").write_text(
-        "[mypy]\n[mypy-faceloom.building.*,faceloom.curation.*,huggingface_hub.*,torch.*]\nfollow_imports = skip\n"
+        "[mypy]\n[mypy-faceloom.builder.*,faceloom.curation.*,huggingface_hub.*,torch.*]\nfollow_imports = skip\n"
     )
     checked = subprocess.run(
         [sys.executable, "-m", "mypy", "--strict", "program.py"],
@@ -107,8 +107,8 @@ def test_pip_which_fetches_the_models_comes_with_the_package():
 def test_what_messages_and_docs_say_to_install_is_what_the_extras_ask_for():
     extras = WheelBuilder(str(ROOT)).metadata.core.optional_dependencies
     for extra, places in {
-        "app": ("animation/app.py", "docs/guides/animation.md", "docs/start/installing.md"),
-        "s3": ("faceloom/storage/_urls.py", "docs/guides/storage.md", "docs/start/installing.md"),
+        "app": ("faceloom/animation/app/page.py", "docs/guides/animation.md", "docs/start/installing.md"),
+        "s3": ("faceloom/storage/urls.py", "docs/guides/storage.md", "docs/start/installing.md"),
     }.items():
         for place in places:
             assert f"'{extras[extra][0]}'" in (ROOT / place).read_text("utf-8"), place

@@ -7,11 +7,11 @@ from pydantic import Field
 
 from faceloom import config
 from faceloom.animation.animate_config import AnimateConfig
-from faceloom.animation.batch import plan_batch
+from faceloom.animation.batch.run import plan_batch
 from faceloom.config import Section
 from faceloom.curation.config import CurationConfig, as_begun, other_than_default
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.curation.motion._motion import MotionConfig
+from faceloom.curation.motion.statistics import MotionConfig
 from faceloom.curation.preflight import prepare
 from faceloom.curation.rules.effects import changes
 from faceloom.errors import UserError

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.runtime._nodes import job_address
+from faceloom.runtime.nodes import job_address
 from tests.e2e.command import environment_with
 
 STEP = {"SLURM_PROCID": "0", "SLURM_STEP_NUM_TASKS": "2", "SLURM_STEP_NUM_NODES": "2"}
@@ -15,7 +15,7 @@ CLUSTER = {"RAY_ADDRESS": "127.0.0.1:1", "RAY_AUTH_TOKEN": "0" * 64}
 RESOURCES = """
 import json
 from faceloom.runtime import cluster
-from faceloom.runtime._nodes import foreseen
+from faceloom.runtime.nodes import foreseen
 print(json.dumps([foreseen.predict_total_resources(None), cluster.connect(None)]))
 """
 

@@ -12,20 +12,21 @@ from pathlib import Path
 import pytest
 import torch
 
-from faceloom.building._hardware import ClusterHardware, describe_cpu_whisper
-from faceloom.building._recipe import BuildRecipe
+from faceloom.builder.recipe import BuildRecipe
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.planning.hardware import ClusterHardware, describe_cpu_whisper
 from faceloom.errors import UserError
-from faceloom.host import _cpu_time, installation, machine
+from faceloom.host import installation, machine
+from faceloom.host.messages import cpu_time as _cpu_time
 from faceloom.shards.cache import ShardCache
-from faceloom.storage._runs import run_as_driver
-from faceloom.storage._shared_copies import ensure_shared_copy
-from faceloom.storage._whole_files import read_bytes, write_atomic
 from faceloom.storage.location import location
+from faceloom.storage.runs import run_as_driver
 from faceloom.storage.scratch import Scratch
+from faceloom.storage.shared_copies import ensure_shared_copy
+from faceloom.storage.whole_files import read_bytes, write_atomic
 from faceloom.training.config import TrainConfig
-from faceloom.training.estimates._on_cpus import warn_if_large_for_cpu
+from faceloom.training.estimates.on_cpus import warn_if_large_for_cpu
 from faceloom.training.estimates.plan import plan
 from tests.s3 import error
 
@@ -67,7 +68,7 @@ def test_a_socks_proxy_that_cannot_be_used_is_named(tmp_path):
     ("ignored", "launched", "stops"), [(False, False, True), (True, True, True), (True, False, False)]
 )
 def test_a_hang_up_asks_training_to_stop_unless_it_runs_alone_under_nohup(ignored, launched, stops):
-    from faceloom.training.ranks.stop import Stop, signal
+    from faceloom.training.distributed.stop import Stop, signal
 
     if not (child := os.fork()):
         code = 2
@@ -94,7 +95,7 @@ def test_another_store_gets_no_crc(s3):
 
 
 def test_a_store_that_rejects_every_checksum_fails_at_once(s3, monkeypatch):
-    monkeypatch.setattr("faceloom.storage._guard._written", set())
+    monkeypatch.setattr("faceloom.storage.guard._written", set())
     with run_as_driver(60), s3.fault("PUT", error("400 Bad Request", "XAmzContentSHA256Mismatch")):
         assert not location("s3://footage/a").exists()
         with pytest.raises((OSError, UserError), match=r"^(?!gave up).*rejects the checksum"):

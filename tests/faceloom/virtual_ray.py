@@ -19,12 +19,14 @@ from unittest.mock import patch
 from greenlet import getcurrent, greenlet
 from ray.exceptions import ObjectLostError, RayActorError, RayTaskError
 
-from faceloom.host import _waiting
-from faceloom.runtime import _pause, engine, pool
-from faceloom.runtime._dealing import crew, dealer, totals
-from faceloom.runtime._nodes import bars, placing, roster
-from faceloom.runtime._nodes.needs import RequirementScope
-from faceloom.storage import _outage
+from faceloom.host.messages import waiting as _waiting
+from faceloom.runtime import engine
+from faceloom.runtime import pause as _pause
+from faceloom.runtime.nodes import bars, placing, roster
+from faceloom.runtime.nodes.needs import RequirementScope
+from faceloom.runtime.pools import pool
+from faceloom.runtime.scheduler import crew, dealer, totals
+from faceloom.storage import outage as _outage
 
 
 @dataclass(eq=False)

@@ -9,17 +9,17 @@ import numpy as np
 import torch
 
 from faceloom.config import load
-from faceloom.training import validation_video
-from faceloom.training._lora.layers import add_adapter
 from faceloom.training.config import TrainConfig
 from faceloom.training.diffusion.schedule import NoiseSchedule
 from faceloom.training.encoding.decoding import whole_frames
-from faceloom.training.estimates._keeping import choose_activations
+from faceloom.training.estimates.keeping import choose_activations
 from faceloom.training.estimates.plan import plan
+from faceloom.training.lora.layers import add_adapter
 from faceloom.training.networks.cogvideox_5b import SCHEDULER
 from faceloom.training.networks.model import build_model
 from faceloom.training.stage import Stage
-from faceloom.training.validation import Validation
+from faceloom.training.validation import video as validation_video
+from faceloom.training.validation.run import Validation
 from tests.gpu.fake_cuda import CUDA, GIB, fake_tensors, loaded
 from tests.gpu.fake_cuda.ranks import fake_ranks
 from tests.gpu.real_size import BLOCKS, GRID, batch, with_blocks, with_vae

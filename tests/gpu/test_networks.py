@@ -10,11 +10,11 @@ import torch
 from torchvision.models.optical_flow import raft_large
 from transformers import SiglipModel, WhisperForConditionalGeneration
 
-from faceloom.curation._audio.whisper import Whisper, _WhisperDecoder
-from faceloom.curation.face_tokens import _face_tokens as face_tokens
-from faceloom.curation.flow import _flow as flow
+from faceloom.curation.audio.whisper import Whisper, _WhisperDecoder
+from faceloom.curation.face_tokens import encoder as face_tokens
+from faceloom.curation.flow import estimator as flow
 from faceloom.curation.measure.words import _PhraseScorer
-from faceloom.evaluation import curricular, inception, openpose
+from faceloom.evaluation.networks import curricular, inception, openpose
 from faceloom.training.encoding.vae import VaeCodec
 from tests.curation.audio.test_whisper import HEADS, random_whisper
 from tests.curation.measure.test_words import siglip  # noqa: F401
@@ -121,4 +121,4 @@ def scoring(folder):
 
 
 def test_words_are_scored_on_the_gpu(siglip):  # noqa: F811
-    assert on_fake_gpu(scoring, siglip[0]).waits == {"upload _siglip.py": 2, "download _siglip.py": 2}
+    assert on_fake_gpu(scoring, siglip[0]).waits == {"upload siglip.py": 2, "download siglip.py": 2}

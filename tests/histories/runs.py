@@ -5,14 +5,14 @@ import json
 from contextlib import redirect_stderr, redirect_stdout
 from unittest.mock import patch
 
-from faceloom.shards._deriving.layer_work import Encoded
-from faceloom.shards._format.finding import find_dataset
-from faceloom.storage._whole_files import make_folder
+from faceloom.shards.derivation.layer_work import Encoded
+from faceloom.shards.format.finding import find_dataset
+from faceloom.storage.whole_files import make_folder
 from faceloom.training.config import TrainConfig
 from faceloom.training.encoding.encoder import SampleEncoder
 from faceloom.training.job import Job
 from faceloom.training.run import train
-from faceloom.training.validation import Validation
+from faceloom.training.validation.run import Validation
 from tests.training.datasets import add_latents
 from tests.training.test_run import CONFIG, MOTION
 

@@ -23,28 +23,28 @@ import ray
 
 import faceloom
 from faceloom import cli
-from faceloom._arrow.changed_columns import with_columns
-from faceloom.building._finishing import audit_page
+from faceloom.arrow.changed_columns import with_columns
+from faceloom.builder.steps import audit_page
 from faceloom.curation import run as curating
-from faceloom.curation._planning.lengths import LengthReader
-from faceloom.curation.footage._length import read_local_duration_s
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
-from faceloom.curation.workers import FaceWork, FlowWork
-from faceloom.exports.cutting import ClipCutter
+from faceloom.curation.execution.workers import FaceWork, FlowWork
+from faceloom.curation.planning.lengths import LengthReader
+from faceloom.exports.clips.cutting import ClipCutter
 from faceloom.exports.run import ExportRunner
-from faceloom.managing.adding._arrays.run import OwnLayerRunner
-from faceloom.managing.adding._arrays.worker import _OwnLayerWork
-from faceloom.managing.adding._columns.run import MeasureRunner, _Measurer
-from faceloom.managing.adding._columns.stored_window import iter_stored_samples
-from faceloom.managing.adding._search import embedding
-from faceloom.shards._decisions.decisions import ReviewDecision, read_decisions, write_decisions
-from faceloom.shards._decisions.places import get_face_span, read_sample_spans
-from faceloom.shards._deriving import layer_run
-from faceloom.shards._side_tables.captions import with_labels
-from faceloom.shards._side_tables.people import EMBEDDINGS_TABLE
-from faceloom.storage._whole_files import files_below, make_folder, write_atomic
+from faceloom.features.arrays.run import OwnLayerRunner
+from faceloom.features.arrays.worker import _OwnLayerWork
+from faceloom.features.columns.run import MeasureRunner, _Measurer
+from faceloom.features.columns.stored_window import iter_stored_samples
+from faceloom.features.search import embedding
+from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions, write_decisions
+from faceloom.shards.decisions.places import get_face_span, read_sample_spans
+from faceloom.shards.derivation import layer_run
+from faceloom.shards.side_tables.captions import with_labels
+from faceloom.shards.side_tables.people import EMBEDDINGS_TABLE
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
+from faceloom.storage.whole_files import files_below, make_folder, write_atomic
+from faceloom.video.files.length import read_local_duration_s
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests.demo_man import CLOSE_UP, man
 
 TAKES = range(10)
@@ -173,8 +173,8 @@ def work_here(patch):
     for module in _CONNECTING.split():
         patch.setattr(f"faceloom.{module}.connect", lambda _: {"CPU": 2.0})
     patch.setattr("faceloom.runtime.cluster.connect", lambda _: {"CPU": 2.0})
-    patch.setattr("faceloom.runtime.lease._SETTLE_S", 0)
-    patch.setattr("faceloom.shards._reading.watch.LOOK_S", 0)
+    patch.setattr("faceloom.runtime.jobs.lease._SETTLE_S", 0)
+    patch.setattr("faceloom.shards.reading.watch.LOOK_S", 0)
     patch.setattr("os.fsync", lambda _: None)
     patch.setattr(ray, "get", lambda value: value)
     patch.setattr(ray, "shutdown", lambda: None)
@@ -198,7 +198,7 @@ def work_here(patch):
 
 
 def measure_here(patch):
-    patch.setattr("faceloom.managing.adding._columns.api.connect", lambda _: {"CPU": 2.0})
+    patch.setattr("faceloom.features.columns.api.connect", lambda _: {"CPU": 2.0})
     patch.setattr(MeasureRunner, "_engine", lambda runner: SimpleNamespace(run=lambda: _measure(runner)))
 
 

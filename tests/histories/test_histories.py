@@ -27,14 +27,14 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule, run_state_machine_as_test
 
 import faceloom
-from faceloom.audit._marking.drawing import sample_spot_check
+from faceloom.audit.marks.drawing import sample_spot_check
 from faceloom.errors import UserError
-from faceloom.exports._packing import contents, tars, volumes
-from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.decisions import ReviewDecision, SpotCheckAnswer, append_decisions
-from faceloom.shards._format.clip_shards import find_clip_shards
+from faceloom.exports.tars import contents, tars, volumes
 from faceloom.shards.cache import ShardCache
-from faceloom.storage import _whole_files as storage
+from faceloom.shards.contents.table import SampleTable
+from faceloom.shards.decisions.decisions import ReviewDecision, SpotCheckAnswer, append_decisions
+from faceloom.shards.format.clip_shards import find_clip_shards
+from faceloom.storage import whole_files as storage
 from faceloom.storage.location import location
 from tests.histories.studio import (
     OF_STRANGER,

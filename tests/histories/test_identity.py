@@ -4,8 +4,8 @@ import shutil
 
 import pytest
 
-from faceloom._review.state import ReviewState
 from faceloom.errors import UserError
+from faceloom.review.state import ReviewState
 from tests.histories.studio import takes_below
 from tests.histories.test_repair import lasting, plain
 

@@ -15,7 +15,7 @@ import numpy as np
 import faceloom
 from faceloom.errors import UserError
 from faceloom.shards.index import DamageError
-from faceloom.storage._whole_files import files_below
+from faceloom.storage.whole_files import files_below
 from tests.histories.test_histories import History, Model, run_histories
 
 CODE = Path(__file__).with_name("take_layers.py")

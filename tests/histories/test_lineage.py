@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from faceloom.evaluation._held_out.inputs import write_inputs
+from faceloom.evaluation.held_out.inputs import write_inputs
 from tests.histories.runs import TRAINABLE, take_down, train_briefly
 from tests.histories.studio import Studio, takes_below
 from tests.training.overlaps import overlap_note

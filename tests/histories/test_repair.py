@@ -8,11 +8,11 @@ from PIL import Image
 
 import faceloom
 from faceloom.errors import UserError
-from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.layers import LayerRecord, layer_ledger_path
-from faceloom.storage._whole_files import write_table
 from faceloom.storage.location import location
+from faceloom.storage.whole_files import write_table
 from tests.exports.test_following import tree
 from tests.histories.test_histories import Reader, Stopped
 from tests.shards.layered import add_latents
@@ -193,7 +193,7 @@ def test_a_repair_makes_a_reviewers_cut_again_with_its_bytes(grown):
 def test_a_stopped_growth_whose_video_is_deleted_leaves_no_tar(grown, monkeypatch):
     grown.put(4, 4)
     with monkeypatch.context() as patch:
-        patch.setattr("faceloom.curation._running.writing.write_signatures", Mock(side_effect=Stopped))
+        patch.setattr("faceloom.curation.execution.writing.write_signatures", Mock(side_effect=Stopped))
         with pytest.raises(Stopped):
             grown.build()
     assert 4 in grown.stored()

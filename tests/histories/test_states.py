@@ -10,14 +10,14 @@ from pathlib import Path
 import pytest
 
 import faceloom
-from faceloom.building._steps import BuildStep, StepDisplay
+from faceloom.builder.progress import BuildStep, StepDisplay
 from faceloom.curation.run import Runner
 from faceloom.errors import UserError
 from faceloom.exports.run import ExportRunner
-from faceloom.runtime.lease_file import read_holder, write
+from faceloom.runtime.jobs.lease_file import read_holder, write
 from faceloom.shards.reader import ShardedDataset
-from faceloom.storage._whole_files import files_below
 from faceloom.storage.location import location
+from faceloom.storage.whole_files import files_below
 from tests.histories.studio import Studio
 
 STEPS = [step for step in BuildStep if step is not BuildStep.TRANSCRIPTS]
@@ -180,12 +180,12 @@ def test_a_killed_build_is_stopped_since_its_last_sign_of_life_also_from_another
     with monkeypatch.context() as patch:
         at_step(patch, BuildStep.CATALOGUE, lambda: left.append(read_holder(file)))
         studio.build()
-    monkeypatch.setattr("faceloom.runtime.lease_file.RENEW_S", 0.05)
+    monkeypatch.setattr("faceloom.runtime.jobs.lease_file.RENEW_S", 0.05)
     for gone in ({"started": 1}, {"machine": "another"}):
         write(file, replace(left[0], renewed_at=86400.0, **gone))
         assert (status(studio)["state"], status(studio)["since"]) == ("stopped", "1970-01-02T00:00:00Z")
         assert warns(caplog, studio.out)
-    monkeypatch.setattr("faceloom.runtime.lease_file.RENEW_S", 60)
+    monkeypatch.setattr("faceloom.runtime.jobs.lease_file.RENEW_S", 60)
     write(file, replace(left[0], machine="another", renewed_at=time.time()))
     assert status(studio)["state"] == status(studio, studio.export)["state"] == "running"
 
@@ -260,7 +260,7 @@ def test_a_layer_that_has_failed_is_complete_after_the_same_command(studio, monk
     studio.put(0, 0)
     studio.build()
     with monkeypatch.context() as patch:
-        patch.setattr("faceloom.managing.adding._columns.run.MeasureRunner._engine", raising(UserError("no workers")))
+        patch.setattr("faceloom.features.columns.run.MeasureRunner._engine", raising(UserError("no workers")))
         assert studio.run("add", "search")[0] == 2
     assert (status(studio)["state"], status(studio)["error"]) == ("failed", "no workers")
     assert studio.run("add", "search")[0] == 0

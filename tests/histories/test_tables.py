@@ -10,7 +10,7 @@ import pytest
 
 import faceloom
 from faceloom.errors import UserError
-from faceloom.storage._whole_files import remove_folder
+from faceloom.storage.whole_files import remove_folder
 from tests.histories.studio import EXPORT_OPTIONS, takes_below
 from tests.histories.test_histories import History, Model, run_histories
 

@@ -1,6 +1,6 @@
 """Updates that the random histories do not draw."""
 
-from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision, append_decisions
+from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, append_decisions
 from tests.histories.studio import find_vectors
 
 
@@ -23,7 +23,7 @@ def test_the_summary_counts_no_replaced_sample(studio, capsys):
 
 
 def test_the_vectors_follow_growth_repair_repack_reuse_and_a_takedown(studio, tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.shards._format.catalogue.MIN_CATALOGUE_BLOCKS", 1)
+    monkeypatch.setattr("faceloom.shards.catalogue.tables.MIN_CATALOGUE_BLOCKS", 1)
     studio.put(1, 1)
     studio.build()
     assert studio.run("add", "search", "--phrase", "it=2")[0] == 0

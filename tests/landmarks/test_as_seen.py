@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 from scipy.spatial.transform import Rotation
 
-from faceloom.landmarks._as_seen import fit_as_seen
 from faceloom.landmarks.angles import head_pose_deg
+from faceloom.landmarks.head_pose import fit_as_seen
 from tests.landmarks.synthetic import CANONICAL, HEAD
 
 ANGLES_DEG = (25, -10, 5)

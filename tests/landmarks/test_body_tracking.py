@@ -2,9 +2,9 @@
 
 import numpy as np
 
-from faceloom.landmarks._body_networks import HandLandmarks, RotatedSquare
-from faceloom.landmarks._body_tracking import SkeletonObservation, assemble_skeletons
-from faceloom.landmarks._skeleton import HANDS, WRISTS
+from faceloom.landmarks.body.networks import HandLandmarks, RotatedSquare
+from faceloom.landmarks.body.skeleton import HANDS, WRISTS
+from faceloom.landmarks.body.tracking import SkeletonObservation, assemble_skeletons
 
 
 def sides(rights, wrist):

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from faceloom.landmarks.geometry import read_geometry
-from faceloom.landmarks.mediapipe_backend import MediaPipeBackend
+from faceloom.landmarks.mediapipe.backend import MediaPipeBackend
 from faceloom.landmarks.smoothing import smooth
 from faceloom.landmarks.topology import EYES, LIPS
 from tests.landmarks.test_retarget import HEIGHT, WIDTH, pose_of, record_of

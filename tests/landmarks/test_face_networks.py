@@ -13,13 +13,13 @@ import pytest
 from mediapipe.tasks.python import BaseOptions, vision
 
 from faceloom import config
-from faceloom.curation._analyse.tools import FaceTools
+from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
-from faceloom.landmarks._wide_slopes import with_wide_slopes
-from faceloom.landmarks.face_networks import Detection, FaceDetector, FaceMesh
 from faceloom.landmarks.landmarker import Landmarker
-from faceloom.landmarks.litert import load
+from faceloom.landmarks.mediapipe.face_networks import Detection, FaceDetector, FaceMesh
+from faceloom.landmarks.mediapipe.litert import load
+from faceloom.landmarks.mediapipe.wide_slopes import with_wide_slopes
 from tests import fetched
 
 

@@ -10,7 +10,7 @@ from scipy.ndimage import map_coordinates
 
 from faceloom.landmarks import face_reader
 from faceloom.landmarks.face_reader import FaceReader
-from faceloom.landmarks.smirk_encoder import SmirkEncoder
+from faceloom.landmarks.smirk.encoder import SmirkEncoder
 from tests.animation.synthetic import blank_record
 from tests.landmarks import flame_files
 

@@ -11,7 +11,7 @@ import scipy.sparse
 from scipy.spatial.transform import Rotation
 
 from faceloom.errors import UserError
-from faceloom.landmarks.flame import FlameModel, read_flame, rotation_matrices
+from faceloom.landmarks.smirk.flame import FlameModel, read_flame, rotation_matrices
 from tests.landmarks import flame_files
 
 Files = tuple[Path, Path, Path, Path]

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 from mediapipe.tasks.python import BaseOptions, vision
 
-from faceloom.landmarks.hand_networks import HandFinder
+from faceloom.landmarks.mediapipe.hand_networks import HandFinder
 from tests import fetched
 
 

@@ -3,7 +3,7 @@ import os
 import pytest
 
 from faceloom.landmarks.landmarker import Landmarker
-from faceloom.landmarks.native_log import held_back
+from faceloom.landmarks.mediapipe.native_log import held_back
 
 
 def test_a_landmarker_is_built_without_a_word(task_file, capfd):

@@ -1,7 +1,7 @@
 import numpy as np
 import pytest
 
-from faceloom.landmarks._ranks import column_medians, interpolate_percentile, median, percentile
+from faceloom.landmarks.percentiles import column_medians, interpolate_percentile, median, percentile
 
 
 @pytest.mark.parametrize("count", [1, 2, 3, 21, 48, 49, 62])

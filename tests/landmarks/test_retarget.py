@@ -7,9 +7,9 @@ import pytest
 from scipy.spatial.transform import Rotation
 
 from faceloom.landmarks.geometry import metric_landmarks, read_geometry, reproject
-from faceloom.landmarks.mediapipe_backend import MediaPipeBackend
+from faceloom.landmarks.mediapipe.backend import MediaPipeBackend
 from faceloom.landmarks.record import LandmarkRecord
-from faceloom.landmarks.retarget import apparent_rotation, matching_face, ray_rotation, worn
+from faceloom.landmarks.retargeting.transfer import apparent_rotation, matching_face, ray_rotation, worn
 from faceloom.landmarks.topology import RIGHT_EYE
 from tests.landmarks.conftest import Detections
 from tests.landmarks.synthetic import CANONICAL, HEAD, photograph

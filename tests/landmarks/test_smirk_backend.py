@@ -6,10 +6,10 @@ import pytest
 from scipy.spatial.transform import Rotation
 
 from faceloom.errors import UserError
-from faceloom.landmarks.flame import FlameModel, read_flame
 from faceloom.landmarks.record import LandmarkRecord
-from faceloom.landmarks.smirk_backend import SmirkBackend, carry_robustly, load_smirk_backend
-from faceloom.landmarks.smirk_motion import CAMERA, EXPRESSION, EYELIDS, JAW, POSE, SmirkMotion
+from faceloom.landmarks.smirk.backend import SmirkBackend, carry_robustly, load_smirk_backend
+from faceloom.landmarks.smirk.flame import FlameModel, read_flame
+from faceloom.landmarks.smirk.motion import CAMERA, EXPRESSION, EYELIDS, JAW, POSE, SmirkMotion
 from faceloom.landmarks.topology import EYES, Eye
 from faceloom.weights import models
 from tests.landmarks import flame_files

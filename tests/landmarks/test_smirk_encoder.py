@@ -8,10 +8,10 @@ from scipy.ndimage import map_coordinates
 
 from faceloom.errors import UserError
 from faceloom.landmarks.record import LandmarkRecord
-from faceloom.landmarks.smirk_backend import load_smirk, smirk_fingerprint
-from faceloom.landmarks.smirk_crop import SIDE, cut, face_crop
-from faceloom.landmarks.smirk_encoder import SmirkEncoder
-from faceloom.landmarks.smirk_motion import CAMERA, EXPRESSION, EYELIDS, JAW, POSE
+from faceloom.landmarks.smirk.backend import load_smirk, smirk_fingerprint
+from faceloom.landmarks.smirk.crop import SIDE, cut, face_crop
+from faceloom.landmarks.smirk.encoder import SmirkEncoder
+from faceloom.landmarks.smirk.motion import CAMERA, EXPRESSION, EYELIDS, JAW, POSE
 from tests.landmarks import flame_files
 from tests.landmarks.flame_files import PARTS, backbone
 

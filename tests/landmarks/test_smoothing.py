@@ -3,7 +3,7 @@
 import numpy as np
 
 from faceloom.landmarks.record import LandmarkRecord
-from faceloom.landmarks.smirk_motion import SmirkMotion
+from faceloom.landmarks.smirk.motion import SmirkMotion
 from faceloom.landmarks.smoothing import smooth
 
 T = 12

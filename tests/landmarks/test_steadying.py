@@ -3,8 +3,8 @@
 import numpy as np
 import pytest
 
-from faceloom.landmarks._skeleton import NOSE
-from faceloom.landmarks._steadying import smooth_skeleton
+from faceloom.landmarks.body.skeleton import NOSE
+from faceloom.landmarks.body.smoothing import smooth_skeleton
 
 ELBOW = 6
 

@@ -10,20 +10,21 @@ import pytest
 
 from bench.filtering.copies import _copy, _make_up
 from bench.filtering.people import make_lanes
+from faceloom.duplicates import exchange, search, stripes, tracks
+from faceloom.duplicates.copies import find_alignments
 from faceloom.errors import UserError
-from faceloom.managing._copies import exchange, search, stripes, tracks
-from faceloom.managing._copies.copies import find_alignments
-from faceloom.managing._people import groups, index, lanes, run
-from faceloom.managing._people.grouping import ClusterConstraints, cluster_by_identity
-from faceloom.runtime import _tasks
+from faceloom.people import lanes, run
+from faceloom.people.clustering import groups, index
+from faceloom.people.clustering.grouping import ClusterConstraints, cluster_by_identity
+from faceloom.runtime import tasks as _tasks
 from faceloom.runtime.cluster import connect
-from faceloom.shards._format import aside
-from faceloom.shards._format.catalogue_files import remove_stale_volumes
-from faceloom.shards._side_tables import people
+from faceloom.shards.catalogue import aside
+from faceloom.shards.catalogue.files import remove_stale_volumes
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.storage import _column_ranges as column_ranges
-from faceloom.storage._whole_files import write_table
+from faceloom.shards.side_tables import people
+from faceloom.storage import column_ranges
 from faceloom.storage.location import location
+from faceloom.storage.whole_files import write_table
 from tests.managing.people.test_grouping import LIMIT, scattered
 from tests.managing.people.test_people import singles
 from tests.shards.embedded import embedded_dataset

@@ -5,14 +5,15 @@ import shutil
 import numpy as np
 import pytest
 
-from faceloom.managing._copies import best_copies, exchange, search, stripes, tracks
-from faceloom.managing._people import groups, run
-from faceloom.managing._people.grouping import ClusterConstraints, cluster_incrementally
-from faceloom.managing._people.index import CELL
-from faceloom.managing._people.lanes import LANES_CATALOGUE_TABLE, read_lanes
-from faceloom.shards._format.catalogue import Catalogue
-from faceloom.shards._side_tables.worse_copies import COPIES_NAME, read_copies
+from faceloom.duplicates import best_copies, exchange, search, stripes, tracks
+from faceloom.people import run
+from faceloom.people.clustering import groups
+from faceloom.people.clustering.grouping import ClusterConstraints, cluster_incrementally
+from faceloom.people.clustering.index import CELL
+from faceloom.people.lanes import LANES_CATALOGUE_TABLE, read_lanes
+from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.side_tables.worse_copies import COPIES_NAME, read_copies
 from faceloom.storage.location import location
 from tests.managing.copies.test_best_copies import OTHER, built, video, worse
 from tests.managing.people.test_grouping import LIMIT, pairs_in, scattered

@@ -4,11 +4,11 @@ import numpy as np
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.managing._splitting.in_place import split_in_place
 from faceloom.managing.repack import repack
-from faceloom.shards._decisions.places import read_sample_spans
-from faceloom.shards._side_tables.signatures import write_signatures
+from faceloom.shards.decisions.places import read_sample_spans
 from faceloom.shards.reader import ShardedDataset
+from faceloom.shards.side_tables.signatures import write_signatures
+from faceloom.splits.in_place import split_in_place
 from tests.managing.test_sides import make, strangers
 from tests.shards import footage
 from tests.shards.casts import Role, cast, scene

@@ -9,16 +9,16 @@ import pytest
 
 import faceloom
 from faceloom.audit.sql import ask
-from faceloom.building._finishing.tables import check_tables
+from faceloom.builder.steps.tables import check_tables
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
 from faceloom.exports.plan import prepare
-from faceloom.managing.adding._columns.table import join_table
+from faceloom.features.columns.table import join_table
 from faceloom.managing.repack import repack
-from faceloom.shards._repairing.swapping import swap_blocks
 from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.repair.swapping import swap_blocks
 from faceloom.shards.verify import verify
 from tests.curation.ledgers import write_whole_dataset
 from tests.managing.test_matching import column, table

@@ -6,15 +6,15 @@ import pyarrow.parquet as pq
 import pytest
 
 import faceloom
+from faceloom.captions.run import give_captions
+from faceloom.captions.sources import CaptionSource
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
-from faceloom.managing.adding._columns.table import join_table
-from faceloom.managing.captions.run import give_captions
-from faceloom.managing.captions.sources import CaptionSource
+from faceloom.features.columns.table import join_table
 from faceloom.managing.repack import repack
-from faceloom.shards._side_tables.derivatives import Derivative, register_derivative
+from faceloom.shards.side_tables.derivatives import Derivative, register_derivative
 from tests.curation.ledgers import write_whole_dataset
 from tests.exports.test_copies import export
 from tests.exports.test_following import decide

@@ -7,17 +7,17 @@ import numpy as np
 import pytest
 
 import faceloom
-from faceloom._takedown.findings import Request
-from faceloom._takedown.takedown import find
 from faceloom.audit.explain import explain
-from faceloom.building._finishing.copies import mark_worse_copies
+from faceloom.builder.steps.copies import mark_worse_copies
 from faceloom.curation.samples import kept_sample
 from faceloom.errors import UserError
 from faceloom.managing.relations import relate
-from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import TOKENS_LAYER, encode_field
+from faceloom.takedown.findings import Request
+from faceloom.takedown.takedown import find
 from tests.curation import ledgers
 from tests.managing.copies.test_best_copies import built, video
 from tests.shards.footage import clip

@@ -12,11 +12,11 @@ import pytest
 from faceloom.cli.train import _suggest_use
 from faceloom.config import leaves, load, values
 from faceloom.errors import UserError
-from faceloom.host._launchers import RankLauncher
-from faceloom.managing._next_steps import _TRAINING_DEFAULTS, advise_on_preparing, suggest_training
+from faceloom.host.launchers import RankLauncher
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.training._stand_ins.preview.samples import resolve_render_config
+from faceloom.splits.next_steps import _TRAINING_DEFAULTS, advise_on_preparing, suggest_training
 from faceloom.training.config import EncodeConfig, TrainConfig
+from faceloom.training.cpu_models.preview.samples import resolve_render_config
 from tests.shards.conftest import build_dataset
 
 ADDRESS = "head;ls:6379"
@@ -188,7 +188,7 @@ def test_an_export_is_scored_on_the_cluster_of_its_run(dataset, run, cluster, mo
         asked.append((address, settings.batch.gpus))
         raise UserError("far enough")
 
-    monkeypatch.setattr("faceloom.evaluation._held_out.inputs.write_inputs", lambda *_: ["one"])
+    monkeypatch.setattr("faceloom.evaluation.held_out.inputs.write_inputs", lambda *_: ["one"])
     monkeypatch.setattr("faceloom.cli.evaluate._animate_batch", animate)
     assert "far enough" in run(*shlex.split(_suggest_use(Path("run"), Path("model"), False))[1:])[2]
     told = run("evaluate", "--held-out", "run", "--out", "scores", "--address", ADDRESS)[1]

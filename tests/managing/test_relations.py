@@ -8,13 +8,13 @@ import pytest
 
 from faceloom.audit.sql import ask
 from faceloom.errors import UserError
-from faceloom.managing._splitting.drawing import HELD_OUT_SIDE, draw_sides
 from faceloom.managing.relations import relate
 from faceloom.managing.repack import repack
-from faceloom.shards._side_tables.signatures import Signature, write_signatures
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.plan import permutation
+from faceloom.shards.side_tables.signatures import Signature, write_signatures
 from faceloom.shards.verify import verify
+from faceloom.splits.drawing import HELD_OUT_SIDE, draw_sides
 from tests.curation.ledgers import decided, write_whole_dataset
 from tests.shards.footage import clip, copy
 

@@ -17,10 +17,10 @@ from hypothesis import strategies as st
 from faceloom.cli import main
 from faceloom.errors import UserError
 from faceloom.managing.repack import repack, rewrite
-from faceloom.shards._side_tables.captions import Caption, read_captions, write_captions
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
 from faceloom.shards.index import read_field, read_index
 from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_record_path
+from faceloom.shards.side_tables.captions import Caption, read_captions, write_captions
 from faceloom.shards.verify import verify
 from tests.shards.conftest import build_dataset, clip_key
 from tests.shards.layered import add_latents
@@ -205,7 +205,7 @@ def test_an_unfinished_dataset_is_refused(source: Path, tmp_path: Path) -> None:
 REPACK_AND_DIE = """
 import os, sys
 from pathlib import Path
-from faceloom.shards._contents import stored_layer
+from faceloom.shards.contents import stored_layer
 from faceloom.managing import repack
 
 write, calls = stored_layer.write_layer, iter(range(int(sys.argv[3])))

@@ -4,10 +4,10 @@ import shutil
 
 import pytest
 
-from faceloom._takedown.findings import Request
 from faceloom.managing.repack import repack
-from faceloom.shards._side_tables.people import read_people
+from faceloom.shards.side_tables.people import read_people
 from faceloom.storage.location import location
+from faceloom.takedown.findings import Request
 from tests.shards.casts import Role, cast, scene
 from tests.takedown.test_takedown import take
 
@@ -79,7 +79,7 @@ def test_a_dataset_that_cannot_be_written_is_split_all_the_same(tmp_path, monkey
     def refuse(*_):
         raise PermissionError
 
-    monkeypatch.setattr("faceloom.shards._side_tables.sides.write_table", refuse)
+    monkeypatch.setattr("faceloom.shards.side_tables.sides.write_table", refuse)
     assert "the same parent folder" in split(make(tmp_path / "set", *strangers(4)), tmp_path / "out")[2]
 
 

@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from faceloom.curation._stretches import Stretch
+from faceloom.captions.user_table import match_caption_table
+from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
-from faceloom.managing.adding._columns.table import join_table
-from faceloom.managing.captions._table import match_caption_table
+from faceloom.features.columns.table import join_table
 from faceloom.shards.dataset import DatasetRecord, _Revision
 from tests.curation.ledgers import write_whole_dataset
 from tests.managing.test_matching import column, table

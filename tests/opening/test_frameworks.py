@@ -14,9 +14,9 @@ import torch
 from torch.utils.data import DataLoader, default_collate
 
 import faceloom
-from faceloom._takedown.findings import Request
-from faceloom.exports._packing.card import write_cards
-from faceloom.shards._format.clip_shards import read_clip_shards
+from faceloom.exports.tars.card import write_cards
+from faceloom.shards.format.clip_shards import read_clip_shards
+from faceloom.takedown.findings import Request
 from tests.offline import make_head_variables
 from tests.opening.test_open import ids, keys, show  # noqa: F401
 from tests.opening.test_torch import SHAPES, pack
@@ -134,7 +134,7 @@ def test_accelerate_on_one_process_keeps_the_epoch_that_the_user_has_set(folder)
 
 
 def test_a_takedown_leaves_the_streams_of_a_group_equally_long(show, monkeypatch):
-    monkeypatch.setattr("faceloom._opening.streaming.has_process_group", lambda: True)
+    monkeypatch.setattr("faceloom.reading.streaming.has_process_group", lambda: True)
     streams = [faceloom.open(show).webdataset([], rank=rank, world=2) for rank in range(2)]
     take([show], Request(tracks=(gone := keys(streams[0])[0],)))
     assert [(len(keys(each)), gone in keys(each)) for each in streams] == [(6, False)] * 2

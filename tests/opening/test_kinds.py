@@ -12,17 +12,17 @@ import pytest
 
 import faceloom
 from faceloom.audit.sql import ask
-from faceloom.building._reuse import EarlierBuild
+from faceloom.builder.reuse import EarlierBuild
+from faceloom.captions.replaced import ReplacementProgress
 from faceloom.errors import UserError
-from faceloom.managing._splitting.earlier import make_side_rows
-from faceloom.managing.captions._replaced import ReplacementProgress
 from faceloom.managing.repack import repack
-from faceloom.runtime.lease_file import Holder, write
-from faceloom.shards._contents.kinds import DATASET_FILE_KINDS, NOTHING, find_file_kind
-from faceloom.shards._side_tables.sides import add_split_sides, hash_ids
+from faceloom.runtime.jobs.lease_file import Holder, write
+from faceloom.shards.contents.kinds import DATASET_FILE_KINDS, NOTHING, find_file_kind
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.reader import ShardedDataset
+from faceloom.shards.side_tables.sides import add_split_sides, hash_ids
 from faceloom.shards.verify import verify
+from faceloom.splits.earlier import make_side_rows
 from tests import fetched
 from tests.archives import unpack
 from tests.managing.copies.test_best_copies import trained_on

@@ -13,13 +13,13 @@ import pytest
 from torch.utils.data import DataLoader
 
 import faceloom
-from faceloom._takedown.findings import Request
 from faceloom.errors import UserError
 from faceloom.managing.relations import relate
-from faceloom.shards._side_tables.people import mark_chosen_people, read_people, write_people
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord
+from faceloom.shards.side_tables.people import mark_chosen_people, read_people, write_people
+from faceloom.takedown.findings import Request
 from tests.managing.copies.test_best_copies import CAMERA, OTHER, PROXY, built
 from tests.opening.test_frameworks import ROOT, launch
 from tests.opening.test_open import ids, keys, show  # noqa: F401

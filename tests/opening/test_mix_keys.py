@@ -4,7 +4,7 @@ import shutil
 from unittest.mock import patch
 
 import faceloom
-from faceloom._opening.mixing import mix as mixing
+from faceloom.reading.mix import mix as mixing
 from tests.managing.copies.test_best_copies import built
 from tests.managing.test_namesakes import ANN, BO, make_video
 

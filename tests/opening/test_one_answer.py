@@ -14,19 +14,19 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import faceloom
-from faceloom._review.state import KEPT, NEW, ReviewState
-from faceloom._takedown.findings import Request
 from faceloom.audit.sql import ask
 from faceloom.errors import UserError
-from faceloom.exports._record import ExportRecord
-from faceloom.exports._targets.target import CAPTION
-from faceloom.exports._updating.planner import plan_changes
+from faceloom.exports.record import ExportRecord
+from faceloom.exports.targets.target import CAPTION
+from faceloom.exports.updates.planner import plan_changes
 from faceloom.managing.repack import repack
-from faceloom.shards._side_tables import worse_copies
-from faceloom.shards._side_tables.captions import Caption, write_captions
-from faceloom.shards._side_tables.people import mark_chosen_people, read_people, write_people
+from faceloom.review.state import KEPT, NEW, ReviewState
 from faceloom.shards.layers import filled_tars
 from faceloom.shards.reader import ShardedDataset
+from faceloom.shards.side_tables import worse_copies
+from faceloom.shards.side_tables.captions import Caption, write_captions
+from faceloom.shards.side_tables.people import mark_chosen_people, read_people, write_people
+from faceloom.takedown.findings import Request
 from tests import fetched
 from tests.archives import unpack
 from tests.managing.copies.test_best_copies import trained_on

@@ -6,15 +6,15 @@ from dataclasses import replace
 import pytest
 
 import faceloom
-from faceloom._review import cards
-from faceloom._review.listing import ListingQuery, find_matching_rows
-from faceloom._review.state import ReviewState
-from faceloom.building._exporting import ExportSummary
-from faceloom.building._reporting.summary import count_yield
-from faceloom.building._request import BuildRequest
-from faceloom.building._result import compute_build_result
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.result import compute_build_result
+from faceloom.builder.steps.export import ExportSummary
+from faceloom.builder.summary.summary import count_yield
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.notes import why_not_kept
+from faceloom.curation.planning.notes import why_not_kept
+from faceloom.review import cards
+from faceloom.review.listing import ListingQuery, find_matching_rows
+from faceloom.review.state import ReviewState
 from tests.curation.ledgers import write_whole_dataset
 from tests.curation.shows import show
 from tests.exports.test_copies import export

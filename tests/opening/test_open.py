@@ -16,15 +16,15 @@ from torch.utils.data import DataLoader
 import faceloom
 from faceloom.audit.sql import ask
 from faceloom.errors import UserError
-from faceloom.shards._contents import table
-from faceloom.shards._contents.presence import update_inventory
-from faceloom.shards._format.inventory import add_to_inventory, read_inventory
-from faceloom.shards._side_tables.captions import Caption, write_captions
-from faceloom.shards._side_tables.people import mark_chosen_people, read_people, write_people
 from faceloom.shards.cache import ShardCache
+from faceloom.shards.contents import table
+from faceloom.shards.contents.presence import update_inventory
+from faceloom.shards.format.inventory import add_to_inventory, read_inventory
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import filled_tars
 from faceloom.shards.reader import ShardedDataset
+from faceloom.shards.side_tables.captions import Caption, write_captions
+from faceloom.shards.side_tables.people import mark_chosen_people, read_people, write_people
 from tests.archives import unpack
 from tests.managing.copies.test_best_copies import CAMERA, PROXY, built
 from tests.s3 import error

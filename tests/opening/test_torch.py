@@ -22,18 +22,18 @@ from PIL import Image
 from torch.utils.data import ConcatDataset, DataLoader, default_collate
 
 import faceloom
-from faceloom._opening import packed
-from faceloom._opening.shapes import ShapeSampler
-from faceloom._takedown.findings import Request
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.sample_video import encode_sample
 from faceloom.errors import UserError
 from faceloom.landmarks.face_reader import FaceReader
-from faceloom.shards._format.clip_shards import ClipShard, ClipShardList, read_clip_shards
-from faceloom.shards._format.writer import Member, write_tar
+from faceloom.reading import packed
+from faceloom.reading.shapes import ShapeSampler
 from faceloom.shards.cache import ShardCache
+from faceloom.shards.format.clip_shards import ClipShard, ClipShardList, read_clip_shards
+from faceloom.shards.format.writer import Member, write_tar
 from faceloom.shards.index import DamageError
 from faceloom.shards.video import _decode_audio, encode_video
+from faceloom.takedown.findings import Request
+from faceloom.video.sample_video import encode_sample
 from tests.exports import test_packing
 from tests.exports.test_packing import _quick, _small, footage, made  # noqa: F401
 from tests.opening.test_one_answer import talks  # noqa: F401

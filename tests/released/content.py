@@ -7,7 +7,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.host.device import computes_bfloat16
+from faceloom.host.gpu.device import computes_bfloat16
 from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import read_field, read_index
 from faceloom.shards.schema import decode_field

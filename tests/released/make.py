@@ -23,9 +23,9 @@ import psutil
 import torch
 from safetensors.torch import load_file, save_file
 
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
-from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip, write_manifest
+from faceloom.video.probe import FrameReader, probe
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from faceloom.weights.models import model_path
 from tests.e2e.command import kill_with_descendants
 

@@ -14,15 +14,15 @@ from unittest.mock import patch
 import numpy as np
 
 import faceloom
-from faceloom.audit._marking.drawing import sample_spot_check
+from faceloom.audit.marks.drawing import sample_spot_check
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.exports._packing.run import ClipShardPacker
-from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.decisions import ReviewDecision, SpotCheckAnswer, read_decisions
-from faceloom.shards._decisions.spot_checks import list_spot_checks
-from faceloom.shards._side_tables.derivatives import read_derivatives
-from faceloom.shards._side_tables.sides import read_split_sides
+from faceloom.exports.tars.run import ClipShardPacker
+from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.decisions import ReviewDecision, SpotCheckAnswer, read_decisions
+from faceloom.shards.decisions.spot_checks import list_spot_checks
+from faceloom.shards.side_tables.derivatives import read_derivatives
+from faceloom.shards.side_tables.sides import read_split_sides
 from tests import fetched, videos
 from tests.curation.measure.test_words import save_siglip
 from tests.released.make_builds import BUILD, FOOTAGE

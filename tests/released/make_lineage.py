@@ -17,15 +17,15 @@ import cv2
 import numpy as np
 import pyarrow.parquet as pq
 
-from faceloom.audit._reselect.block import ReselectionQuery
-from faceloom.audit._reselect.dataset import reselect_dataset
+from faceloom.audit.prediction.block import ReselectionQuery
+from faceloom.audit.prediction.dataset import reselect_dataset
 from faceloom.curation.config import recorded_config
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.managing._lineage.uses import read_stored_uses
+from faceloom.lineage.uses import read_stored_uses
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests import fetched, videos
 from tests.curation import ledgers
 from tests.curation.pipeline.test_edited_footage import join, write_faintly

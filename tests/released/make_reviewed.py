@@ -11,10 +11,10 @@ from pathlib import Path
 from faceloom import cli
 from faceloom.audit.sql import ask
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.shards._decisions.sample_captions import SampleCaptions
-from faceloom.shards._side_tables.trigger import add_trigger_word
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.sample_captions import SampleCaptions
 from faceloom.shards.reader import ShardedDataset
+from faceloom.shards.side_tables.trigger import add_trigger_word
 from tests import fetched, videos
 from tests.archives import unpack
 from tests.released.make_builds import BUILD, FOOTAGE

@@ -14,13 +14,13 @@ from unittest.mock import patch
 import pyarrow.parquet as pq
 
 import faceloom
-from faceloom.curation._analyse.packing import PACKED_ARRAY_TYPE
-from faceloom.curation._analyse.store import read_cell
+from faceloom.curation.analysis.store.cache import read_cell
+from faceloom.curation.analysis.store.packing import PACKED_ARRAY_TYPE
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.shards._decisions.decisions import ReviewDecision
-from faceloom.shards._decisions.places import get_face_span, read_sample_spans
-from faceloom.shards._decisions.stills import read_stills
 from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.decisions.decisions import ReviewDecision
+from faceloom.shards.decisions.places import get_face_span, read_sample_spans
+from faceloom.shards.decisions.stills import read_stills
 from tests import fetched, videos
 from tests.released.make_builds import BUILD, FOOTAGE
 from tests.released.make_reviewed import _faceloom, read_answers

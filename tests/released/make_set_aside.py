@@ -12,8 +12,8 @@ import numpy as np
 import pyarrow.parquet as pq
 
 import faceloom
-from faceloom.audit._marking.drawing import sample_spot_check
-from faceloom.shards._contents.table import SampleTable
+from faceloom.audit.marks.drawing import sample_spot_check
+from faceloom.shards.contents.table import SampleTable
 from tests.released.make_builds import BUILD
 from tests.released.make_derived import mark_next
 from tests.released.make_reviewed import _faceloom

@@ -13,11 +13,11 @@ import pytest
 from google_crc32c import value as crc32c
 
 import faceloom
-from faceloom.curation._analyse.store import AnalysisStore
-from faceloom.shards._side_tables.analysis import BlockAnalysis
-from faceloom.shards._side_tables.relations import read_relations_table
-from faceloom.shards._side_tables.table_uses import format_join_command
+from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.side_tables.analysis import BlockAnalysis
+from faceloom.shards.side_tables.relations import read_relations_table
+from faceloom.shards.side_tables.table_uses import format_join_command
 from tests.archives import unpack
 from tests.histories import studio
 from tests.released.content import done, files

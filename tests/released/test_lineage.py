@@ -11,8 +11,8 @@ import pyarrow.parquet as pq
 import pytest
 import torch
 
-from faceloom.curation._analyse.store import AnalysisStore
-from faceloom.shards._side_tables.receipts import read_receipts
+from faceloom.curation.analysis.store.cache import AnalysisStore
+from faceloom.shards.side_tables.receipts import read_receipts
 from tests.archives import unpack
 from tests.audit.test_batches import contents
 from tests.released.content import done, files

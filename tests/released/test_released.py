@@ -12,11 +12,11 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.animation.results import TABLE
+from faceloom.animation.batch.results import TABLE
 from faceloom.shards.dataset import index_path, ledger_path, tar_path
 from faceloom.shards.layers import layer_ledger_path
 from faceloom.shards.video import decode_video
-from faceloom.training.checkpoint import latest_checkpoint
+from faceloom.training.checkpoints.files import latest_checkpoint
 from tests import fetched
 from tests.archives import unpack
 from tests.conftest import Run

@@ -8,10 +8,10 @@ import pytest
 import torch
 from safetensors.torch import load_file
 
-from faceloom.animation._parts import load_model
 from faceloom.animation.checkpoint import find_checkpoint
+from faceloom.animation.parts import load_model
 from faceloom.audit.sql import ask
-from faceloom.building._finishing.update import update_export
+from faceloom.builder.steps.update import update_export
 from faceloom.errors import UserError
 from tests import fetched
 from tests.archives import unpack

@@ -7,16 +7,16 @@ from pathlib import Path
 import pytest
 
 import faceloom
-from faceloom.audit._reselect.block import ReselectionQuery
-from faceloom.audit._reselect.dataset import reselect_dataset
+from faceloom.audit.prediction.block import ReselectionQuery
+from faceloom.audit.prediction.dataset import reselect_dataset
 from faceloom.curation.config import recorded_config
 from faceloom.errors import UserError
-from faceloom.exports._cutting.precuts import StoredPrecut
-from faceloom.exports._updating.recut import find_exported_twins
-from faceloom.shards._decisions.decisions import read_decisions
-from faceloom.shards._format.catalogue import Catalogue
-from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.exports.clips.precuts import StoredPrecut
+from faceloom.exports.updates.recut import find_exported_twins
+from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.decisions import read_decisions
 from tests import fetched, videos
 from tests.archives import unpack
 from tests.released.content import assert_same_export, done, files

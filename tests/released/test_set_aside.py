@@ -8,8 +8,8 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.curation.ledger import SCHEMA
-from faceloom.shards._decisions.decisions import read_decisions
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.decisions import read_decisions
 from tests import fetched
 from tests.archives import unpack
 from tests.released.content import done, files

@@ -7,7 +7,8 @@ import pytest
 from typer.testing import CliRunner
 
 from faceloom.cli.models import group
-from faceloom.weights._own import (
+from faceloom.weights.models import file_sha256
+from faceloom.weights.own import (
     FOLDER,
     PROVENANCE_SUFFIX,
     WEIGHTS_KINDS,
@@ -16,7 +17,6 @@ from faceloom.weights._own import (
     locate_weights,
     read_provenance,
 )
-from faceloom.weights.models import file_sha256
 
 
 def test_no_version_is_changed_or_removed():

@@ -3,8 +3,8 @@
 import numpy as np
 import pytest
 
-from faceloom.building._overview.doubt import LimitProximity
-from faceloom.building._recipe import BuildRecipe
+from faceloom.builder.overview.doubt import LimitProximity
+from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.config import CurationConfig
 
 

@@ -4,16 +4,16 @@ import pyarrow.parquet as pq
 import pytest
 
 from bench.scaling.scale_audit import write
-from faceloom._review import cards
-from faceloom._review.listing import ListingQuery, find_matching_rows
-from faceloom._review.state import ReviewState
-from faceloom.building._cataloguing import update_catalogue
-from faceloom.building._overview import run as overview
+from faceloom.builder.overview import run as overview
+from faceloom.builder.steps.catalogue import update_catalogue
 from faceloom.errors import UserError
 from faceloom.exports.outcomes import fragment_path
-from faceloom.shards._decisions.places import read_sample_spans
-from faceloom.shards._side_tables.receipts import key_of
+from faceloom.review import cards
+from faceloom.review.listing import ListingQuery, find_matching_rows
+from faceloom.review.state import ReviewState
 from faceloom.shards.dataset import DatasetRecord, _Revision
+from faceloom.shards.decisions.places import read_sample_spans
+from faceloom.shards.side_tables.receipts import key_of
 from faceloom.storage.location import location
 from tests.review.test_media import take_down
 from tests.shards.decided import decide

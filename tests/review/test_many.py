@@ -7,7 +7,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.curation.ledger import read_ledger
-from faceloom.shards._decisions.verdicts import read_verdicts
+from faceloom.shards.decisions.verdicts import read_verdicts
 from tests.curation.large_ledgers import add_columns, add_people, as_built, write_fragments
 from tests.review.serving import opened, served
 

@@ -18,25 +18,25 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from faceloom._review.media import cache as media_cache
-from faceloom._review.media import making as media_making
-from faceloom._review.media import worker as media_worker
-from faceloom._review.media.jobs import MediaFile, MediaItem, MediaRequest
-from faceloom._review.media.media import MediaService
-from faceloom.curation._stretches import Stretch
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
+from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
-from faceloom.exports._record import read_record
-from faceloom.exports._targets.target import ASIDE
-from faceloom.shards._format.tracks import TAKEN_DOWN_RULE
-from faceloom.shards._side_tables.analysis import write_analysis
-from faceloom.shards._side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
-from faceloom.shards._side_tables.receipts import Receipt, file_key, key_of, write_receipt
+from faceloom.exports.record import read_record
+from faceloom.exports.targets.target import ASIDE
+from faceloom.review.media import cache as media_cache
+from faceloom.review.media import making as media_making
+from faceloom.review.media import worker as media_worker
+from faceloom.review.media.jobs import MediaFile, MediaItem, MediaRequest
+from faceloom.review.media.media import MediaService
 from faceloom.shards.dataset import ledger_path
+from faceloom.shards.format.tracks import TAKEN_DOWN_RULE
 from faceloom.shards.schema import FRAMES
+from faceloom.shards.side_tables.analysis import write_analysis
+from faceloom.shards.side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
+from faceloom.shards.side_tables.receipts import Receipt, file_key, key_of, write_receipt
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests import recordings, videos
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.exports.test_exports import CROP, HEIGHT, WIDTH, export, numbered, sampled
@@ -316,7 +316,7 @@ def test_a_separate_audio_file_is_heard_with_stretches_and_exports(tmp_path, sou
         raise UserError("the model is missing")
 
     if not has_detector:
-        monkeypatch.setattr("faceloom._review.media.sound.load_speech_finder", missing)
+        monkeypatch.setattr("faceloom.review.media.sound.load_speech_finder", missing)
     audio = videos.write_sound(tmp_path / "microphone.m4a", videos.clicks(5, [1.2]))
     clip_id = write_rejected(tmp_path / "dataset", source, {"voice": {"find": True}}, audio_path=str(audio))
     assert click_s(make("video", MediaItem(0, clip_id, 0.6, 1.6))) == at(0.6)
@@ -424,7 +424,7 @@ def jobs(monkeypatch, temporary):
         return media_making.make_media_file(job)
 
     monkeypatch.setattr(media_worker.MediaWorker, "run_request", do)
-    monkeypatch.setattr("faceloom._review.media.media.cores", lambda: 1)
+    monkeypatch.setattr("faceloom.review.media.media.cores", lambda: 1)
     return done
 
 
@@ -531,7 +531,7 @@ def test_a_process_that_hangs_or_dies_costs_one_item_and_none_is_left(tmp_path, 
 
 def test_the_server_imports_no_decoder():
     code = (
-        "import sys, faceloom._review.media.media; print(sorted({'av', 'cv2', 'ray', 'pyarrow'} & sys.modules.keys()))"
+        "import sys, faceloom.review.media.media; print(sorted({'av', 'cv2', 'ray', 'pyarrow'} & sys.modules.keys()))"
     )
     assert subprocess.check_output([sys.executable, "-c", code], text=True) == "[]\n"
 

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from faceloom._review.guard import ProxyAddress
+from faceloom.review.guard import ProxyAddress
 from tests.review.nginx import find_free_port, nginx
 from tests.review.serving import opened, served
 

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 
 import pyarrow as pa
 
-from faceloom._review.stills import ReviewStills
-from faceloom.shards._decisions.stills import SCHEMA
+from faceloom.review.stills import ReviewStills
+from faceloom.shards.decisions.stills import SCHEMA
 
 
 def test_only_those_of_chosen_people_with_too_few_stills_are_listed():

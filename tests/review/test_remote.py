@@ -1,8 +1,8 @@
 """A build on S3 is played, decided about and updated."""
 
-from faceloom._review.media import making as media_making
-from faceloom._review.media.jobs import MediaItem, MediaRequest
-from faceloom.shards._side_tables.receipts import key_of
+from faceloom.review.media import making as media_making
+from faceloom.review.media.jobs import MediaItem, MediaRequest
+from faceloom.shards.side_tables.receipts import key_of
 from faceloom.storage.location import location
 from tests.review import test_media
 from tests.review.serving import served

@@ -12,7 +12,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.curation.ledger import read_ledger
-from faceloom.shards._format.leases import lease_for_writing
+from faceloom.shards.format.leases import lease_for_writing
 from tests.e2e.command import FRESH
 from tests.review.serving import opened, served
 

@@ -1,6 +1,6 @@
 """The doubtful tracks of a takedown, in a browser."""
 
-from faceloom._takedown.findings import Request
+from faceloom.takedown.findings import Request
 from tests.managing.copies.test_best_copies import trained_on
 from tests.review.serving import opened, served
 from tests.takedown.test_doubts import make

@@ -4,7 +4,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.shards._side_tables.analysis import write_analysis
+from faceloom.shards.side_tables.analysis import write_analysis
 
 
 def tables_of(clip_id):

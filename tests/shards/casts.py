@@ -4,10 +4,10 @@ from dataclasses import dataclass, replace
 
 import pyarrow as pa
 
-from faceloom.curation._stretches import Stretch
+from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Rejected
-from faceloom.shards._side_tables.people import SCHEMA, write_people
+from faceloom.shards.side_tables.people import SCHEMA, write_people
 from tests.curation.ledgers import decided, write_whole_dataset
 
 

@@ -12,10 +12,10 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, ledger_path
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.schema import BASE_LAYER, FIELDS, META_KEYS, encode_field, layer_fields
-from faceloom.storage._whole_files import make_folder, write_atomic
+from faceloom.storage.whole_files import make_folder, write_atomic
 
 BLOCK_CLIPS = 3
 

@@ -1,9 +1,9 @@
 """Makes decisions about a dataset as a review does."""
 
-from faceloom.shards._decisions.decisions import ReviewDecision, append_decisions
-from faceloom.shards._decisions.left_out import read_dropped
-from faceloom.shards._decisions.places import choose_anchor_spans, get_face_span, read_sample_spans
-from faceloom.shards._side_tables.people import read_people
+from faceloom.shards.decisions.decisions import ReviewDecision, append_decisions
+from faceloom.shards.decisions.left_out import read_dropped
+from faceloom.shards.decisions.places import choose_anchor_spans, get_face_span, read_sample_spans
+from faceloom.shards.side_tables.people import read_people
 
 
 def decide(root, action, source, t0_s=None, *, sample=None, text=None):

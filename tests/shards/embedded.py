@@ -5,13 +5,13 @@ from dataclasses import dataclass, replace
 import numpy as np
 import pyarrow as pa
 
-from faceloom.curation._stretches import Stretch
+from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
-from faceloom.shards._side_tables.analysis import write_analysis
-from faceloom.shards._side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, ledger_path
+from faceloom.shards.side_tables.analysis import write_analysis
+from faceloom.shards.side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
 from tests.curation import ledgers
 
 

@@ -2,7 +2,7 @@
 
 import numpy as np
 
-from faceloom.shards._side_tables.signatures import LOOKS_PER_S, MIRRORED, MOTIONS, TURNED, Signature
+from faceloom.shards.side_tables.signatures import LOOKS_PER_S, MIRRORED, MOTIONS, TURNED, Signature
 
 BIASED = 0.79
 """This share of people have the more usual value of a bit, so that two faces agree as often as real ones do."""

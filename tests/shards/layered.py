@@ -8,8 +8,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.index import read_index
 from faceloom.shards.layers import LayerRecord, layer_ledger_path
 from faceloom.shards.schema import LATENTS_LAYER, encode_field, layer_fields

@@ -2,12 +2,12 @@
 
 import pyarrow.compute as pc
 
-from faceloom.managing._people.run import find_people
-from faceloom.shards._decisions.decisions import ReviewDecision, append_decisions
-from faceloom.shards._decisions.places import choose_anchor_spans, get_face_span
-from faceloom.shards._decisions.verdicts import read_verdicts
-from faceloom.shards._side_tables.people import mark_chosen_people, read_people, write_people
-from faceloom.shards._side_tables.worse_copies import get_base_checksum
+from faceloom.people.run import find_people
+from faceloom.shards.decisions.decisions import ReviewDecision, append_decisions
+from faceloom.shards.decisions.places import choose_anchor_spans, get_face_span
+from faceloom.shards.decisions.verdicts import read_verdicts
+from faceloom.shards.side_tables.people import mark_chosen_people, read_people, write_people
+from faceloom.shards.side_tables.worse_copies import get_base_checksum
 
 
 class Reviewer:

@@ -9,22 +9,22 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom._takedown.findings import Request
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.managing.repack import repack
-from faceloom.shards._side_tables.analysis import (
+from faceloom.shards.dataset import ledger_path
+from faceloom.shards.side_tables.analysis import (
     BlockAnalysis,
     record_path,
     remove_uncommitted,
     table_path,
     write_analysis,
 )
-from faceloom.shards._side_tables.receipts import read_receipts
-from faceloom.shards.dataset import ledger_path
+from faceloom.shards.side_tables.receipts import read_receipts
 from faceloom.shards.verify import verify
-from faceloom.storage._whole_files import write_table
+from faceloom.storage.whole_files import write_table
+from faceloom.takedown.findings import Request
 from tests.curation.ledgers import write_whole_dataset
 from tests.shards.analysed import add_analysis, analysed_clips, tables_of
 from tests.takedown import test_several_people as several

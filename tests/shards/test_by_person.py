@@ -6,16 +6,16 @@ from collections import Counter
 import numpy as np
 import pytest
 
-from faceloom.audit import inspect
 from faceloom.audit.apply import apply
 from faceloom.audit.explain import explain
+from faceloom.audit.sheets import kept as inspect
 from faceloom.audit.sql import ask
 from faceloom.errors import UserError
-from faceloom.managing._people.run import find_people
 from faceloom.managing.repack import repack
-from faceloom.shards._contents.presence import forget_lost_files
-from faceloom.shards._side_tables.people import PEOPLE_NAME, read_people
-from faceloom.shards._side_tables.signatures import write_signatures
+from faceloom.people.run import find_people
+from faceloom.shards.contents.presence import forget_lost_files
+from faceloom.shards.side_tables.people import PEOPLE_NAME, read_people
+from faceloom.shards.side_tables.signatures import write_signatures
 from faceloom.shards.verify import verify
 from tests.shards import footage
 from tests.shards.casts import Role, cast, scene

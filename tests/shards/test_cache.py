@@ -17,11 +17,11 @@ import numpy as np
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.shards._reading.files import DatasetFiles
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, _encode_index, read_index, read_layer_file
 from faceloom.shards.reader import ShardedDataset
+from faceloom.shards.reading.files import DatasetFiles
 from faceloom.storage.transfers import StorageConfig, attempts
 from tests.forks import FORKS
 from tests.shards.conftest import build_dataset, clip_key, sample_values

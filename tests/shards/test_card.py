@@ -12,9 +12,9 @@ import pytest
 from markdown_it import MarkdownIt
 from PIL import Image
 
-from faceloom.curation._card.card import update_card
-from faceloom.shards._format.writer import write_layer
+from faceloom.curation.card.card import update_card
 from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.schema import BASE_LAYER, encode_field
 from faceloom.shards.verify import verify
 from tests.archives import unpack

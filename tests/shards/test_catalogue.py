@@ -9,13 +9,13 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.shards._decisions.places import iter_ledger_fragments
-from faceloom.shards._format import catalogue
-from faceloom.shards._format.catalogue import Catalogue, CatalogueTable, remove_volumes
-from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue import tables as catalogue
+from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue.tables import Catalogue, CatalogueTable, remove_volumes
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, ledger_path
-from faceloom.storage._whole_files import write_table
+from faceloom.shards.decisions.places import iter_ledger_fragments
 from faceloom.storage.location import location
+from faceloom.storage.whole_files import write_table
 from tests.s3 import BUCKET
 
 

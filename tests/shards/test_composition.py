@@ -13,15 +13,15 @@ import pytest
 from bench.scaling.composition import skewed_ledger, write
 from faceloom.audit.page.page import write_page
 from faceloom.curation.ledger import read_ledger
-from faceloom.managing.adding._columns.table import join_table
+from faceloom.features.columns.table import join_table
 from faceloom.managing.relations import relate
 from faceloom.managing.repack import repack
-from faceloom.shards._format.ledger_columns import STRETCHES_TYPE
-from faceloom.shards._selecting.choosing import choose_samples
-from faceloom.shards._selecting.selection import parse_sample_quota
-from faceloom.shards._selecting.traits import compute_traits, read_traits
-from faceloom.shards._side_tables.relations import RELATIONS_NAME
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format.ledger_columns import STRETCHES_TYPE
+from faceloom.shards.query.choosing import choose_samples
+from faceloom.shards.query.selection import parse_sample_quota
+from faceloom.shards.query.traits import compute_traits, read_traits
+from faceloom.shards.side_tables.relations import RELATIONS_NAME
 from faceloom.shards.verify import verify
 from tests.curation.ledgers import write_whole_dataset
 from tests.takedown.test_takedown import decision, take
@@ -181,7 +181,7 @@ def test_the_hours_cover_every_category_better_than_any_of_twenty_random_choices
 def test_the_choice_depends_on_the_seed_but_not_on_the_order(skewed, tmp_path, monkeypatch, options):
     first = chosen(skewed, **options)
     root = write(tmp_path, LEDGER.take(np.random.default_rng(1).permutation(len(LEDGER))), 300)
-    monkeypatch.setattr("faceloom.shards._selecting.choosing._SAMPLES_PER_BATCH", 7)
+    monkeypatch.setattr("faceloom.shards.query.choosing._SAMPLES_PER_BATCH", 7)
     assert chosen(read_traits(root, DatasetRecord.load(root)), **options) == first
     assert chosen(skewed, **options, seed=1) != first
 

@@ -3,10 +3,10 @@
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.shards._decisions.stills import read_stills
-from faceloom.shards._format.inventory import Inventory, LostFile, write_inventory
-from faceloom.shards._side_tables.people import read_people
-from faceloom.shards._side_tables.worse_copies import read_copies
+from faceloom.shards.decisions.stills import read_stills
+from faceloom.shards.format.inventory import Inventory, LostFile, write_inventory
+from faceloom.shards.side_tables.people import read_people
+from faceloom.shards.side_tables.worse_copies import read_copies
 
 
 @pytest.mark.parametrize(

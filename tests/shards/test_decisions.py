@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from faceloom.errors import UserError
-from faceloom.shards._decisions.decisions import (
+from faceloom.shards.decisions.decisions import (
     DECISIONS_NAME,
     FaceSpan,
     ReviewDecision,
@@ -17,10 +17,10 @@ from faceloom.shards._decisions.decisions import (
     list_active_decisions,
     read_decisions,
 )
-from faceloom.shards._decisions.places import SAMPLE_SPANS_SCHEMA, FaceSpanIndex
-from faceloom.shards._decisions.verdicts import DecisionResolver
-from faceloom.shards._format.inventory import add_to_inventory
-from faceloom.shards._format.ledger_columns import CUT_COLUMN
+from faceloom.shards.decisions.places import SAMPLE_SPANS_SCHEMA, FaceSpanIndex
+from faceloom.shards.decisions.verdicts import DecisionResolver
+from faceloom.shards.format.inventory import add_to_inventory
+from faceloom.shards.format.ledger_columns import CUT_COLUMN
 
 LEFT, RIGHT = (0.1, 0.2, 0.3, 0.6), (0.32, 0.2, 0.52, 0.6)
 TEXT = '=1+1 "she"\r\n<b>说话</b> \u2028 é 🙂 \\'

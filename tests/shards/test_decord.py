@@ -7,10 +7,10 @@ import av
 import numpy as np
 import pytest
 
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.errors import UserError
-from faceloom.shards._reading.decord_reader import import_decord
+from faceloom.shards.reading.decord_reader import import_decord
 from faceloom.shards.video import decode_video
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests import videos
 
 

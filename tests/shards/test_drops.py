@@ -10,17 +10,17 @@ import pytest
 from faceloom.audit.apply import apply
 from faceloom.audit.explain import explain
 from faceloom.audit.sql import ask
-from faceloom.building._cataloguing import update_catalogue
-from faceloom.curation._card.card import update_card
+from faceloom.builder.steps.catalogue import update_catalogue
+from faceloom.curation.card.card import update_card
 from faceloom.errors import UserError
 from faceloom.managing.repack import repack
-from faceloom.shards._decisions.decisions import DECISIONS_NAME
-from faceloom.shards._decisions.places import read_sample_spans
-from faceloom.shards._decisions.verdicts import find_dropped_and_kept, read_verdicts
-from faceloom.shards._side_tables.captions import Caption, write_captions
+from faceloom.shards.decisions.decisions import DECISIONS_NAME
+from faceloom.shards.decisions.places import read_sample_spans
+from faceloom.shards.decisions.verdicts import find_dropped_and_kept, read_verdicts
 from faceloom.shards.loader import Loader, resume
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
+from faceloom.shards.side_tables.captions import Caption, write_captions
 from faceloom.shards.verify import verify
 from faceloom.storage.location import location
 from faceloom.training.batches.opening import open_datasets

@@ -11,13 +11,13 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from faceloom.shards._reading.faults import FEW_SERVED, DamageLimit
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_index
 from faceloom.shards.loader import Loader
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
+from faceloom.shards.reading.faults import FEW_SERVED, DamageLimit
 from tests.shards.conftest import build_dataset, sample_values
 
 FIELD = "pose.npy"

@@ -10,8 +10,8 @@ import typer
 
 from faceloom.cli import app
 from faceloom.errors import UserError
-from faceloom.shards._format.finding import find_dataset
 from faceloom.shards.cache import ShardCache
+from faceloom.shards.format.finding import find_dataset
 from faceloom.shards.reader import ShardedDataset
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts

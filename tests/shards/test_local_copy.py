@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.shards._reading import local_copy
-from faceloom.shards._reading.local_copy import local_folder, local_model
 from faceloom.shards.cache import shared_cache
+from faceloom.shards.reading import local_copy
+from faceloom.shards.reading.local_copy import local_folder, local_model
 from tests.s3 import BUCKET, Endpoint
 
 URL = f"s3://{BUCKET}/model"

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from faceloom.shards._reading.motion_weight import DELTAS, Variant, face_region, motion_weight, valid_shares
+from faceloom.shards.reading.motion_weight import DELTAS, Variant, face_region, motion_weight, valid_shares
 
 
 def field(*values: float) -> np.ndarray:

@@ -61,8 +61,8 @@ for package, call in calls.items():
 """
 AUDITING = """
 from faceloom import cli
-from faceloom.host import _defects
-import faceloom._review.server
+from faceloom.host.messages import defects as _defects
+import faceloom.review.server
 
 _defects.version = lambda name: None if name in NotInstalled.names else "1"
 clip = faceloom.open(sys.argv[1]).samples()["clip_id"][0].as_py()

@@ -13,7 +13,6 @@ import pytest
 import torch
 
 import faceloom
-from faceloom._takedown.findings import Request
 from faceloom.errors import UserError
 from faceloom.managing.repack import repack
 from faceloom.shards.cache import ShardCache
@@ -23,7 +22,8 @@ from faceloom.shards.layers import LayerRecord
 from faceloom.shards.loader import Loader, resume
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
-from faceloom.storage import _replacing as replacing
+from faceloom.storage import replacing
+from faceloom.takedown.findings import Request
 from tests.histories.studio import Studio, work_here
 from tests.s3 import error
 from tests.shards.decided import decide
@@ -31,7 +31,7 @@ from tests.shards.layered import add_latents, latent_values, list_outcomes
 from tests.takedown import test_people as people
 from tests.takedown.test_takedown import clip_id, decision, make, take
 
-LOOK_S = "faceloom.shards._reading.watch.LOOK_S"
+LOOK_S = "faceloom.shards.reading.watch.LOOK_S"
 LATENT = "reference_moments.safetensors"
 FIELDS = ["meta.json", f"latents/{LATENT}"]
 BLOCKS = ("a1 a2 a3 a4", "b1 a5 c1 a6", "c2 b2 c3 c4")
@@ -203,7 +203,7 @@ def test_a_remote_reader_asks_once_a_minute_and_clears_its_cache(root, tmp_path,
 
     url, planned = s3.put_folder(root, "set"), read_anew(root, fields=["meta.json"], batches=24)
     with start("open") as loader:
-        monkeypatch.setattr("faceloom.shards._reading.watch.time", clock := Mock(return_value=time.time() + 60))
+        monkeypatch.setattr("faceloom.shards.reading.watch.time", clock := Mock(return_value=time.time() + 60))
         asked = s3.count("dataset.json")
         read(loader, 6)
         assert s3.count("dataset.json") == asked + 1

@@ -9,27 +9,27 @@ import pyarrow.parquet as pq
 import pytest
 
 import faceloom
-from faceloom._review.state import NEW, ReviewState
-from faceloom._takedown.findings import Request
 from faceloom.audit.apply import apply
 from faceloom.audit.explain import explain
 from faceloom.audit.sql import ask
-from faceloom.building._decisions.steps import mark_dataset_growing, sync_decisions
+from faceloom.builder.steps.decisions.steps import mark_dataset_growing, sync_decisions
 from faceloom.curation.ledger import Decision, read_ledger
 from faceloom.curation.rules.outcome import Failed
 from faceloom.curation.status import status_of
+from faceloom.duplicates import search
+from faceloom.duplicates.best_copies import choose_best_copies
 from faceloom.errors import UserError
-from faceloom.managing._copies import search
-from faceloom.managing._copies.best_copies import choose_best_copies
-from faceloom.managing._people.run import find_people
 from faceloom.managing.repack import repack
-from faceloom.shards._decisions.left_out import REPLACED_REASON
-from faceloom.shards._side_tables.people import read_people
-from faceloom.shards._side_tables.receipts import kept_out
-from faceloom.shards._side_tables.sources import SCHEMA, SOURCES_NAME, hash_sources
+from faceloom.people.run import find_people
+from faceloom.review.state import NEW, ReviewState
 from faceloom.shards.dataset import DatasetRecord, _Revision
+from faceloom.shards.decisions.left_out import REPLACED_REASON
 from faceloom.shards.reader import ShardedDataset
+from faceloom.shards.side_tables.people import read_people
+from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.sources import SCHEMA, SOURCES_NAME, hash_sources
 from faceloom.shards.verify import verify
+from faceloom.takedown.findings import Request
 from tests.managing.copies import test_best_copies as copies
 from tests.managing.copies.test_best_copies import ids, trained_on
 from tests.shards.decided import decide, decide_person, dropped

@@ -3,7 +3,7 @@
 import pyarrow as pa
 import pytest
 
-from faceloom.shards._format.source_identity import (
+from faceloom.shards.format.source_identity import (
     format_sources,
     identify_sources,
     list_possible_keys,

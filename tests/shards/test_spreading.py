@@ -6,13 +6,13 @@ from unittest.mock import Mock
 
 import pytest
 
-from faceloom._takedown import takedown
 from faceloom.errors import UserError
 from faceloom.managing import repack as repacking
 from faceloom.managing.repack import repack
-from faceloom.runtime._nodes.disconnecting import disconnect
-from faceloom.shards._format import spreading
+from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.shards.catalogue import parallel_map as spreading
 from faceloom.shards.verify import verify
+from faceloom.takedown import takedown
 from tests.shards.test_analysis import flip
 from tests.takedown.test_takedown import decision, files, make
 
@@ -54,7 +54,7 @@ def test_only_large_work_starts_a_cluster_which_gives_the_same(source, tmp_path,
 
 
 def test_a_repack_into_a_bucket_can_be_repeated_and_overwrites_nothing(source, tmp_path, s3, run, monkeypatch):
-    monkeypatch.setattr("faceloom.runtime.lease._SETTLE_S", 0.0)
+    monkeypatch.setattr("faceloom.runtime.jobs.lease._SETTLE_S", 0.0)
     url, client = "s3://footage/new", s3.client()
 
     def refuses(key):

@@ -11,7 +11,7 @@ import pytest
 
 from faceloom.cli import main
 from faceloom.errors import UserError
-from faceloom.shards._contents.stats import stats
+from faceloom.shards.contents.stats import stats
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord, layer_ledger_path
 from tests.shards.conftest import clip_key

@@ -12,10 +12,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from faceloom.shards._format import ustar
-from faceloom.shards._format.tar_check import Problem
-from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
+from faceloom.shards.format import ustar
+from faceloom.shards.format.tar_check import Problem
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.index import read_index, read_layer_file
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.verify import verify
@@ -327,7 +327,7 @@ def test_a_field_that_contradicts_the_schema_is_named(copy: Path, monkeypatch: p
     pose = values["pose.npy"].replace(b"'<f4'", b"'>f4'")
     # A faulty writer is the only way such a field can get into a shard with matching digests.
     monkeypatch.setattr(
-        "faceloom.shards._format.writer._check_sample", lambda fields, *_: {field.name: field for field in fields}
+        "faceloom.shards.format.writer._check_sample", lambda fields, *_: {field.name: field for field in fields}
     )
     layer = write_layer(copy, 1, BASE_LAYER, [(key, values | {"pose.npy": pose}), encoded_sample(clip_key(5))])
     shards = DatasetRecord.load(copy).shards

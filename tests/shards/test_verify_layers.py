@@ -7,9 +7,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from faceloom.shards._format import ustar
-from faceloom.shards._format.tar_check import Problem
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format import ustar
+from faceloom.shards.format.tar_check import Problem
 from faceloom.shards.layers import LayerRecord, layer_ledger_path
 from faceloom.shards.verify import verify
 from tests.shards.conftest import clip_key

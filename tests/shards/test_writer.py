@@ -14,9 +14,9 @@ from hypothesis import strategies as st
 from torch.utils.data import DataLoader
 
 from faceloom.errors import UserError
-from faceloom.shards._format import ustar
-from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import index_path, tar_path
+from faceloom.shards.format import ustar
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.index import DamageError, read_field, read_index, read_layer_file
 from faceloom.shards.layers import filled_tars
 from faceloom.shards.schema import BASE_LAYER, decode_field

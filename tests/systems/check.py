@@ -19,7 +19,8 @@ from torch.utils.data import DataLoader
 import faceloom
 from faceloom import cli
 from faceloom.errors import UserError
-from faceloom.host import _processes, machine
+from faceloom.host import machine
+from faceloom.host import processes as _processes
 from faceloom.shards.cache import ShardCache, shared_cache
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.video import decode_video

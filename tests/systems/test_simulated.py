@@ -36,7 +36,7 @@ def test_on_macos_ray_gets_a_store_and_sockets_that_it_accepts():
 import os, sys, tempfile
 from ray._private.utils import validate_socket_filepath
 from faceloom.runtime import cluster
-from faceloom.runtime._nodes import node_size
+from faceloom.runtime.nodes import node_size
 with tempfile.TemporaryDirectory("x" * 22, dir="/tmp") as os.environ["RAY_TMPDIR"]:  # short enough for Linux
     sys.platform = "darwin"
     validate_socket_filepath(cluster._folders()["_temp_dir"] + cluster._SOCKET_PATH_SUFFIX)

@@ -6,15 +6,15 @@ import shutil
 
 import pytest
 
-from faceloom._takedown import takedown
-from faceloom._takedown.findings import Request
-from faceloom.managing._people.run import find_people
-from faceloom.shards._decisions.decisions import DECISIONS_NAME, FaceSpan, lease_for_decisions, read_decisions
-from faceloom.shards._decisions.verdicts import read_verdicts
-from faceloom.shards._side_tables.captions import Caption, write_captions
-from faceloom.shards._side_tables.receipts import read_receipts
+from faceloom.people.run import find_people
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.decisions import DECISIONS_NAME, FaceSpan, lease_for_decisions, read_decisions
+from faceloom.shards.decisions.verdicts import read_verdicts
+from faceloom.shards.side_tables.captions import Caption, write_captions
+from faceloom.shards.side_tables.receipts import read_receipts
 from faceloom.shards.verify import verify
+from faceloom.takedown import takedown
+from faceloom.takedown.findings import Request
 from tests.shards.embedded import Seen, face
 from tests.shards.reviewers import Reviewer
 from tests.takedown.test_people import crops, make  # noqa: F401 - a fixture

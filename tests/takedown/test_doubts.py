@@ -5,16 +5,16 @@ import secrets
 
 import pytest
 
-from faceloom._review import cards
-from faceloom._review.actions import DecisionRequest, apply_decision_request
-from faceloom._review.listing import ListingQuery, find_matching_rows
-from faceloom._review.state import ReviewState
-from faceloom._takedown.findings import Request
-from faceloom._takedown.takedown import find
 from faceloom.errors import UserError
-from faceloom.managing._people.run import find_people
 from faceloom.managing.repack import repack
+from faceloom.people.run import find_people
+from faceloom.review import cards
+from faceloom.review.actions import DecisionRequest, apply_decision_request
+from faceloom.review.listing import ListingQuery, find_matching_rows
+from faceloom.review.state import ReviewState
 from faceloom.shards.verify import verify
+from faceloom.takedown.findings import Request
+from faceloom.takedown.takedown import find
 from tests.exports.test_copies import export
 from tests.exports.test_left_out import ANNA, BOB, choose
 from tests.managing.copies.test_best_copies import built, ids, trained_on

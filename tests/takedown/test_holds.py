@@ -6,19 +6,19 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom._takedown.findings import Request
-from faceloom._takedown.takedown import reserved
 from faceloom.audit.page.page import write_page
+from faceloom.captions.run import give_captions
+from faceloom.captions.sources import CaptionSource
 from faceloom.curation.ledger import Decision, read_ledger
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.preflight import PoolSizes
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.run import Runner
 from faceloom.errors import UserError
-from faceloom.managing.captions.run import give_captions
-from faceloom.managing.captions.sources import CaptionSource
 from faceloom.managing.relations import relate
 from faceloom.storage.location import location
+from faceloom.takedown.findings import Request
+from faceloom.takedown.takedown import reserved
 from tests.curation import test_additions as additions
 from tests.takedown.test_takedown import clip_id, decision, files, make, take, texts
 
@@ -102,7 +102,7 @@ def test_files_of_others_beside_the_dataset_stay(root, tmp_path, run):
 
 @pytest.mark.parametrize("interrupted", [False, True])
 def test_in_a_bucket_it_covers_the_build_and_names_old_versions(root, tmp_path, s3, run, monkeypatch, interrupted):
-    monkeypatch.setattr("faceloom.runtime.lease._SETTLE_S", 0.0)
+    monkeypatch.setattr("faceloom.runtime.jobs.lease._SETTLE_S", 0.0)
     root.with_suffix(".parquet").rename(tmp_path / "manifest.parquet")
     write_page(root, tmp_path / "audit.html")
     url = f"{s3.put_folder(tmp_path, 'built')}/dataset"

@@ -8,18 +8,19 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom._takedown import takedown
-from faceloom._takedown.findings import Request
-from faceloom._takedown.survey import TakedownSurvey
 from faceloom.errors import UserError
-from faceloom.shards._decisions.sample_places import SAMPLE_SPANS_TABLE
-from faceloom.shards._format import catalogue, catalogue_files
-from faceloom.shards._format.catalogue import Catalogue, CatalogueTable
-from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
-from faceloom.shards._side_tables.captions import CAPTIONS
+from faceloom.shards.catalogue import files as catalogue_files
+from faceloom.shards.catalogue import tables as catalogue
+from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue.tables import Catalogue, CatalogueTable
+from faceloom.shards.decisions.sample_places import SAMPLE_SPANS_TABLE
+from faceloom.shards.side_tables.captions import CAPTIONS
 from faceloom.shards.verify import verify
-from faceloom.storage import _replacing as replacing
+from faceloom.storage import replacing
 from faceloom.storage.location import location
+from faceloom.takedown import takedown
+from faceloom.takedown.findings import Request
+from faceloom.takedown.survey import TakedownSurvey
 from tests.shards.analysed import analysed_clips
 from tests.shards.test_analysis import DAMAGE, flip, span
 from tests.takedown.test_takedown import clip_id, decision, files, make, take, texts
@@ -36,7 +37,7 @@ CENSUS = CatalogueTable(
 @pytest.fixture(autouse=True)
 def small_volumes(monkeypatch):
     monkeypatch.setattr(catalogue, "VOLUME_BLOCKS", 4)
-    monkeypatch.setattr("faceloom.runtime.lease._SETTLE_S", 0.0)
+    monkeypatch.setattr("faceloom.runtime.jobs.lease._SETTLE_S", 0.0)
 
 
 @pytest.fixture(scope="module")

@@ -5,14 +5,14 @@ import shutil
 
 import pytest
 
-from faceloom._takedown.findings import Request
-from faceloom.shards._format import catalogue
-from faceloom.shards._format.catalogue import Catalogue
-from faceloom.shards._format.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue import tables as catalogue
+from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.verify import verify
 from faceloom.storage.location import location
+from faceloom.takedown.findings import Request
 from tests.takedown.test_takedown import clip_id, decision, files, make, take
 
 RECORD = "layers/latents.json"
@@ -123,7 +123,7 @@ def test_a_half_written_fragment_of_a_layer_goes(root):
 
 
 def test_an_orphan_behind_a_url_is_found(root, s3, tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.runtime.lease._SETTLE_S", 0.0)
+    monkeypatch.setattr("faceloom.runtime.jobs.lease._SETTLE_S", 0.0)
     (root / RECORD).unlink()
     (root / "telemetry/curate.jsonl").unlink()
     take([location(s3.put_folder(root, "set"))])

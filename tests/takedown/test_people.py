@@ -10,22 +10,22 @@ import pyarrow.parquet as pq
 import pytest
 from PIL import Image, PngImagePlugin
 
-from faceloom._takedown import takedown
-from faceloom._takedown.findings import Request
-from faceloom._takedown.takedown import find
 from faceloom.audit.page.page import write_page
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
-from faceloom.managing._people.run import find_people
-from faceloom.shards._contents.presence import forget_lost_files
-from faceloom.shards._decisions.cuts import read_cuts
-from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision
-from faceloom.shards._side_tables.analysis import BlockAnalysis, table_path, write_analysis
-from faceloom.shards._side_tables.people import PEOPLE_NAME, read_people, write_people
-from faceloom.shards._side_tables.receipts import kept_out
+from faceloom.people.run import find_people
+from faceloom.shards.contents.presence import forget_lost_files
 from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.decisions.cuts import read_cuts
+from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
+from faceloom.shards.side_tables.analysis import BlockAnalysis, table_path, write_analysis
+from faceloom.shards.side_tables.people import PEOPLE_NAME, read_people, write_people
+from faceloom.shards.side_tables.receipts import kept_out
 from faceloom.shards.verify import verify
+from faceloom.takedown import takedown
+from faceloom.takedown.findings import Request
+from faceloom.takedown.takedown import find
 from tests.curation import ledgers
 from tests.shards.analysed import tables_of
 from tests.shards.embedded import Seen, embedded_dataset, face, video

@@ -8,20 +8,20 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom._takedown.findings import Request
 from faceloom.audit.apply import apply
 from faceloom.audit.sql import ask
-from faceloom.curation._stretches import Stretch
+from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.additions import additions
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
 from faceloom.exports.plan import _ClipReader
 from faceloom.managing.relations import relate
 from faceloom.managing.repack import repack
-from faceloom.shards._side_tables.signatures import read_signatures, write_signatures
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, index_path, ledger_path
 from faceloom.shards.index import read_index
+from faceloom.shards.side_tables.signatures import read_signatures, write_signatures
 from faceloom.shards.verify import verify
+from faceloom.takedown.findings import Request
 from tests.curation.ledgers import decided, write_whole_dataset
 from tests.shards import footage
 from tests.shards.layered import add_latents

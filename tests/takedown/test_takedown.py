@@ -13,27 +13,28 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom._takedown import removal, takedown
-from faceloom._takedown.findings import Request
-from faceloom._takedown.takedown import find, reserved, take_down
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
 from faceloom.managing.relations import relate
 from faceloom.managing.repack import repack
-from faceloom.shards._contents import erasing
-from faceloom.shards._contents.stats import analysis_stats
-from faceloom.shards._reading.files import DatasetFiles
-from faceloom.shards._side_tables.captions import Caption, write_captions
-from faceloom.shards._side_tables.receipts import kept_out, read_receipts
 from faceloom.shards.cache import ShardCache
+from faceloom.shards.contents import erasing
+from faceloom.shards.contents.stats import analysis_stats
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
 from faceloom.shards.index import read_field, read_index
 from faceloom.shards.layers import LayerRecord
+from faceloom.shards.reading.files import DatasetFiles
+from faceloom.shards.side_tables.captions import Caption, write_captions
+from faceloom.shards.side_tables.receipts import kept_out, read_receipts
 from faceloom.shards.verify import verify
-from faceloom.storage import _replacing as replacing
+from faceloom.storage import replacing
 from faceloom.storage.location import location
+from faceloom.takedown import takedown
+from faceloom.takedown.erasure import removal
+from faceloom.takedown.findings import Request
+from faceloom.takedown.takedown import find, reserved, take_down
 from tests.archives import unpack
 from tests.conftest import Run
 from tests.curation.ledgers import write_whole_dataset
@@ -225,9 +226,9 @@ def _dying(step: int, work: Callable[[], Any]) -> bool:
 
             return call
 
-        from faceloom.shards._contents import stored_layer
-        from faceloom.shards._format import record
-        from faceloom.shards._side_tables import analysis
+        from faceloom.shards.contents import stored_layer
+        from faceloom.shards.format import record
+        from faceloom.shards.side_tables import analysis
 
         writers = (
             (erasing, "write_atomic"),
@@ -277,7 +278,7 @@ def test_a_dataset_behind_a_url_ends_as_one_in_a_folder(
     tmp_path: Path, s3: Endpoint, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(takedown, "_now", lambda: "2026-01-02T03:04:05Z")
-    monkeypatch.setattr("faceloom.runtime.lease._SETTLE_S", 0.0)
+    monkeypatch.setattr("faceloom.runtime.jobs.lease._SETTLE_S", 0.0)
     local = make(tmp_path / "set", [decision("a", "anna"), decision("b")], [decision("c")])
     (local / "telemetry/curate.jsonl").unlink()
     client = s3.client()

@@ -9,15 +9,14 @@ from typing import Any
 import cv2
 import numpy as np
 
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.ledger import Decision, write_fragment
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.landmarks.record import quantise
-from faceloom.shards._deriving.layer_ledger import write_fragment as write_outcomes
-from faceloom.shards._deriving.layer_plan import _list_layer_files
-from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, ledger_path
+from faceloom.shards.derivation.layer_ledger import write_fragment as write_outcomes
+from faceloom.shards.derivation.layer_plan import _list_layer_files
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.layers import layer_ledger_path
 from faceloom.shards.schema import (
     BASE_LAYER,
@@ -35,6 +34,7 @@ from faceloom.shards.schema import (
 from faceloom.training.config import EncodeConfig
 from faceloom.training.encoding.encoder import SampleEncoder
 from faceloom.training.encoding.plan import prepare
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests import fetched
 from tests.curation.datasets import blank_sample
 

@@ -1,6 +1,6 @@
 """Compare whole datasets, as a training run compares its training and validation samples."""
 
-from faceloom.training.overlap import _SPLIT_ADVICE, _describe_overlap, _load_dataset_clips
+from faceloom.training.validation.leakage import _SPLIT_ADVICE, _describe_overlap, _load_dataset_clips
 
 
 def overlap_note(data, held_out):

@@ -9,7 +9,7 @@ import torch
 
 from faceloom.animation.checkpoint import RELEASE, find_checkpoint
 from faceloom.errors import UserError
-from faceloom.landmarks.smirk_backend import load_smirk
+from faceloom.landmarks.smirk.backend import load_smirk
 from faceloom.training.config import CodecConfig, ModelConfig
 from faceloom.training.networks import cogvideox_5b
 from faceloom.training.networks.convert import to_release

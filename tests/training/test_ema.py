@@ -8,8 +8,8 @@ from torch.distributed.fsdp import fully_shard
 from torch.distributed.tensor import DTensor
 
 from faceloom.training.config import ParallelConfig
+from faceloom.training.distributed.parallel import finish, start
 from faceloom.training.ema import Ema
-from faceloom.training.ranks.parallel import finish, start
 from tests.training.processes import run_ranks
 
 

@@ -14,13 +14,13 @@ from faceloom.animation.checkpoint import RELEASE, find_checkpoint
 from faceloom.errors import CheckFailed, UserError
 from faceloom.storage.location import location
 from faceloom.training import export as exporting
-from faceloom.training.batches._towers import identify_tower, serialise_towers
-from faceloom.training.checkpoint import Checkpoints, read_checkpoint
+from faceloom.training.batches.towers import identify_tower, serialise_towers
+from faceloom.training.checkpoints.files import Checkpoints, read_checkpoint
+from faceloom.training.checkpoints.release_drawings import drawings_note
 from faceloom.training.config import CheckpointConfig, ModelConfig, TrainConfig
 from faceloom.training.export import export, trained_weights
 from faceloom.training.networks.convert import to_release
 from faceloom.training.networks.model import PortraitModel, build_model
-from faceloom.training.release_drawings import drawings_note
 from faceloom.training.run_folder import claim
 from tests.curation.datasets import record_of
 from tests.training.downloads import save_siglip

@@ -12,11 +12,12 @@ import torch.distributed as dist
 import yaml
 
 from faceloom.errors import UserError
-from faceloom.training import _failing
-from faceloom.training._steering.status import read_status
-from faceloom.training.ranks import _lifeline, heartbeat
-from faceloom.training.ranks._greeting import meet_ranks
-from faceloom.training.ranks.parallel import World
+from faceloom.training.distributed import failing as _failing
+from faceloom.training.distributed import heartbeat
+from faceloom.training.distributed import lifeline as _lifeline
+from faceloom.training.distributed.greeting import meet_ranks
+from faceloom.training.distributed.parallel import World
+from faceloom.training.runs.status import read_status
 from tests.training import faults, test_trouble
 from tests.training.faults import Fault
 from tests.training.processes import start_ranks

@@ -8,9 +8,9 @@ import pytest
 import torch
 
 from faceloom.errors import UserError
-from faceloom.host.device import torch_device
+from faceloom.host.gpu.device import torch_device
 from faceloom.host.machine import Gpu
-from faceloom.training.checkpoint import Checkpoints
+from faceloom.training.checkpoints.files import Checkpoints
 from faceloom.training.run import train
 from faceloom.training.stage import Stage
 from tests.training.test_checkpoint import SYNCHRONOUS, alone, loaded_value, tensors  # noqa: F401 - a fixture

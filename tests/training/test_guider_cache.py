@@ -9,9 +9,10 @@ from unittest import mock
 import pytest
 import torch
 
-from faceloom.training import _guider_cache, stage
-from faceloom.training._guider_cache import GuiderCache
+from faceloom.training import guider_cache as _guider_cache
+from faceloom.training import stage
 from faceloom.training.config import TrainConfig
+from faceloom.training.guider_cache import GuiderCache
 from faceloom.training.job import Job
 from faceloom.training.networks.guider import PixelsGuider
 from faceloom.training.run import train

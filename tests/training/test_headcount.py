@@ -6,17 +6,17 @@ import numpy as np
 import pytest
 
 from faceloom.config import load
-from faceloom.managing import _sample_people
-from faceloom.shards._contents import table
+from faceloom.shards.contents import table
 from faceloom.shards.reader import ShardedDataset
-from faceloom.training._validating import cadence, headcount
-from faceloom.training._validating.headcount import Headcount
-from faceloom.training._validating.people import count_run_people
-from faceloom.training._validating.uses import conclude_preview, summarise_ratios
+from faceloom.splits import sample_people as _sample_people
 from faceloom.training.config import TrainConfig
 from faceloom.training.job import Job
 from faceloom.training.run import train
-from faceloom.training.validation import Validation
+from faceloom.training.validation import cadence, headcount
+from faceloom.training.validation.headcount import Headcount
+from faceloom.training.validation.people import count_run_people
+from faceloom.training.validation.run import Validation
+from faceloom.training.validation.uses import conclude_preview, summarise_ratios
 from tests.training import test_run
 from tests.training.datasets import add_latents, write_base
 

@@ -11,11 +11,13 @@ import pytest
 
 import faceloom
 from faceloom.errors import UserError
-from faceloom.training import checkpoint, run
-from faceloom.training.checkpoint import Checkpoints, latest_checkpoint
+from faceloom.training import run
+from faceloom.training.checkpoints import files as checkpoint
+from faceloom.training.checkpoints.files import Checkpoints, latest_checkpoint
 from faceloom.training.config import ParallelConfig
-from faceloom.training.ranks import _greeting, parallel
-from faceloom.training.ranks.heartbeat import Heartbeat
+from faceloom.training.distributed import greeting as _greeting
+from faceloom.training.distributed import parallel
+from faceloom.training.distributed.heartbeat import Heartbeat
 from tests.training.datasets import add_latents, write_base
 from tests.training.processes import run_ranks
 from tests.training.test_checkpoint import SYNCHRONOUS, alone, tensors  # noqa: F401

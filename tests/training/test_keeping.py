@@ -16,7 +16,7 @@ import torch
 from faceloom.config import load
 from faceloom.errors import UserError
 from faceloom.training.config import TrainConfig
-from faceloom.training.estimates import _keeping
+from faceloom.training.estimates import keeping as _keeping
 from faceloom.training.estimates.plan import plan
 from faceloom.training.run import train
 from faceloom.training.run_folder import read_record

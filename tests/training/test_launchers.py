@@ -9,8 +9,8 @@ import pytest
 from torch.distributed.run import config_from_args, parse_args
 
 from faceloom.cli.interrupting import format_resume_command
-from faceloom.host._launchers import RankLauncher, advise_ranks_per_node, detect_launcher, list_usable_ranks
-from faceloom.training._steering.status import suggest_resume
+from faceloom.host.launchers import RankLauncher, advise_ranks_per_node, detect_launcher, list_usable_ranks
+from faceloom.training.runs.status import suggest_resume
 
 
 @pytest.fixture

@@ -9,13 +9,13 @@ from bench.training.learning.puppets import write_puppets
 from bench.training.learning.scoring import measure_darkness, score_lips
 from faceloom.config import load
 from faceloom.training import stage
-from faceloom.training._validating import headcount
-from faceloom.training.checkpoint import latest_checkpoint
+from faceloom.training.checkpoints.files import latest_checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.export import export, trained_weights
 from faceloom.training.job import Job
 from faceloom.training.networks.model import PortraitModel
 from faceloom.training.run import train
+from faceloom.training.validation import headcount
 from tests.training.processes import start_ranks
 
 SHORT = [

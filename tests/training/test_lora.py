@@ -12,26 +12,26 @@ import torch
 from diffusers import CogVideoXPipeline, CogVideoXTransformer3DModel
 from safetensors.torch import load_file
 
-from faceloom.animation._parts import load_model
 from faceloom.animation.animate_config import AnimateConfig
-from faceloom.animation.batch import plan_batch
+from faceloom.animation.batch.run import plan_batch
 from faceloom.animation.checkpoint import find_checkpoint
 from faceloom.animation.driving import Drawings, drive
+from faceloom.animation.parts import load_model
 from faceloom.config import load
 from faceloom.errors import UserError
 from faceloom.landmarks.backend import load_backend
 from faceloom.landmarks.record import to_crop
 from faceloom.landmarks.stored import record_of
 from faceloom.shards.video import decode_video
-from faceloom.training._lora.base import describe_drawing_mismatch, find_base_model, hash_base_model
 from faceloom.training.batches.datasets import HeldOut, TrainingData
 from faceloom.training.batches.prepared import Recipe
 from faceloom.training.config import EncodeConfig, TrainConfig
+from faceloom.training.distributed.stop import Stop
 from faceloom.training.encoding.pixels import PixelsCodec
 from faceloom.training.encoding.plan import prepare
 from faceloom.training.export import export
 from faceloom.training.job import Job
-from faceloom.training.ranks.stop import Stop
+from faceloom.training.lora.base import describe_drawing_mismatch, find_base_model, hash_base_model
 from faceloom.training.run import train
 from faceloom.training.run_folder import EXPORT_RECORD
 from faceloom.training.stage import Stage

@@ -18,7 +18,7 @@ from tensorboard.backend.event_processing.event_accumulator import EventAccumula
 
 from faceloom.errors import UserError
 from faceloom.training.config import MetricsConfig
-from faceloom.training.metrics import Interval, Metrics, peak_memory_gib
+from faceloom.training.reports.metrics import Interval, Metrics, peak_memory_gib
 
 INTERVAL = Interval(
     steps=10,
@@ -162,7 +162,7 @@ def test_off_a_terminal_lines_come_every_ten_seconds_and_for_the_last_step(
     [(False, 100, "min left"), (True, 100, "12 damaged samples"), (True, 200, "MFU 51.3%, max loss 0.5000")],
 )
 def test_a_progress_line_fits_and_keeps_its_figures_whole(tmp_path, monkeypatch, terminal, columns, end):
-    monkeypatch.setattr("faceloom.training.metrics_display._PLAIN_EVERY_S", 0)
+    monkeypatch.setattr("faceloom.training.reports.metrics_display._PLAIN_EVERY_S", 0)
     screen = io.StringIO()
     with metrics(tmp_path, console=Console(file=screen, force_terminal=terminal, width=columns)) as run:
         run.begin_stage("identity", 0, 2000, 10**15, 1)

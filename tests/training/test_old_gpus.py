@@ -9,13 +9,13 @@ import pytest
 from faceloom.config import load
 from faceloom.errors import UserError
 from faceloom.host.machine import Gpu
-from faceloom.training._hosts.gpus import GpuSpec
-from faceloom.training._steering.precision import choose_precision
 from faceloom.training.config import EncodeConfig, TrainConfig
+from faceloom.training.distributed.gpus import GpuSpec
 from faceloom.training.encoding.plan import as_begun, prepare
 from faceloom.training.job import Job
 from faceloom.training.run import train
 from faceloom.training.run_folder import read_record
+from faceloom.training.runs.precision import choose_precision
 from tests.training.datasets import write_base
 from tests.training.test_run import CONFIG, MOTION, dataset  # noqa: F401 - a fixture
 

@@ -6,7 +6,7 @@ import numpy as np
 from faceloom.curation.ledger import Decision, write_fragment
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
-from faceloom.shards._side_tables.signatures import Signature, write_signatures
+from faceloom.shards.side_tables.signatures import Signature, write_signatures
 from tests.shards.footage import clip, copy
 from tests.training.overlaps import overlap_note
 

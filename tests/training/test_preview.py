@@ -18,20 +18,20 @@ from faceloom.landmarks.drawing import draw, draw_clip
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.topology import EYES
 from faceloom.shards.schema import HEIGHT, WIDTH
-from faceloom.training._stand_ins.preview import samples
-from faceloom.training._stand_ins.preview.model import _apply_view_changes
-from faceloom.training._stand_ins.preview.moving import move_portrait
-from faceloom.training._stand_ins.preview.views import VIEW_SIZE, DrawnFace, draw_face_view, find_drawn_face
-from faceloom.training._validating.freezing import MOUTH_LANDMARKS
-from faceloom.training.batches import _views
+from faceloom.training.batches import views as _views
 from faceloom.training.batches.datasets import TrainingData
 from faceloom.training.batches.prepared import Recipe
 from faceloom.training.config import RenderConfig, TrainConfig
+from faceloom.training.cpu_models.preview import samples
+from faceloom.training.cpu_models.preview.model import _apply_view_changes
+from faceloom.training.cpu_models.preview.moving import move_portrait
+from faceloom.training.cpu_models.preview.views import VIEW_SIZE, DrawnFace, draw_face_view, find_drawn_face
 from faceloom.training.estimates.plan import plan
 from faceloom.training.export import export
 from faceloom.training.job import Job
 from faceloom.training.networks.model import build_model
 from faceloom.training.run import train
+from faceloom.training.validation.freezing import MOUTH_LANDMARKS
 
 SHORT = ["stages.joint.steps=100", "stages.joint.warmup_steps=5", "validation.samples=1", "metrics.tensorboard=false"]
 FACE = np.zeros((512, 512, 3), np.uint8)

@@ -13,12 +13,12 @@ from ray.train.v2._internal.exceptions import WorkerGroupStartupFailedError, Wor
 from ray.train.v2._internal.execution.failure_handling import FailureDecision, create_failure_policy
 
 from faceloom.errors import CheckFailed, UserError
-from faceloom.runtime._nodes.needs import find_scope
 from faceloom.runtime.logs import NOTE
+from faceloom.runtime.nodes.needs import find_scope
 from faceloom.storage.location import location
-from faceloom.training import ray_launch, room
-from faceloom.training._hosts import nodes
+from faceloom.training import ray_launch
 from faceloom.training.config import TrainConfig
+from faceloom.training.distributed import nodes, room
 from faceloom.training.job import Job
 from tests.s3 import BUCKET, Endpoint
 from tests.training.test_run import CONFIG, MOTION

@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-import faceloom.training.checkpoint
+import faceloom.training.checkpoints.files
 from faceloom.errors import UserError
 from faceloom.storage import transfers
 from faceloom.storage.location import location
-from faceloom.training.checkpoint import Checkpoints, latest_checkpoint, read_checkpoint
-from faceloom.training.ranks.parallel import finish, start
+from faceloom.training.checkpoints.files import Checkpoints, latest_checkpoint, read_checkpoint
+from faceloom.training.distributed.parallel import finish, start
 from tests import s3 as faults
 from tests.s3 import BUCKET, Endpoint
 from tests.training.processes import run_ranks, start_ranks
@@ -42,7 +42,7 @@ def saving_rank(dies: int | None) -> None:
     checkpoints.save(10, tensors(10.0), {})
     checkpoints.wait()
     if world.rank == dies:
-        faceloom.training.checkpoint.write_atomic = lambda *_: os.kill(os.getpid(), signal.SIGKILL)  # type: ignore
+        faceloom.training.checkpoints.files.write_atomic = lambda *_: os.kill(os.getpid(), signal.SIGKILL)  # type: ignore
     checkpoints.save(20, tensors(20.0), {})
     checkpoints.close()
     finish()

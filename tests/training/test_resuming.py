@@ -11,7 +11,7 @@ import pytest
 import torch
 
 from faceloom.errors import UserError
-from faceloom.training import checkpoint
+from faceloom.training.checkpoints import files as checkpoint
 from faceloom.training.job import Job
 from faceloom.training.run import train
 from tests.training.datasets import add_latents, write_base

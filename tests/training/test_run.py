@@ -23,7 +23,7 @@ from faceloom.errors import UserError
 from faceloom.shards.plan import Plan
 from faceloom.storage.location import location
 from faceloom.training.batches.prepared import Preparer
-from faceloom.training.checkpoint import latest_checkpoint
+from faceloom.training.checkpoints.files import latest_checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.job import Job
 from faceloom.training.run import train

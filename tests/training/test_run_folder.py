@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.shards._side_tables.receipts import Receipt, write_receipt
+from faceloom.shards.side_tables.receipts import Receipt, write_receipt
 from faceloom.training.run_folder import claim
 
 

@@ -7,8 +7,8 @@ import pytest
 
 from faceloom.errors import UserError
 from faceloom.runtime.logs import NOTE
-from faceloom.training._steering.state import RunStateWriter
-from faceloom.training._steering.status import describe_status, read_status
+from faceloom.training.runs.state import RunStateWriter
+from faceloom.training.runs.status import describe_status, read_status
 from tests.training import test_state
 
 folder = test_state.folder

@@ -9,9 +9,9 @@ from pathlib import Path
 import pyarrow as pa
 import pytest
 
-from faceloom._takedown.findings import Request
-from faceloom.shards._side_tables.people import SCHEMA, write_people
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.side_tables.people import SCHEMA, write_people
+from faceloom.takedown.findings import Request
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.run import train
 from faceloom.training.stage import Stage

@@ -17,11 +17,11 @@ from faceloom.training.batches.datasets import TrainingData
 from faceloom.training.batches.prepared import Prepared, Recipe
 from faceloom.training.config import TrainConfig
 from faceloom.training.diffusion.schedule import NoiseSchedule
+from faceloom.training.distributed.parallel import World, finish, start
+from faceloom.training.distributed.state import parameter_name
 from faceloom.training.encoding.latents import CHANNELS
 from faceloom.training.networks.cogvideox_5b import SCHEDULER
 from faceloom.training.networks.model import build_model
-from faceloom.training.ranks.parallel import World, finish, start
-from faceloom.training.ranks.state import parameter_name
 from faceloom.training.stage import Stage
 from tests.training.datasets import add_latents, clip, write_base
 from tests.training.test_run import CONFIG

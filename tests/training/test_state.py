@@ -13,18 +13,18 @@ from unittest.mock import Mock
 import pytest
 
 from faceloom.errors import CheckFailed, UserError
-from faceloom.runtime import lease_file
-from faceloom.storage._urls import is_remote
-from faceloom.storage._whole_files import make_folder, write_atomic
+from faceloom.runtime.jobs import lease_file
 from faceloom.storage.location import location
+from faceloom.storage.urls import is_remote
+from faceloom.storage.whole_files import make_folder, write_atomic
 from faceloom.training import ray_launch
-from faceloom.training._steering import state
-from faceloom.training._steering.state import RunStateWriter
-from faceloom.training._steering.status import describe_status, read_status
-from faceloom.training.ranks import heartbeat
-from faceloom.training.ranks._failure import RETRY_EXIT_CODE
-from faceloom.training.ranks.heartbeat import Beat
+from faceloom.training.distributed import heartbeat
+from faceloom.training.distributed.heartbeat import Beat
+from faceloom.training.failure import RETRY_EXIT_CODE
 from faceloom.training.run import train
+from faceloom.training.runs import state
+from faceloom.training.runs.state import RunStateWriter
+from faceloom.training.runs.status import describe_status, read_status
 from tests.s3 import BUCKET
 from tests.training import test_trouble
 from tests.training.processes import start_ranks

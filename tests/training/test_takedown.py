@@ -8,10 +8,10 @@ from unittest.mock import patch
 
 import torch.distributed as dist
 
-from faceloom._takedown.findings import Request
-from faceloom._takedown.takedown import find, reserved, take_down
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
+from faceloom.takedown.findings import Request
+from faceloom.takedown.takedown import find, reserved, take_down
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.run import train
 from faceloom.training.stage import Stage
@@ -39,7 +39,7 @@ def train_and_note(run, notes, is_first):
                 with reserved(run.data):
                     take_down(find(run.data, Request(sources=("0.mp4",))), "asked")
             dist.barrier()
-            patch("faceloom.shards._reading.watch.time", lambda: time.time() + 60).start()
+            patch("faceloom.shards.reading.watch.time", lambda: time.time() + 60).start()
         if is_first and done == KILLED_AT:
             dist.barrier()
             os.kill(os.getpid(), signal.SIGKILL)

@@ -10,20 +10,20 @@ from safetensors.torch import load_file
 from transformers import SiglipVisionConfig, SiglipVisionModel
 
 from faceloom.animation.animate_config import AnimateConfig, LoadConfig
-from faceloom.animation.batch import plan_batch
+from faceloom.animation.batch.run import plan_batch
 from faceloom.animation.checkpoint import SIGLIP, find_checkpoint
 from faceloom.animation.loading import load_pipeline
-from faceloom.curation.face_tokens._face_tokens import FaceConfig
+from faceloom.curation.face_tokens.encoder import FaceConfig
 from faceloom.curation.preflight import tokens_fingerprint
 from faceloom.errors import UserError
-from faceloom.managing.adding.plan import prepare
+from faceloom.features.layers.plan import prepare
 from faceloom.managing.repack import repack
 from faceloom.training import run as running
-from faceloom.training._steering.towers import TokenProvenance, check_towers
-from faceloom.training.batches._towers import TowerIdentity
+from faceloom.training.batches.towers import TowerIdentity
+from faceloom.training.checkpoints.release_parts import _copy_tower, _describe_tower_remedy
 from faceloom.training.export import export
-from faceloom.training.release_parts import _copy_tower, _describe_tower_remedy
 from faceloom.training.run import train
+from faceloom.training.runs.towers import TokenProvenance, check_towers
 from faceloom.weights import hub
 from tests.training import test_run as runs
 from tests.training.datasets import add_latents, write_base
@@ -183,7 +183,7 @@ def test_an_adapter_brings_its_tower_to_a_base_that_records_none(made, tmp_path)
 
 @pytest.mark.parametrize("named", ["somebody/siglip", "memory://towers/a", "{made}/gone", "{made}/b", "{made}/model"])
 def test_a_record_chooses_no_download_and_no_other_weights(made, tmp_path, monkeypatch, named):
-    monkeypatch.setattr("faceloom.shards._reading.local_copy.local_folder", pytest.fail)
+    monkeypatch.setattr("faceloom.shards.reading.local_copy.local_folder", pytest.fail)
     towers = [{"fingerprint": fingerprint_of(made / "a"), "model": named.format(made=made)}]
     model = edited(made / "model", tmp_path / "model", siglip=towers)
     shutil.copytree(made / "b", model / "siglip-a-wrong-one")

@@ -19,21 +19,22 @@ import pytest
 import torch
 from rich.console import Console
 
-from faceloom._takedown.findings import Request
-from faceloom._takedown.takedown import find, reserved, take_down
 from faceloom.errors import UserError
 from faceloom.storage import transfers
 from faceloom.storage.location import location
-from faceloom.training import _saving, validation
-from faceloom.training._left_out import LeftOutSamples
-from faceloom.training._rehearsal import make_rehearsal_job
+from faceloom.takedown.findings import Request
+from faceloom.takedown.takedown import find, reserved, take_down
 from faceloom.training.batches.datasets import HeldOut
-from faceloom.training.checkpoint import _CheckpointWriter, latest_checkpoint
+from faceloom.training.checkpoints import saving as _saving
+from faceloom.training.checkpoints.files import _CheckpointWriter, latest_checkpoint
 from faceloom.training.config import MetricsConfig
-from faceloom.training.metrics import Metrics
+from faceloom.training.left_out import LeftOutSamples
+from faceloom.training.rehearsal import make_rehearsal_job
+from faceloom.training.reports.metrics import Metrics
 from faceloom.training.run import train
 from faceloom.training.run_folder import claim
 from faceloom.training.stage import Stage
+from faceloom.training.validation import run as validation
 from tests.s3 import BUCKET
 from tests.shards import test_replaced
 from tests.training import test_metrics
@@ -130,7 +131,7 @@ def test_a_run_waits_on_a_really_full_disk_and_ends_with_the_same_weights(datase
 def test_a_signal_leaves_ten_minutes_to_make_room(dataset, tmp_path):
     assert train(short_job(dataset, tmp_path, 1))
     with (
-        patch("faceloom.training.checkpoint.dcp_save", side_effect=FULL),
+        patch("faceloom.training.checkpoints.files.dcp_save", side_effect=FULL),
         waiting({1000: terminate}) as clock,
         pytest.raises(UserError, match=r"step 2 could not be .* are intact\. The unsaved steps are lost"),
     ):
@@ -214,7 +215,7 @@ def test_log_and_metrics_outlast_a_long_time_without_room(tmp_path):
 def test_a_video_that_cannot_be_written_is_still_scored(dataset, tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(validation, "_make_panels", lambda *_: dict.fromkeys(["a", "b", "truth", "c"], "frames"))
     monkeypatch.setattr(validation, "_write_panels", Mock(side_effect=FULL))
-    monkeypatch.setattr("faceloom.training._validating.scores.score_video", lambda *_: {"face_share": 1})
+    monkeypatch.setattr("faceloom.training.validation.scores.score_video", lambda *_: {"face_share": 1})
     assert train(short_job(dataset, tmp_path, 1, dataset, validation=CONFIG["validation"] | {"videos": 1}))
     assert (tmp_path / "metrics.jsonl").read_text().count("self/face_share") == 2
     assert "step-00000001: [Errno 28] No space left" in caplog.text
@@ -235,7 +236,7 @@ def train_with_troubled_rank(runs, ports):
             fail_once("__init__", 2)
             fail_once("prepared", 3)
             validation._make_panels = Mock(side_effect=torch.OutOfMemoryError("no memory"))
-        with patch("faceloom.training._validating.scores.score_video", return_value={}):
+        with patch("faceloom.training.validation.scores.score_video", return_value={}):
             assert train(run)
 
 
@@ -257,7 +258,7 @@ def test_a_run_goes_on_and_resumes_when_all_held_out_samples_are_taken_down(data
     def take_all():
         with reserved([held_out]):
             take_down(find([held_out], Request(sources=("0.mp4", "1.mp4"))), "asked")
-        monkeypatch.setattr("faceloom.shards._reading.watch.time", lambda: time.time() + 60)
+        monkeypatch.setattr("faceloom.shards.reading.watch.time", lambda: time.time() + 60)
 
     held_out = shutil.copytree(dataset, tmp_path / "held-out")
     for steps in (1, 2):

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from faceloom.storage.location import location
-from faceloom.training.uploads import growing_files
+from faceloom.training.reports.uploads import growing_files
 from tests import s3 as faults
 from tests.s3 import BUCKET, Endpoint
 from tests.waiting import wait_for

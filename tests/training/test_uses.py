@@ -12,24 +12,24 @@ from scipy.stats import bootstrap, gmean
 
 from faceloom.config import load
 from faceloom.errors import UserError
-from faceloom.training._stand_ins.reordering import reorder_frames
-from faceloom.training._validating import cadence, headcount, redrawing
-from faceloom.training._validating.freezing import freeze_head, freeze_lips
-from faceloom.training._validating.scores import score_video
-from faceloom.training._validating.uses import (
+from faceloom.training.batches.datasets import HeldOut
+from faceloom.training.batches.prepared import Recipe
+from faceloom.training.batches.randomness import choose
+from faceloom.training.config import TrainConfig
+from faceloom.training.cpu_models.reordering import reorder_frames
+from faceloom.training.diffusion.conditioning import Inputs
+from faceloom.training.networks.guider import pixel_latents
+from faceloom.training.networks.model import PortraitModel, build_model
+from faceloom.training.run import train
+from faceloom.training.validation import cadence, headcount, redrawing
+from faceloom.training.validation.freezing import freeze_head, freeze_lips
+from faceloom.training.validation.scores import score_video
+from faceloom.training.validation.uses import (
     compute_ablation_losses,
     describe_unused_inputs,
     list_trained_inputs,
     summarise_ratios,
 )
-from faceloom.training.batches.datasets import HeldOut
-from faceloom.training.batches.prepared import Recipe
-from faceloom.training.batches.randomness import choose
-from faceloom.training.config import TrainConfig
-from faceloom.training.diffusion.conditioning import Inputs
-from faceloom.training.networks.guider import pixel_latents
-from faceloom.training.networks.model import PortraitModel, build_model
-from faceloom.training.run import train
 from tests.training import test_run
 from tests.training.datasets import add_latents, write_base
 

@@ -21,9 +21,9 @@ from faceloom.training.config import (
     ValidationConfig,
     WeightConfig,
 )
+from faceloom.training.distributed.parallel import World, finish, parallelize, start
 from faceloom.training.encoding.pixels import PixelsCodec
-from faceloom.training.ranks.parallel import World, finish, parallelize, start
-from faceloom.training.validation import Validation
+from faceloom.training.validation.run import Validation
 from tests.training.datasets import add_latents, write_base
 from tests.training.diffusion.test_sampling import SCHEDULE, Oracle, alphas_cumprod
 from tests.training.processes import run_ranks

@@ -8,7 +8,7 @@ import torch
 
 from bench.training.learning.puppets import _draw_puppet, _move_face, write_puppets
 from faceloom.animation.animate_config import AnimateConfig
-from faceloom.animation.app import Studio, page
+from faceloom.animation.app.page import Studio, page
 from faceloom.animation.checkpoint import find_checkpoint
 from faceloom.cli.demo import _keep_model
 from faceloom.config import load
@@ -17,9 +17,9 @@ from faceloom.landmarks.drawing import draw_clip
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.topology import INNER_LIP_MIDDLES
 from faceloom.shards.schema import HEIGHT, WIDTH
-from faceloom.training._stand_ins.preview.lips import trace_lips, warp_lips
-from faceloom.training._stand_ins.preview.views import VIEW_SIZE, draw_face_view, find_drawn_face
 from faceloom.training.config import TrainConfig
+from faceloom.training.cpu_models.preview.lips import trace_lips, warp_lips
+from faceloom.training.cpu_models.preview.views import VIEW_SIZE, draw_face_view, find_drawn_face
 from faceloom.training.estimates.plan import plan
 from faceloom.training.job import Job
 from faceloom.training.networks.model import build_model

@@ -32,29 +32,29 @@ import numpy as np
 import torch
 
 from faceloom.errors import UserError
-from faceloom.host._commands import quote_path
+from faceloom.host.messages.commands import quote_path
 from faceloom.landmarks.backend import Backend, BackendName, load_backend
-from faceloom.shards._reading.files import load_records
-from faceloom.shards._reading.skipped import SkippedSamples
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LayerRecord, layer_record_path
 from faceloom.shards.loader import Loader, _list_nonempty_datasets
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
+from faceloom.shards.reading.files import load_records
+from faceloom.shards.reading.skipped import SkippedSamples
 from faceloom.shards.schema import FLOW_LAYER, HEIGHT, LATENT_FRAMES, TOKENS_LAYER, WIDTH
 from faceloom.shards.video import decode_video
 from faceloom.storage.location import AnyPath, location
-from faceloom.training._stand_ins.preview.model import SHAPE
-from faceloom.training._stand_ins.preview.samples import resolve_render_config
-from faceloom.training._stand_ins.reordering import reorder_frames
-from faceloom.training._stand_ins.shrunk import PrepareBatchFn, cache_shrunk_batches
-from faceloom.training.batches._views import ViewPreparer
 from faceloom.training.batches.loss_weight import InertWatch
 from faceloom.training.batches.opening import open_datasets
 from faceloom.training.batches.prepared import Prepared, Preparer, Recipe, needed_fields
 from faceloom.training.batches.randomness import Chances, Shapes, choose, draw, draw_held_out
+from faceloom.training.batches.views import ViewPreparer
 from faceloom.training.config import CodecConfig, Layout, ReferenceConfig, RenderConfig
+from faceloom.training.cpu_models.preview.model import SHAPE
+from faceloom.training.cpu_models.preview.samples import resolve_render_config
+from faceloom.training.cpu_models.reordering import reorder_frames
+from faceloom.training.cpu_models.shrunk import PrepareBatchFn, cache_shrunk_batches
 from faceloom.training.encoding.codec import load_codec
 from faceloom.training.encoding.drawings import _get_reference_frame, _list_landmark_fields
 from faceloom.training.encoding.latents import CHANNELS

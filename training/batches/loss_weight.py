@@ -19,7 +19,7 @@ import numpy as np
 
 from faceloom.landmarks.record import dequantise
 from faceloom.landmarks.topology import EYES, LIPS, MOUTH_CORNERS
-from faceloom.shards._reading.motion_weight import Weights, by_latent, face_region, motion_weight, valid_shares
+from faceloom.shards.reading.motion_weight import Weights, by_latent, face_region, motion_weight, valid_shares
 from faceloom.shards.schema import HEIGHT, LATENT_HEIGHT, LATENT_WIDTH, WIDTH
 from faceloom.training.config import Layout, WeightConfig
 from faceloom.training.encoding.drawings import _move_into_crop

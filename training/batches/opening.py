@@ -7,12 +7,12 @@ group of fields that can be added to a dataset later.
 from collections.abc import Sequence
 from functools import partial
 
-from faceloom.shards._reading import skipped
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.reader import ShardedDataset
+from faceloom.shards.reading import skipped
 from faceloom.shards.schema import TOKENS_LAYER
-from faceloom.storage._urls import is_remote
 from faceloom.storage.location import AnyPath, location
+from faceloom.storage.urls import is_remote
 from faceloom.training.config import DataConfig
 
 

@@ -10,9 +10,9 @@ import pyarrow as pa
 from rich.table import Table
 from rich.text import Text
 
-from faceloom.host._plural import pluralize
-from faceloom.managing._next_steps import suggest_training
-from faceloom.shards._deriving.layer_ledger import summary_lines
+from faceloom.host.messages.plural import pluralize
+from faceloom.shards.derivation.layer_ledger import summary_lines
+from faceloom.splits.next_steps import suggest_training
 from faceloom.training.config import EncodeConfig
 from faceloom.training.encoding.plan import EncodePlan
 

@@ -17,11 +17,11 @@ from typing import Any
 
 import numpy as np
 
-from faceloom.landmarks._travel import add_head_translation
 from faceloom.landmarks.backend import Backend
 from faceloom.landmarks.drawing import draw_clip
 from faceloom.landmarks.landmarker import Box
 from faceloom.landmarks.record import LandmarkRecord, to_crop
+from faceloom.landmarks.retargeting.travel import add_head_translation
 from faceloom.landmarks.stored import record_of
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.training.config import Layout, RenderConfig

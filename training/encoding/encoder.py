@@ -12,8 +12,8 @@ import numpy as np
 
 from faceloom.errors import UserError
 from faceloom.landmarks.backend import BackendName, load_backend
-from faceloom.runtime._gpus import make_gpu_actor
-from faceloom.shards._deriving.layer_work import (
+from faceloom.runtime.pools.gpus import make_gpu_actor
+from faceloom.shards.derivation.layer_work import (
     BaseSample,
     Encoded,
     failed,

@@ -19,13 +19,13 @@ from faceloom import revisions
 from faceloom.config import differences
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.host._old_gpus import list_old_gpu_names
+from faceloom.host.gpu.old_gpus import list_old_gpu_names
 from faceloom.landmarks.backend import BackendName, backend_fingerprint
-from faceloom.runtime.workers import pool_size as size_of
-from faceloom.runtime.workers import refuse_unreserved_gpu
-from faceloom.shards._deriving.layer_plan import LayerPlan, begun, finished_base, resumed
-from faceloom.shards._format.finding import find_dataset
+from faceloom.runtime.pools.workers import pool_size as size_of
+from faceloom.runtime.pools.workers import refuse_unreserved_gpu
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.derivation.layer_plan import LayerPlan, begun, finished_base, resumed
+from faceloom.shards.format.finding import find_dataset
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import LATENT_FRAMES, LATENT_HEIGHT, LATENT_WIDTH, LATENTS_LAYER, LAYER_NAME
 from faceloom.storage.location import AnyPath
@@ -176,7 +176,7 @@ def as_begun(config: EncodeConfig, tree: Mapping[str, Any]) -> EncodeConfig:
 
 
 def pool_size(run: EncodeRunConfig, resources: Mapping[str, float]) -> int:
-    """Return how many encoding workers fit into a cluster; see :func:`faceloom.runtime.workers.pool_size`."""
+    """Return how many encoding workers fit into a cluster; see :func:`faceloom.runtime.pools.workers.pool_size`."""
     return size_of(run, resources, worker="an encoder", section="run")
 
 

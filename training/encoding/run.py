@@ -10,10 +10,10 @@ from functools import partial
 
 import ray
 
-from faceloom.runtime._nodes.placing import apply_placement
 from faceloom.runtime.engine import Engine
-from faceloom.shards._deriving.layer_run import AGAIN, LayerRunner
-from faceloom.shards._deriving.layer_work import BaseSample, Encoded
+from faceloom.runtime.nodes.placing import apply_placement
+from faceloom.shards.derivation.layer_run import AGAIN, LayerRunner
+from faceloom.shards.derivation.layer_work import BaseSample, Encoded
 from faceloom.training.encoding.encoder import EncodeWorker
 from faceloom.training.encoding.plan import EncodePlan, pool_size
 

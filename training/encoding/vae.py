@@ -14,9 +14,9 @@ import numpy as np
 
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
-from faceloom.host._old_gpus import is_old_gpu
-from faceloom.host.device import Device, repeatable_inference, torch_device
-from faceloom.shards._reading.local_copy import local_model
+from faceloom.host.gpu.device import Device, repeatable_inference, torch_device
+from faceloom.host.gpu.old_gpus import is_old_gpu
+from faceloom.shards.reading.local_copy import local_model
 from faceloom.training.config import CodecConfig
 from faceloom.training.encoding.latents import CELL, CHANNELS, STRIDE, bfloat16_bits, check_frames, check_latents
 from faceloom.weights import hub

@@ -11,7 +11,7 @@ from rich.console import Group
 from rich.table import Table
 from rich.text import Text
 
-from faceloom.host._plural import pluralize
+from faceloom.host.messages.plural import pluralize
 from faceloom.training.estimates.plan import StagePlan, TrainPlan
 
 _GIB = 2**30

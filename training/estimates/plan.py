@@ -14,13 +14,12 @@ from typing import Any, Literal
 
 import torch
 
-from faceloom.building._forecast.gpus import find_gpu_kind
+from faceloom.builder.forecast.gpus import find_gpu_kind
 from faceloom.errors import UserError
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS, FRAMES, HEIGHT, LATENT_HEIGHT, LATENT_WIDTH, WIDTH
-from faceloom.training._dividing import check_rank_count
-from faceloom.training._lora.layers import add_adapter
-from faceloom.training._validating.cadence import count_forward_passes, list_validation_steps
 from faceloom.training.config import StageConfig, TrainConfig
+from faceloom.training.distributed.dividing import check_rank_count
+from faceloom.training.distributed.selective import KeptActivations
 from faceloom.training.estimates.flops import _count_model_flops, peak_flops
 from faceloom.training.estimates.memory import (
     Activations,
@@ -29,9 +28,10 @@ from faceloom.training.estimates.memory import (
     states,
     transformer_activations,
 )
+from faceloom.training.lora.layers import add_adapter
 from faceloom.training.networks.guider import LandmarkGuider
 from faceloom.training.networks.model import PortraitModel, build_model
-from faceloom.training.ranks._activations.selective import KeptActivations
+from faceloom.training.validation.cadence import count_forward_passes, list_validation_steps
 
 _GUIDER_FRAMES = 9
 """The largest number of drawings that the guider encodes at once. It takes a clip in groups of 8, and the first group

@@ -6,7 +6,7 @@ from torch import Tensor, nn
 from torch.nn import functional
 
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
-from faceloom.training._device_dtype import DeviceAndDtype
+from faceloom.training.device_dtype import DeviceAndDtype
 
 HIDDEN = 3 * FACE_DIM
 """The width of the projector's hidden layer."""

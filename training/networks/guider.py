@@ -16,9 +16,9 @@ from torch import Tensor, nn
 from torch.nn import functional
 from torch.utils.checkpoint import checkpoint
 
-from faceloom.training._device_dtype import DeviceAndDtype
-from faceloom.training._stand_ins.drawing_encoder import DrawingEncoder
 from faceloom.training.config import CodecConfig
+from faceloom.training.cpu_models.drawing_encoder import DrawingEncoder
+from faceloom.training.device_dtype import DeviceAndDtype
 from faceloom.training.encoding.latents import CELL, CHANNELS, STRIDE
 from faceloom.training.encoding.pixels import BLACK, CHROMA_GAIN, DETAIL_GAIN, DRAWING_GAIN, LUMA_GAIN, QUARTER
 from faceloom.training.encoding.shrink import shrunk

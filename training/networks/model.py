@@ -25,11 +25,11 @@ from diffusers.models.embeddings import get_3d_rotary_pos_embed
 from torch import Tensor, nn
 
 from faceloom.errors import UserError
-from faceloom.host._advice import Suggestion
-from faceloom.shards._reading.local_copy import local_model
-from faceloom.training._stand_ins.preview.guider import PreviewGuider
-from faceloom.training._stand_ins.preview.warp import WarpGuider, assemble_preview
+from faceloom.host.messages.advice import Suggestion
+from faceloom.shards.reading.local_copy import local_model
 from faceloom.training.config import SCRATCH, CodecConfig, ModelConfig
+from faceloom.training.cpu_models.preview.guider import PreviewGuider
+from faceloom.training.cpu_models.preview.warp import WarpGuider, assemble_preview
 from faceloom.training.encoding.latents import CELL, CHANNELS, STRIDE
 from faceloom.training.encoding.vae import fetch_vae, load_vae, read_config
 from faceloom.training.networks import cogvideox_5b

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from safetensors import SafetensorError, safe_open
 
 from faceloom.errors import UserError
-from faceloom.shards._reading.local_copy import local_model
+from faceloom.shards.reading.local_copy import local_model
 from faceloom.storage.location import AnyPath, location
 from faceloom.weights import hub
 

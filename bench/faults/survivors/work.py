@@ -19,11 +19,11 @@ from typing import Any
 import numpy as np
 
 from bench.faults.witness import noted
-from faceloom.curation._cut.drafts import Draft
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.cutting.drafts import Draft
+from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.ledger import Decision, row
 from faceloom.curation.manifest.clips import Clip, open_manifest
-from faceloom.curation.workers import FaceWork
 
 SEGFAULTS, HANGS, EATS_MEMORY = "poison-segfaults", "poison-hangs", "poison-eats-memory"
 TRUNCATED, EMPTY = "poison-truncated", "poison-empty"

@@ -25,10 +25,10 @@ from safetensors.numpy import save_file
 from bench.fitting.picture.examples import compress, make_examples
 from bench.fitting.picture.fitting import fit
 from bench.fitting.refitting import add_source_option, choose_newest, store_version
-from faceloom.curation._quality.picture_network import normalise_patch
-from faceloom.curation._quality.quality import QualityConfig, face_sharpness
-from faceloom.curation.character._character import face_height_px
-from faceloom.curation.measure._picture import Picture, measure_face
+from faceloom.curation.character.main_person import face_height_px
+from faceloom.curation.measure.picture import Picture, measure_face
+from faceloom.curation.quality.picture_network import normalise_patch
+from faceloom.curation.quality.quality import QualityConfig, face_sharpness
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.landmarker import landmark_box
 

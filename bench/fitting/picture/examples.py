@@ -8,8 +8,8 @@ import numpy as np
 from numpy.random import Generator
 from PIL import Image
 
-from faceloom.curation._quality.picture_network import COARSE_PX, EYES, FINE_PX, MOUTH_CORNER_INDICES, cut_patch
-from faceloom.curation.character._character import face_height_px
+from faceloom.curation.character.main_person import face_height_px
+from faceloom.curation.quality.picture_network import COARSE_PX, EYES, FINE_PX, MOUTH_CORNER_INDICES, cut_patch
 
 _MASTER_PX = 480
 _FILTERS = (Image.Resampling.BICUBIC, Image.Resampling.LANCZOS)

@@ -4,7 +4,7 @@ import numpy as np
 import torch
 from torch import nn
 
-from faceloom.curation._quality.picture_network import SIDE, STRIDES
+from faceloom.curation.quality.picture_network import SIDE, STRIDES
 
 _WIDTH, _BATCH, _CROP = 16, 32, 88
 

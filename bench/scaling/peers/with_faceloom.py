@@ -12,8 +12,8 @@ import numpy as np
 import samples
 from measure import BATCH, SEED, Batch, Loader, main
 
-from faceloom.shards._format.writer import write_layer
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.loader import Loader as ShardLoader
 from faceloom.shards.loader import resume

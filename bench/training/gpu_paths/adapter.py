@@ -9,11 +9,11 @@ from bench.training.gpu_paths.finding import Finding, compare, measure
 from bench.training.gpu_paths.sizes import SIZES, SMALL_GRID
 from bench.training.gpu_paths.stages import batches, model_of, settings, stage_of
 from bench.training.gpu_paths.vae import save_vae
-from faceloom.training._lora.layers import merge_adapter
 from faceloom.training.diffusion.conditioning import model_inputs
 from faceloom.training.diffusion.schedule import NoiseSchedule
+from faceloom.training.distributed.parallel import finish, start
+from faceloom.training.lora.layers import merge_adapter
 from faceloom.training.networks.model import load_schedule_config
-from faceloom.training.ranks.parallel import finish, start
 
 
 def attempt(found: Finding, device: str, _argument: str) -> None:

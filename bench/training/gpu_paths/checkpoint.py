@@ -8,9 +8,9 @@ from unittest import mock
 import torch
 
 from bench.training.gpu_paths.finding import Finding, compare, measure
-from faceloom.training.checkpoint import Checkpoints
+from faceloom.training.checkpoints.files import Checkpoints
 from faceloom.training.config import CheckpointConfig, ParallelConfig
-from faceloom.training.ranks.parallel import finish, start
+from faceloom.training.distributed.parallel import finish, start
 
 
 def attempt(found: Finding, device: str, _argument: str) -> None:

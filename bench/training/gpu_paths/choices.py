@@ -9,9 +9,9 @@ from bench.training.gpu_paths.sizes import SIZES
 from bench.training.gpu_paths.stages import batches, settings, stage_of, step_anew
 from bench.training.gpu_paths.vae import save_vae
 from faceloom.training.config import TrainConfig
-from faceloom.training.estimates._keeping import choose_activations
+from faceloom.training.distributed.parallel import finish, start
+from faceloom.training.estimates.keeping import choose_activations
 from faceloom.training.estimates.plan import plan
-from faceloom.training.ranks.parallel import finish, start
 from faceloom.training.stage import Stage, StepResult
 
 

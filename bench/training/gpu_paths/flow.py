@@ -9,7 +9,7 @@ from torchvision.models import optical_flow
 
 from bench.training.gpu_paths.finding import Finding, compare, measure
 from bench.training.gpu_paths.sizes import SIZES, moving
-from faceloom.curation.flow._flow import FlowConfig, FlowEstimator
+from faceloom.curation.flow.estimator import FlowConfig, FlowEstimator
 
 
 def attempt(found: Finding, device: str, pairs: str) -> None:

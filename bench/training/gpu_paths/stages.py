@@ -13,17 +13,17 @@ from bench.training.gpu_paths.sizes import SIZES, SMALL_GRID, Size
 from bench.training.gpu_paths.vae import save_vae
 from faceloom import config
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
-from faceloom.training._lora.layers import add_adapter
 from faceloom.training.batches.prepared import Prepared
 from faceloom.training.batches.randomness import Chances, Shapes, draw
 from faceloom.training.config import TrainConfig
 from faceloom.training.diffusion.schedule import NoiseSchedule
+from faceloom.training.distributed.parallel import World, finish, start
+from faceloom.training.distributed.selective import KeptActivations
 from faceloom.training.encoding.latents import CELL, CHANNELS
 from faceloom.training.estimates.plan import plan
+from faceloom.training.lora.layers import add_adapter
 from faceloom.training.networks.guider import latent_scale
 from faceloom.training.networks.model import PortraitModel, build_model, load_schedule_config
-from faceloom.training.ranks._activations.selective import KeptActivations
-from faceloom.training.ranks.parallel import World, finish, start
 from faceloom.training.stage import Stage, StepResult
 
 

@@ -21,16 +21,13 @@ import torch
 from faceloom.errors import UserError
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.landmarks.stored import record_of
-from faceloom.managing._splitting.in_place import _build_skip_list, _read_training_samples
-from faceloom.managing._splitting.split import _find_groups
-from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._reading.skipped import SkippedSamples
-from faceloom.training._left_out import LeftOutSamples
-from faceloom.training._validating.redrawing import LandmarkRedrawer, mask_face_and_mouth
-from faceloom.training._validating.uses import describe_unused_inputs, is_use_certain, summarise_ratios
+from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.reading.skipped import SkippedSamples
+from faceloom.splits.in_place import _build_skip_list, _read_training_samples
+from faceloom.splits.split import _find_groups
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.batches.prepared import Recipe
-from faceloom.training.checkpoint import latest_checkpoint
+from faceloom.training.checkpoints.files import latest_checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.diffusion.conditioning import model_inputs
 from faceloom.training.diffusion.objective import velocity_loss
@@ -38,9 +35,12 @@ from faceloom.training.diffusion.schedule import NoiseSchedule
 from faceloom.training.encoding import drawings
 from faceloom.training.export import trained_weights
 from faceloom.training.job import Job
+from faceloom.training.left_out import LeftOutSamples
 from faceloom.training.networks.model import build_model, load_schedule_config
 from faceloom.training.run import train
 from faceloom.training.run_folder import CHECKPOINTS
+from faceloom.training.validation.redrawing import LandmarkRedrawer, mask_face_and_mouth
+from faceloom.training.validation.uses import describe_unused_inputs, is_use_certain, summarise_ratios
 
 LATE_FRAMES = 2
 _HELD_OUT_SIZES = (3, 6, 12, 24)

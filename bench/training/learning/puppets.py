@@ -11,14 +11,14 @@ from scipy.ndimage import gaussian_filter1d
 from scipy.spatial import KDTree
 from scipy.spatial.transform import Rotation
 
-from faceloom.curation.face_tokens._face_tokens import PatchTokens, align_face
-from faceloom.curation.flow._flow import CELL, foreground, group_49_to_13
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
+from faceloom.curation.face_tokens.encoder import PatchTokens, align_face
+from faceloom.curation.flow.estimator import CELL, foreground, group_49_to_13
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry
 from faceloom.landmarks.landmarker import landmarker_file
 from faceloom.landmarks.record import quantise
 from faceloom.landmarks.topology import EYES, LIPS, MOUTH_CORNERS
 from faceloom.shards.schema import FPS, FRAMES, HEIGHT, WIDTH
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests.training.datasets import add_latents, describe_sample, write_base
 
 _UPPER, _LOWER = (np.array(lip) for lip in zip(*LIPS, strict=True))

@@ -13,12 +13,12 @@ from faceloom.evaluation.measure import LEAST_FRAMES
 from faceloom.landmarks.mouth import mouth_aspect_ratio
 from faceloom.landmarks.stored import record_of
 from faceloom.landmarks.topology import MOUTH_CORNERS
-from faceloom.shards._reading.motion_weight import by_latent
+from faceloom.shards.reading.motion_weight import by_latent
 from faceloom.shards.schema import FPS, WIDTH
 from faceloom.training.batches.datasets import HeldOut
 from faceloom.training.batches.loss_weight import _mask_mouth_and_eyes, _read_points_px
 from faceloom.training.batches.prepared import Recipe
-from faceloom.training.checkpoint import Checkpoint
+from faceloom.training.checkpoints.files import Checkpoint
 from faceloom.training.config import TrainConfig
 from faceloom.training.diffusion.conditioning import model_inputs
 from faceloom.training.diffusion.sampling import sample

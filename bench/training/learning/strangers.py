@@ -9,9 +9,8 @@ import numpy as np
 
 from bench.training.learning.scoring import regress
 from faceloom.animation.pipeline import PortraitAnimationPipeline
-from faceloom.curation.character._face_chip import extract_face_chip
-from faceloom.curation.face_tokens._face_tokens import align_face
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
+from faceloom.curation.character.face_chip import extract_face_chip
+from faceloom.curation.face_tokens.encoder import align_face
 from faceloom.evaluation.compare import _measure_eye_gap
 from faceloom.evaluation.flicker import flicker
 from faceloom.evaluation.footage import of_frames
@@ -23,9 +22,10 @@ from faceloom.landmarks.stored import record_of
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.schema import FPS, HEIGHT, WIDTH, decode_field
 from faceloom.shards.video import decode_video
-from faceloom.training._validating.scores import _load_recogniser
 from faceloom.training.config import RenderConfig, ValidationConfig
 from faceloom.training.encoding.drawings import REFERENCE_STYLE, _list_landmark_fields, _place_points
+from faceloom.training.validation.scores import _load_recogniser
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 
 _RENDER = RenderConfig(mode="first")
 _LOOKED_AT = 6

@@ -29,9 +29,9 @@ from faceloom.audit.page.limits import Limit, describe, limits
 from faceloom.audit.page.packing import pack_columns, pack_json
 from faceloom.audit.page.strata import Stratum
 from faceloom.audit.what_if import Columns, ledger_columns, needed_statistics
-from faceloom.curation._time.words import label_outcome
+from faceloom.curation.accounting.words import label_outcome
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.rules._descriptions import describe_statistic
+from faceloom.curation.rules.descriptions import describe_statistic
 from faceloom.curation.rules.effects import effect_of
 from faceloom.curation.rules.expressions import (
     Expression,
@@ -46,7 +46,7 @@ from faceloom.curation.rules.expressions import (
 from faceloom.curation.rules.redecide import redecide
 from faceloom.curation.rules.statistics import statistics_under
 from faceloom.curation.rules.table import rules_as_json, rules_under
-from faceloom.shards._format.source_identity import NAME_COLUMNS, SourceNames
+from faceloom.shards.format.source_identity import NAME_COLUMNS, SourceNames
 
 _MAX_FAILURE_CAUSES = 50
 _MAX_MESSAGES_PER_CAUSE = 3

@@ -22,51 +22,51 @@ from typing import Any
 
 import faceloom
 from faceloom.audit.explain import source_text
-from faceloom.audit.page._budget import DecodeBudget, open_decode_budget
-from faceloom.audit.page._exported import get_exported_prompt, make_exported_preview, read_exported_thumbnail
-from faceloom.audit.page._fields import SampleFieldReader
-from faceloom.audit.page._gallery import read_sample_thumbnail
-from faceloom.audit.page._people import name_main_sources
-from faceloom.audit.page._rules.charts import RebuildCommandFactory, chart_rules
-from faceloom.audit.page._rules.tried import read_tried_changes
-from faceloom.audit.page._shown import DisplayableSamples, ExportLookup
-from faceloom.audit.page._sources import WITHHELD_NOTE
-from faceloom.audit.page._survey import AuditPageRequest, summarise_ledger
-from faceloom.audit.page._timelines import build_timelines
+from faceloom.audit.page.budget import DecodeBudget, open_decode_budget
 from faceloom.audit.page.contents import rule_texts
 from faceloom.audit.page.examples import Example
+from faceloom.audit.page.exported import get_exported_prompt, make_exported_preview, read_exported_thumbnail
+from faceloom.audit.page.fields import SampleFieldReader
+from faceloom.audit.page.gallery import read_sample_thumbnail
+from faceloom.audit.page.people import name_main_sources
 from faceloom.audit.page.previews import Preview, _make_sample_preview, _make_source_previews
+from faceloom.audit.page.rules.charts import RebuildCommandFactory, chart_rules
+from faceloom.audit.page.rules.tried import read_tried_changes
+from faceloom.audit.page.shown import DisplayableSamples, ExportLookup
 from faceloom.audit.page.strata import MOST_ROWS
-from faceloom.curation._audio.said import WORDS_COLUMN
-from faceloom.curation._pipeline.judged import SourceFinder
-from faceloom.curation._time.account import TimeBreakdown
-from faceloom.curation._time.words import label_outcome
+from faceloom.audit.page.survey import AuditPageRequest, summarise_ledger
+from faceloom.audit.page.timelines.build import build_timelines
+from faceloom.audit.sources import WITHHELD_NOTE
+from faceloom.curation.accounting.account import TimeBreakdown
+from faceloom.curation.accounting.words import label_outcome
+from faceloom.curation.audio.said import WORDS_COLUMN
 from faceloom.curation.config import CurationConfig, other_than_default, recorded_config
-from faceloom.curation.footage.given_files import check_writable
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.judged import SourceFinder
 from faceloom.curation.rules.redecide import NO_RULE
 from faceloom.curation.rules.statistics import own_texts
 from faceloom.errors import UserError
-from faceloom.host._commands import quote_path
-from faceloom.host._counting import iter_with_progress
-from faceloom.page.html import _to_script_json, assemble, is_page
-from faceloom.shards._contents.clips import PART_COLUMN
-from faceloom.shards._contents.table import SampleTable
-from faceloom.shards._decisions.decisions import read_decisions
-from faceloom.shards._decisions.replaced import ReplacedRows
-from faceloom.shards._decisions.sample_captions import SampleCaptions
-from faceloom.shards._decisions.spot_checks import describe_latest_checks, list_spot_checks
-from faceloom.shards._format.build_folder import DATASET_FOLDER
-from faceloom.shards._format.commits import find_last_commit
-from faceloom.shards._format.finding import find_dataset
-from faceloom.shards._format.source_identity import SourceNames
-from faceloom.shards._side_tables.receipts import kept_out
-from faceloom.shards._side_tables.trigger import add_trigger_word
+from faceloom.host.messages.commands import quote_path
+from faceloom.host.messages.progress_hook import iter_with_progress
+from faceloom.html.page import _to_script_json, assemble, is_page
+from faceloom.shards.contents.clips import PART_COLUMN
+from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.storage._urls import is_remote
-from faceloom.storage._whole_files import read_bytes, write_atomic
+from faceloom.shards.decisions.decisions import read_decisions
+from faceloom.shards.decisions.replaced import ReplacedRows
+from faceloom.shards.decisions.sample_captions import SampleCaptions
+from faceloom.shards.decisions.spot_checks import describe_latest_checks, list_spot_checks
+from faceloom.shards.format.build_folder import DATASET_FOLDER
+from faceloom.shards.format.commits import find_last_commit
+from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.source_identity import SourceNames
+from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.shards.side_tables.trigger import add_trigger_word
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import refuse_foreign
+from faceloom.storage.urls import is_remote
+from faceloom.storage.whole_files import read_bytes, write_atomic
+from faceloom.video.files.given_files import check_writable
 
 _TITLE = "Faceloom audit"
 is_audit_page = is_page(_TITLE)
@@ -183,7 +183,7 @@ def write_page(
                 field_reader, config, spent.account, spent.tallies, source_names, budget, _second_cuts
             )
 
-    # The order matters: `is_page_of` looks for the first two keys, and `_rules/tried.py` expects "tried" to be last.
+    # The order matters: `is_page_of` looks for the first two keys, and `faceloom/audit/page/rules/tried.py` expects "tried" to be last.
     contents: dict[str, Any] = {
         "name": dataset.absolute().name,
         "command": quote_path(dataset),

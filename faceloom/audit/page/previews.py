@@ -13,15 +13,13 @@ import av
 import cv2
 import numpy as np
 
-from faceloom.audit.page._budget import DecodeBudget, count_preroll_frames, find_cheapest_frame
-from faceloom.audit.page._fields import SampleFieldReader
-from faceloom.audit.page._sources import explain_unreadable, format_error_note, read_in_subprocesses
-from faceloom.audit.page._stills import resize_frame
-from faceloom.curation._pipeline.judged import CuratedSource
-from faceloom.curation.character._faces import CensusConfig, FaceFinder
-from faceloom.curation.footage._photo_file import shrink_photo
-from faceloom.curation.footage.video import FrameReader, in_span, sample_indices
+from faceloom.audit.page.budget import DecodeBudget, count_preroll_frames, find_cheapest_frame
+from faceloom.audit.page.fields import SampleFieldReader
+from faceloom.audit.page.stills import resize_frame
+from faceloom.audit.sources import explain_unreadable, format_error_note, read_in_subprocesses
+from faceloom.curation.character.faces import CensusConfig, FaceFinder
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.judged import CuratedSource
 from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw_on
 from faceloom.landmarks.landmarker import Face, landmarker_file
@@ -30,6 +28,8 @@ from faceloom.shards.dataset import index_path
 from faceloom.shards.index import DamageError
 from faceloom.shards.schema import HEIGHT, WIDTH, decode_field
 from faceloom.shards.video import decode_video, encode_video
+from faceloom.video.photo_file import shrink_photo
+from faceloom.video.probe import FrameReader, in_span, sample_indices
 
 PREVIEW_HEIGHT = 160
 """The maximum height of a preview, in pixels."""

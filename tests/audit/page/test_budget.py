@@ -9,11 +9,11 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.audit.page._budget import FrameRequest
-from faceloom.audit.page._stills import FrameRequestBatch, _read_source_thumbnails
+from faceloom.audit.page.budget import FrameRequest
 from faceloom.audit.page.page import write_page
-from faceloom.curation._pipeline.judged import CuratedSource
+from faceloom.audit.page.stills import FrameRequestBatch, _read_source_thumbnails
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.judged import CuratedSource
 from tests import videos
 from tests.audit.page.test_opening import TOLD, brightness, written
 from tests.audit.page.test_timelines import click, shown_s
@@ -59,7 +59,7 @@ def test_kept_stretches_show_their_samples_and_the_opening_has_all_its_frames(tm
 
 
 def test_rejected_clips_beyond_the_budget_show_one_frame(tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.audit.page._budget._LOOP_S", 25.0)
+    monkeypatch.setattr("faceloom.audit.page.budget._LOOP_S", 25.0)
     path = film(tmp_path / "a.mp4").path
     write_whole_dataset(tmp_path / "set", [show(Clip("set", name, path), (0, 11, 25, "yaw")) for name in "ab"])
     write_page(tmp_path / "set", tmp_path / "audit.html", _sparing=True)

@@ -7,9 +7,10 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.audit._reselect.report import report_selection
-from faceloom.curation import run, workers
+from faceloom.audit.prediction.report import report_selection
+from faceloom.curation import run
 from faceloom.curation.config import reconfigured
+from faceloom.curation.execution import workers
 from faceloom.curation.manifest.clips import Clip
 from faceloom.landmarks.landmarker import Landmarker
 from faceloom.shards.index import read_layer_file
@@ -56,7 +57,7 @@ def decode(picture):
 
 @pytest.mark.parametrize("sparing", [False, True])
 def test_a_picture_has_the_angle_of_its_label_and_a_cut_both_sides(dataset, task_file, monkeypatch, sparing):
-    monkeypatch.setattr("faceloom.audit.page._sources.apart", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
     cards = {card["name"]: card for card in contents(dataset, _sparing=sparing)["by_rule"]["cards"]}
     (tilted,), (short,) = (cards[name]["nearest"][1] for name in ("roll", "shot_too_short"))
     (picture,) = map(decode, tilted["pictures"])

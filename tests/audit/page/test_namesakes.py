@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from faceloom._review import cards
-from faceloom._review.state import ReviewState
+from faceloom.review import cards
+from faceloom.review.state import ReviewState
 from tests.audit.page.test_people import opened
 from tests.audit.test_batches import contents, unpacked
 from tests.opening.test_one_count import list_cards

@@ -8,13 +8,13 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from faceloom.audit.page._gallery import SampleGallery
+from faceloom.audit.page.gallery import SampleGallery
 from faceloom.audit.page.page import write_page
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.preflight import _dump_declarations
 from faceloom.curation.rules.outcome import Kept
 from faceloom.curation.rules.table import RULES
-from faceloom.shards._contents.clips import PART_COLUMN, ROW_COLUMN
+from faceloom.shards.contents.clips import PART_COLUMN, ROW_COLUMN
 from tests import videos
 from tests.audit.page.test_page import HOSTILE, YAW, settle
 from tests.browser import visiting
@@ -47,7 +47,7 @@ def written(folder, clip, told, fields=lambda *_: {}, **config):
     record = write_dataset(folder / "set", [rows], samples)
     record.model_copy(update={"config": config}).save(folder / "set")
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("faceloom.audit.page._sources.apart", lambda work, items, *_: map(work, items))
+        patch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
         write_page(folder / "set", folder / "audit.html")
     return folder / "audit.html"
 

@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from faceloom.audit.page.page import write_page
-from faceloom.audit.reviews import read_reviews
+from faceloom.audit.thresholds.reviews import read_reviews
 from faceloom.audit.what_if import WhatIf, what_if_of
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig

@@ -4,7 +4,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.audit.page import _people
+from faceloom.audit.page import people as _people
 from faceloom.audit.page.page import write_page
 from faceloom.curation.rules.outcome import Kept
 from faceloom.managing.repack import repack
@@ -17,7 +17,7 @@ from tests.shards.casts import Role, cast, scene, with_lanes
 
 @pytest.fixture(autouse=True)
 def in_this_process(monkeypatch):
-    monkeypatch.setattr("faceloom.audit.page._sources.apart", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
 
 
 def opened(visit, dataset):

@@ -10,12 +10,12 @@ import numpy as np
 import pytest
 from playwright.sync_api import Browser
 
-from faceloom.audit.page._fields import SampleFieldReader
+from faceloom.audit.page.fields import SampleFieldReader
 from faceloom.audit.page.page import write_page
 from faceloom.audit.page.previews import Preview, _make_sample_preview, _make_source_previews
-from faceloom.curation._pipeline.judged import CuratedSource
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.judged import CuratedSource
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.landmarks.record import quantise
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH

@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 from scipy.spatial.transform import Rotation
 
-from faceloom.audit.page._rules.tried import write_tried_changes
 from faceloom.audit.page.page import write_page
+from faceloom.audit.page.rules.tried import write_tried_changes
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.table import RULES
 from faceloom.landmarks.record import quantise
@@ -53,7 +53,7 @@ def write(tmp_path, monkeypatch):
         return [replace(first, stretches=stretches), *rows]
 
     monkeypatch.setattr("tests.audit.page.test_opening.show", with_values)
-    monkeypatch.setattr("faceloom.audit.page._sources.apart", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
     clip = replace(film(tmp_path / "a.mp4"), source_key=NAME)
     return lambda told=TOLD: written(tmp_path, clip, told, turning, window={"tile": True})
 

@@ -8,10 +8,11 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.audit.page import _datasets, _timelines
-from faceloom.audit.page._lines import assign_timeline_lines
-from faceloom.audit.page._stills import allocate_fairly, choose_frame_times
+from faceloom.audit.page import datasets as _datasets
 from faceloom.audit.page.page import write_page
+from faceloom.audit.page.stills import allocate_fairly, choose_frame_times
+from faceloom.audit.page.timelines import build as _timelines
+from faceloom.audit.page.timelines.lines import assign_timeline_lines
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed
@@ -25,7 +26,7 @@ NAME = "<img src=x onerror=alert(1)>'s talk.mp4"
 
 @pytest.fixture(autouse=True)
 def in_this_process(monkeypatch):
-    monkeypatch.setattr("faceloom.audit.page._sources.apart", lambda work, items, *_: map(work, items))
+    monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
 
 
 @pytest.fixture(scope="module")
@@ -167,7 +168,7 @@ def test_of_many_sources_the_page_has_a_sample_and_those_that_were_named(visit, 
 def test_sources_and_datasets_that_lose_most_come_first_also_if_the_page_has_few_of_them(visit, tmp_path, monkeypatch):
     monkeypatch.setattr(_timelines, "MAX_TIMELINE_SOURCES", 30)
     monkeypatch.setattr(_datasets, "_DATASETS_SHOWN", 3)
-    monkeypatch.setattr("faceloom.shards._contents.clips.BATCH_ROWS", 16)
+    monkeypatch.setattr("faceloom.shards.contents.clips.BATCH_ROWS", 16)
     lost_s = np.random.default_rng(0).permutation(120) + 1
     clips = [Clip(f"set{n % 4}", f"{n}.mp4", "/nowhere") for n in lost_s]
     blocks = [

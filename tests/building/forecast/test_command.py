@@ -7,11 +7,11 @@ from unittest import mock
 import pytest
 import ray
 
-from faceloom.building import _setup
-from faceloom.building._footage import list_footage
-from faceloom.building._forecast.footage import estimate_remaining_footage
-from faceloom.building._forecast.pixel_rate import read_pixel_rate
-from faceloom.building._recipe import BuildRecipe
+from faceloom.builder import setup as _setup
+from faceloom.builder.forecast.footage import estimate_remaining_footage
+from faceloom.builder.forecast.pixel_rate import read_pixel_rate
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.builder.sources.listing import list_footage
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip, write_manifest
@@ -37,7 +37,7 @@ def footage(tmp_path_factory):
 
 @pytest.fixture
 def plan(run, footage, tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.building._forecast.display.MEASURED_COSTS", COSTS)
+    monkeypatch.setattr("faceloom.builder.forecast.display.MEASURED_COSTS", COSTS)
     monkeypatch.delenv("RAY_ADDRESS", raising=False)
     monkeypatch.setattr(ray, "init", lambda **_: pytest.fail("Ray was started"))
 
@@ -149,7 +149,7 @@ def test_videos_count_by_their_length_until_they_are_decided(footage, tmp_path, 
 
 
 def test_remote_storage_counts_and_a_plan_stores_nothing(plan, footage, s3, monkeypatch):
-    monkeypatch.setattr("faceloom.curation._planning.lengths._STORED_EVERY_S", 0)
+    monkeypatch.setattr("faceloom.curation.planning.lengths._STORED_EVERY_S", 0)
     location("s3://footage/in/a.mp4").write_bytes((footage / "a.mp4").read_bytes())
     told = plan("--out", "s3://footage/out", "--machine", f"{NODE},nodes=16", "--hours", 10_000, of="s3://footage/in")
     assert all(part in row(told, "breakdown") for part in ("listing", "lengths", "final steps"))

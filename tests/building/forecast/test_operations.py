@@ -8,9 +8,9 @@ from torch.utils._pytree import tree_leaves
 from torch.utils.flop_counter import FlopCounterMode, flop_registry
 from torchvision.models import optical_flow
 
-from faceloom.building._forecast import operations
-from faceloom.curation.flow import _flow as flow
-from faceloom.curation.flow._flow import FlowConfig, FlowEstimator
+from faceloom.builder.forecast import operations
+from faceloom.curation.flow import estimator as flow
+from faceloom.curation.flow.estimator import FlowConfig, FlowEstimator
 
 aten = torch.ops.aten
 

@@ -5,23 +5,23 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from faceloom.building._forecast import overhead
-from faceloom.building._forecast.costs import BuildCosts, MeasuredCosts
-from faceloom.building._forecast.footage import FootageSize
-from faceloom.building._forecast.gpus import A800
-from faceloom.building._forecast.machines import find_slowest_gpu, parse_machine_spec
-from faceloom.building._forecast.measured import MEASURED_COSTS as MEASURED
-from faceloom.building._forecast.overhead import BuildOverhead
-from faceloom.building._forecast.pace import estimate_wall_time
-from faceloom.building._forecast.work import WorkEstimate, add_export_work, estimate_curation_work
-from faceloom.building._hardware import ClusterHardware
-from faceloom.building._recipe import BuildRecipe
-from faceloom.building._request import ExportOptions
+from faceloom.builder.forecast import overhead
+from faceloom.builder.forecast.costs import BuildCosts, MeasuredCosts
+from faceloom.builder.forecast.footage import FootageSize
+from faceloom.builder.forecast.gpus import A800
+from faceloom.builder.forecast.machines import find_slowest_gpu, parse_machine_spec
+from faceloom.builder.forecast.measured import MEASURED_COSTS as MEASURED
+from faceloom.builder.forecast.overhead import BuildOverhead
+from faceloom.builder.forecast.pace import estimate_wall_time
+from faceloom.builder.forecast.work import WorkEstimate, add_export_work, estimate_curation_work
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.builder.request import ExportOptions
 from faceloom.curation.config import RunConfig
+from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.preflight import PoolSizes, pool_sizes
-from faceloom.exports.targets import target_of
+from faceloom.exports.registry import target_of
 from faceloom.host.machine import Gpu
-from faceloom.shards._selecting.selection import parse_sample_quota
+from faceloom.shards.query.selection import parse_sample_quota
 
 # An hour gives 767 samples of 3.4 MB, for 0.65 core hours of face work and 0.7 CPU s each in the flow pool.
 FREE = BuildCosts(*[0] * 10)

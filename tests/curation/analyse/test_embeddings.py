@@ -7,20 +7,20 @@ import numpy as np
 import pytest
 
 from faceloom import config
-from faceloom.curation._analyse.footage import SegmentReader
-from faceloom.curation._analyse.store import AnalysisStore, iter_stored_results
-from faceloom.curation._analyse.tables import LANE_EMBEDDINGS_TABLE, PARTS
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._clock import StepClock
-from faceloom.curation._pipeline.clip import ClipPipeline
-from faceloom.curation.character._recognition import Embedder
+from faceloom.curation.analysis.segment_reader import SegmentReader
+from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
+from faceloom.curation.analysis.store.tables import LANE_EMBEDDINGS_TABLE, PARTS
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.character.recognition import Embedder
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.curation.preflight import _check_people
 from faceloom.errors import UserError
-from faceloom.managing._stills.frames import StillCandidateFinder
-from faceloom.shards._side_tables.analysis import write_analysis
+from faceloom.shards.side_tables.analysis import write_analysis
+from faceloom.stills.frames import StillCandidateFinder
+from faceloom.video.probe import FrameReader, probe
 from tests import fetched, videos
 from tests.curation.analyse.test_stored_analysis import stored, told
 

@@ -5,11 +5,11 @@ import numpy as np
 import pytest
 
 from faceloom.config import load
-from faceloom.curation._audio.roles import OVERLAP_REASON, describe_other_voice
-from faceloom.curation._audio.speech import SpeechFinder
+from faceloom.curation.audio.roles import OVERLAP_REASON, describe_other_voice
+from faceloom.curation.audio.speech import SpeechFinder
 from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.workers import FaceWork
 from tests import videos
 from tests.curation.pipeline.test_survey import talking
 

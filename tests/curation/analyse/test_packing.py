@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.extra.numpy import array_shapes, arrays
 
-from faceloom.curation._analyse.packing import PACKED_ARRAY_TYPE, pack_array, round_to, unpack_array
+from faceloom.curation.analysis.store.packing import PACKED_ARRAY_TYPE, pack_array, round_to, unpack_array
 
 
 def restore(values, axes):

@@ -7,28 +7,28 @@ import numpy as np
 import pytest
 
 from faceloom import config
-from faceloom.curation._analyse.store import AnalysisStore, iter_stored_results
-from faceloom.curation._analyse.tables import PARTS
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._audio.said import TimedWord
-from faceloom.curation._audio.transcribing import TranscriptionTools
-from faceloom.curation._audio.whisper import WhisperResult
-from faceloom.curation._clock import StepClock
-from faceloom.curation._pipeline.clip import ClipPipeline
-from faceloom.curation._select.hopeless import predict_rule_failures
-from faceloom.curation.character._faces import FaceFinder
-from faceloom.curation.character._silhouettes import SilhouetteFinder
+from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
+from faceloom.curation.analysis.store.tables import PARTS
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.audio.said import TimedWord
+from faceloom.curation.audio.transcribing import TranscriptionTools
+from faceloom.curation.audio.whisper import WhisperResult
+from faceloom.curation.character.faces import FaceFinder
+from faceloom.curation.character.silhouettes import SilhouetteFinder
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig, with_measures
-from faceloom.curation.footage.sample_video import read_sound
-from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure._company import Company
-from faceloom.curation.measure._loading.own import LoadedMeasure
-from faceloom.curation.measure._transcript import Transcription
 from faceloom.curation.measure.base import Limit, Measure
+from faceloom.curation.measure.company import Company
+from faceloom.curation.measure.loading.own import LoadedMeasure
+from faceloom.curation.measure.transcript import Transcription
+from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.curation.rules.table import first_failure
-from faceloom.shards._side_tables.analysis import BlockAnalysis, write_analysis
+from faceloom.curation.selection.hopeless import predict_rule_failures
 from faceloom.shards.dataset import ledger_path
+from faceloom.shards.side_tables.analysis import BlockAnalysis, write_analysis
+from faceloom.video.probe import FrameReader, probe
+from faceloom.video.sample_video import read_sound
 from tests import fetched, videos
 
 FPS, FIRST, FRAMES = 12, 48, 56
@@ -230,7 +230,7 @@ def test_a_face_in_a_hopeless_shot_is_not_lost_for_one_miss_of_the_census(clip, 
         person.census.cast.main[3 : 3 + missed] = [None] * missed
         return predict_rule_failures(lane, person, *more)
 
-    monkeypatch.setattr("faceloom.curation._pipeline.clip.predict_rule_failures", foresee)
+    monkeypatch.setattr("faceloom.curation.pipeline.clip.predict_rule_failures", foresee)
     stretches = from_store_alone(clip, tools, settings(SKIP, *ENLARGED), earlier).stretches
     assert any(each.rule == "face_lost" for each in stretches) == (missed > 1)
 
@@ -239,7 +239,7 @@ def test_a_face_in_a_hopeless_shot_is_not_lost_for_one_miss_of_the_census(clip, 
 def test_a_hopeless_shot_is_searched_for_overlays_only_for_stills(clip, tools, earlier, monkeypatch, stills):
     searched = []
     monkeypatch.setattr(
-        "faceloom.curation._analyse.footage.SegmentReader.detect_overlays", lambda *given: searched.append(given)
+        "faceloom.curation.analysis.segment_reader.SegmentReader.detect_overlays", lambda *given: searched.append(given)
     )
     from_store_alone(clip, tools, settings(SKIP, *ENLARGED, f"people.short_shots={stills}"), earlier)
     assert len(searched) == stills
@@ -266,7 +266,7 @@ def test_a_reviewers_cut_in_a_hopeless_shot_is_measured_as_without_skipping(clip
 def test_onlookers_are_followed_once_and_only_for_a_measure(clip, tools, earlier, monkeypatch, more, calls):
     made = []
     monkeypatch.setattr(
-        "faceloom.curation._analyse.lanes.create_onlooker_tracks", lambda *given: made.append(given) or []
+        "faceloom.curation.analysis.lanes.create_onlooker_tracks", lambda *given: made.append(given) or []
     )
     from_store_alone(clip, tools, settings(*more), earlier)
     assert len(made) == calls
@@ -279,7 +279,7 @@ def test_a_hopeless_neighbour_is_followed_only_for_a_window_that_passes(
     def foresee(lane, person, canonical, now):
         return predict_rule_failures(lane, person, canonical, settings(*ENLARGED) if lane.number else now)
 
-    monkeypatch.setattr("faceloom.curation._pipeline.clip.predict_rule_failures", foresee)
+    monkeypatch.setattr("faceloom.curation.pipeline.clip.predict_rule_failures", foresee)
     (speaker,) = (each for each in tools.own if each.name == "speaker")
     tools = replace(tools, sound=None, own=(LoadedMeasure(Company().using(lambda frame: share), "company_"), speaker))
 

@@ -8,14 +8,14 @@ import numpy as np
 import pytest
 
 from faceloom import config as configs
-from faceloom.building._recipe import BuildRecipe
-from faceloom.curation._select.sizing import choose_subject_crop
+from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop._export_crop import measure_face_in_crop
-from faceloom.curation.crop._surroundings import ASIDE, Surroundings
+from faceloom.curation.crop.export_crop import measure_face_in_crop
+from faceloom.curation.crop.surroundings import ASIDE, Surroundings
+from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.table import first_failure
-from faceloom.curation.workers import FaceWork
+from faceloom.curation.selection.sizing import choose_subject_crop
 from faceloom.landmarks.landmarker import Box
 from tests import fetched, videos
 from tests.curation.pipeline.test_survey import talking

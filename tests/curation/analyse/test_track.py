@@ -5,12 +5,12 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation._analyse.track import Track, sight, track_of
-from faceloom.curation._frames.spans import stretches
-from faceloom.curation._select.window import WindowConfig, candidate_windows
-from faceloom.curation.character._character import Cast, CharacterConfig, find_cast
-from faceloom.curation.character._faces import FaceFinder
+from faceloom.curation.analysis.track import Track, sight, track_of
+from faceloom.curation.character.faces import FaceFinder
+from faceloom.curation.character.main_person import Cast, CharacterConfig, find_cast
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.frames.spans import stretches
+from faceloom.curation.selection.window import WindowConfig, candidate_windows
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry
 from faceloom.landmarks.landmarker import Box, Face
 

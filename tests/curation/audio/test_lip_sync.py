@@ -4,8 +4,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from faceloom.curation._audio.lip_sync import Delay, LipSync, lip_features, sound_features
-from faceloom.curation._audio.sync_fit import Talk, fit, found_share
+from faceloom.curation.audio.lip_sync import Delay, LipSync, lip_features, sound_features
+from faceloom.curation.audio.sync_fit import Talk, fit, found_share
 from faceloom.errors import UserError
 from tests.curation.talkers import Talker, talker
 

@@ -1,7 +1,7 @@
 import numpy as np
 import pytest
 
-from faceloom.curation._audio.speech import SpeechFinder
+from faceloom.curation.audio.speech import SpeechFinder
 from tests import fetched
 
 RATE = 16_000

@@ -9,8 +9,8 @@ import pytest
 import torch
 from torch import nn
 
-from faceloom.curation._audio.syncnet import SyncNet, closest
-from faceloom.curation._audio.syncnet_input import cepstrum, face_picture, face_places
+from faceloom.curation.audio.syncnet import SyncNet, closest
+from faceloom.curation.audio.syncnet_input import cepstrum, face_picture, face_places
 from faceloom.errors import UserError
 
 SHAPES = {

@@ -17,11 +17,11 @@ from tokenizers import Tokenizer, decoders, models, pre_tokenizers
 from transformers import WhisperConfig, WhisperFeatureExtractor, WhisperForConditionalGeneration
 
 from bench.audio import transcripts as bench
-from faceloom.building._changes import recover_recipe
-from faceloom.building._recipe import BuildRecipe
-from faceloom.curation._audio.transcribing import LazyTranscriber
-from faceloom.curation._audio.whisper import Whisper, _WhisperDecoder, align_tokens, count_looping_tokens
-from faceloom.curation.measure._transcript import Transcription
+from faceloom.builder.changes import recover_recipe
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.audio.transcribing import LazyTranscriber
+from faceloom.curation.audio.whisper import Whisper, _WhisperDecoder, align_tokens, count_looping_tokens
+from faceloom.curation.measure.transcript import Transcription
 from faceloom.errors import UserError
 from faceloom.weights import hub
 

@@ -5,12 +5,10 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from faceloom.building._recipe import BuildRecipe
-from faceloom.curation._analyse.looks import CensusFrames
-from faceloom.curation._analyse.people import find_people_to_track
-from faceloom.curation._select.framing import find_people_around
-from faceloom.curation._select.sizing import frame_subject
-from faceloom.curation.character._bystanders import (
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.analysis.census_scan import CensusFrames
+from faceloom.curation.analysis.people import find_people_to_track
+from faceloom.curation.character.bystanders import (
     Bystander,
     BystanderConfig,
     bystanders,
@@ -18,11 +16,13 @@ from faceloom.curation.character._bystanders import (
     opposite_points,
     without,
 )
-from faceloom.curation.character._character import Cast, find_cast
-from faceloom.curation.character._faces import FaceFinder
+from faceloom.curation.character.faces import FaceFinder
+from faceloom.curation.character.main_person import Cast, find_cast
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop._neighbours import boxes_to_array
+from faceloom.curation.crop.neighbours import boxes_to_array
 from faceloom.curation.rules.table import first_failure
+from faceloom.curation.selection.framing import find_people_around
+from faceloom.curation.selection.sizing import frame_subject
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Box, Face, landmark_box
 

@@ -5,8 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from faceloom.curation._frames.spans import runs_of, stretches
-from faceloom.curation.character._character import (
+from faceloom.curation.character.main_person import (
     Cast,
     CharacterConfig,
     clear_frames,
@@ -15,6 +14,7 @@ from faceloom.curation.character._character import (
     find_cast,
     tolerated,
 )
+from faceloom.curation.frames.spans import runs_of, stretches
 from faceloom.landmarks.landmarker import Box, Face
 
 CONFIG = CharacterConfig()

@@ -5,8 +5,8 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation._quality.quality import picture_change
-from faceloom.curation.character._continuity import ContinuityConfig, at_breaks, leaps, view
+from faceloom.curation.character.continuity import ContinuityConfig, at_breaks, leaps, view
+from faceloom.curation.quality.quality import picture_change
 from faceloom.landmarks.record import LandmarkRecord
 
 CONFIG = ContinuityConfig()

@@ -12,10 +12,10 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from faceloom.curation.character._dlib_resnet import DLIB_FILE, DlibResnet
-from faceloom.curation.character._face_chip import CHIP_POINTS, extract_face_chip
-from faceloom.curation.character._faces import CensusConfig, FaceFinder
-from faceloom.curation.character._recognition import Embedder
+from faceloom.curation.character.dlib_resnet import DLIB_FILE, DlibResnet
+from faceloom.curation.character.face_chip import CHIP_POINTS, extract_face_chip
+from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.character.recognition import Embedder
 from tests import fetched
 
 CROP, PROBES = np.s_[45:195, 148:298], np.s_[5::14, 5::14, 1]

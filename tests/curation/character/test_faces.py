@@ -9,9 +9,9 @@ import pytest
 from pydantic import ValidationError
 
 from faceloom.config import load
-from faceloom.curation._analyse.looks import scan_census_frames
-from faceloom.curation.character._character import CharacterConfig, contested, face_height_px, find_cast, tolerated
-from faceloom.curation.character._faces import CensusConfig, FaceFinder
+from faceloom.curation.analysis.census_scan import scan_census_frames
+from faceloom.curation.character.faces import CensusConfig, FaceFinder
+from faceloom.curation.character.main_person import CharacterConfig, contested, face_height_px, find_cast, tolerated
 from faceloom.curation.config import CurationConfig
 from faceloom.landmarks.landmarker import Box, Face, Region
 from tests.curation.conftest import Place

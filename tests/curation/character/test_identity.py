@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from faceloom.curation.character._identity import IdentityCheckConfig, manners, shift_between_halves_cm
+from faceloom.curation.character.identity import IdentityCheckConfig, manners, shift_between_halves_cm
 from faceloom.landmarks.record import LandmarkRecord
 
 LIMIT_CM = IdentityCheckConfig().max_shift_cm

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from faceloom.curation.character._continuity import VIEW_SHAPE, ContinuityConfig, at_breaks, leaping
-from faceloom.curation.character._leap_marks import leap_marks, shots_differ
+from faceloom.curation.character.continuity import VIEW_SHAPE, ContinuityConfig, at_breaks, leaping
+from faceloom.curation.character.leap_marks import leap_marks, shots_differ
 
 DEFAULT = ContinuityConfig()
 CHOICES = {

@@ -6,11 +6,11 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.character._faces import FaceFinder
-from faceloom.curation.character._likeness import face_hash, signature
+from faceloom.curation.character.faces import FaceFinder
+from faceloom.curation.character.likeness import face_hash, signature
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry
 from faceloom.landmarks.record import LandmarkRecord
-from faceloom.shards._side_tables.signatures import LOST, MIRRORED, TURNED, Signature
+from faceloom.shards.side_tables.signatures import LOST, MIRRORED, TURNED, Signature
 from tests import fetched
 
 

@@ -7,10 +7,10 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation.character._faces import FaceFinder
-from faceloom.curation.character._identity import similarity_to, usual_embedding
-from faceloom.curation.character._recognition import NETWORKS, Embedder, Recogniser
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.character.faces import FaceFinder
+from faceloom.curation.character.identity import similarity_to, usual_embedding
+from faceloom.curation.character.recognition import NETWORKS, Embedder, Recogniser
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.landmarks.landmarker import Face

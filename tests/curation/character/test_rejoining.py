@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from faceloom.curation.character._rejoining import group_faces_by_person
+from faceloom.curation.character.rejoining import group_faces_by_person
 from faceloom.landmarks.landmarker import Box
 
 SCENES = {

@@ -4,7 +4,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.character._silhouettes import (
+from faceloom.curation.character.silhouettes import (
     find_others_in_mask,
     keep_lasting_silhouettes,
     merge_silhouettes_between,

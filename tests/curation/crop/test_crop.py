@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 from PIL import Image
 from pydantic import ValidationError
 
-from faceloom.curation.crop._crop import (
+from faceloom.curation.crop.window import (
     CropConfig,
     CropWindow,
     choose_window,

@@ -3,10 +3,10 @@
 import numpy as np
 import pytest
 
-from faceloom.curation.crop._crop import CropConfig
-from faceloom.curation.crop._export_crop import ExportConfig
-from faceloom.curation.crop._search import search_crop
-from faceloom.curation.crop._surroundings import ASIDE, Surroundings
+from faceloom.curation.crop.export_crop import ExportConfig
+from faceloom.curation.crop.search import search_crop
+from faceloom.curation.crop.surroundings import ASIDE, Surroundings
+from faceloom.curation.crop.window import CropConfig
 from faceloom.landmarks.landmarker import Box
 
 WIDE, UPRIGHT, SQUARE = (832, 480), (480, 832), (624, 624)

@@ -3,10 +3,10 @@
 import numpy as np
 import pytest
 
-from faceloom.curation._select.sizing import choose_subject_crop
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop._export_crop import CropSubject
-from faceloom.curation.crop._surroundings import Surroundings
+from faceloom.curation.crop.export_crop import CropSubject
+from faceloom.curation.crop.surroundings import Surroundings
+from faceloom.curation.selection.sizing import choose_subject_crop
 
 NOBODY = Surroundings({"poster": [], "mirror": []}, large=[])
 

@@ -5,15 +5,15 @@ import numpy as np
 import pytest
 
 from faceloom.config import load
-from faceloom.curation._analyse.sampling import sample
-from faceloom.curation._cut.drafts import Draft, draft_of
-from faceloom.curation._select.candidates import Candidate
+from faceloom.curation.analysis.sampling import sample
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop._crop import CropConfig, choose_window
-from faceloom.curation.footage.sample_video import read_sound
-from faceloom.curation.footage.video import probe
+from faceloom.curation.crop.window import CropConfig, choose_window
+from faceloom.curation.cutting.drafts import Draft, draft_of
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.selection.candidates import Candidate
 from faceloom.landmarks.record import LandmarkRecord
+from faceloom.video.probe import probe
+from faceloom.video.sample_video import read_sound
 from tests.videos import clicks, first_click_s, numbered, write
 
 START, FRAMES = 12, 49

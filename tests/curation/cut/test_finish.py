@@ -5,8 +5,8 @@ import gc
 import pytest
 
 from faceloom import config as configs
-from faceloom.curation._cut import finish
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.cutting import finish
 
 
 @pytest.mark.parametrize("load", [finish.FlowTools.for_worker, finish.LateFlowTools])

@@ -21,11 +21,11 @@ from transformers import (
     SiglipVisionModel,
 )
 
-from faceloom.curation._worker_memory import estimate_shared_gib, estimate_worker_gib
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.face_tokens import _face_tokens as identity
-from faceloom.curation.face_tokens import _siglip_weights as siglip_weights
-from faceloom.curation.face_tokens._face_tokens import FaceConfig, PatchTokens, SiglipTokens
+from faceloom.curation.face_tokens import encoder as identity
+from faceloom.curation.face_tokens import siglip_weights
+from faceloom.curation.face_tokens.encoder import FaceConfig, PatchTokens, SiglipTokens
+from faceloom.curation.planning.worker_memory import estimate_shared_gib, estimate_worker_gib
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.landmarks import topology
@@ -202,8 +202,8 @@ def test_weights_that_do_not_fit_their_configuration_are_refused(tiny_siglip, tm
 
 WORKER = """
 import sys, numpy as np, torch
-from faceloom.curation.face_tokens._face_tokens import SiglipTokens
-from faceloom.curation.flow._raft import _DEFERRABLE, load_raft
+from faceloom.curation.face_tokens.encoder import SiglipTokens
+from faceloom.curation.flow.raft import _DEFERRABLE, load_raft
 SiglipTokens(sys.argv[1], "cpu")(np.zeros((512, 512, 3), np.uint8))
 load_raft("raft-small", sys.argv[2])
 assert "transformers" not in sys.modules

@@ -5,9 +5,9 @@ from collections import Counter
 import numpy as np
 import pytest
 
-from faceloom.building._recipe import BuildRecipe
-from faceloom.curation.face_tokens._face_tokens import _choose_open_eyes_frame, choose_frame
-from faceloom.landmarks._eyes import measure_eye_opening
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.face_tokens.encoder import _choose_open_eyes_frame, choose_frame
+from faceloom.landmarks.eyes import measure_eye_opening
 from tests.landmarks.eyes import make_eyes
 
 CLIPS, SIZE = [*map(str, range(300))], (1080, 1920)

@@ -9,11 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 from torch.utils.flop_counter import FlopCounterMode
 
-from faceloom.curation.flow import _flow as flow
-from faceloom.curation.flow._camera import estimate_camera_flow
-from faceloom.curation.flow._flow import FlowConfig, FlowEstimator
-from faceloom.curation.flow._pair_flow import iter_pair_flows
-from faceloom.curation.flow._winograd import Winograd
+from faceloom.curation.flow import estimator as flow
+from faceloom.curation.flow.camera import estimate_camera_flow
+from faceloom.curation.flow.estimator import FlowConfig, FlowEstimator
+from faceloom.curation.flow.pair_flow import iter_pair_flows
+from faceloom.curation.flow.winograd import Winograd
 from faceloom.errors import UserError
 from tests import fetched
 

@@ -2,7 +2,7 @@ import numpy as np
 import pytest
 from av.video.reformatter import ColorPrimaries, ColorTrc
 
-from faceloom.curation.footage.colours import in_sdr
+from faceloom.video.colours import in_sdr
 from tests.curation.footage.test_ways import as_hlg, as_pq
 
 CURVES = [(as_pq, ColorTrc.SMPTE2084), (as_hlg, ColorTrc.ARIB_STD_B67)]

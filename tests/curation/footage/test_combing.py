@@ -8,10 +8,10 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation._analyse.combs import detect_interlacing_around
-from faceloom.curation.footage._combing.finding import find_decomb_letters
-from faceloom.curation.footage.video import FrameReader, probe
-from faceloom.exports._cutting.timeline import match_curated_format, shown_frames
+from faceloom.curation.analysis.combs import detect_interlacing_around
+from faceloom.exports.timeline import match_curated_format, shown_frames
+from faceloom.video.interlacing.finding import find_decomb_letters
+from faceloom.video.probe import FrameReader, probe
 from tests import videos
 from tests.combs import find_parts, pair_fields, weave
 from tests.curation.footage.test_ways import orient, top_first

@@ -12,21 +12,21 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from faceloom.building._forecast.pixel_rate import read_pixel_rate
-from faceloom.curation.footage._composite.assembled import read_gaps, read_identity
-from faceloom.curation.footage._composite.finding import (
+from faceloom.builder.forecast.pixel_rate import read_pixel_rate
+from faceloom.storage.transfers import TooLarge
+from faceloom.video.audio.hearing import list_voice_sources, read_voice_audio
+from faceloom.video.containers import open_footage
+from faceloom.video.damage.decoding import DamageInspection
+from faceloom.video.files.length import read_local_duration_s
+from faceloom.video.playlists.assembled import read_gaps, read_identity
+from faceloom.video.playlists.finding import (
     RefusedComposite,
     find_frame_sequences,
     find_playlists,
     has_numbered_frames,
 )
-from faceloom.curation.footage._composite.sources import assemble_composite, measure_length_s
-from faceloom.curation.footage._damage.decoding import DamageInspection
-from faceloom.curation.footage._length import read_local_duration_s
-from faceloom.curation.footage._soundtrack.hearing import list_voice_sources, read_voice_audio
-from faceloom.curation.footage.containers import open_footage
-from faceloom.curation.footage.video import FrameReader, UnreadableVideoError, probe
-from faceloom.storage.transfers import TooLarge
+from faceloom.video.playlists.sources import assemble_composite, measure_length_s
+from faceloom.video.probe import FrameReader, UnreadableVideoError, probe
 from tests import recordings, videos
 from tests.s3 import BUCKET
 

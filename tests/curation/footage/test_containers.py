@@ -10,11 +10,11 @@ import av
 import numpy as np
 import pytest
 
-from faceloom.curation._analyse.sampling import sample
-from faceloom.curation.footage import video
-from faceloom.curation.footage.containers import MAX_PIXELS, open_footage, packets_of
-from faceloom.curation.footage.sample_video import read_sound
-from faceloom.curation.footage.video import (
+from faceloom.curation.analysis.sampling import sample
+from faceloom.curation.manifest.clips import Clip
+from faceloom.video import probe as video
+from faceloom.video.containers import MAX_PIXELS, open_footage, packets_of
+from faceloom.video.probe import (
     FrameReader,
     OversizedVideoError,
     UnreadableVideoError,
@@ -22,7 +22,7 @@ from faceloom.curation.footage.video import (
     VideoError,
     probe,
 )
-from faceloom.curation.manifest.clips import Clip
+from faceloom.video.sample_video import read_sound
 from tests.videos import add_video, clicks, numbered, write
 
 FRAMES = [numbered(i) for i in range(30)]
@@ -183,7 +183,7 @@ def test_a_picture_larger_than_any_footage_is_refused_before_it_is_decoded(tmp_p
     with pytest.raises(VideoError):
         probe(str(path))
     monkeypatch.setattr(video, "open_footage", lambda path, **_: av.open(path))
-    monkeypatch.setattr("faceloom.curation.footage.containers.DECODER_OPTIONS", {})
+    monkeypatch.setattr("faceloom.video.containers.DECODER_OPTIONS", {})
     with pytest.raises(OversizedVideoError):  # decoded, and only then refused
         probe(str(path))
 

@@ -6,9 +6,9 @@ import av
 import numpy as np
 import pytest
 
-from faceloom.curation.footage._length import read_video_duration_s
-from faceloom.curation.footage._soundtrack.hearing import VoiceSource, read_voice_audio
-from faceloom.curation.footage.video import TruncatedVideoError, probe
+from faceloom.video.audio.hearing import VoiceSource, read_voice_audio
+from faceloom.video.files.length import read_video_duration_s
+from faceloom.video.probe import TruncatedVideoError, probe
 from tests.damage import CLICKS_S, FPS, FRAMES, GROUP, RATE, damage_at_random, list_packets, play, salvage, write_film
 
 CODECS, SUFFIXES = ("libx264", "libx265"), ("mp4", "mkv", "ts")

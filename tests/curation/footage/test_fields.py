@@ -5,7 +5,7 @@ import av
 import numpy as np
 import pytest
 
-from faceloom.curation.footage.fields import deinterlaced
+from faceloom.video.fields import deinterlaced
 from tests.curation.footage.test_ways import top_first
 from tests.videos import numbered, write
 

@@ -7,9 +7,9 @@ import numpy as np
 import pytest
 from PIL import Image, ImageCms
 
-from faceloom.curation.footage import given_files
-from faceloom.curation.footage.given_files import image_size, read_image
 from faceloom.errors import UserError
+from faceloom.video.files import given_files
+from faceloom.video.files.given_files import image_size, read_image
 from tests import videos
 
 # Four colours, so that a picture tells how it lies: red and green above blue and grey.

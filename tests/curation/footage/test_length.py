@@ -10,8 +10,8 @@ from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 import numpy as np
 import pytest
 
-from faceloom.curation._planning.lengths import LengthReader
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.planning.lengths import LengthReader
 from faceloom.storage.transfers import StorageConfig
 from tests import videos
 from tests.s3 import BUCKET

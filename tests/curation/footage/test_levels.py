@@ -6,7 +6,7 @@ import av
 import numpy as np
 import pytest
 
-from faceloom.curation.footage.sample_video import read_sound
+from faceloom.video.sample_video import read_sound
 from tests.recordings import tone
 
 

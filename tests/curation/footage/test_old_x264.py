@@ -6,7 +6,7 @@ import av
 import numpy as np
 import pytest
 
-from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.video.probe import FrameReader, probe
 from tests import videos
 
 

@@ -7,15 +7,15 @@ import numpy as np
 import pytest
 from PIL import Image, ImageCms, ImageOps, PngImagePlugin
 
-from faceloom.curation.footage import _photo_file
-from faceloom.curation.footage._photo_file import (
+from faceloom.video import photo_file as _photo_file
+from faceloom.video.photo_file import (
     OversizedPhotoError,
     UnreadablePhotoError,
     check_jpeg_damage,
     probe_photo,
     read_photo,
 )
-from faceloom.curation.footage.video import FrameReader
+from faceloom.video.probe import FrameReader
 from tests.curation.footage.test_given_files import PICTURE, differs, write, write_heic
 
 NOISE = np.random.default_rng(0).integers(0, 256, (256, 256, 3), np.uint8)

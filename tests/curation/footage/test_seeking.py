@@ -4,8 +4,8 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation.footage import containers, frame_skipping
-from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.video import containers, frame_skipping
+from faceloom.video.probe import FrameReader, probe
 from tests.videos import numbered, write
 
 
@@ -48,8 +48,8 @@ def test_a_late_frame_is_read_without_decoding_the_start(tmp_path, monkeypatch, 
             packets.append(packet)
             yield packet
 
-    monkeypatch.setattr("faceloom.curation.footage.containers.packets_of", counted)
-    monkeypatch.setattr("faceloom.curation.footage.frame_skipping.packets_of", counted)
+    monkeypatch.setattr("faceloom.video.containers.packets_of", counted)
+    monkeypatch.setattr("faceloom.video.frame_skipping.packets_of", counted)
     next(FrameReader(probed).frames([380]))
     assert 0 < len(packets) < 150
 

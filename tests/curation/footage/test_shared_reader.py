@@ -3,8 +3,8 @@
 import numpy as np
 import pytest
 
-from faceloom.curation.footage._shared_reader import SharedReader
-from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.video.probe import FrameReader, probe
+from faceloom.video.shared_reader import SharedReader
 from tests import videos
 
 

@@ -14,7 +14,7 @@ from tests.videos import orient
 PROBE = """
 import gc, sys
 from pathlib import Path
-from faceloom.curation.footage.video import probe
+from faceloom.video.probe import probe
 
 for path in sys.argv[1:]:
     info = probe(Path(path))

@@ -8,9 +8,9 @@ import numpy as np
 import pytest
 from PIL import Image, PngImagePlugin
 
-from faceloom.curation.footage import _provenance
-from faceloom.curation.footage._photo_file import probe_photo
-from faceloom.curation.footage.video import probe
+from faceloom.video.files import provenance as _provenance
+from faceloom.video.photo_file import probe_photo
+from faceloom.video.probe import probe
 from tests import videos
 
 FRAMES = [videos.numbered(number) for number in range(12)]

@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from pydantic import ValidationError
 
-from faceloom.curation.footage.video import (
+from faceloom.video.probe import (
     EmptyFileError,
     FrameReader,
     NotAFileError,
@@ -326,7 +326,7 @@ def test_kept_frames_are_not_decoded_again_unless_they_are_too_large(
     probed = probe(str(write(tmp_path / "x.mp4", FRAMES)))
     small, large = FrameReader(probed), FrameReader(probed)
     assert len(list(small.frames([0, 20, 39], keep=range(0, 40, 2)))) == 3
-    monkeypatch.setattr("faceloom.curation.footage.video.KEPT_MIB", 0)
+    monkeypatch.setattr("faceloom.video.probe.KEPT_MIB", 0)
     assert len(list(large.frames([0, 20, 39], keep=range(0, 40, 2)))) == 3
 
     Path(probed.path).unlink()
@@ -340,7 +340,7 @@ def test_no_more_is_kept_than_the_limit_however_often_it_is_asked_for(
 ) -> None:
     frames = [numbered(i, 512, 640) for i in range(8)]  # 0.47 MiB each
     made = FrameReader(probe(str(write(tmp_path / "x.mp4", frames))))
-    monkeypatch.setattr("faceloom.curation.footage.video.KEPT_MIB", 3)
+    monkeypatch.setattr("faceloom.video.probe.KEPT_MIB", 3)
     for first in (0, 4):
         assert len(list(made.frames([first], keep=range(first, first + 4)))) == 1
     (tmp_path / "x.mp4").unlink()
@@ -355,7 +355,7 @@ def test_frames_of_ten_bits_count_twice(
 ) -> None:
     frames = [numbered(i, 512, 640) for i in range(4)]  # 0.47 MiB each in 8 bits
     made = FrameReader(probe(str(write(tmp_path / "x.mp4", frames, pixel_format=pixel_format))))
-    monkeypatch.setattr("faceloom.curation.footage.video.KEPT_MIB", 3)
+    monkeypatch.setattr("faceloom.video.probe.KEPT_MIB", 3)
     assert len(list(made.frames([0], keep=range(4)))) == 1
     (tmp_path / "x.mp4").unlink()
     if kept:

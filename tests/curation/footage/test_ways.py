@@ -14,10 +14,10 @@ import pytest
 from av.filter import Graph
 from av.video.reformatter import ColorPrimaries, ColorRange, Colorspace, ColorTrc
 
-from faceloom.curation.footage.sample_video import read_sound
-from faceloom.curation.footage.video import FrameReader, probe
 from faceloom.landmarks.extract import faces_of
 from faceloom.landmarks.landmarker import Landmarker
+from faceloom.video.probe import FrameReader, probe
+from faceloom.video.sample_video import read_sound
 from tests import fetched
 from tests.h264_fields import in_field_pictures
 from tests.videos import clicks, first_click_s, orient, write

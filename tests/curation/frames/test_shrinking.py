@@ -2,7 +2,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation._frames.shrinking import average_areas, shrunk
+from faceloom.curation.frames.shrinking import average_areas, shrunk
 
 
 @pytest.fixture(scope="module")

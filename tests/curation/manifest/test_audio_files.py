@@ -3,7 +3,7 @@
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.building._footage import list_footage
+from faceloom.builder.sources.listing import list_footage
 
 
 def listed(tmp_path, names, given=None, columns=()):

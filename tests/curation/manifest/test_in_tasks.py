@@ -14,13 +14,13 @@ import pytest
 from s3fs import S3FileSystem
 
 from bench.faults.fuzz_parsers import pack_tar
-from faceloom.curation._planning import lengths as _lengths
-from faceloom.curation.manifest import _survey
-from faceloom.curation.manifest._finding import answers, key_ranges
-from faceloom.curation.manifest._survey import ListingCache
+from faceloom.curation.manifest import survey as _survey
 from faceloom.curation.manifest.clips import Clip
-from faceloom.storage._archives import parts, scouting
-from faceloom.storage._archives.index import read_index
+from faceloom.curation.manifest.folders import answers, key_ranges
+from faceloom.curation.manifest.survey import ListingCache
+from faceloom.curation.planning import lengths as _lengths
+from faceloom.storage.archives import parts, scouting
+from faceloom.storage.archives.index import read_index
 from faceloom.storage.location import location
 from tests import s3_keys
 from tests.s3 import Endpoint

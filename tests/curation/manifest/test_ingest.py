@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from faceloom.curation.manifest import duplicates as duplicates_module
-from faceloom.curation.manifest.adapters.entries import Entry, Ignored, LeftOut, Notice
-from faceloom.curation.manifest.adapters.table import DATASETS, FOLDER, Dataset
 from faceloom.curation.manifest.clips import Clip, open_manifest
-from faceloom.curation.manifest.ingest import Report, ingest
+from faceloom.curation.manifest.entries import Entry, Ignored, LeftOut, Notice
 from faceloom.errors import UserError
+from faceloom.ingest import duplicates as duplicates_module
+from faceloom.ingest.corpora.table import DATASETS, FOLDER, Dataset
+from faceloom.ingest.run import Report, ingest
 from tests.conftest import Run
 from tests.curation.manifest.adapters.trees import make
 
@@ -85,7 +85,7 @@ def account(root: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Call
     """Ingest these entries, as if an adapter had made them."""
 
     def run(*entries: Entry, **options: object) -> Report:
-        monkeypatch.setattr("faceloom.curation.manifest.adapters.folder.entries", lambda root: iter(entries))
+        monkeypatch.setattr("faceloom.ingest.corpora.folder.entries", lambda root: iter(entries))
         return ingest(FOLDER, root, tmp_path / "m.parquet", **options)  # type: ignore[arg-type]
 
     return run
@@ -153,7 +153,7 @@ def test_a_file_that_cannot_be_written_is_known_before_the_folder_is_listed(
         pytest.fail("it was listed")
         yield
 
-    monkeypatch.setattr("faceloom.curation.manifest.adapters.folder.entries", entries)
+    monkeypatch.setattr("faceloom.ingest.corpora.folder.entries", entries)
     files = {"out": tmp_path / "m.parquet", "exclusions": tmp_path / "x.csv", option: tmp_path / "gone" / "file"}
     with pytest.raises(UserError, match=rf"gone/file: its folder does not exist; .* with --{option}"):
         ingest(FOLDER, tmp_path, files["out"], exclusions=files["exclusions"])
@@ -223,9 +223,9 @@ def test_a_row_of_the_table_and_a_module_make_a_dataset(
     (tmp_path / "adapter_of_mine.py").write_text(
         "from pathlib import Path, PurePosixPath\n"
         "from collections.abc import Iterator\n"
-        "from faceloom.curation.manifest.adapters.entries import Entry, LeftOut\n"
-        "from faceloom.curation.manifest.adapters.table import Dataset\n"
-        "from faceloom.curation.manifest.adapters.tree import read_tree\n"
+        "from faceloom.curation.manifest.entries import Entry, LeftOut\n"
+        "from faceloom.ingest.corpora.table import Dataset\n"
+        "from faceloom.ingest.tree import read_tree\n"
         "from faceloom.curation.manifest.clips import Clip, label_text\n"
         "MINE = Dataset('mine', 'adapter_of_mine:entries', 'Mine.', 'CC0', 'me', 'PERSON_TAKE.mp4')\n" + example
     )

@@ -2,7 +2,7 @@
 
 import pytest
 
-from faceloom.curation.manifest._listing import ListingConfig
+from faceloom.curation.manifest.listing import ListingConfig
 from faceloom.errors import UserError
 from faceloom.storage.location import location
 from tests.curation.manifest.test_shapes import FRAMES, Listed, write

@@ -11,15 +11,15 @@ import pyarrow.parquet as pq
 import pytest
 from PIL import Image
 
-from faceloom.curation._pipeline.fetch import _LastSourceCache
-from faceloom.curation.footage.video import LfsPointerError, NotFootageError
-from faceloom.curation.manifest._listing import ListingConfig
-from faceloom.curation.manifest._stamps import read_stamps
+from faceloom.curation.manifest.listing import ListingConfig
+from faceloom.curation.manifest.stamps import read_stamps
+from faceloom.curation.pipeline.fetch import _LastSourceCache
 from faceloom.errors import UserError
-from faceloom.storage._archives import index, parts
-from faceloom.storage._archives.entries import ArchiveError
+from faceloom.storage.archives import index, parts
+from faceloom.storage.archives.entries import ArchiveError
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig
+from faceloom.video.probe import LfsPointerError, NotFootageError
 from tests.curation.manifest.test_shapes import MP4, Listed, pack, write
 
 NEW, BEGUN = ListingConfig(all_shapes=True, as_shown=True), ListingConfig(all_shapes=True)

@@ -11,16 +11,16 @@ import av
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.building._footage import list_footage
-from faceloom.building._neighbours.run import SidecarFiles
-from faceloom.curation.manifest._beside import BesideConfig
-from faceloom.curation.manifest._listing import PLAIN_LISTING, ListingConfig
-from faceloom.curation.manifest._stamps import read_stamps
-from faceloom.curation.manifest._survey import MISSING_SIZE, UNKNOWN, use_listing_cache
-from faceloom.curation.manifest.adapters.table import FOLDER, LIST, RAVDESS
-from faceloom.curation.manifest.ingest import ingest
+from faceloom.builder.sources.listing import list_footage
+from faceloom.builder.steps.sidecars import SidecarFiles
+from faceloom.curation.manifest.beside import BesideConfig
+from faceloom.curation.manifest.listing import PLAIN_LISTING, ListingConfig
+from faceloom.curation.manifest.stamps import read_stamps
+from faceloom.curation.manifest.survey import MISSING_SIZE, UNKNOWN, use_listing_cache
 from faceloom.errors import UserError
-from faceloom.shards._side_tables.sources import hash_sources
+from faceloom.ingest.corpora.table import FOLDER, LIST, RAVDESS
+from faceloom.ingest.run import ingest
+from faceloom.shards.side_tables.sources import hash_sources
 from faceloom.storage.location import location
 from tests.s3 import BUCKET, error
 from tests.videos import add_video

@@ -6,10 +6,10 @@ import numpy as np
 import pytest
 from scipy import signal
 
-from faceloom.building._recipe import BuildRecipe
-from faceloom.curation.footage.sample_video import read_sound
-from faceloom.curation.measure._acoustics import Acoustics
-from faceloom.managing._music import MAX_REFERENCE_MUSIC_SCORE, MIN_MUSIC_SCORE
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.measure.acoustics import Acoustics
+from faceloom.features.music import MAX_REFERENCE_MUSIC_SCORE, MIN_MUSIC_SCORE
+from faceloom.video.sample_video import read_sound
 from tests import fetched
 
 RATE = 16_000

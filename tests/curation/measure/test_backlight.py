@@ -3,9 +3,9 @@
 import numpy as np
 import pytest
 
-from faceloom.building._recipe import BuildRecipe
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.workers import FaceWork
 from tests import videos
 from tests.e2e.command import SMALL_FACES
 

@@ -5,9 +5,9 @@ from unittest.mock import Mock
 import cv2
 import pytest
 
-from faceloom.curation.character._character import CharacterConfig
-from faceloom.curation.character._silhouettes import SilhouetteFinder
-from faceloom.curation.measure._company import Company
+from faceloom.curation.character.main_person import CharacterConfig
+from faceloom.curation.character.silhouettes import SilhouetteFinder
+from faceloom.curation.measure.company import Company
 from faceloom.curation.measure.view import SourceWindow, Window
 from tests import fetched
 

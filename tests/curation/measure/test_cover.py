@@ -9,15 +9,15 @@ import torch
 from safetensors.torch import load_file
 
 from bench.fitting.covers import fit
-from faceloom.building._recipe import BuildRecipe
-from faceloom.curation._networks.dino import Dino
-from faceloom.curation._quality.covers import DINO_FILE, CoverFinder
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure._cover import Cover
+from faceloom.curation.measure.cover import Cover
 from faceloom.curation.measure.view import Shot, SourceWindow, Window
-from faceloom.curation.workers import FaceWork
+from faceloom.curation.networks.dino import Dino
+from faceloom.curation.quality.covers import DINO_FILE, CoverFinder
 from faceloom.landmarks.landmarker import Landmarker
-from faceloom.weights._own import locate_weights
+from faceloom.weights.own import locate_weights
 from tests import fetched, videos
 
 

@@ -5,7 +5,7 @@ import numpy as np
 import pytest
 from scipy.spatial.transform import Rotation
 
-from faceloom.curation.character._faces import FaceFinder
+from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.measure.occlusion import OcclusionConfig, occluded, skin_colours, skin_points
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Face

@@ -12,7 +12,6 @@ import pytest
 
 from faceloom import Limit, Measure
 from faceloom.config import load, values
-from faceloom.curation._worker_memory import estimate_worker_gib, size_face_pool
 from faceloom.curation.config import (
     CurationConfig,
     declarations,
@@ -22,13 +21,14 @@ from faceloom.curation.config import (
     recorded_config,
     with_measures,
 )
+from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.ledger import write_fragment
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.curation.measure._loading.own import LoadedMeasure, MeasureError
+from faceloom.curation.measure.loading.own import LoadedMeasure, MeasureError
+from faceloom.curation.planning.worker_memory import estimate_worker_gib, size_face_pool
 from faceloom.curation.preflight import PoolSizes, measures_on_cpus, pool_sizes, prepare
 from faceloom.curation.rules.effects import changes
 from faceloom.curation.rules.outcome import Failed, Kept
-from faceloom.curation.workers import FaceWork
 from faceloom.errors import UserError
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.shards.schema import decode_field
@@ -209,7 +209,7 @@ SCRIPT = """
 import numpy as np
 from functools import partial
 from faceloom import Measure
-from faceloom.curation.measure._loading.code import hash_script_measure
+from faceloom.curation.measure.loading.code import hash_script_measure
 SCALE, unrelated = 2, 0
 TABLE, POOL, PART = np.array([1.0]), np.mean, partial(max, 5)
 def helper(x): return x * SCALE + 7

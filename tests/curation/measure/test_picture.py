@@ -12,12 +12,12 @@ import torch
 from bench.fitting.picture.examples import compress, make_examples
 from bench.fitting.picture.fitting import fit, make_network
 from faceloom import Window
-from faceloom.building._recipe import BuildRecipe
-from faceloom.curation._quality.enlargement import find_enlargement
-from faceloom.curation._quality.picture_network import normalise_patch, run_quality_model
-from faceloom.curation.measure._loading.own import LoadedMeasure
-from faceloom.curation.measure._picture import Picture, measure_aspect_distortion
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.measure.loading.own import LoadedMeasure
+from faceloom.curation.measure.picture import Picture, measure_aspect_distortion
 from faceloom.curation.measure.view import SourceWindow
+from faceloom.curation.quality.enlargement import find_enlargement
+from faceloom.curation.quality.picture_network import normalise_patch, run_quality_model
 from faceloom.curation.rules.table import first_failure, rules_under
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Landmarker

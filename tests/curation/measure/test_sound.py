@@ -5,7 +5,7 @@ import pytest
 from faceloom.config import load
 from faceloom.curation import preflight
 from faceloom.curation.config import CurationConfig, recorded_config
-from faceloom.curation.model_files import weights
+from faceloom.curation.planning.model_files import weights
 from faceloom.errors import UserError
 from tests.conftest import Run
 

@@ -7,28 +7,28 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.building._request import BuildRequest
+from faceloom.builder.request import BuildRequest
 from faceloom.config import load
-from faceloom.curation._audio.roles import LISTENING_REASON, OVERLAP_REASON, TURNS_REVISION
-from faceloom.curation._audio.said import TimedWord, Transcript
-from faceloom.curation._audio.speech import SOUND_RATE
-from faceloom.curation._time.words import label_outcome
+from faceloom.curation.accounting.words import label_outcome
+from faceloom.curation.audio.roles import LISTENING_REASON, OVERLAP_REASON, TURNS_REVISION
+from faceloom.curation.audio.said import TimedWord, Transcript
+from faceloom.curation.audio.speech import SOUND_RATE
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.video import probe
-from faceloom.curation.measure._loading.own import DeclaredMeasure, LoadedMeasure
-from faceloom.curation.measure._speaker import Speaker
-from faceloom.curation.measure._transcript import Transcription
+from faceloom.curation.measure.loading.own import DeclaredMeasure, LoadedMeasure
+from faceloom.curation.measure.speaker import Speaker
+from faceloom.curation.measure.transcript import Transcription
 from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.curation.preflight import _compute_fingerprints
 from faceloom.curation.rules.table import first_failure
 from faceloom.errors import UserError
-from faceloom.exports._prompts.words import build_prompt
-from faceloom.exports.cutting import ClipCutter
+from faceloom.exports.clips.cutting import ClipCutter
 from faceloom.exports.plan import prepare
+from faceloom.exports.prompts.words import build_prompt
+from faceloom.features.other_voices import describe_other_voices
 from faceloom.landmarks.record import LandmarkRecord
-from faceloom.managing._other_voices import describe_other_voices
 from faceloom.shards.dataset import ledger_path
 from faceloom.storage.transfers import StorageConfig
+from faceloom.video.probe import probe
 from tests.curation.ledgers import decided, write_whole_dataset
 from tests.curation.pipeline.test_sound import HEIGHT, POSE, TOOLS, WIDTH, face, video
 from tests.curation.talkers import FPS, Talker, talker

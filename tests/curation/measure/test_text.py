@@ -6,9 +6,9 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation._overlays.text_networks import Line, Reading, TextFinder, refuse_old_opencv
-from faceloom.curation.crop._crop import CropWindow
+from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.measure.text import TextConfig, find_text, look_at
+from faceloom.curation.overlays.text_networks import Line, Reading, TextFinder, refuse_old_opencv
 from faceloom.errors import UserError
 from tests import fetched
 

@@ -7,19 +7,19 @@ import numpy as np
 import pytest
 
 from faceloom.config import load
-from faceloom.curation._audio.said import TimedWord, Transcript
-from faceloom.curation._audio.speech import SpeechFinder
-from faceloom.curation._audio.transcribing import LazyTranscriber, TranscriptionTools
-from faceloom.curation._audio.whisper import WhisperResult
+from faceloom.curation.audio.said import TimedWord, Transcript
+from faceloom.curation.audio.speech import SpeechFinder
+from faceloom.curation.audio.transcribing import LazyTranscriber, TranscriptionTools
+from faceloom.curation.audio.whisper import WhisperResult
 from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure import sound
-from faceloom.curation.measure._transcript import Transcription
-from faceloom.curation.workers import FaceWork
+from faceloom.curation.measure.transcript import Transcription
 from faceloom.errors import UserError
-from faceloom.exports._prompts.words import build_prompt
-from faceloom.managing.adding._columns.stored_window import StoredWindow, iter_stored_samples
-from faceloom.shards._format.writer import write_layer
+from faceloom.exports.prompts.words import build_prompt
+from faceloom.features.columns.stored_window import StoredWindow, iter_stored_samples
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.schema import encode_field
 from tests import fetched, videos
 from tests.curation.datasets import blank_sample, record_of

@@ -9,7 +9,7 @@ from transformers import SiglipConfig, SiglipModel
 from faceloom import Window
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig, own_measures, with_measures
-from faceloom.curation.face_tokens._face_tokens import SiglipTokens, siglip_pixels
+from faceloom.curation.face_tokens.encoder import SiglipTokens, siglip_pixels
 from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.table import first_failure
 from faceloom.errors import UserError

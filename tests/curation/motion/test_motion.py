@@ -8,7 +8,7 @@ from pydantic import ValidationError
 from scipy.spatial.transform import Rotation
 
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.motion._motion import (
+from faceloom.curation.motion.statistics import (
     MotionConfig,
     measure_expression_strength,
     motion_score,

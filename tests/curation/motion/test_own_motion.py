@@ -6,7 +6,7 @@ from scipy.spatial.transform import Rotation
 from scipy.stats import maxwell
 
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.motion._motion import measure_jitter_cm, own_motion, statistics_of_motion
+from faceloom.curation.motion.statistics import measure_jitter_cm, own_motion, statistics_of_motion
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks.geometry import metric_landmarks
 from tests.landmarks.synthetic import CANONICAL, HEAD, photograph

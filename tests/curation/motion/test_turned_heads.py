@@ -6,7 +6,7 @@ from scipy.spatial.transform import Rotation
 
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.motion._motion import measure_held_yaw_deg, statistics_of_motion
+from faceloom.curation.motion.statistics import measure_held_yaw_deg, statistics_of_motion
 from faceloom.curation.rules.table import first_failure
 
 

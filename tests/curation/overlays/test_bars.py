@@ -7,7 +7,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation._overlays.bars import BarFinder, content_of
+from faceloom.curation.overlays.bars import BarFinder, content_of
 from tests.videos import write
 
 SIZES = [(180, 320), (97, 173)]

@@ -4,7 +4,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation._overlays.emblems import EmblemFinder
+from faceloom.curation.overlays.emblems import EmblemFinder
 from faceloom.landmarks.landmarker import Box
 
 

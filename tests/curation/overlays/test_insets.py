@@ -2,7 +2,7 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation._overlays.insets import InsetConfig, InsetFinder
+from faceloom.curation.overlays.insets import InsetConfig, InsetFinder
 from faceloom.landmarks.landmarker import Box
 
 LIMIT = InsetConfig().max_support

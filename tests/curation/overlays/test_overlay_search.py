@@ -5,16 +5,16 @@ import numpy as np
 import pytest
 
 from bench.fitting.overlay_weights import print_fit
-from faceloom.curation._frames.changes import ChangeFinder
-from faceloom.curation._overlays.laid_text import TextOverlayFeatures
-from faceloom.curation._overlays.lettering import _box_to_slices, track_text_lines
-from faceloom.curation._overlays.overlay_search import OverlaySearch
-from faceloom.curation._overlays.overlays import classify_overlays
-from faceloom.curation._overlays.patches import PatchProbe
-from faceloom.curation._overlays.text_networks import LineFinder
+from faceloom.curation.frames.changes import ChangeFinder
+from faceloom.curation.overlays.laid_text import TextOverlayFeatures
+from faceloom.curation.overlays.lettering import _box_to_slices, track_text_lines
+from faceloom.curation.overlays.overlay_search import OverlaySearch
+from faceloom.curation.overlays.overlays import classify_overlays
+from faceloom.curation.overlays.patches import PatchProbe
+from faceloom.curation.overlays.text_networks import LineFinder
 from faceloom.landmarks.landmarker import Box
-from faceloom.weights._own import WeightsConfig
 from faceloom.weights.models import model_path
+from faceloom.weights.own import WeightsConfig
 from tests.curation.pipeline.test_edited_footage import write
 
 FACE, STICKER = Box(210, 60, 270, 130), Box(330, 80, 370, 120)

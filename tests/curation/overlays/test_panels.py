@@ -4,10 +4,10 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation._frames.timed_boxes import TimedBox
-from faceloom.curation._overlays.cut_captions import find_cut_captions
-from faceloom.curation._overlays.insets import InsetFinder
-from faceloom.curation._overlays.panels import find_panel
+from faceloom.curation.frames.timed_boxes import TimedBox
+from faceloom.curation.overlays.cut_captions import find_cut_captions
+from faceloom.curation.overlays.insets import InsetFinder
+from faceloom.curation.overlays.panels import find_panel
 from faceloom.landmarks.landmarker import Box
 
 WHOLE = (0, 0, 1280, 720)

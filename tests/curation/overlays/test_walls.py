@@ -4,10 +4,10 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation._overlays.insets import InsetFinder
-from faceloom.curation._overlays.own_picture import find_camera_region
-from faceloom.curation._overlays.panels import find_panel
-from faceloom.curation._overlays.walls import find_panel_before_wall
+from faceloom.curation.overlays.insets import InsetFinder
+from faceloom.curation.overlays.own_picture import find_camera_region
+from faceloom.curation.overlays.panels import find_panel
+from faceloom.curation.overlays.walls import find_panel_before_wall
 from faceloom.landmarks.landmarker import Box
 from tests.curation.overlays.test_panels import WHOLE, room
 

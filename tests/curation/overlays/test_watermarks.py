@@ -5,8 +5,8 @@ import numpy as np
 import pytest
 from PIL import Image, ImageDraw, ImageFont
 
-from faceloom.curation._overlays.text_networks import Line, LineFinder
-from faceloom.curation._overlays.watermarks import WatermarkFinder
+from faceloom.curation.overlays.text_networks import Line, LineFinder
+from faceloom.curation.overlays.watermarks import WatermarkFinder
 from faceloom.landmarks.landmarker import Box
 from faceloom.weights.models import model_path
 from tests.curation.pipeline.test_edited_footage import write, write_faintly

@@ -6,15 +6,15 @@ import numpy as np
 import pytest
 
 from faceloom import config as configs
-from faceloom.curation._analyse import combs
-from faceloom.curation._analyse.store import AnalysisStore
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._clock import StepClock
-from faceloom.curation._pipeline.clip import ClipPipeline
+from faceloom.curation.analysis import combs
+from faceloom.curation.analysis.store.cache import AnalysisStore
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig, with_measures
-from faceloom.curation.footage import containers
-from faceloom.curation.footage.video import FrameReader, probe, sample_indices
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.video import containers
+from faceloom.video.probe import FrameReader, probe, sample_indices
 from tests import videos
 from tests.combs import find_parts, pair_fields, weave
 

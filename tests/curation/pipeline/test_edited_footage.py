@@ -8,20 +8,20 @@ import pytest
 from PIL import Image, ImageDraw, ImageFont
 
 from faceloom import config
-from faceloom.curation._analyse.store import AnalysisStore, iter_stored_results
-from faceloom.curation._analyse.tables import PARTS
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._clock import StepClock
-from faceloom.curation._frames.changes import FrameChanges
-from faceloom.curation._frames.regions import crop_to_region
-from faceloom.curation._pipeline.clip import ClipPipeline
-from faceloom.curation._shots.repeats import measure_freezes_s
-from faceloom.curation.character._silhouettes import SilhouetteFinder
+from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
+from faceloom.curation.analysis.store.tables import PARTS
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.character.silhouettes import SilhouetteFinder
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig, with_measures
-from faceloom.curation.footage._shared_reader import SharedReader
-from faceloom.curation.footage.video import probe
+from faceloom.curation.frames.changes import FrameChanges
+from faceloom.curation.frames.regions import crop_to_region
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.shots.repeats import measure_freezes_s
 from faceloom.landmarks.landmarker import Box
+from faceloom.video.probe import probe
+from faceloom.video.shared_reader import SharedReader
 from tests import fetched, videos
 
 FPS, WIDTH, HEIGHT = 30, 640, 360
@@ -200,7 +200,7 @@ def test_of_a_former_analysis_only_the_finds_of_watermarks_are_searched_again(to
     clip = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", list(talk[:60]), rate=FPS)))
     former, earlier = settings("history.fixes=0"), AnalysisStore(clip.clip_id, "source")
     fresh = AnalysisStore(clip.clip_id, "source")
-    with patch("faceloom.curation._overlays.watermarks._keep_strokes") as second_search:
+    with patch("faceloom.curation.overlays.watermarks._keep_strokes") as second_search:
         second_search.return_value = np.full((224, 256, 3), 128, np.uint8)
         write(second_search.return_value, "GLASSES" * was_found, 75, 95)
         before = ClipPipeline(clip, tools, former, StepClock(), earlier).select_windows(probe(clip.path))

@@ -11,25 +11,25 @@ import numpy as np
 import pytest
 
 from faceloom import config
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._clock import StepClock
-from faceloom.curation._cut.drafts import shown_frames
-from faceloom.curation._overlays.text_networks import TextFinder
-from faceloom.curation._pipeline.clip import ClipPipeline
-from faceloom.curation._select.candidates import Candidate
-from faceloom.curation._select.selection import WindowSelection
-from faceloom.curation._select.window import pad_to_window
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop._crop import CropConfig, choose_window
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
-from faceloom.curation.footage.video import probe
+from faceloom.curation.crop.window import CropConfig, choose_window
+from faceloom.curation.cutting.drafts import shown_frames
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.text import TEXT_FILES
+from faceloom.curation.overlays.text_networks import TextFinder
+from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.statistics import STATISTICS
+from faceloom.curation.selection.candidates import Candidate
+from faceloom.curation.selection.selection import WindowSelection
+from faceloom.curation.selection.window import pad_to_window
 from faceloom.errors import UserError
 from faceloom.landmarks.record import LandmarkRecord
-from faceloom.landmarks.smirk_motion import SmirkMotion
+from faceloom.landmarks.smirk.motion import SmirkMotion
+from faceloom.video.probe import probe
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests import fetched, videos
 from tests.recordings import piece
 

@@ -9,14 +9,14 @@ from typing import Any
 import pytest
 from s3fs import S3FileSystem
 
-from faceloom.curation import workers
-from faceloom.curation._blame import BAD_FILE_ERRORS
-from faceloom.curation._select.selection import WindowSelection
+from faceloom.curation.blame import BAD_FILE_ERRORS
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.execution import workers
+from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Rejected
-from faceloom.curation.workers import FaceWork
+from faceloom.curation.selection.selection import WindowSelection
 from faceloom.storage import transfers
 from tests import s3 as faults
 from tests import videos

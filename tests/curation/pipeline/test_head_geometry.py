@@ -7,20 +7,20 @@ import numpy as np
 import pytest
 
 from faceloom import config
-from faceloom.audit.page._rules.moments import MomentFinder
-from faceloom.curation._analyse.store import AnalysisStore, iter_stored_results
-from faceloom.curation._analyse.tables import LANE_EMBEDDINGS_TABLE
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._clock import StepClock
-from faceloom.curation._pipeline.clip import ClipPipeline
+from faceloom.audit.page.rules.moments import MomentFinder
+from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
+from faceloom.curation.analysis.store.tables import LANE_EMBEDDINGS_TABLE
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig, with_measures
-from faceloom.curation.footage.video import probe
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.curation.rules.table import RULES
 from faceloom.landmarks.angles import head_pose_deg
-from faceloom.landmarks.mediapipe_backend import MediaPipeBackend
+from faceloom.landmarks.mediapipe.backend import MediaPipeBackend
 from faceloom.landmarks.stored import record_of
 from faceloom.shards.schema import decode_field
+from faceloom.video.probe import probe
 from tests import fetched, videos
 
 FPS = 12
@@ -136,7 +136,7 @@ def test_a_turning_head_is_enough_without_lips_and_expression(fixed, tools):
     minimums = ("mouth_aspect_range", "lip_gap_range_cm", "jaw_open_range", "expression_activity")
 
     # Count his lips as still, so that his turns must also exceed the noise of the landmarks, as a silent person's must.
-    with patch("faceloom.curation.motion._motion._STILL_LIPS_CM", 9):
+    with patch("faceloom.curation.motion.statistics._STILL_LIPS_CM", 9):
         silent = select(fixed._clip, tools, *(f"motion.min_{name}=9" for name in minimums), earlier=fixed)
     assert get_statistics(silent)["head_range_deg"] > 8
 
@@ -178,8 +178,8 @@ def test_samples_of_the_two_conventions_differ_in_a_tag_and_in_rotations_but_are
 def test_a_former_analysis_gives_new_poses_without_tracking_or_measuring_again(at_the_side, tools):
     clip, new, begun = at_the_side
     with (
-        patch("faceloom.curation._analyse.footage.sight", side_effect=AssertionError("tracked again")),
-        patch("faceloom.curation.measure._loading.own.LoadedMeasure.compute_results", side_effect=AssertionError),
+        patch("faceloom.curation.analysis.segment_reader.sight", side_effect=AssertionError("tracked again")),
+        patch("faceloom.curation.measure.loading.own.LoadedMeasure.compute_results", side_effect=AssertionError),
     ):
         reused = select(clip, tools, earlier=begun)
     assert len(new.get_analysis_tables()["measures"])

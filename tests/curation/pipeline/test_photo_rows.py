@@ -9,26 +9,26 @@ import pyarrow as pa
 import pytest
 from PIL import Image
 
-from faceloom._arrow.changed_columns import with_columns
-from faceloom.curation._analyse.store import AnalysisStore, iter_stored_results
-from faceloom.curation._analyse.tables import CENSUS_TABLE
-from faceloom.curation._clock import StepClock
-from faceloom.curation._pipeline.clip import ClipPipeline
-from faceloom.curation._pipeline.fetch import SourceChangedError
-from faceloom.curation._pipeline.judged import CuratedSource, SourceOpener
-from faceloom.curation._pipeline.pictures import read_source_frames
-from faceloom.curation._time.account import compute_time_breakdown
-from faceloom.curation._time.reading import iter_stretch_batches
+from faceloom.arrow.changed_columns import with_columns
+from faceloom.curation.accounting.account import compute_time_breakdown
+from faceloom.curation.accounting.reading import iter_stretch_batches
+from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
+from faceloom.curation.analysis.store.tables import CENSUS_TABLE
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage._photo_file import probe_photo
+from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.workers import FaceWork
-from faceloom.managing._people import matching
-from faceloom.managing._people.evidence import collect_identity_evidence
-from faceloom.managing._people.lanes import read_lanes
-from faceloom.shards._side_tables.analysis import write_analysis
+from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.fetch import SourceChangedError
+from faceloom.curation.pipeline.judged import CuratedSource, SourceOpener
+from faceloom.curation.pipeline.pictures import read_source_frames
+from faceloom.people import matching
+from faceloom.people.clustering.evidence import collect_identity_evidence
+from faceloom.people.lanes import read_lanes
 from faceloom.shards.dataset import ledger_path
+from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.storage.location import location
+from faceloom.video.photo_file import probe_photo
 from tests import videos
 from tests.curation.footage.test_photo_file import write_header
 from tests.curation.ledgers import write_whole_dataset

@@ -6,15 +6,16 @@ from itertools import pairwise
 import pytest
 
 from faceloom import config as configs
-from faceloom.audit._reselect.block import _reselect_clip
-from faceloom.curation._analyse.store import AnalysisStore
-from faceloom.curation._analyse.tables import PARTS
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._clock import StepClock
-from faceloom.curation._pipeline.clip import ClipPipeline
+from faceloom.audit.prediction.block import _reselect_clip
+from faceloom.curation.analysis.store.cache import AnalysisStore
+from faceloom.curation.analysis.store.tables import PARTS
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage import containers, video
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.video import containers
+from faceloom.video import probe as video
 from faceloom.weights.models import model_path
 from tests import videos
 from tests.combs import pair_fields, weave

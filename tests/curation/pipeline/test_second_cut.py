@@ -13,25 +13,26 @@ import numpy as np
 import pytest
 
 from faceloom import config as configs
-from faceloom.curation import run, workers
-from faceloom.curation._cut import drafts, finish
-from faceloom.curation._cut.shared_tokens import iter_samples_with_tokens
-from faceloom.curation._pipeline.judged import SourceFinder
-from faceloom.curation._pipeline.reuse import ReusableAnalysis
+from faceloom.curation import run
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.face_tokens._face_tokens import PatchTokens
-from faceloom.curation.footage.video import FrameReader, VideoError
+from faceloom.curation.cutting import drafts, finish
+from faceloom.curation.cutting.shared_tokens import iter_samples_with_tokens
+from faceloom.curation.execution import workers
+from faceloom.curation.face_tokens.encoder import PatchTokens
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.judged import SourceFinder
+from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.preflight import flow_fingerprint, tokens_fingerprint
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
+from faceloom.features.columns.stored_window import StoredWindow, iter_stored_samples
 from faceloom.landmarks.record import quantise
-from faceloom.managing.adding._columns.stored_window import StoredWindow, iter_stored_samples
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import read_index, read_layer_file
 from faceloom.shards.schema import encode_field
-from faceloom.storage._whole_files import _serialise_table, make_folder
+from faceloom.storage.whole_files import _serialise_table, make_folder
+from faceloom.video.probe import FrameReader, VideoError
 from tests import combs, videos
 from tests.curation.datasets import record_of
 from tests.landmarks.eyes import make_eyes

@@ -9,18 +9,18 @@ import numpy as np
 import pytest
 
 from faceloom import config
-from faceloom.audit._reselect.block import _reselect_clip
-from faceloom.curation._analyse.store import AnalysisStore, iter_stored_results
-from faceloom.curation._analyse.tables import LANE_EMBEDDINGS_TABLE, PARTS
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._clock import StepClock
-from faceloom.curation._frames.changes import ChangeFinder
-from faceloom.curation._pipeline.clip import ClipPipeline
-from faceloom.curation.character._faces import FaceFinder
+from faceloom.audit.prediction.block import _reselect_clip
+from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
+from faceloom.curation.analysis.store.tables import LANE_EMBEDDINGS_TABLE, PARTS
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.character.faces import FaceFinder
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage.video import FrameReader, probe
+from faceloom.curation.frames.changes import ChangeFinder
 from faceloom.curation.manifest.clips import Clip
-from faceloom.shards._decisions.decisions import FaceSpan, ReviewDecision
+from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
+from faceloom.video.probe import FrameReader, probe
 from tests import videos
 from tests.damage import list_packets
 

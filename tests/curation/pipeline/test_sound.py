@@ -9,14 +9,14 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.curation._analyse.followed import FollowedClip
-from faceloom.curation._analyse.sampling import Sampling
-from faceloom.curation._audio.lip_sync import Delay, LipSync
-from faceloom.curation._audio.speech import SOUND_RATE
-from faceloom.curation._select.views import ShotViews
-from faceloom.curation.footage.video import probe
+from faceloom.curation.analysis.followed import FollowedClip
+from faceloom.curation.analysis.sampling import Sampling
+from faceloom.curation.audio.lip_sync import Delay, LipSync
+from faceloom.curation.audio.speech import SOUND_RATE
 from faceloom.curation.measure.sound import SoundTools, sound_statistics
+from faceloom.curation.selection.views import ShotViews
 from faceloom.landmarks.record import LandmarkRecord
+from faceloom.video.probe import probe
 from tests.curation.talkers import FPS, Talker, talker
 from tests.landmarks.synthetic import CANONICAL, HEAD, photograph
 from tests.videos import number_of, numbered, write

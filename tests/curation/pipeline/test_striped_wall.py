@@ -2,12 +2,12 @@
 
 import numpy as np
 
-from faceloom.curation._analyse.store import AnalysisStore
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._clock import StepClock
-from faceloom.curation._pipeline.clip import ClipPipeline
-from faceloom.curation.footage.video import probe
+from faceloom.curation.analysis.store.cache import AnalysisStore
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.clock import StepClock
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.video.probe import probe
 from tests import videos
 from tests.curation.pipeline.test_edited_footage import FPS, settings
 

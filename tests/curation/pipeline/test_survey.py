@@ -8,9 +8,9 @@ import pytest
 
 from faceloom import config
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.table import first_failure
-from faceloom.curation.workers import FaceWork
 from tests import videos
 from tests.curation.footage.test_tags import tag
 
@@ -207,7 +207,7 @@ def test_a_box_without_a_face_and_a_second_person_who_is_not_wanted_have_their_r
 
 def test_the_ledger_says_so_if_no_crop_leaves_the_neighbour_out(decide, split_screen, monkeypatch):
     monkeypatch.setattr(
-        "faceloom.curation._analyse.footage.find_panel", lambda _edges, _face, _others, content: content
+        "faceloom.curation.analysis.segment_reader.find_panel", lambda _edges, _face, _others, content: content
     )
     ((decision, _),) = decide(split_screen, "crop.max_upscale=3.4", "crop.max_pad_share=0")
     assert {each.rule for each in decision.stretches} <= {"other_face", "padding"}
@@ -215,7 +215,9 @@ def test_the_ledger_says_so_if_no_crop_leaves_the_neighbour_out(decide, split_sc
 
 
 def test_a_crowd_is_given_up_at_once(decide, man, tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.curation._analyse.footage.sight", lambda *_, **__: pytest.fail("a face was followed"))
+    monkeypatch.setattr(
+        "faceloom.curation.analysis.segment_reader.sight", lambda *_, **__: pytest.fail("a face was followed")
+    )
     frames = np.tile(talking(man, 4), (1, 2, 2, 1))
     ((decision, _),) = decide(
         write(tmp_path, [cv2.resize(each, (696, 576)) for each in frames]), "character.max_people=3"

@@ -9,24 +9,24 @@ import numpy as np
 import pytest
 
 from faceloom import config
-from faceloom.audit._reselect.block import _reselect_clip
-from faceloom.building._reporting.audio_notes import describe_audio_issues
-from faceloom.curation._audio.finding import VoiceConfig, find_voice, load_speech_finder
-from faceloom.curation._clock import StepClock
-from faceloom.curation._pipeline.fetch import _LastSourceCache
+from faceloom.audit.prediction.block import _reselect_clip
+from faceloom.builder.summary.audio_notes import describe_audio_issues
+from faceloom.curation.audio.finding import VoiceConfig, find_voice, load_speech_finder
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.footage._soundtrack.audio_file import UnpairedError, with_audio_file
-from faceloom.curation.footage._soundtrack.hearing import VoiceSource, read_voice_audio
-from faceloom.curation.footage.sample_video import read_sound
-from faceloom.curation.footage.video import probe
+from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.ledger import write_fragment
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.fetch import _LastSourceCache
 from faceloom.curation.rules.outcome import Kept, Rejected
-from faceloom.curation.workers import FaceWork
-from faceloom.exports.check import check
-from faceloom.exports.targets import TARGETS
+from faceloom.exports.checks.run import check
+from faceloom.exports.registry import TARGETS
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.transfers import StorageConfig
+from faceloom.video.audio.audio_file import UnpairedError, with_audio_file
+from faceloom.video.audio.hearing import VoiceSource, read_voice_audio
+from faceloom.video.probe import probe
+from faceloom.video.sample_video import read_sound
 from tests import fetched
 from tests.exports.test_exports import dataset_of, export
 from tests.videos import add_audio, add_video

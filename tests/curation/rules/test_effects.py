@@ -6,15 +6,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from faceloom.config import leaves, values
-from faceloom.curation._select.window import WindowConfig, candidate_windows
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop._crop import CropConfig, choose_window_without
-from faceloom.curation.footage.video import VideoConfig, analysis_fps
+from faceloom.curation.crop.window import CropConfig, choose_window_without
 from faceloom.curation.rules.effects import changes, effect_of
 from faceloom.curation.rules.expressions import evaluate, settings_in, where
 from faceloom.curation.rules.table import RULES
+from faceloom.curation.selection.window import WindowConfig, candidate_windows
 from faceloom.landmarks.landmarker import Box
 from faceloom.shards.schema import FRAMES
+from faceloom.video.probe import VideoConfig, analysis_fps
 
 CONFIG = CurationConfig()
 SETTINGS = sorted(leaves(values(CONFIG)))

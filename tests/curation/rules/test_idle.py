@@ -3,12 +3,12 @@
 import cv2
 import pytest
 
-from faceloom.building._recipe import BuildRecipe
+from faceloom.builder.recipe import BuildRecipe
 from faceloom.config import Section, leaves, load, values
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.rules._idle import _list_causes, describe_ineffective_settings
-from faceloom.curation.workers import FaceWork
+from faceloom.curation.rules.idle import _list_causes, describe_ineffective_settings
 from tests import fetched
 from tests.videos import write
 

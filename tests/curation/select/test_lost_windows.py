@@ -5,9 +5,9 @@ from unittest.mock import MagicMock
 import pytest
 
 from faceloom import Measure
-from faceloom.curation._clock import StepClock
-from faceloom.curation._select import judging
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.selection import judging
 
 
 class Cover(Measure):

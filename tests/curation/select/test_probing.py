@@ -7,20 +7,20 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.audit._reselect.block import _reselect_clip
-from faceloom.curation._analyse.store import AnalysisStore
-from faceloom.curation._analyse.tools import FaceTools
-from faceloom.curation._clock import StepClock
-from faceloom.curation._overlays import overlay_search
-from faceloom.curation._overlays.overlays import ShotOverlays
-from faceloom.curation._overlays.patches import PatchProbe
-from faceloom.curation._overlays.views import SURE_PROBABILITY, OverlayDetection
-from faceloom.curation._pipeline.clip import ClipPipeline
+from faceloom.audit.prediction.block import _reselect_clip
+from faceloom.curation.analysis.store.cache import AnalysisStore
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig, reconfigured, with_measures
-from faceloom.curation.footage.video import probe
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.overlays import overlay_search
+from faceloom.curation.overlays.overlays import ShotOverlays
+from faceloom.curation.overlays.patches import PatchProbe
+from faceloom.curation.overlays.views import SURE_PROBABILITY, OverlayDetection
+from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.landmarks.landmarker import Box
-from faceloom.weights._own import WeightsConfig
+from faceloom.video.probe import probe
+from faceloom.weights.own import WeightsConfig
 from tests import fetched, videos
 
 SETTINGS = {

@@ -2,13 +2,13 @@
 
 import pytest
 
-from faceloom._takedown.findings import Request
-from faceloom.curation._select.snapping import find_cut_bounds, fit_crop, snap_cut
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.selection.snapping import find_cut_bounds, fit_crop, snap_cut
 from faceloom.errors import UserError
-from faceloom.shards._decisions.cuts import read_cuts
-from faceloom.shards._decisions.decisions import ReviewDecision, read_decisions
-from faceloom.shards._decisions.places import get_face_span, read_sample_spans
+from faceloom.shards.decisions.cuts import read_cuts
+from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions
+from faceloom.shards.decisions.places import get_face_span, read_sample_spans
+from faceloom.takedown.findings import Request
 from tests.shards.casts import Role, cast, scene
 from tests.shards.decided import saved
 from tests.takedown.test_takedown import take

@@ -8,21 +8,21 @@ import numpy as np
 import pytest
 from scipy.spatial.transform import Rotation
 
-from faceloom.building._recipe import BuildRecipe
+from faceloom.builder.recipe import BuildRecipe
 from faceloom.config import load
-from faceloom.curation._analyse.census import Census
-from faceloom.curation._analyse.followed import FollowedClip
-from faceloom.curation._analyse.sampling import Sampling
-from faceloom.curation._analyse.track import Track
-from faceloom.curation._select import tiles, trial
-from faceloom.curation._select.candidates import Candidate, candidates
-from faceloom.curation._select.tiles import FrameRejection, tile_lane
-from faceloom.curation.character._character import Cast
+from faceloom.curation.analysis.census import Census
+from faceloom.curation.analysis.followed import FollowedClip
+from faceloom.curation.analysis.sampling import Sampling
+from faceloom.curation.analysis.track import Track
+from faceloom.curation.character.main_person import Cast
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop._crop import CropWindow
+from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
-from faceloom.exports.targets import TARGETS
+from faceloom.curation.selection import tiles, trial
+from faceloom.curation.selection.candidates import Candidate, candidates
+from faceloom.curation.selection.tiles import FrameRejection, tile_lane
+from faceloom.exports.registry import TARGETS
 from faceloom.landmarks.geometry import metric_landmarks
 from faceloom.landmarks.mouth import lip_gap_cm
 from faceloom.landmarks.record import LandmarkRecord

@@ -4,9 +4,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import ValidationError
 
-from faceloom.curation._frames.spans import stretches
-from faceloom.curation._select.window import WindowConfig, candidate_windows, pad_to_window, top_windows
-from faceloom.curation.character._character import CharacterConfig
+from faceloom.curation.character.main_person import CharacterConfig
+from faceloom.curation.frames.spans import stretches
+from faceloom.curation.selection.window import WindowConfig, candidate_windows, pad_to_window, top_windows
 
 WINDOW, CHARACTER = WindowConfig(stride=24), CharacterConfig()
 ALL = np.ones(400, bool)

@@ -6,15 +6,15 @@ import pytest
 
 from bench.fitting import jump_cuts
 from bench.verdicts.labelling import Video
-from faceloom.curation._analyse.store import AnalysisStore, iter_stored_results
-from faceloom.curation._analyse.tables import STEPS
-from faceloom.curation._frames.changes import ChangeFinder
-from faceloom.curation._shots import rechecks, steps
-from faceloom.curation._shots.edits import EditConfig, find_edits
-from faceloom.curation._shots.jumps import run_jump_model
-from faceloom.curation._shots.rechecks import EditVerifier
-from faceloom.curation._shots.repeats import FrameRepeats
-from faceloom.weights._own import WeightsConfig
+from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
+from faceloom.curation.analysis.store.tables import STEPS
+from faceloom.curation.frames.changes import ChangeFinder
+from faceloom.curation.shots import rechecks, steps
+from faceloom.curation.shots.edits import EditConfig, find_edits
+from faceloom.curation.shots.jumps import run_jump_model
+from faceloom.curation.shots.rechecks import EditVerifier
+from faceloom.curation.shots.repeats import FrameRepeats
+from faceloom.weights.own import WeightsConfig
 
 SIZE, FACE, AT = (256, 144), [98.0, 42, 153, 105], 25
 

@@ -5,12 +5,12 @@ import re
 import numpy as np
 import pytest
 
-from faceloom.building._recipe import BuildRecipe
-from faceloom.curation._frames.changes import ChangeFinder
-from faceloom.curation._shots.repeats import estimate_unique_fps, repeated_frame_fraction
-from faceloom.curation.footage.video import FrameReader, probe
-from faceloom.exports.targets import TARGETS
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.frames.changes import ChangeFinder
+from faceloom.curation.shots.repeats import estimate_unique_fps, repeated_frame_fraction
+from faceloom.exports.registry import TARGETS
 from faceloom.landmarks.landmarker import Box
+from faceloom.video.probe import FrameReader, probe
 from tests import videos
 
 

@@ -3,10 +3,10 @@ import numpy as np
 import pytest
 from scenedetect import AdaptiveDetector, FrameTimecode
 
-from faceloom.curation._analyse.pictures import FrameThumbnails
-from faceloom.curation._analyse.shots import find_shots
-from faceloom.curation._quality.quality import thumbnail
-from faceloom.curation._shots.shots import CutFinder, DissolveFinder, ShotConfig
+from faceloom.curation.analysis.pictures import FrameThumbnails
+from faceloom.curation.analysis.shots import find_shots
+from faceloom.curation.quality.quality import thumbnail
+from faceloom.curation.shots.shots import CutFinder, DissolveFinder, ShotConfig
 
 
 def cuts(frames: np.ndarray) -> list[int]:

@@ -12,7 +12,7 @@ import pytest
 from scipy.ndimage import uniform_filter1d
 
 from bench.filtering.wearing import worn_by
-from faceloom.animation.results import TABLE, write_results
+from faceloom.animation.batch.results import TABLE, write_results
 from faceloom.errors import UserError
 from faceloom.evaluation.footage import of_file, of_frames
 from faceloom.evaluation.pairing import run as pairing

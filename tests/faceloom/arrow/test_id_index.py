@@ -5,7 +5,7 @@ import pyarrow.compute as pc
 from hypothesis import given
 from hypothesis import strategies as st
 
-from faceloom._arrow.id_index import IdIndex
+from faceloom.arrow.id_index import IdIndex
 
 IDS = st.lists(st.text("ab她", max_size=3)).map(lambda ids: pa.chunked_array([ids[:2], ids[2:]], pa.string()))
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pyarrow as pa
 
 import faceloom
-from faceloom._arrow.nulls import null_unless, null_where
+from faceloom.arrow.nulls import null_unless, null_where
 
 
 def test_strings_stay_whole_if_the_chunks_of_the_condition_differ():

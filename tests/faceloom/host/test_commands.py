@@ -6,8 +6,8 @@ import re
 import subprocess
 from pathlib import Path
 
-from faceloom.host._commands import format_command
-from faceloom.host.terminal import PlainConsole
+from faceloom.host.messages.commands import format_command
+from faceloom.host.messages.terminal import PlainConsole
 
 ROOT = Path(__file__).parents[3]
 

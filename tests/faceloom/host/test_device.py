@@ -2,7 +2,7 @@ import pytest
 import torch
 
 from faceloom.errors import UserError
-from faceloom.host.device import computes_bfloat16, repeatable_inference, torch_device
+from faceloom.host.gpu.device import computes_bfloat16, repeatable_inference, torch_device
 
 
 def test_cuda_is_refused_by_its_key_where_there_is_none(monkeypatch):

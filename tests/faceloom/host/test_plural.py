@@ -1,4 +1,4 @@
-from faceloom.host._plural import pluralize
+from faceloom.host.messages.plural import pluralize
 
 
 def test_only_one_takes_the_singular():

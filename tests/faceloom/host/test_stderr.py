@@ -5,7 +5,7 @@ import sys
 
 SCRIPT = """
 import os
-from faceloom.host._stderr import silence_stderr
+from faceloom.host.stderr import silence_stderr
 
 os.write(2, b"before")
 silence_stderr()

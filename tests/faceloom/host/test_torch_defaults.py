@@ -7,8 +7,8 @@ from itertools import product
 import pytest
 import torch
 
-from faceloom.host._torch_defaults import use_torch_defaults
-from faceloom.host.device import repeatable_inference
+from faceloom.host.gpu.device import repeatable_inference
+from faceloom.host.gpu.torch_defaults import use_torch_defaults
 from tests.torch_settings import read_settings
 
 CHANGES = [

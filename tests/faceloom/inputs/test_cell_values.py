@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from faceloom._text.cells import guarded, unguarded
-from faceloom.inputs.cell_values import file_path, local_file, number, seconds, whole
+from faceloom.tables.cell_values import file_path, local_file, number, seconds, whole
+from faceloom.text.cells import guarded, unguarded
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from faceloom.inputs._plain_text import decode_text
+from faceloom.tables.plain_text import decode_text
 
 TEXTS = {
     "cp1252": [

@@ -15,9 +15,9 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.inputs import tables
-from faceloom.inputs.cell_values import file_path, seconds
-from faceloom.inputs.tables import Table
+from faceloom.tables import tables
+from faceloom.tables.cell_values import file_path, seconds
+from faceloom.tables.tables import Table
 
 COLUMNS = {"path": ("video_file",), "start": ("start_s",), "person": ()}
 HEADER = ["path", "start", "person"]

@@ -7,8 +7,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from faceloom.runtime import engine, pool
-from faceloom.runtime.pool import PoolSpec, Verdict
+from faceloom.runtime import engine
+from faceloom.runtime.pools import pool
+from faceloom.runtime.pools.pool import PoolSpec, Verdict
 from faceloom.runtime.progress import Progress
 
 

@@ -10,8 +10,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from faceloom.runtime._nodes import check
-from faceloom.runtime._nodes.needs import NodeRequirement
+from faceloom.runtime.nodes import check
+from faceloom.runtime.nodes.needs import NodeRequirement
 
 
 def tell(sight, **options):

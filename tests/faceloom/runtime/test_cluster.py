@@ -28,7 +28,7 @@ def joined(monkeypatch) -> dict[str, Any]:
     monkeypatch.setattr(ray, "is_initialized", lambda: False)
     monkeypatch.setattr(ray, "init", lambda **options: asked.update(options))
     monkeypatch.setattr(ray, "cluster_resources", dict)
-    monkeypatch.setattr("faceloom.runtime._nodes.outside._has_node", lambda: True)
+    monkeypatch.setattr("faceloom.runtime.nodes.outside._has_node", lambda: True)
     monkeypatch.delenv("RAY_ADDRESS", raising=False)
     monkeypatch.setenv("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", os.environ.get("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "1"))
     return asked
@@ -195,8 +195,8 @@ def test_small_results_between_frames_do_not_make_a_workers_heap_grow(joined):
     cluster.connect("auto")
     script = """
 import av
-from faceloom.curation.footage.colours import RgbConverter
-from faceloom.runtime.memory_limit import resident_mib
+from faceloom.video.colours import RgbConverter
+from faceloom.runtime.pools.memory_limit import resident_mib
 frame, convert, results = av.VideoFrame(1920, 1080, "yuv420p"), RgbConverter(), []
 before = resident_mib()
 for _ in range(100):  # 593 MiB in all

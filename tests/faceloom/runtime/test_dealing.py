@@ -7,8 +7,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from faceloom.errors import UserError
-from faceloom.runtime._dealing import dealer
-from faceloom.runtime._dealing.shares import allocate_worker_slots, divide_worker_slots
+from faceloom.runtime.scheduler import dealer
+from faceloom.runtime.scheduler.shares import allocate_worker_slots, divide_worker_slots
 from faceloom.storage.transfers import StorageConfig, attempts
 from tests.faceloom.schedules import LAYOUTS, Run, play
 

@@ -14,7 +14,7 @@ from pathlib import Path
 atexit.register(time.sleep, 1.2)  # This runs after Ray's exit handler, and outlasts the stall.
 
 import ray
-from faceloom.runtime._calls import api_call_context
+from faceloom.runtime.calls import api_call_context
 from faceloom.runtime.cluster import connect
 
 def use_cluster():

@@ -14,19 +14,20 @@ import pytest
 import ray
 from ray.cluster_utils import Cluster
 
-from faceloom.curation._clock import StepClock
-from faceloom.curation._pipeline import fetch
-from faceloom.curation._planning import lengths
+from faceloom.curation.clock import StepClock
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline import fetch
+from faceloom.curation.planning import lengths
 from faceloom.errors import UserError
-from faceloom.runtime._keepers import cache_sources_on_nodes, find_cached_sources
-from faceloom.runtime._nodes.disconnecting import disconnect
-from faceloom.runtime._tasks import map_tasks
 from faceloom.runtime.failures import machine_is_at_fault
-from faceloom.runtime.pool import Pool, PoolSpec
+from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.pools.keepers import cache_sources_on_nodes, find_cached_sources
+from faceloom.runtime.pools.pool import Pool, PoolSpec
 from faceloom.runtime.progress import Progress
-from faceloom.storage import _kept_copies, transfers
-from faceloom.storage._outage import OutageError
+from faceloom.runtime.tasks import map_tasks
+from faceloom.storage import kept_copies as _kept_copies
+from faceloom.storage import transfers
+from faceloom.storage.outage import OutageError
 from faceloom.storage.transfers import StorageConfig
 from tests import videos
 from tests.clusters import add_node
@@ -200,7 +201,7 @@ def test_a_worker_is_replaced_after_a_failure_that_may_be_its_own(chain: Chain) 
 
 
 def test_suspicious_failures_in_a_row_end_the_run(chain: Chain, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("faceloom.runtime.pool._MAX_CONSECUTIVE_FAILURES", 3)
+    monkeypatch.setattr("faceloom.runtime.pools.pool._MAX_CONSECUTIVE_FAILURES", 3)
     orders = ["fail", "fail", "bad file", "fail", "fail", "", "fail", "fail", "fail", "fail"]
     items = [Item(str(number), {"work": order}) for number, order in enumerate(orders)]
 
@@ -212,7 +213,7 @@ def test_suspicious_failures_in_a_row_end_the_run(chain: Chain, monkeypatch: pyt
 
 
 def test_items_given_up_in_a_row_end_the_run_too(chain: Chain, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("faceloom.runtime.pool._MAX_CONSECUTIVE_FAILURES", 3)
+    monkeypatch.setattr("faceloom.runtime.pools.pool._MAX_CONSECUTIVE_FAILURES", 3)
     items = [Item(str(number), {"work": "die"}) for number in range(5)]
     with pytest.raises(UserError, match=r"the last 3 items all failed in work \(.*same command again"):
         run(chain, items)
@@ -433,7 +434,7 @@ def test_a_kept_source_is_fetched_once_and_removed_at_the_end(tmp_path: Path, mo
             )
             super().__init__(config)
 
-    monkeypatch.setattr("faceloom.runtime._keepers.DownloadCache", OnRoomyDisk)  # it runs in a process of its own
+    monkeypatch.setattr("faceloom.runtime.pools.keepers.DownloadCache", OnRoomyDisk)  # it runs in a process of its own
     config, clip = StorageConfig(scratch=str(tmp_path)), Clip("test", "a", "memory://a.mp4")
     monkeypatch.setattr(fetch, "download", fetched := Mock(side_effect=lambda _, copy, __: copy.write_text("a")))
     with cache_sources_on_nodes(config):
@@ -476,7 +477,7 @@ def test_tasks_pass_a_slow_one_and_keep_their_order_their_storage_and_their_erro
 
 @pytest.mark.parametrize(("lasts_s", "grace_s"), [(1, 600), (600, 0.1)], ids=["ends", "hangs"])
 def test_after_a_failure_another_task_may_end_and_is_else_killed(tmp_path, monkeypatch, lasts_s, grace_s):
-    monkeypatch.setattr("faceloom.runtime._task_queue._GRACE_S", grace_s)
+    monkeypatch.setattr("faceloom.runtime.task_queue._GRACE_S", grace_s)
 
     def work(number):
         if number:
@@ -519,7 +520,7 @@ def test_an_outage_is_no_verdict_and_costs_no_worker(chain, streams):
 
 def test_tasks_wait_out_an_outage_and_the_lease_is_checked_before_each(tmp_path, monkeypatch):
     checks = []
-    monkeypatch.setattr("faceloom.runtime._task_queue._check_held_leases", lambda: checks.append(1))
+    monkeypatch.setattr("faceloom.runtime.task_queue._check_held_leases", lambda: checks.append(1))
 
     def work(number):
         if number % 2 and not (tried := tmp_path / str(number)).exists():
@@ -531,6 +532,6 @@ def test_tasks_wait_out_an_outage_and_the_lease_is_checked_before_each(tmp_path,
 
 
 def test_an_item_does_not_wait_for_a_fresh_worker_that_has_no_room(chain, monkeypatch):
-    monkeypatch.setattr("faceloom.runtime.pool._PROMISED_S", 0.5)
+    monkeypatch.setattr("faceloom.runtime.pools.pool._PROMISED_S", 0.5)
     items, needs = [Item("a", {"work": "die once"}), Item("b")], {"work": {"CPU": ray.cluster_resources()["CPU"]}}
     assert run(chain, items, workers=2, needs=needs).outcomes == {"made": 2}

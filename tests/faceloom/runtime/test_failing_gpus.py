@@ -9,10 +9,10 @@ import ray
 from ray.cluster_utils import Cluster
 
 from faceloom.errors import UserError
-from faceloom.runtime._gpus import make_gpu_actor
-from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime.engine import Engine
-from faceloom.runtime.pool import PoolSpec
+from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.pools.gpus import make_gpu_actor
+from faceloom.runtime.pools.pool import PoolSpec
 from faceloom.runtime.progress import Progress
 from tests.clusters import add_node
 from tests.faceloom.chain import Chain, Item, Result

@@ -3,7 +3,7 @@ import pickle
 import pytest
 
 from faceloom.animation.out_of_memory import telling_remedy
-from faceloom.host._gpu_errors import is_gpu_error
+from faceloom.host.gpu.errors import is_gpu_error
 from faceloom.runtime.failures import Failure, failure_lines, machine_is_at_fault
 
 

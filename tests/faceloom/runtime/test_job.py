@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from faceloom.errors import CheckFailed, UserError
-from faceloom.runtime import lease
-from faceloom.runtime._job import JobLease, find_unfinished_jobs, job_path
-from faceloom.runtime.lease_file import Holder, lease_path, read_holder, write
+from faceloom.runtime.jobs import lease
+from faceloom.runtime.jobs.lease_file import Holder, lease_path, read_holder, write
+from faceloom.runtime.jobs.state import JobLease, find_unfinished_jobs, job_path
 
 
 def changing(folder):
@@ -50,7 +50,7 @@ def test_a_command_goes_on_where_nothing_can_be_written(tmp_path, monkeypatch):
 
 
 def test_a_command_that_may_not_delete_its_file_is_complete_all_the_same(tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.runtime._job.remove", refuse)
+    monkeypatch.setattr("faceloom.runtime.jobs.state.remove", refuse)
     with changing(tmp_path):
         assert states(tmp_path) == [("running", None)]
     assert states(tmp_path) == []
@@ -58,7 +58,7 @@ def test_a_command_that_may_not_delete_its_file_is_complete_all_the_same(tmp_pat
 
 def test_a_call_that_could_not_write_its_end_does_not_bar_the_next_in_its_process(tmp_path, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr("faceloom.runtime._job.write", refuse)
+        patch.setattr("faceloom.runtime.jobs.state.write", refuse)
         with pytest.raises(UserError), changing(tmp_path):
             raise UserError("the disk is full")
     with changing(tmp_path):

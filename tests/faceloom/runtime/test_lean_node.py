@@ -11,14 +11,14 @@ import ray
 from ray._private import services, utils
 from ray._private.node import Node
 
-from faceloom.runtime._nodes import lean_node
+from faceloom.runtime.nodes import lean_node
 from tests.e2e.command import FRESH, environment_with, lives
 from tests.waiting import wait_for
 
 DRIVER = """
 import json, os, sys, time
 import psutil, ray
-from faceloom.runtime._nodes import foreseen
+from faceloom.runtime.nodes import foreseen
 from faceloom.runtime.cluster import connect
 
 told = {"foreseen": foreseen.predict_total_resources(None), "before": len(psutil.Process().children())}

@@ -15,10 +15,10 @@ from pathlib import Path
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.runtime.lease import Lease
-from faceloom.runtime.lease_file import Holder, create, lease_path, read_holder, write
-from faceloom.storage._urls import is_remote
+from faceloom.runtime.jobs.lease import Lease
+from faceloom.runtime.jobs.lease_file import Holder, create, lease_path, read_holder, write
 from faceloom.storage.location import location
+from faceloom.storage.urls import is_remote
 from tests.waiting import wait_for
 
 OFTEN = {"renew_s": 0.05}
@@ -87,7 +87,7 @@ def test_what_the_run_is_at_is_in_the_file_soon(anywhere: Path) -> None:
 def test_a_driver_killed_on_this_machine_holds_nothing_any_more(path: Path) -> None:
     """Also as a zombie, which nobody has taken note of, and with an expiry that would be waited for in vain."""
     hold = (
-        "import time; from pathlib import Path; from faceloom.runtime.lease import Lease; "
+        "import time; from pathlib import Path; from faceloom.runtime.jobs.lease import Lease; "
         f"Lease(Path({str(path)!r}), 'curate').__enter__(); time.sleep(99)"
     )
     with subprocess.Popen([sys.executable, "-c", hold]) as driver:
@@ -167,7 +167,7 @@ def test_a_driver_that_stood_still_looks_before_it_commits(path: Path, monkeypat
         leave(path, elsewhere())
         lease.check()  # it renewed a moment ago: nobody can have thought it dead
         now = time.clock_gettime(time.CLOCK_BOOTTIME)
-        monkeypatch.setattr("faceloom.runtime.lease.clock", lambda: now + 3601)
+        monkeypatch.setattr("faceloom.runtime.jobs.lease.clock", lambda: now + 3601)
         with pytest.raises(UserError, match="node-7"):
             lease.check()
 
@@ -178,7 +178,7 @@ def test_a_driver_whose_storage_is_away_for_long_does_not_commit(path: Path, mon
         def away(*_: object) -> None:
             raise OSError("stale file handle")
 
-        monkeypatch.setattr("faceloom.runtime.lease.write", away)
+        monkeypatch.setattr("faceloom.runtime.jobs.lease.write", away)
         time.sleep(0.4)
         with pytest.raises(UserError, match=r"cannot renew .*stale file handle"):
             lease.check()
@@ -202,7 +202,7 @@ def test_of_drivers_that_race_one_wins(path: Path, lockable: bool, monkeypatch: 
     """For a file to take over; where folders can be locked, and where they cannot."""
     leave(path, elsewhere())
     if not lockable:
-        monkeypatch.setattr("faceloom.runtime.lease_file._locked", lambda _: False)
+        monkeypatch.setattr("faceloom.runtime.jobs.lease_file._locked", lambda _: False)
     fork = multiprocessing.get_context("fork")
     won: multiprocessing.Queue[bool] = fork.Queue()
     together = fork.Barrier(5, timeout=120)
@@ -221,9 +221,9 @@ def test_where_nothing_can_be_locked_a_taker_gives_way_to_one_that_wrote_after_i
         write(path, holder)
         leave(path, replace(Holder.this_process("curate"), host="the-other"))
 
-    monkeypatch.setattr("faceloom.runtime.lease_file._locked", lambda _: False)
-    monkeypatch.setattr("faceloom.runtime.lease._read_version", lambda _: None)
-    monkeypatch.setattr("faceloom.runtime.lease.write", write_and_be_overwritten)
+    monkeypatch.setattr("faceloom.runtime.jobs.lease_file._locked", lambda _: False)
+    monkeypatch.setattr("faceloom.runtime.jobs.lease._read_version", lambda _: None)
+    monkeypatch.setattr("faceloom.runtime.jobs.lease.write", write_and_be_overwritten)
     leave(anywhere, elsewhere())
     with pytest.raises(UserError, match="the-other"):
         Lease(anywhere, "curate", **SOON).__enter__()

@@ -11,12 +11,12 @@ from ray.cluster_utils import Cluster
 from ray.core.generated.common_pb2 import NodeDeathInfo
 from ray.core.generated.gcs_pb2 import GcsNodeInfo
 
-from faceloom.building._hardware import GPU_FLOW_SETTINGS, ClusterHardware
-from faceloom.building._recipe import BuildRecipe
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.curation.planning.hardware import GPU_FLOW_SETTINGS, ClusterHardware
 from faceloom.errors import UserError
-from faceloom.runtime._nodes import losses, roster
-from faceloom.runtime._nodes.disconnecting import disconnect
-from faceloom.runtime._nodes.needs import RequirementScope, requirement_scope
+from faceloom.runtime.nodes import losses, roster
+from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.needs import RequirementScope, requirement_scope
 from tests.clusters import add_node
 from tests.waiting import wait_for
 

@@ -7,8 +7,8 @@ import sys
 _AS_FOR_USERS = {"GLIBC_TUNABLES": ""}  # the other tests keep freed memory
 _START = """
 import time
-from faceloom.runtime import memory_limit
-from faceloom.runtime.memory_limit import MemoryLimitError, limit_memory, resident_mib
+from faceloom.runtime.pools import memory_limit
+from faceloom.runtime.pools.memory_limit import MemoryLimitError, limit_memory, resident_mib
 limit_memory(int(resident_mib()) + 200)
 """
 

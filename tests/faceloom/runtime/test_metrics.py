@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from faceloom.runtime.metrics import METRICS, RunMetrics
+from faceloom.runtime.jobs.metrics import METRICS, RunMetrics
 from faceloom.runtime.progress import Oldest, Progress
 
 DASHBOARD: dict[str, Any] = json.loads((Path(__file__).parents[3] / "docs/guides/grafana.json").read_text())
@@ -33,7 +33,7 @@ class Recorder:
 @pytest.fixture
 def metrics(monkeypatch: pytest.MonkeyPatch) -> RunMetrics:
     for kind in ("Counter", "Gauge", "Histogram"):
-        monkeypatch.setattr(f"faceloom.runtime.metrics.ray_metrics.{kind}", Recorder)
+        monkeypatch.setattr(f"faceloom.runtime.jobs.metrics.ray_metrics.{kind}", Recorder)
     monkeypatch.setattr(Recorder, "told", [])
     return RunMetrics("curate", "/data/set")
 

@@ -11,12 +11,12 @@ from ray.autoscaler.v2.sdk import get_cluster_status
 from ray.cluster_utils import Cluster
 
 from bench.faults.fuzz_parsers import pack_tar
-from faceloom.host._waiting import list_wait_reasons
-from faceloom.runtime._nodes.disconnecting import disconnect
-from faceloom.runtime._tasks import map_tasks
+from faceloom.host.messages.waiting import list_wait_reasons
 from faceloom.runtime.engine import _WRITER_OPTIONS
+from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.runtime.progress import Progress
-from faceloom.storage._archives.index import read_index
+from faceloom.runtime.tasks import map_tasks
+from faceloom.storage.archives.index import read_index
 from faceloom.storage.location import location
 from tests.clusters import add_node
 from tests.faceloom.chain import Chain, Item, run
@@ -142,7 +142,7 @@ def test_a_node_takes_the_index_of_an_archive_from_the_head_if_it_is_there(clust
     def read() -> list[bytes]:
         with patch("tempfile.tempdir", str(tmp_path)):  # as on another machine
             new = location(f"{tmp_path}/new.tar!/a").read_bytes()
-            with patch("faceloom.storage._archives.index.write_index", None):
+            with patch("faceloom.storage.archives.index.write_index", None):
                 return [new, location(f"{tmp_path}/listed.tar!/a").read_bytes()]
 
     assert ray.get(ray.remote(read).remote()) == [b"one", b"one"]
@@ -152,7 +152,7 @@ def test_an_index_is_taken_from_the_node_that_made_it(cluster: Cluster, tmp_path
     add_node(cluster, 1)
     (tmp_path / "a.tar").write_bytes(pack_tar({"a": b"one"}))
     ray.get(ray.remote(lambda: read_index(f"{tmp_path}/a.tar").kind).remote())
-    with patch("tempfile.tempdir", str(tmp_path)), patch("faceloom.storage._archives.index.write_index", None):
+    with patch("tempfile.tempdir", str(tmp_path)), patch("faceloom.storage.archives.index.write_index", None):
         assert location(f"{tmp_path}/a.tar!/a").read_bytes() == b"one"
 
 
@@ -177,7 +177,7 @@ def test_crews_do_the_blocks_and_those_of_a_lost_node_are_dealt_again(cluster, t
 
 
 def test_a_task_that_is_too_large_for_the_head_waits_for_a_node(cluster, monkeypatch):
-    monkeypatch.setattr("faceloom.runtime._task_queue._NODE_POLL_INTERVAL_S", 0.2)
+    monkeypatch.setattr("faceloom.runtime.task_queue._NODE_POLL_INTERVAL_S", 0.2)
 
     def scale_up():
         wait_for(lambda: list_wait_reasons() == ("waiting for a node: a task needs 1024 GiB",), 60)
@@ -188,8 +188,8 @@ def test_a_task_that_is_too_large_for_the_head_waits_for_a_node(cluster, monkeyp
 
 
 def test_long_tasks_ask_for_nodes_and_move_there(cluster, tmp_path, monkeypatch):
-    monkeypatch.setattr("faceloom.runtime._task_queue._WORTH_A_NODE_S", 0.01)
-    monkeypatch.setattr("faceloom.runtime._task_queue._NODE_POLL_INTERVAL_S", 0.2)
+    monkeypatch.setattr("faceloom.runtime.task_queue._WORTH_A_NODE_S", 0.01)
+    monkeypatch.setattr("faceloom.runtime.task_queue._NODE_POLL_INTERVAL_S", 0.2)
 
     def work(number):
         (tmp_path / str(number)).touch()

@@ -12,8 +12,8 @@ import ray
 from ray.dashboard.modules.job.cli import submit
 
 from faceloom.errors import UserError
-from faceloom.runtime._nodes.outside import refuse_external_driver
 from faceloom.runtime.cluster import connect
+from faceloom.runtime.nodes.outside import refuse_external_driver
 from tests.waiting import reserved_port
 
 

@@ -16,12 +16,12 @@ from ray.cluster_utils import Cluster
 
 from faceloom.errors import UserError
 from faceloom.runtime import engine
-from faceloom.runtime._nodes import bars, foreseen, room, roster
-from faceloom.runtime._nodes.check import ScratchSpace
-from faceloom.runtime._nodes.disconnecting import disconnect
-from faceloom.runtime._nodes.needs import NodeRequirement, requirement_scope
-from faceloom.runtime._nodes.placing import apply_placement, prefer_node
-from faceloom.runtime._tasks import map_tasks
+from faceloom.runtime.nodes import bars, foreseen, room, roster
+from faceloom.runtime.nodes.check import ScratchSpace
+from faceloom.runtime.nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.needs import NodeRequirement, requirement_scope
+from faceloom.runtime.nodes.placing import apply_placement, prefer_node
+from faceloom.runtime.tasks import map_tasks
 from tests.clusters import add_node
 from tests.faceloom.chain import Chain, Item, count_free, run
 from tests.takedown.test_takedown import decision, make

@@ -8,9 +8,9 @@ from unittest.mock import Mock
 
 import ray
 
-from faceloom.runtime._nodes import slow_start
-from faceloom.runtime._nodes.disconnecting import disconnect
 from faceloom.runtime.cluster import connect
+from faceloom.runtime.nodes import slow_start
+from faceloom.runtime.nodes.disconnecting import disconnect
 from tests.waiting import wait_for
 
 # Every Python process runs this first.

@@ -9,12 +9,12 @@ from types import SimpleNamespace
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.runtime import supervision
 from faceloom.runtime.failures import Failure
-from faceloom.runtime.lease_file import Holder, lease_path, read_holder
+from faceloom.runtime.jobs import supervision
+from faceloom.runtime.jobs.lease_file import Holder, lease_path, read_holder
+from faceloom.runtime.jobs.supervision import Watch
 from faceloom.runtime.logs import log_file, set_up
 from faceloom.runtime.progress import Progress
-from faceloom.runtime.supervision import Watch
 
 
 def test_a_report_reaches_the_display_and_the_leases_file(tmp_path: Path) -> None:

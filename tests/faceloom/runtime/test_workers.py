@@ -1,7 +1,7 @@
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.runtime.workers import WorkersConfig, idle_gpus_note, pool_size, refuse_unreserved_gpu
+from faceloom.runtime.pools.workers import WorkersConfig, idle_gpus_note, pool_size, refuse_unreserved_gpu
 
 
 @pytest.mark.parametrize(

@@ -20,15 +20,15 @@ import numpy as np
 import pytest
 
 from bench.faults.fuzz_parsers import fuzz_parsers, pack_tar, pack_zip
-from faceloom.curation._planning.lengths import LengthReader
-from faceloom.curation.footage._remote_length import read_remote_duration_s
 from faceloom.curation.manifest.clips import Clip
-from faceloom.storage._archives import index, parts
-from faceloom.storage._archives.entries import ArchiveError
-from faceloom.storage._archives.names import is_archive, is_later_part
-from faceloom.storage._urls import is_remote
+from faceloom.curation.planning.lengths import LengthReader
+from faceloom.storage.archives import index, parts
+from faceloom.storage.archives.entries import ArchiveError
+from faceloom.storage.archives.names import is_archive, is_later_part
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, TooLarge, _walk_remote_files, attempts, download, read_bytes
+from faceloom.storage.urls import is_remote
+from faceloom.video.files.remote_length import read_remote_duration_s
 from tests.s3 import BUCKET, Endpoint
 from tests.videos import add_video
 

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.storage._urls import is_remote
 from faceloom.storage.location import local_path, location
 from faceloom.storage.storage_errors import scrubbed
+from faceloom.storage.urls import is_remote
 
 
 @pytest.mark.parametrize("text", ["data/a.mp4", "/data/a:b.mp4", "/data/x://y.mp4", "data?x=1#2.mp4"])

@@ -14,18 +14,22 @@ import pytest
 import s3fs.core
 from s3fs import S3FileSystem
 
-from faceloom.curation._planning.lengths import LengthReader
-from faceloom.curation.footage._length import read_local_duration_s
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.planning.lengths import LengthReader
 from faceloom.errors import UserError
-from faceloom.host._waiting import list_wait_reasons, set_wait_reason
-from faceloom.runtime.lease import Lease, _check_held_leases
-from faceloom.runtime.lease_file import read_holder
-from faceloom.storage import _board, _guard, _outage, _runs, transfers
-from faceloom.storage._outage import OutageError, OutageTimer
-from faceloom.storage._runs import run_as_driver
+from faceloom.host.messages.waiting import list_wait_reasons, set_wait_reason
+from faceloom.runtime.jobs.lease import Lease, _check_held_leases
+from faceloom.runtime.jobs.lease_file import read_holder
+from faceloom.storage import board as _board
+from faceloom.storage import guard as _guard
+from faceloom.storage import outage as _outage
+from faceloom.storage import runs as _runs
+from faceloom.storage import transfers
 from faceloom.storage.location import location
+from faceloom.storage.outage import OutageError, OutageTimer
+from faceloom.storage.runs import run_as_driver
 from faceloom.storage.transfers import StorageConfig, attempts, download, read_bytes, write_bytes
+from faceloom.video.files.length import read_local_duration_s
 from tests import s3 as faults
 from tests import videos
 from tests.faceloom.runtime.test_lease import elsewhere
@@ -45,8 +49,8 @@ def root(s3, monkeypatch):
     monkeypatch.setattr(_outage, "_LONGEST_PAUSE_S", 0.01)
     monkeypatch.setattr(_guard, "_RELOAD_EVERY_S", 0)
     monkeypatch.setattr(_guard, "_last_downloads", {})
-    monkeypatch.setattr("faceloom.runtime.lease._SETTLE_S", 0)
-    monkeypatch.setattr("faceloom.runtime.lease._held_leases", [])
+    monkeypatch.setattr("faceloom.runtime.jobs.lease._SETTLE_S", 0)
+    monkeypatch.setattr("faceloom.runtime.jobs.lease._held_leases", [])
     monkeypatch.setattr(S3FileSystem, "retries", 1)
     folder = location(f"s3://{BUCKET}/set")
     monkeypatch.setattr(s3fs.core, "CUSTOM_ERROR_HANDLER", lambda _: False)

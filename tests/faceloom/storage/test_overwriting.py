@@ -11,15 +11,15 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.animation.animate_config import AnimateConfig
-from faceloom.animation.batch import plan_batch
-from faceloom.animation.pairs import Row
-from faceloom.audit.sheets import sheet_name
-from faceloom.curation.footage.mp4 import Mp4Writer, is_video
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
+from faceloom.animation.batch.pairs import Row
+from faceloom.animation.batch.run import plan_batch
+from faceloom.audit.sheets.layout import sheet_name
 from faceloom.errors import UserError
 from faceloom.runtime.logs import log_file
 from faceloom.storage.overwriting import begins_with, has_columns, refuse_foreign
 from faceloom.training.run_folder import claim
+from faceloom.video.mp4 import Mp4Writer, is_video
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests import videos
 from tests.animation.exports import save_export
 from tests.conftest import Run

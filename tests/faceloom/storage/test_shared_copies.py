@@ -6,9 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from faceloom.storage import _kept_copies
-from faceloom.storage._shared_copies import ensure_shared_copy
+from faceloom.storage import kept_copies as _kept_copies
 from faceloom.storage.scratch import Scratch
+from faceloom.storage.shared_copies import ensure_shared_copy
 from faceloom.storage.transfers import StorageConfig
 
 

@@ -3,7 +3,7 @@
 from contextvars import ContextVar
 from threading import Barrier
 
-from faceloom.storage._threads import map_ahead
+from faceloom.storage.threads import map_ahead
 
 
 def test_calls_run_together_in_the_callers_context_and_results_keep_their_order():

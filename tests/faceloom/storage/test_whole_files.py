@@ -4,7 +4,9 @@ from typing import BinaryIO
 import pytest
 
 from faceloom.errors import UserError
-from faceloom.storage._whole_files import (
+from faceloom.storage.location import location
+from faceloom.storage.transfers import StorageConfig, attempts
+from faceloom.storage.whole_files import (
     file_names,
     file_sizes,
     files_below,
@@ -19,8 +21,6 @@ from faceloom.storage._whole_files import (
     remove_temporaries,
     write_atomic,
 )
-from faceloom.storage.location import location
-from faceloom.storage.transfers import StorageConfig, attempts
 from tests.s3 import Endpoint, error
 
 

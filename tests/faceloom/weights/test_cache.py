@@ -7,10 +7,11 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 
-from faceloom.curation._networks.litert_graph import LiteRtGraph
-from faceloom.landmarks._packed import load_generated_model
-from faceloom.weights import _cache, models
-from faceloom.weights._cache import cache_on_disk
+from faceloom.curation.networks.litert_graph import LiteRtGraph
+from faceloom.landmarks.mediapipe.model_cache import load_generated_model
+from faceloom.weights import cache as _cache
+from faceloom.weights import models
+from faceloom.weights.cache import cache_on_disk
 
 
 @pytest.fixture(autouse=True)

@@ -11,8 +11,8 @@ import pytest
 import torch
 from torchvision.models.optical_flow import Raft_Large_Weights, Raft_Small_Weights
 
-from faceloom.curation.flow._flow import FlowConfig
-from faceloom.curation.flow._raft import load_raft
+from faceloom.curation.flow.estimator import FlowConfig
+from faceloom.curation.flow.raft import load_raft
 from faceloom.errors import UserError
 from faceloom.weights import models
 from tests import fetched

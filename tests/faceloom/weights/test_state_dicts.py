@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import torch
 
-from faceloom.weights._state_dicts import load_state_dict
+from faceloom.weights.state_dicts import load_state_dict
 from tests import fetched
 
 

@@ -8,7 +8,7 @@ import torch.distributed as dist
 from torch.distributed.device_mesh import init_device_mesh
 from torch.utils._python_dispatch import _disable_current_modes
 
-from faceloom.training.ranks import parallel
+from faceloom.training.distributed import parallel
 from tests.gpu.fake_cuda.driver import CUDA
 
 

@@ -15,26 +15,26 @@ import ray
 
 import faceloom
 from faceloom.audit.sql import ask
-from faceloom.curation.footage.sample_video import SampleVideoConfig, encode_sample
 from faceloom.curation.ledger import Decision, write_fragment
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
 from faceloom.curation.status import status_of
 from faceloom.errors import UserError
-from faceloom.exports._prompts.words import read_transcripts
+from faceloom.exports.prompts.words import read_transcripts
+from faceloom.features.columns.plan import prepare_measure_plans
+from faceloom.features.columns.stored_window import StoredWindow, iter_stored_samples
 from faceloom.landmarks.record import quantise
-from faceloom.managing.adding._columns.plan import prepare_measure_plans
-from faceloom.managing.adding._columns.stored_window import StoredWindow, iter_stored_samples
 from faceloom.managing.repack import rewrite
-from faceloom.runtime._nodes.disconnecting import disconnect
-from faceloom.shards._deriving import layer_ledger
-from faceloom.shards._deriving.layer_work import Encoded
-from faceloom.shards._format.writer import write_layer
-from faceloom.shards._side_tables.measures import begin_measure, write_parts
+from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.shards.dataset import DatasetRecord, ledger_path
+from faceloom.shards.derivation import layer_ledger
+from faceloom.shards.derivation.layer_work import Encoded
+from faceloom.shards.format.writer import write_layer
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.schema import FRAMES, encode_field
+from faceloom.shards.side_tables.measures import begin_measure, write_parts
 from faceloom.shards.verify import verify
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests.curation.datasets import blank_sample, record_of
 from tests.e2e.command import environment_with, kill_with_descendants, shared_cluster, tree, wait_until
 

@@ -11,15 +11,15 @@ import safetensors.torch
 import torch
 
 import faceloom
-from faceloom.curation.measure._loading.own import configure_measure
+from faceloom.curation.measure.loading.own import configure_measure
 from faceloom.errors import UserError
-from faceloom.managing.adding._arrays.plan import plan_own_layers
-from faceloom.managing.adding._arrays.values import ArrayError, check_declaration, encode_arrays
-from faceloom.managing.adding._columns.plan import prepare_measure_plans
-from faceloom.managing.adding._columns.stored_window import StoredWindow, iter_stored_samples
+from faceloom.features.arrays.plan import plan_own_layers
+from faceloom.features.arrays.values import ArrayError, check_declaration, encode_arrays
+from faceloom.features.columns.plan import prepare_measure_plans
+from faceloom.features.columns.stored_window import StoredWindow, iter_stored_samples
 from faceloom.shards import schema
-from faceloom.shards._side_tables.measures import begin_measure, write_part
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.side_tables.measures import begin_measure, write_part
 from tests.managing.adding.test_measuring import CODE, IDS, fields, write  # noqa: F401 - a fixture
 
 BOTH = f"""{CODE}

@@ -14,7 +14,7 @@ import torch
 
 import faceloom
 from faceloom.errors import UserError
-from faceloom.managing.adding._arrays.plan import plan_own_layers
+from faceloom.features.arrays.plan import plan_own_layers
 from faceloom.managing.repack import repack
 from faceloom.shards.index import DamageError
 from faceloom.shards.reader import ShardedDataset

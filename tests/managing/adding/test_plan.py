@@ -4,15 +4,15 @@ import re
 
 import pytest
 
-from faceloom.building._hardware import ClusterHardware
-from faceloom.building._recipe import BuildRecipe
+from faceloom.builder.recipe import BuildRecipe
 from faceloom.config import load, values
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.preflight import stand_in_note, tokens_fingerprint
 from faceloom.errors import UserError
-from faceloom.managing.adding import display as adding
-from faceloom.managing.adding.plan import pool_size, prepare
-from faceloom.runtime._nodes import foreseen
+from faceloom.features.layers import display as adding
+from faceloom.features.layers.plan import pool_size, prepare
+from faceloom.runtime.nodes import foreseen
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.training.config import EncodeConfig
 from faceloom.training.encoding import display
@@ -94,7 +94,7 @@ def test_all_gpus_get_workers(planned, layer):
 def test_a_begun_flow_stays_on_other_hardware(planned, dataset, monkeypatch, options):
     begun = planned(0, "flow", *options)[0]
     begun.record.save(dataset)
-    monkeypatch.setattr("faceloom.managing.adding.plan.has_parts", lambda *_: True)
+    monkeypatch.setattr("faceloom.features.layers.plan.has_parts", lambda *_: True)
     resumed = planned(8, "flow", *options)[0]
     assert (resumed.record, resumed.config.flow.model) == (begun.record, "raft-small")
     assert resumed.config.run.flow.gpus

@@ -11,12 +11,12 @@ from rich.console import Console
 from tokenizers import Tokenizer
 
 import faceloom
-from faceloom.building._finishing.searching import embed_new_samples
+from faceloom.builder.steps.searching import embed_new_samples
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.measure._siglip import TextTower
+from faceloom.curation.measure.siglip import TextTower
 from faceloom.errors import UserError
-from faceloom.managing.adding._search.run import add_search
-from faceloom.shards._side_tables.measures import find_vectors_record, remove_measure_rows
+from faceloom.features.search.run import add_search
+from faceloom.shards.side_tables.measures import find_vectors_record, remove_measure_rows
 from faceloom.shards.video import encode_video
 from faceloom.storage.location import location
 from tests.curation.measure.test_words import WORDS, siglip  # noqa: F401
@@ -46,7 +46,7 @@ def add(monkeypatch, siglip):  # noqa: F811
         return faceloom.open(root)
 
     measure_here(monkeypatch)
-    monkeypatch.setattr("faceloom.runtime.lease._SETTLE_S", 0)
+    monkeypatch.setattr("faceloom.runtime.jobs.lease._SETTLE_S", 0)
     return run
 
 

@@ -16,11 +16,11 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
-from faceloom.exports.cutting import Cut
+from faceloom.exports.clips.cutting import Cut
 from faceloom.exports.outcomes import write_fragment
 from faceloom.exports.plan import prepare
-from faceloom.managing.adding._columns.table import join_table
-from faceloom.shards._format.leases import lease_for_takedown
+from faceloom.features.columns.table import join_table
+from faceloom.shards.format.leases import lease_for_takedown
 from faceloom.shards.verify import verify
 from faceloom.storage.location import location
 from tests.curation.ledgers import write_whole_dataset
@@ -203,7 +203,7 @@ def test_other_values_replace_only_if_asked(scored, scores, run):
 def test_an_interrupted_join_is_not_used_until_it_is_repeated(scored, scores, tmp_path, run, monkeypatch):
     whole = tree(scored)
     with monkeypatch.context() as patch:
-        patch.setattr("faceloom.shards._side_tables.measures.MeasureRecord.seal", lambda *_: 1 / 0)
+        patch.setattr("faceloom.shards.side_tables.measures.MeasureRecord.seal", lambda *_: 1 / 0)
         with pytest.raises(ZeroDivisionError):
             join_table(scored, scores, replace=True)
     assert "unfinished" in run("shards", "repack", scored, "--out", tmp_path / "a", "--where", "sharp")[2]

@@ -13,16 +13,16 @@ from PIL import Image
 from scipy.spatial.transform import Rotation
 
 from faceloom.audit.sql import ask
+from faceloom.captions import sources
+from faceloom.captions.measured import describe
+from faceloom.captions.run import give_captions
+from faceloom.captions.user_table import match_caption_table
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
 from faceloom.exports.plan import _ClipReader
 from faceloom.landmarks.record import quantise
-from faceloom.managing.captions import sources
-from faceloom.managing.captions._table import match_caption_table
-from faceloom.managing.captions.measured import describe
-from faceloom.managing.captions.run import give_captions
 from faceloom.shards.schema import FRAMES
 from faceloom.shards.verify import verify
 from faceloom.shards.video import encode_video
@@ -192,7 +192,7 @@ def test_a_model_sees_four_frames_and_says_what_they_show(dataset, endpoint, run
     ("reply", "reason"), [((307, ""), "307"), ((401, "no key"), "401: .*no key"), ((200, " "), "the answer is empty")]
 )
 def test_a_source_that_only_fails_ends_the_run_with_its_reason(dataset, endpoint, reply, reason, monkeypatch):
-    monkeypatch.setattr("faceloom.managing.captions._captioning._MAX_CONSECUTIVE_FAILURES", 2)
+    monkeypatch.setattr("faceloom.captions.selection._MAX_CONSECUTIVE_FAILURES", 2)
     endpoint.replies = [(200, "A man talks."), reply]
     source = sources.of_model(f"http://127.0.0.1:{endpoint.server_port}", "see", "?", None, 1)
     assert give_captions(dataset, source, replace=True, report=lambda *_: None)["see"] == 1

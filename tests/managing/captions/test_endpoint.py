@@ -8,8 +8,8 @@ from threading import Barrier, Thread
 import pytest
 from PIL import Image
 
+from faceloom.captions import sources
 from faceloom.errors import UserError
-from faceloom.managing.captions import sources
 
 SAMPLE = sources.Sample("0", "0", {}.get)
 

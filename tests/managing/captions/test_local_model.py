@@ -22,10 +22,10 @@ from transformers import (
     PreTrainedTokenizerFast,
 )
 
+from faceloom.captions.local_model import of_local_model
+from faceloom.captions.sources import Sample
 from faceloom.errors import UserError
-from faceloom.managing.captions.local_model import of_local_model
-from faceloom.managing.captions.sources import Sample
-from faceloom.runtime._nodes.disconnecting import disconnect
+from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.shards.schema import FRAMES
 from faceloom.shards.video import encode_video
 from tests.e2e.command import shared_cluster

@@ -8,23 +8,23 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from faceloom._takedown.findings import Request
 from faceloom.audit.sql import ask
-from faceloom.curation._stretches import Stretch
+from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
+from faceloom.duplicates import search
+from faceloom.duplicates.best_copies import choose_best_copies
+from faceloom.duplicates.tracks import TRACKS_TABLE
 from faceloom.errors import UserError
-from faceloom.managing._copies import search
-from faceloom.managing._copies.best_copies import choose_best_copies
-from faceloom.managing._copies.tracks import TRACKS_TABLE
 from faceloom.managing.relations import relate
 from faceloom.managing.repack import repack
-from faceloom.shards._side_tables.signatures import Signature, write_signatures
-from faceloom.shards._side_tables.worse_copies import get_base_checksum, read_copies, select_worse_copies
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.reader import ShardedDataset
+from faceloom.shards.side_tables.signatures import Signature, write_signatures
+from faceloom.shards.side_tables.worse_copies import get_base_checksum, read_copies, select_worse_copies
 from faceloom.storage.location import location
+from faceloom.takedown.findings import Request
 from faceloom.training.batches.opening import open_datasets
 from faceloom.training.config import DataConfig
 from tests.curation import ledgers
@@ -116,9 +116,9 @@ def test_size_and_frame_rate_decide_in_any_order(tmp_path, better, other):
 
 def test_a_catalogue_from_before_the_measure_picture_still_serves(tmp_path, monkeypatch):
     older = replace(TRACKS_TABLE, make=lambda *block: TRACKS_TABLE.make(*block).drop_columns("clear_px"))
-    monkeypatch.setattr("faceloom.managing._copies.search.TRACKS_TABLE", older)
-    monkeypatch.setattr("faceloom.shards._format.catalogue.MIN_CATALOGUE_BLOCKS", 1)
-    monkeypatch.setattr("faceloom.managing._copies.search.map_tasks", lambda work, jobs, _: map(work, jobs))
+    monkeypatch.setattr("faceloom.duplicates.search.TRACKS_TABLE", older)
+    monkeypatch.setattr("faceloom.shards.catalogue.tables.MIN_CATALOGUE_BLOCKS", 1)
+    monkeypatch.setattr("faceloom.duplicates.search.map_tasks", lambda work, jobs, _: map(work, jobs))
     assert worse(built(tmp_path / "set", CAMERA, PROXY)) == [("a_proxy.mp4", "camera.mp4")]
 
 

@@ -5,9 +5,9 @@ from collections.abc import Sequence
 import numpy as np
 import pytest
 
-from faceloom.managing._copies import copies
-from faceloom.managing._copies.copies import Link
-from faceloom.shards._side_tables.signatures import LOST, Signature, Signatures
+from faceloom.duplicates import copies
+from faceloom.duplicates.copies import Link
+from faceloom.shards.side_tables.signatures import LOST, Signature, Signatures
 from tests.shards.footage import clip, copy
 
 

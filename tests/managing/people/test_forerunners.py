@@ -7,9 +7,9 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from faceloom.managing._people import overlaps
-from faceloom.managing._people.run import find_people
-from faceloom.shards._side_tables.people import read_people
+from faceloom.people import overlaps
+from faceloom.people.run import find_people
+from faceloom.shards.side_tables.people import read_people
 from tests.shards.embedded import Seen, embedded_dataset, face, video
 
 

@@ -3,9 +3,9 @@
 import numpy as np
 import scipy
 
-from faceloom.managing._people.grouping import ClusterConstraints, cluster_by_identity
-from faceloom.managing._people.groups import LaneClusters
-from faceloom.managing._people.index import CELL
+from faceloom.people.clustering.grouping import ClusterConstraints, cluster_by_identity
+from faceloom.people.clustering.groups import LaneClusters
+from faceloom.people.clustering.index import CELL
 
 LIMIT = 0.45
 

@@ -9,16 +9,16 @@ import pytest
 from faceloom.audit.sql import ask
 from faceloom.curation.ledger import read_ledger
 from faceloom.errors import UserError
-from faceloom.managing._people import writing
-from faceloom.managing._people.names import validate_person_name
-from faceloom.managing._people.run import find_people
 from faceloom.managing.repack import repack
-from faceloom.shards._decisions.decisions import DECISIONS_NAME, lease_for_decisions
-from faceloom.shards._selecting.running_composition import RunningComposition
-from faceloom.shards._selecting.scratch_sql import open_scratch_database
-from faceloom.shards._side_tables.analysis import table_path
-from faceloom.shards._side_tables.people import PEOPLE_NAME, read_people
+from faceloom.people import writing
+from faceloom.people.names import validate_person_name
+from faceloom.people.run import find_people
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.decisions import DECISIONS_NAME, lease_for_decisions
+from faceloom.shards.query.running_composition import RunningComposition
+from faceloom.shards.query.scratch_sql import open_scratch_database
+from faceloom.shards.side_tables.analysis import table_path
+from faceloom.shards.side_tables.people import PEOPLE_NAME, read_people
 from faceloom.shards.verify import verify
 from tests.managing.people.test_people import at, singles
 from tests.shards.embedded import Seen, embedded_dataset, face, video

@@ -5,10 +5,11 @@ import pytest
 
 from bench.filtering.lookalikes import find_shared, make_people
 from bench.filtering.people import make_lanes, scores
-from faceloom._takedown.findings import Request
-from faceloom._takedown.takedown import find
-from faceloom.managing._people import parting, run
-from faceloom.managing._people.run import cluster_lanes
+from faceloom.people import run
+from faceloom.people.clustering import parting
+from faceloom.people.run import cluster_lanes
+from faceloom.takedown.findings import Request
+from faceloom.takedown.takedown import find
 from tests.managing.people.test_people import at, found, people, singles
 from tests.shards.embedded import Seen, video
 

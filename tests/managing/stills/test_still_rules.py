@@ -9,14 +9,14 @@ import numpy as np
 import pytest
 
 from faceloom.config import load
-from faceloom.curation._overlays.loops import choose_loop_times, find_loops
-from faceloom.curation.character._faces import CensusConfig, FaceFinder
+from faceloom.curation.character.faces import CensusConfig, FaceFinder
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.overlays.loops import choose_loop_times, find_loops
 from faceloom.landmarks.landmarker import Box
-from faceloom.managing._stills.checks import StillChecker, Unfit, check_face
-from faceloom.managing._stills.cropping import choose_clear_region, choose_crop
-from faceloom.managing._stills.frames import StillCandidate
-from faceloom.managing._stills.variety import StillCandidateQueue, are_near_duplicates, make_scene_thumbnail
+from faceloom.stills.checks import StillChecker, Unfit, check_face
+from faceloom.stills.cropping import choose_clear_region, choose_crop
+from faceloom.stills.frames import StillCandidate
+from faceloom.stills.variety import StillCandidateQueue, are_near_duplicates, make_scene_thumbnail
 from tests import fetched
 
 FACE = Box(900, 300, 1060, 500)

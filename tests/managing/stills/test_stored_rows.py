@@ -7,8 +7,8 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from faceloom.managing._stills import stored_rows
-from faceloom.shards._side_tables.analysis import AnalysisError, read_record, table_path, write_analysis
+from faceloom.curation.analysis.store import stored_rows
+from faceloom.shards.side_tables.analysis import AnalysisError, read_record, table_path, write_analysis
 from faceloom.storage.location import location
 
 CLIPS = {

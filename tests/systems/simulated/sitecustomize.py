@@ -88,7 +88,7 @@ def getrusage_on_macos(who, real=resource.getrusage):
 
 import_module("faceloom.errors")
 sys.platform = SYSTEM
-import_module("faceloom.host._system")
+import_module("faceloom.host.system")
 sys.platform = "linux"
 sys.addaudithook(hide_files)
 for name in LINUX_ONLY | UNIX_ONLY:
@@ -96,6 +96,6 @@ for name in LINUX_ONLY | UNIX_ONLY:
 if SYSTEM == "win32":
     builtins.__import__, os.open, os.O_BINARY = import_on_windows, open_on_windows, O_BINARY
 else:
-    import_module("faceloom.host._macos")._load_library = lambda: sys.modules[__name__]
+    import_module("faceloom.host.macos")._load_library = lambda: sys.modules[__name__]
     resource.getrusage = getrusage_on_macos
     resource.setrlimit(resource.RLIMIT_NOFILE, (256, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))

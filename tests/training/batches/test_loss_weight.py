@@ -8,7 +8,7 @@ import torch
 
 from faceloom.landmarks.record import quantise
 from faceloom.landmarks.topology import EYES
-from faceloom.shards._reading.motion_weight import face_region, motion_weight
+from faceloom.shards.reading.motion_weight import face_region, motion_weight
 from faceloom.training.batches.loss_weight import InertWatch, sample_weight
 from faceloom.training.config import WeightConfig
 from faceloom.training.diffusion.objective import velocity_loss

@@ -11,8 +11,8 @@ from numpy.typing import NDArray
 from faceloom.errors import UserError
 from faceloom.landmarks.drawing import draw
 from faceloom.landmarks.record import LandmarkRecord
-from faceloom.shards._deriving.layer_work import BaseSample, Encoded
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
+from faceloom.shards.derivation.layer_work import BaseSample, Encoded
 from faceloom.shards.index import _encode_index, read_index
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH, decode_field
 from faceloom.shards.video import decode_video

@@ -9,9 +9,9 @@ import pytest
 from faceloom import config
 from faceloom.errors import UserError
 from faceloom.runtime.failures import Failure
-from faceloom.shards._deriving.layer_ledger import read_outcomes, write_fragment
-from faceloom.shards._deriving.layer_work import Encoded
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.derivation.layer_ledger import read_outcomes, write_fragment
+from faceloom.shards.derivation.layer_work import Encoded
 from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_record_path
 from faceloom.training.config import EncodeConfig, EncodeRunConfig
 from faceloom.training.encoding.plan import EncodePlan, _prepare_encode_plan, pool_size, prepare
@@ -181,7 +181,7 @@ def test_a_cluster_without_room_for_one_encoder_is_refused() -> None:
 def test_the_plan_gives_hours_and_bytes_and_says_what_would_never_be_read(base, run, tmp_path, monkeypatch):
     monkeypatch.setattr(EncodePlan, "samples", 6_700_000)
     cluster = {"CPU": 256, "GPU": 32, "memory": 2**42, "accelerator_type:H100": 4}
-    monkeypatch.setattr("faceloom.runtime._nodes.foreseen.predict_total_resources", lambda _: cluster)
+    monkeypatch.setattr("faceloom.runtime.nodes.foreseen.predict_total_resources", lambda _: cluster)
     model = f"codec.vae_model={save_vae(tmp_path / 'vae')}"
     command = ("encode", base, "--plan", "--layer", "latents-large", "--config", "skyreels_a1", "--set", model)
     told = run(*command)[1]
@@ -189,7 +189,7 @@ def test_the_plan_gives_hours_and_bytes_and_says_what_would_never_be_read(base, 
     assert "--take 2560000" in told
     assert re.search(r"time: about [\d.]+ hours on 32 GPUs .*H100", told)
     monkeypatch.setattr(EncodePlan, "samples", 2_560_000)
-    monkeypatch.setattr("faceloom.training.estimates._encoding.hours.count_sample_flops", lambda _: 989e12 * 0.4 * 3.9)
+    monkeypatch.setattr("faceloom.training.estimates.hours.count_sample_flops", lambda _: 989e12 * 0.4 * 3.9)
     told = run(*command)[1]
     assert "--take" not in told
     assert "about 100.0 hours" in told, "80 000 samples per GPU, of 4.5 s each"
@@ -202,7 +202,7 @@ def test_the_papers_recipe_is_forecast_without_weights_and_refused_only_by_the_r
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     monkeypatch.setenv("FACELOOM_MODELS", str(tmp_path / "models"))
     monkeypatch.setattr(EncodePlan, "samples", 840_000)
-    monkeypatch.setattr("faceloom.runtime._nodes.foreseen.predict_total_resources", lambda _: {"CPU": 256, "GPU": 32})
+    monkeypatch.setattr("faceloom.runtime.nodes.foreseen.predict_total_resources", lambda _: {"CPU": 256, "GPU": 32})
     code, told, errors = run("encode", base, "--plan", "--config", "skyreels_a1")
     assert code == 0, errors
     forecast, vae, flame = told.split("\nmissing: ")

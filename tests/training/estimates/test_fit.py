@@ -15,10 +15,10 @@ from faceloom.config import load
 from faceloom.errors import UserError
 from faceloom.training import ray_launch
 from faceloom.training import run as running
-from faceloom.training._hosts import nodes
-from faceloom.training._hosts.gpus import GpuSpec
 from faceloom.training.config import TrainConfig
-from faceloom.training.estimates._fit import check_stages_fit
+from faceloom.training.distributed import nodes
+from faceloom.training.distributed.gpus import GpuSpec
+from faceloom.training.estimates.fit import check_stages_fit
 from faceloom.training.estimates.plan import plan
 from faceloom.training.job import Job
 from faceloom.training.networks.model import build_model

@@ -11,12 +11,12 @@ import psutil
 import pytest
 import torch.distributed as dist
 
-import faceloom.training.ranks.heartbeat
+import faceloom.training.distributed.heartbeat
 from faceloom.storage.location import location
 from faceloom.training.config import ParallelConfig
-from faceloom.training.ranks._failure import RETRY_EXIT_CODE
-from faceloom.training.ranks.heartbeat import Heartbeat, read_beats
-from faceloom.training.ranks.parallel import finish, start
+from faceloom.training.distributed.heartbeat import Heartbeat, read_beats
+from faceloom.training.distributed.parallel import finish, start
+from faceloom.training.failure import RETRY_EXIT_CODE
 from tests.forks import FORKS
 from tests.s3 import BUCKET, Endpoint
 from tests.training.processes import run_ranks, start_ranks
@@ -39,7 +39,7 @@ class Clock:
         return self._now.value
 
     def heartbeat(self, rank: int) -> Heartbeat:
-        faceloom.training.ranks.heartbeat.time = self
+        faceloom.training.distributed.heartbeat.time = self
         return Heartbeat(self.folder, rank, self._timeout_s)
 
     def wait_for(self, happens: Callable[[], object]) -> None:

@@ -19,11 +19,19 @@ from torch._dynamo.backends.common import aot_autograd
 from torch.distributed.algorithms.ddp_comm_hooks.default_hooks import allreduce_hook
 from torch.utils._python_dispatch import TorchDispatchMode
 
-import faceloom.training.ranks.parallel
+import faceloom.training.distributed.parallel
 from faceloom.errors import UserError
 from faceloom.training.config import ParallelConfig
-from faceloom.training.ranks.parallel import Strategy, World, accumulation, clip_grad_norm, finish, parallelize, start
-from faceloom.training.ranks.state import parameter_name
+from faceloom.training.distributed.parallel import (
+    Strategy,
+    World,
+    accumulation,
+    clip_grad_norm,
+    finish,
+    parallelize,
+    start,
+)
+from faceloom.training.distributed.state import parameter_name
 from tests.training.processes import run_ranks
 
 SAMPLES = 8
@@ -390,7 +398,7 @@ def one_rank_missing(came: Path) -> str:
     """The clock of rank 0 stands still until rank 2 waits for the others, and then races."""
     if os.environ["RANK"] == "1":
         return ""
-    clock = faceloom.training.ranks._greeting.time = SimpleNamespace(monotonic=time.monotonic, sleep=time.sleep)
+    clock = faceloom.training.distributed.greeting.time = SimpleNamespace(monotonic=time.monotonic, sleep=time.sleep)
     if os.environ["RANK"] == "0":
         seconds = itertools.count(step=100)
         clock.monotonic = lambda: next(seconds) if came.exists() else 0

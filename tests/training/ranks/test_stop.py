@@ -8,8 +8,8 @@ import pytest
 import torch
 
 from faceloom.training.config import ParallelConfig
-from faceloom.training.ranks.parallel import finish, start
-from faceloom.training.ranks.stop import Stop
+from faceloom.training.distributed.parallel import finish, start
+from faceloom.training.distributed.stop import Stop
 from tests.training.processes import run_ranks, start_ranks
 
 

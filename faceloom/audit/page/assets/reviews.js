@@ -130,7 +130,7 @@ class Reviews {
   }
 }
 
-// As faceloom/inputs/cell_values.py does, so that no spreadsheet takes a text for a formula.
+// As faceloom/tables/cell_values.py does, so that no spreadsheet takes a text for a formula.
 function asText(text) {
   return /^'*[=+\-@\t\r]/.test(text) ? `'${text}` : text;
 }

@@ -16,7 +16,7 @@ function amount(seconds, total = seconds) {
   return `${(seconds / size).toLocaleString("en", { minimumFractionDigits: digits, maximumFractionDigits: digits })} ${unit}`;
 }
 
-// A stretch as _timelines.py packed it. `cause` and `clip` are positions.
+// A stretch as build.py packed it. `cause` and `clip` are positions.
 function stretchOf([t0, t1, line, lane, cause, why, clip, sample, estimated, face, located, at, picture]) {
   return { t0, t1, line, lane, cause, why, clip, sample, estimated, face, located, at, picture };
 }
@@ -34,7 +34,7 @@ function frameOf({ face, located, at, picture }, pictures) {
 }
 
 class Timeline {
-  // `source` is an entry of the list, and `drawn` what _timelines.py packed for it. `choose` is told what the user chooses.
+  // `source` is an entry of the list, and `drawn` what build.py packed for it. `choose` is told what the user chooses.
   // `portraits` has pictures of people by their id.
   constructor(source, drawn, causes, choose, portraits) {
     this.source = source;

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from faceloom.curation.manifest.adapters.annotations import NOT_UTF8, RAGGED, csv_rows, text_lines
-from faceloom.curation.manifest.adapters.entries import LeftOut
+from faceloom.curation.manifest.entries import LeftOut
 from faceloom.errors import UserError
+from faceloom.ingest.corpora.annotations import NOT_UTF8, RAGGED, csv_rows, text_lines
 
 TABLE = 'Video_Name,label,Extra\n7,1,"a, b"\n8,2,é\n'
 ROWS = [{"video_name": "7", "label": "1", "Extra": "a, b"}, {"video_name": "8", "label": "2", "Extra": "é"}]

@@ -7,10 +7,10 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.curation.manifest.adapters.clip_list import entries
-from faceloom.curation.manifest.adapters.entries import LeftOut, Notice
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
+from faceloom.curation.manifest.entries import LeftOut, Notice
 from faceloom.errors import UserError
+from faceloom.ingest.corpora.clip_list import entries
 from tests.conftest import Run
 
 

@@ -9,18 +9,18 @@ import numpy as np
 import pandas as pd
 import pytest
 
-from faceloom._takedown.findings import Request
-from faceloom._takedown.takedown import find, take_down
 from faceloom.curation.additions import additions
 from faceloom.curation.ledger import Decision
-from faceloom.curation.manifest.adapters.clip_list import entries
-from faceloom.curation.manifest.adapters.entries import LeftOut, Notice
-from faceloom.curation.manifest.adapters.table import LIST
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
-from faceloom.curation.manifest.ingest import ingest
+from faceloom.curation.manifest.entries import LeftOut, Notice
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
+from faceloom.ingest.corpora.clip_list import entries
+from faceloom.ingest.corpora.table import LIST
+from faceloom.ingest.run import ingest
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.takedown.findings import Request
+from faceloom.takedown.takedown import find, take_down
 from tests import videos
 from tests.curation.ledgers import write_whole_dataset
 

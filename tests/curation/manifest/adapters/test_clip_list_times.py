@@ -13,11 +13,11 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from faceloom.curation.manifest._lists.notation import parse_timecode_s
-from faceloom.curation.manifest.adapters.clip_list import entries
-from faceloom.curation.manifest.adapters.entries import LeftOut, Notice
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.manifest.entries import LeftOut, Notice
 from faceloom.errors import UserError
+from faceloom.ingest.corpora.clip_list import entries
+from faceloom.ingest.lists.notation import parse_timecode_s
 from tests import videos
 
 
@@ -348,6 +348,6 @@ def test_a_workbook_that_unpacks_to_too_much_is_refused(table, monkeypatch):
     for index in range(100):
         book.active.append([f"{index:030000}"])
     book.save(table)
-    monkeypatch.setattr("faceloom.inputs._workbooks.MAX_UNPACKED_MIB", 1)
+    monkeypatch.setattr("faceloom.tables.workbooks.MAX_UNPACKED_MIB", 1)
     with pytest.raises(UserError, match="unpacks to 2 MiB"):
         found(table)

@@ -7,14 +7,14 @@ import pandas as pd
 import pytest
 from openpyxl import Workbook
 
-from faceloom._text.captions import list_captions
-from faceloom.curation.manifest._listing import ListingConfig
-from faceloom.curation.manifest._survey import use_listing_cache
-from faceloom.curation.manifest.adapters.clip_list import entries
-from faceloom.curation.manifest.adapters.entries import LeftOut, Notice
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.manifest.entries import LeftOut, Notice
+from faceloom.curation.manifest.listing import ListingConfig
+from faceloom.curation.manifest.survey import use_listing_cache
 from faceloom.errors import UserError
+from faceloom.ingest.corpora.clip_list import entries
 from faceloom.storage.location import location
+from faceloom.text.captions import list_captions
 from tests.s3 import BUCKET
 
 V, END = "<__dj__video>", "<|__dj__eoc|>"

@@ -6,8 +6,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from openpyxl import Workbook
 
-from faceloom.curation.manifest.adapters.table import DFEW
 from faceloom.errors import UserError
+from faceloom.ingest.corpora.table import DFEW
 from tests.curation.manifest.adapters.trees import Listed, listed, make
 
 VOTES = ("1happy", "2sad", "3neutral", "4angry", "5surprise", "6disgust", "7fear")

@@ -8,13 +8,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from faceloom.curation.footage import containers
-from faceloom.curation.manifest._finding import key_ranges
-from faceloom.curation.manifest.adapters.table import FOLDER
+from faceloom.curation.manifest.folders import key_ranges
 from faceloom.errors import UserError
-from faceloom.host._counting import use_progress_display
-from faceloom.storage._file_kinds import VIDEO_SUFFIXES
+from faceloom.host.messages.progress_hook import use_progress_display
+from faceloom.ingest.corpora.table import FOLDER
+from faceloom.storage.file_kinds import VIDEO_SUFFIXES
 from faceloom.storage.location import location
+from faceloom.video import containers
 from tests.curation.manifest.adapters.trees import Listed, listed
 from tests.s3 import BUCKET, Endpoint
 

@@ -5,8 +5,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from faceloom.curation.manifest.adapters.table import HDTF
 from faceloom.errors import UserError
+from faceloom.ingest.corpora.table import HDTF
 from tests.curation.manifest.adapters.trees import Listed, listed, make
 
 # As the repository has them: no header, a byte-order mark, no newline at the end of some, spaces at the ends of lines.

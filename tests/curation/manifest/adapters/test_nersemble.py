@@ -7,8 +7,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from scipy.spatial.transform import Rotation
 
-from faceloom.curation.manifest.adapters.nersemble import camera_angles, off_axis_deg
-from faceloom.curation.manifest.adapters.table import NERSEMBLE
+from faceloom.ingest.corpora.nersemble import camera_angles, off_axis_deg
+from faceloom.ingest.corpora.table import NERSEMBLE
 from tests.curation.manifest.adapters.trees import Listed, listed, make
 
 FRONTAL = "222200037"

@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from faceloom.curation.manifest.adapters import panda70m
-from faceloom.curation.manifest.adapters.table import PANDA70M
 from faceloom.errors import UserError
+from faceloom.ingest.corpora import panda70m
+from faceloom.ingest.corpora.table import PANDA70M
 from tests import videos
 from tests.curation.manifest.adapters.trees import Listed, listed, make
 

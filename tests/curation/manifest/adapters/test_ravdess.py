@@ -7,7 +7,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from faceloom.curation.manifest.adapters.table import RAVDESS
+from faceloom.ingest.corpora.table import RAVDESS
 from tests.curation.manifest.adapters.trees import Listed, listed, make
 
 

@@ -5,8 +5,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from faceloom.curation.manifest.adapters.entries import Entry, Ignored, LeftOut, Notice
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.manifest.entries import Entry, Ignored, LeftOut, Notice
 
 
 @dataclass

@@ -1,0 +1,85 @@
+"""Label stretches with the person whom they show, using the dataset's ``people.parquet``.
+
+A *lane* is one face tracked through one shot, and a *stretch* is a time span of one lane with one outcome.
+``people.parquet`` assigns lanes to people, and the *ledger* is the table of per-clip results.
+
+A *track* is a lane that has training samples. A stretch that became a sample names that sample's ledger row in
+``sample``, which is otherwise null. ``dataset`` and ``source_key`` identify the source video, ``lane`` is the lane's
+number within its shot, and ``face`` is its box in fractions of the frame. A *repacked* dataset is a copy of some
+samples of another.
+"""
+
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.shards.format.tracks import get_track_ids
+from faceloom.shards.side_tables.people import COLUMNS
+from faceloom.shards.side_tables.people_of_samples import has_people, read_matching_lanes
+
+_LANE_LOCATION_COLUMNS = ["dataset", "source_key", "lane", "face", "t0_s", "t1_s"]
+"""The columns that locate a lane in the footage."""
+
+
+def add_person_columns(dataset: Path, stretches: pa.Table, ledger: pa.Table) -> pa.Table:
+    """Add the columns ``person`` and ``person_name`` to stretches, if the dataset's people have been identified.
+
+    Both are null where nobody is visible, or where the lane has not been assigned to a person.
+
+    Args:
+        ledger: The ledger rows that the stretches come from.
+    """
+    if not has_people(dataset):
+        return stretches
+
+    # Read only the lanes of these source videos. ``COLUMNS`` are ``person`` and ``person_name``.
+    lanes = read_matching_lanes(
+        dataset, "source_key", pc.unique(stretches["source_key"]), [*_LANE_LOCATION_COLUMNS, "track", *COLUMNS]
+    )
+    # Match by track id first. A repacked dataset has lost the face boxes of its stretches, but its samples still have
+    # their tracks.
+    track_ids = get_track_ids(ledger).take(pc.index_in(stretches["sample"], ledger["clip_id"].combine_chunks()))
+    lane_by_track = pc.index_in(track_ids, lanes["track"].combine_chunks(), skip_nulls=True)
+
+    # Match the remaining stretches by their position in the footage.
+    lane_indices = pc.coalesce(lane_by_track, _find_lanes(stretches, lanes))
+    for name in COLUMNS:
+        stretches = stretches.append_column(name, lanes[name].take(lane_indices))
+    return stretches
+
+
+def _find_lanes(stretches: pa.Table, lanes: pa.Table) -> pa.Array:
+    """Return for each stretch the index of its lane, or null if there is none.
+
+    That is the first lane with the same source, lane number and face box whose time span contains the stretch's midpoint.
+    """
+    # Pair each stretch with all lanes that have its key, and then test the times.
+    pairs = _build_join_keys(stretches, "stretch").join(
+        _build_join_keys(lanes, "lane"), "key", join_type="inner", use_threads=False
+    )
+    stretch_indices = pairs["stretch"].to_numpy()
+    lane_indices = pairs["lane"].to_numpy()
+    middle_s = (stretches["t0_s"].to_numpy() + stretches["t1_s"].to_numpy())[stretch_indices] / 2
+    is_inside = (lanes["t0_s"].to_numpy()[lane_indices] <= middle_s) & (
+        middle_s <= lanes["t1_s"].to_numpy()[lane_indices]
+    )
+
+    # Take the lowest matching index for each stretch. ``len(lanes)`` stands for none.
+    first_lane = np.full(len(stretches), len(lanes), np.int32)
+    np.minimum.at(first_lane, stretch_indices[is_inside], lane_indices[is_inside])
+    return pa.array(first_lane, mask=first_lane == len(lanes))
+
+
+def _build_join_keys(rows: pa.Table, index_column: str) -> pa.Table:
+    """Return a table with a join ``key`` for each row that has a face box, and the row's index in ``index_column``.
+
+    The key leaves out the clip id, because a takedown (the removal of a person or video) may replace a clip's own row.
+    Face boxes are rounded to three decimals, because the ledger stores them that way, as float32.
+    """
+    faces = rows["face"].cast(pa.list_(pa.float64())).combine_chunks()
+    coordinates = pc.round(pc.multiply(faces.values, 1000)).cast(pa.int64()).cast(pa.string())
+    face = pc.binary_join(pa.ListArray.from_arrays(faces.offsets, coordinates), " ")
+    key = pc.binary_join_element_wise(rows["dataset"], rows["source_key"], rows["lane"].cast(pa.string()), face, "\0")
+    return pa.table({"key": key, index_column: np.arange(len(rows), dtype=np.int32)}).filter(faces.is_valid())

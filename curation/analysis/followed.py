@@ -1,0 +1,192 @@
+"""Bundle one tracked face with what is known about its surroundings. The analysis hands this to the window selection.
+
+A *window* is a range of frames that can become a training sample. The *census* is face detection on sparse frames, and
+a *character* is a person whose face is large enough to count. A *panel* is one rectangle of a split screen, and a
+*part* is a run of a clip's frames with one frame size and no damage.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
+
+import numpy as np
+
+from faceloom.curation.analysis.census import Census
+from faceloom.curation.analysis.embeddings import LaneEmbedding
+from faceloom.curation.analysis.per_frame import PerFrameValues, Span
+from faceloom.curation.analysis.sampling import Sampling
+from faceloom.curation.analysis.track import Track
+from faceloom.curation.character.passers import find_passers
+from faceloom.curation.character.silhouettes import Silhouettes
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.crop.neighbours import Neighbour
+from faceloom.curation.frames.changes import FrameChanges
+from faceloom.curation.frames.regions import to_frame_coordinates
+from faceloom.curation.frames.spans import runs_of, stretches
+from faceloom.curation.frames.timed_boxes import TimedBox
+from faceloom.curation.motion.replays import find_replays
+from faceloom.curation.overlays.overlays import ShotOverlays
+from faceloom.curation.quality.grading import looks_ungraded
+from faceloom.curation.shots.edits import find_edits
+from faceloom.curation.shots.rechecks import EditVerifier
+from faceloom.curation.shots.repeats import measure_freezes_s
+from faceloom.curation.shots.steps import FrameStepMaps
+from faceloom.landmarks.geometry import CanonicalFace
+
+
+@dataclass(frozen=True)
+class FollowedClip:
+    """One face tracked over T sampled frames, with everything by which its windows are chosen.
+
+    Attributes:
+        clip_id: The id of the clip, or a name for this person and shot within it.
+        sampling: The T sampled frames.
+        census: The census, with this face as the main character.
+        clear: False near a second character whose frames must be left out, ``[T]``.
+        track: The face's landmarks. Its ``record.found`` marks the frames that show the face, and its ``starts`` those
+            that do not continue the previous frame, as after a cut; both are bool ``[T]``.
+        canonical: The reference face mesh to which poses are fitted.
+        neighbours: The other faces, which crops leave out. None if they are not known.
+        silhouettes: The bodies of other people, which crops avoid where they can.
+        changes: The frame-to-frame changes of every source frame of the part, on a coarse grid of cells. None if no
+            setting needs them.
+        overlays: The captions and logos of the shot, which crops avoid where they can.
+        embedding: The face recognition embedding of the whole track, if ``people.find`` has computed one.
+    """
+
+    clip_id: str
+    sampling: Sampling
+    census: Census
+    clear: np.ndarray
+    track: Track
+    canonical: CanonicalFace
+    neighbours: Sequence[Neighbour] | None = None
+    silhouettes: Silhouettes | None = None
+    changes: FrameChanges | None = None
+    overlays: ShotOverlays | None = None
+    embedding: LaneEmbedding | None = None
+
+    @cached_property
+    def _crop_size_by_shot(self) -> dict[Span, tuple[int, int]]:
+        """A mutable cache of the crop size that has been chosen for each shot."""
+        return {}
+
+    @cached_property
+    def _probed_overlays(self) -> ShotOverlays:
+        """A mutable record of the overlays that the patch probe, a model that examines crops, has found so far."""
+        return ShotOverlays([], [])
+
+    @cached_property
+    def _per_frame(self) -> PerFrameValues:
+        """The cached per-frame values that the rules read, such as the face's box and height."""
+        return PerFrameValues(self.track, self.canonical, self.census.content)
+
+    @cached_property
+    def _is_alone(self) -> bool:
+        """Whether the face has a panel to itself.
+
+        A neighbour who shares only one census frame with it is ignored, because that is more often a hand or a pattern.
+        This is False if the census has no ``_panel``, which it has only on a split screen with ``character.own_panel``.
+        """
+        main_frames = {census_index for census_index, face in enumerate(self.census.cast.main) if face}
+        return bool(self.census._panel) and all(
+            len(main_frames & neighbour.faces.keys()) < 2 for neighbour in self.neighbours or ()
+        )
+
+    @cached_property
+    def _passers(self) -> list[TimedBox]:
+        """Where and when other people pass this person, in source pixels. Empty without ``changes``."""
+        if self.changes is None:
+            return []
+
+        # Search only the grid cells inside the panel. ``cells_region`` is their area in source pixels, or None without
+        # a panel.
+        changes, cells_region = self.changes._crop_to_panel(self.census._panel)
+
+        # `place[:2] * 2` repeats the tuple, which gives the offset (x, y, x, y) for a box.
+        face_boxes = self._per_frame.boxes - cells_region[:2] * 2 if cells_region else self._per_frame.boxes
+        return to_frame_coordinates(find_passers(changes, self.sampling.times_s, face_boxes), cells_region)
+
+    @cached_property
+    def _freeze_durations_s(self) -> np.ndarray | None:
+        """For how many seconds the face is frozen around each frame, ``[T]``. None without ``changes``."""
+        if self.changes is None:
+            return None
+        return measure_freezes_s(self.changes, self.sampling.times_s, self._per_frame.boxes)
+
+    @cached_property
+    def _shown_before_s(self) -> np.ndarray | None:
+        """When each frame's image was last shown before, ``[T]``, as in :func:`find_replays`.
+
+        None without ``changes``, or if the track lacks ``_views``, the tiny grey images of its frames.
+        """
+        if self.changes is None or (views := self.track._views) is None:
+            return None
+        return find_replays(self.changes, self.sampling.times_s, self.track.record, self._per_frame.boxes, views)
+
+    def shots(self, max_gap: int) -> list[Span]:
+        """Return the frame spans in which the face is tracked without a cut and without a second character.
+
+        A span also ends where the face is lost for more than ``max_gap`` frames.
+        """
+        clear_changes = np.concatenate([[False], np.diff(self.clear.astype(np.int8)) != 0])
+        return stretches(self.track.record.found & self.clear, self.track.starts | clear_changes, max_gap)
+
+
+def split_at_edits(clip: FollowedClip, config: CurationConfig, steps: FrameStepMaps | None = None) -> FollowedClip:
+    """Return ``clip`` with a new shot after each jump cut, and at each frame of a flash or transition.
+
+    The clip is returned unchanged if ``edits.find`` is off or it has no ``changes``.
+
+    Args:
+        steps: The optical flow at suspected edits. If it is passed, it is used to verify the edits.
+    """
+    if clip.changes is None or not config.edits.find:
+        return clip
+    track = clip.track
+    times_s = clip.sampling.times_s
+    face_boxes = clip._per_frame.boxes
+
+    # Repeated frames, as in footage whose frame rate was raised, can look like cuts, and are skipped. A build that was
+    # begun without this fix has ``history.fixes`` 0, and keeps its behaviour.
+    skips_repeats = config.history.fixes >= 1
+    if steps is None:
+        is_edit = find_edits(clip.changes, times_s, face_boxes, clip.census.content, config.edits, skips_repeats)
+    else:
+        verifier = EditVerifier(clip.changes, steps, clip.census.content, config.weights, skips_repeats)
+        is_edit = verifier.find_edits(times_s, face_boxes, config.edits)
+
+    # Each run of edit frames counts as one further cut, unless the track already breaks within it.
+    num_new_cuts = sum(not track.starts[start:stop].any() for start, stop in runs_of(is_edit))
+    return replace(clip, track=replace(track, starts=track.starts | is_edit, cuts=track.cuts + num_new_cuts))
+
+
+def track_statistics(clip: FollowedClip, windows: int, config: CurationConfig) -> dict[str, float]:
+    """Compute the statistics of the tracked face, such as its number of cuts and its longest uninterrupted run.
+
+    Args:
+        windows: The number of candidate windows, which is reported as the statistic ``windows``.
+    """
+    track = clip.track
+    max_gap = config.character.max_gap
+    face_found = track.record.found
+
+    def longest_s(spans: list[Span]) -> float:
+        return max((stop - start - 1 for start, stop in spans), default=0) / clip.sampling.fps
+
+    # The tiny grey images of the frames and the skin colours tell whether the footage lacks colour grading.
+    thumbnails = track._views if config.quality.grading else None
+
+    # The three runs are ever stricter. ``track_run_s`` ends only where the face is lost, ``shot_run_s`` also where the
+    # track breaks, and ``single_run_s`` also at a second character.
+    return {
+        **({} if thumbnails is None else {"ungraded": float(looks_ungraded(thumbnails, track.skin))}),
+        "cuts": float(track.cuts),
+        "dissolves": float(track.dissolves),
+        "leaps": float(track.leaps),
+        "found_share": float(face_found.mean()),
+        "track_run_s": longest_s(stretches(face_found, np.zeros(len(face_found), bool), max_gap)),
+        "shot_run_s": longest_s(stretches(face_found, track.starts, max_gap)),
+        "single_run_s": longest_s(clip.shots(max_gap)),
+        "windows": float(windows),
+    }

@@ -1,0 +1,44 @@
+"""Split a clip into *parts*, in which the frame size does not change, and choose the frames to analyse in each."""
+
+from dataclasses import dataclass
+
+from faceloom.curation.analysis.census_scan import CensusFrames
+from faceloom.curation.analysis.sampling import Sampling, _split_by_frame_size, probe_statistics, sample
+from faceloom.curation.manifest.clips import Clip
+from faceloom.video.probe import Probe, VideoConfig
+
+
+@dataclass(frozen=True, eq=False)
+class SourceSegment:
+    """One part of a clip: a run of frames with one frame size.
+
+    Attributes:
+        probed: The properties of the source file, with the width and height of this part.
+        sampling: The frames to analyse.
+        statistics: The statistics of the part as a whole, such as its size and duration.
+        looks: If the part is skipped for lack of a usable face, the detections that show this. They are not stored with
+            the part.
+    """
+
+    probed: Probe
+    sampling: Sampling
+    statistics: dict[str, float]
+    looks: CensusFrames | None = None
+
+    @property
+    def end_s(self) -> float:
+        """When the part's last frame ends, on the file's clock."""
+        source_fps = self.statistics["source_fps"]
+        return float(self.sampling.times_s[0] + self.sampling.duration_s + (1 / source_fps if source_fps else 0))
+
+
+def split_into_segments(clip: Clip, probed: Probe, config: VideoConfig) -> list[SourceSegment]:
+    """Return the parts of ``clip``, longest first. Most clips have one. The errors of :func:`sample` are passed on."""
+    sampled = [
+        (part_probe, sample(part_probe, part_clip, config))
+        for part_probe, part_clip in _split_by_frame_size(probed, clip)
+    ]
+    return [
+        SourceSegment(part_probe, sampling, probe_statistics(part_probe, clip, sampling))
+        for part_probe, sampling in sampled
+    ]

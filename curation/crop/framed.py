@@ -1,0 +1,51 @@
+"""Bundle a crop with the face that it was chosen for, and compute the statistics that depend on the crop.
+
+Training samples and exported clips share this code, so the filters judge both in the same way. A *statistic* is a named
+number that a filter compares with a threshold. A crop's *composition* is the room above the face, and the face's
+distance from the middle.
+"""
+
+from dataclasses import dataclass
+from functools import cached_property
+
+from faceloom.curation.crop.composition import measure_composition
+from faceloom.curation.crop.export_crop import CropSubject, measure_face_in_crop
+from faceloom.curation.crop.surroundings import Surroundings
+from faceloom.curation.crop.window import CropWindow, outside_share
+
+
+@dataclass(frozen=True)
+class SubjectCrop:
+    """A crop, together with the face and the surroundings for which it was chosen.
+
+    Attributes:
+        subject: The face that the crop must show.
+        around: What the crop should leave out.
+        in_crop: Measure the face's size and position within the crop. It is False for a plain crop, which has no export
+            size and whose neighbours are not known. ``outside_share`` is then the fraction of frames in which the face
+            is partly outside the usable part of the source frame, instead of the crop. That must stay so, because a
+            change would alter which clips are kept in datasets that have already been begun.
+        composed: Also measure the crop's composition, so that the filters judge it.
+    """
+
+    crop: CropWindow
+    subject: CropSubject
+    around: Surroundings
+    in_crop: bool
+    composed: bool
+
+    @cached_property
+    def statistics(self) -> dict[str, float]:
+        """The statistics of the face's size and position, and of what else the crop shows."""
+        crop = self.crop
+        subject = self.subject
+        face_statistics = (
+            measure_face_in_crop(crop, subject)
+            if self.in_crop
+            else {"outside_share": outside_share(subject.boxes, subject.content)}
+        )
+        return (
+            face_statistics
+            | self.around.statistics(crop, subject)
+            | (measure_composition(crop, subject.boxes) if self.composed else {})
+        )

@@ -1,0 +1,532 @@
+"""Define the workers of a curation run, as classes that keep their models loaded and as Ray actors made from them.
+
+A *face worker* analyses a clip, chooses its *windows* (ranges of frames that become samples), and encodes a *draft* of
+each: a sample that still lacks optical flow and face tokens. A *flow worker* finishes a draft. Both return a
+*decision*, the outcome and statistics of a clip or window. A clip's *analysis* (shots, faces, landmarks and results of
+measures) can be kept in a *store* for later runs.
+
+Each call processes one clip, or in the flow pool one window, so that a crash has exactly one suspect. An exception
+becomes the outcome ``failed``, unless the machine is to blame. Workers pass samples on as encoded bytes of a few MB,
+never as frames.
+
+Each window is treated as a clip with its own time span. The first (``window`` is 0) has the decision of the listed
+clip, and the others name that clip in ``of_clip``. A *probe* holds the properties of an opened video file.
+"""
+
+import traceback
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import cached_property, partial
+from itertools import starmap
+from typing import TYPE_CHECKING, Any
+
+import cv2
+
+from faceloom.curation.analysis.store.cache import AnalysisStore
+from faceloom.curation.analysis.tools import FaceTools
+from faceloom.curation.clock import StepClock
+from faceloom.curation.config import ClipPoolConfig, CurationConfig
+from faceloom.curation.cutting.drafts import Draft
+from faceloom.curation.cutting.finish import CannotLoad, FlowTools, LateFlowTools, finish
+from faceloom.curation.cutting.shared_tokens import EncodedFields
+from faceloom.curation.execution.measure_pool import call_measure_pool, compute_max_wait_s
+from faceloom.curation.execution.self_test import check_video
+from faceloom.curation.ledger import Decision
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.manifest.folders.photos import has_animation
+from faceloom.curation.pipeline.allowance import check_clip_duration, compute_extra_deadline_s
+from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.pipeline.fetch import FetchError, LocalSource, SourceChangedError, _LastSourceCache
+from faceloom.curation.pipeline.reuse import ReusableAnalysis
+from faceloom.curation.pipeline.reused import ClipReuse
+from faceloom.curation.planning.model_files import face_weights
+from faceloom.curation.planning.worker_memory import size_face_pool
+from faceloom.curation.rules.outcome import Failed, Kept, Outcome
+from faceloom.curation.rules.table import first_failure
+from faceloom.curation.selection.candidates import Candidate
+from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
+from faceloom.runtime.failures import _raise_if_machine_fault, message_of
+from faceloom.runtime.nodes.placing import apply_placement
+from faceloom.runtime.pools.gpus import make_gpu_actor
+from faceloom.runtime.pools.memory_limit import limit_memory, resident_mib
+from faceloom.shards.side_tables.analysis import ClipTables
+from faceloom.storage.file_kinds import ANIMATED_IMAGE_MESSAGE
+from faceloom.storage.outage import OutageError
+from faceloom.storage.transfers import attempts
+from faceloom.video.audio.audio_file import UnpairedError, has_only_audio
+from faceloom.video.probe import NotFootageError, NoVideoStreamError, Probe
+from faceloom.weights.models import model_path
+from faceloom.weights.node_models import bring_to_node
+
+if TYPE_CHECKING:
+    from faceloom.exports.clips.precutting import Precutter
+
+
+class FaceWork:
+    """A face worker, which does everything from opening a clip's file to encoding the videos of its samples.
+
+    Args:
+        all_statistics: Measure all statistics even after a clip has failed a filter.
+        earlier: An earlier build whose analysis and encoded samples are reused.
+        _mailbox: The actor through which the measures on GPUs are called, if the run has a measure pool.
+        _precutter: Cuts the clips of an export (videos for another trainer) while their frames are still in memory.
+        _make_finisher: Creates the object that finishes drafts in this worker, if the run has no flow pool.
+    """
+
+    _opened: tuple[LocalSource, StepClock] | None = None
+    """The source that :meth:`allowance_s` opened, and its clock. :meth:`decide` then need not fetch and probe it again."""
+
+    _outage: OutageError | None = None
+    """The storage outage that :meth:`allowance_s` met. It is raised again, as an immediate retry would use up the
+    deadline.
+    """
+    _clip: Clip
+    """The clip that is being processed."""
+    _earlier: ReusableAnalysis | None = None
+    _precutter: "Precutter | None" = None
+    _finisher: "FlowWork | None" = None
+    """Finishes drafts in a run without a flow pool. Ray then gets finished samples in place of drafts."""
+    _analysis: ClipTables | None = None
+    """The analysis of the clip that was processed last, if it is to be stored."""
+
+    def __init__(
+        self,
+        config: CurationConfig,
+        all_statistics: bool = False,
+        earlier: ReusableAnalysis | None = None,
+        _mailbox: Any = None,
+        _precutter: "Precutter | None" = None,
+        _make_finisher: "Callable[[], FlowWork] | None" = None,
+    ) -> None:
+        # Workers already run in parallel. Threads of their own would only compete for the same CPUs.
+        cv2.setNumThreads(1)
+        check_video()  # This node may have other libraries than the driver.
+        if config.landmarks.backend == "smirk" or config.census.detector != "blazeface" or config.sound.syncnet:
+            import torch
+
+            torch.set_num_threads(1)  # The thread count may also change the last bits of a model's output.
+        self._config = config
+        self._all_statistics = all_statistics
+        self._earlier = earlier
+        self._precutter = _precutter
+        bring_to_node(face_weights(config))
+
+        # A measure is a plug-in that scores windows. The lambda reads `self._clip` at each call, to name the current
+        # clip.
+        call_pool = None if _mailbox is None else lambda *request: call_measure_pool(_mailbox, self._clip, *request)
+        self._tools = FaceTools.load(model_path("face_landmarker", "census"), config, call_pool)
+        self._finisher = _make_finisher() if _make_finisher else None
+
+    @cached_property
+    def _sources(self) -> _LastSourceCache:
+        """The cache of the last source file, which consecutive clips of one source share."""
+        return _LastSourceCache(self._config.storage)
+
+    def allowance_s(self, clip: Clip) -> float:
+        """Open a clip, and return the seconds that :meth:`decide` may take for it on top of the usual deadline.
+
+        They cover the time that fetching took, the size of the clip, which is known only once it is open, and waiting
+        for the measure pool. If the clip cannot be opened, only the time for fetching is returned.
+        """
+        clock = StepClock()
+        source = self._sources.open(clip)
+        self._opened = (source, clock)
+        self._outage = None
+        try:
+            path = source.path(clock)
+            with clock.step("probe"):
+                probed = self._sources.probe(path, self._config.video.salvage, photos=self._config.people.find)
+            self._with_audio(clip, probed, clock)
+            allowed_s = compute_extra_deadline_s(clip, probed, self._config) + compute_max_wait_s(self._config)
+        except (Exception, OutageError) as error:
+            self._outage = error if isinstance(error, OutageError) else None
+            return clock.wall_s.get("fetch", 0.0)  # decide() meets the same error and reports it.
+        return clock.wall_s.get("fetch", 0.0) + allowed_s
+
+    def decide(self, clip: Clip) -> list[tuple[Decision, Draft | None]]:
+        """Process a clip, and return its decisions, each with its draft.
+
+        A clip that passes gives one pair per chosen window. A rejected or failed clip gives a single pair. The draft is
+        None unless the decision is ``kept``.
+        """
+        return list(self._decisions(clip))
+
+    def _decisions(self, clip: Clip) -> Generator[tuple[Decision, Draft | None], None, None]:
+        """Yield a clip's decisions and drafts, reusing the source that :meth:`allowance_s` has opened for it.
+
+        A storage outage that it met there is raised again. If the clip is a whole source, the cached file is released
+        at the end.
+        """
+        opened = self._opened
+        self._opened = None
+        if opened is None or opened[0].clip != clip:
+            opened = self._sources.open(clip), StepClock()
+        elif self._outage is not None:
+            raise self._outage
+
+        source, clock = opened
+        try:
+            for decision, draft in self._decide(source, clock):
+                # Report the download's retries only once, with the first decision.
+                yield decision if decision.window else replace(decision, retries=source.retries), draft
+        finally:
+            if not clip.t0_s and clip.t1_s is None:  # The clip is the whole source, so no other part will follow.
+                self._close()
+
+    def _close(self) -> None:
+        """Release the cached source file."""
+        self._sources.close()
+
+    def _finish(self, decision: Decision, draft: Draft | None) -> tuple[Decision, Draft | dict[str, bytes] | None]:
+        """Finish a draft here if the run has no flow pool. Otherwise, or without a draft, return the arguments unchanged."""
+        return (decision, draft) if draft is None or self._finisher is None else self._finisher.finish(decision, draft)
+
+    def _decide_as_stream(self, clip: Clip) -> Iterator[Any]:
+        """Process a clip, and yield the results for Ray to stream.
+
+        Yields:
+            The draft of each decision as soon as it is made (see :meth:`_finish`), then the analysis if
+            ``run.store_analysis`` is set, and finally the list of decisions.
+        """
+        decisions = []
+        for decision, draft in starmap(self._finish, self._decisions(clip)):
+            decisions.append(decision)
+            yield draft
+        for analysis in self._pop_analysis():  # noqa: UP028 - Ray sends values into the generator, which a list refuses
+            yield analysis
+        is_worn = resident_mib() > size_face_pool(self._config).recycle_mib
+        yield [replace(decision, worn=is_worn) for decision in decisions]
+
+    def _decide(self, source: LocalSource, clock: StepClock) -> Iterator[tuple[Decision, Draft | None]]:
+        """Fetch and analyse a source's clip, then yield a decision and a draft per chosen window.
+
+        A rejected or failed clip yields one decision without a draft. Errors become failed decisions, unless the
+        machine is to blame. If the source changes in the meantime, that failure replaces any other outcome.
+        """
+        clip = source.clip
+        pipeline = store = reuse = audio_unused_reason = checksum = None
+        self._clip = clip
+        self._analysis = None
+
+        # Fetch and probe the file, and select the windows.
+        try:
+            path = source.path(clock)
+            with clock.step("probe"):
+                checksum = source.read_checksum(clock)
+                with suppress(FetchError):  # The error is raised again if the audio is needed.
+                    checksum = self._sources.add_audio_checksum(clip, checksum, clock)
+                probed = self._probe_and_check(clip, path)
+                probed, audio_unused_reason = self._with_audio(clip, probed, clock)
+                store, reuse = self._store_of(clip, probed)
+            pipeline = self._create_pipeline(clip, clock, store)
+            selection = pipeline.select_windows(probed, self._all_statistics)
+            outcome: Outcome | None = selection.rejected  # This is None if windows were chosen.
+        except Exception as error:
+            _raise_if_machine_fault(error)
+            selection = self._recover_selection(error, pipeline, source, clock)
+            # With --all-statistics, measuring continues after a rule has failed. An error there changes no decision.
+            # `source.told` removes secrets and the path of a temporary copy from the message.
+            outcome = selection.rejected or _make_failure(clip, clock, error, source.told)
+        if change_failure := self._fail_if_changed(clip, clock):
+            outcome = change_failure
+            selection = WindowSelection()
+            pipeline = None
+            checksum = None
+
+        # Report how many results of the analysis came from the earlier build, and how many were computed.
+        if reuse is not None and store is not None:
+            reuse = replace(reuse, reused=store.reused, computed=store.computed)
+
+        # All decisions share `base_decision`, whose `Kept()` is only a placeholder. Facts about the whole clip go only
+        # into the first one. See `Decision` for the fields.
+        base_decision = Decision(
+            clip, Kept(), decoder=pipeline.decoder if pipeline else None, leap_marks=selection.leap_marks
+        )
+        base_decision = replace(base_decision, _file_checksum=checksum)
+        clip_decision = replace(
+            base_decision,
+            stretches=selection.stretches,
+            _reuse=reuse,
+            _audio_unused=audio_unused_reason,
+            _tried_cuts=selection.tried_cuts,
+        )
+        if outcome is not None:
+            yield _complete_decision(clip_decision, outcome, selection.statistics, selection.window, clock), None
+        elif selection.chosen:
+            assert pipeline is not None
+            yield from self._cut_windows(pipeline, selection.chosen, clip_decision, base_decision, source, clock)
+        if pipeline is not None and self._config.run.store_analysis:
+            self._analysis = pipeline.get_analysis_tables()
+
+    def _probe_and_check(self, clip: Clip, path: str) -> Probe:
+        """Probe a clip's local file, and refuse footage that cannot be processed.
+
+        Photos are accepted only with ``people.find``, and an animated one is refused if ``listing.as_shown`` is on. If
+        long clips are split (``video.piece_s``), the clip must also pass :func:`check_clip_duration`.
+        """
+        config = self._config
+        probed = self._sources.probe(path, config.video.salvage, photos=config.people.find)
+        if config.listing.as_shown and probed._photo and has_animation(probed.path):
+            raise NotFootageError(f"{path} {ANIMATED_IMAGE_MESSAGE}")
+        if config.video.piece_s:
+            check_clip_duration(clip, probed)
+        return probed
+
+    def _create_pipeline(self, clip: Clip, clock: StepClock, store: AnalysisStore | None) -> ClipPipeline:
+        """Create a clip's pipeline, with an earlier build's sample fields, reviewers' cuts and the precutter, if any."""
+        config = self._config
+
+        # The earlier build may have fallbacks. Take the first of these builds that has analysed this clip.
+        earlier_build = self._earlier and self._earlier.choose_build(clip)
+        read_earlier_fields = (
+            partial(earlier_build.read_reusable_fields, earlier_build.get_latest_clip_id(clip), config.storage)
+            if earlier_build
+            else None
+        )
+
+        # A cut is a window that a reviewer chose by hand. A clip gets a new id each time it is processed again (a
+        # revision), so cuts are stored under its id without a revision.
+        reviewer_cuts = self._earlier.cuts.get(replace(clip, revision=None).clip_id, ()) if self._earlier else ()
+        cut_export_clip = partial(self._precutter.cut, clip, self._sources) if self._precutter else None
+        return ClipPipeline(
+            clip, self._tools, config, clock, store, read_earlier_fields, reviewer_cuts, cut_export_clip
+        )
+
+    def _recover_selection(
+        self, error: Exception, pipeline: ClipPipeline | None, source: LocalSource, clock: StepClock
+    ) -> WindowSelection:
+        """Return what is known about a clip after an error, as a selection without chosen windows.
+
+        With ``voice.find``, a file that has audio but no video is judged by the statistic ``audio_only`` instead.
+        """
+        selection = replace(pipeline.selection, chosen=()) if pipeline else WindowSelection()
+        if self._config.voice.find and isinstance(error, NoVideoStreamError) and has_only_audio(source.path(clock)):
+            return WindowSelection({"audio_only": 1.0}, first_failure({"audio_only": 1.0}, self._config))
+        return selection
+
+    def _cut_windows(
+        self,
+        pipeline: ClipPipeline,
+        chosen_windows: Sequence[ChosenWindow],
+        clip_decision: Decision,
+        base_decision: Decision,
+        source: LocalSource,
+        clock: StepClock,
+    ) -> Iterator[tuple[Decision, Draft | None]]:
+        """Encode the windows one at a time, and yield the decision and the draft of each.
+
+        A window fails, and has no draft, if it cannot be encoded or if the source has changed in the meantime.
+
+        Args:
+            clip_decision: The decision to fill in for the first window, which holds the facts about the whole clip.
+            base_decision: The decision to fill in for each later window.
+            clock: The clip's clock, which also times the first window. Later windows get their own.
+        """
+        clip = source.clip
+        for number, chosen_window in enumerate(chosen_windows):
+            # The reuse of the analysis is reported with the first window. In a run that reuses a build, the others
+            # start with an empty report, which `_cut_window` fills in.
+            window_decision = (
+                replace(base_decision, of_clip=clip.clip_id, window=number, _reuse=clip_decision._reuse and ClipReuse())
+                if number
+                else clip_decision
+            )
+            decision, draft = _cut_window(
+                pipeline, chosen_window, window_decision, StepClock() if number else clock, source.told
+            )
+            if change_failure := self._fail_if_changed(clip, clock):
+                decision = replace(decision, outcome=change_failure, _file_checksum=None)
+                draft = None
+
+            # Write the export clip that the draft may carry into the dataset, and take it out of the draft.
+            if draft is not None and self._precutter is not None:
+                draft = self._precutter.store(draft, base_decision._file_checksum)
+            yield decision, draft
+
+    def _fail_if_changed(self, clip: Clip, clock: StepClock) -> Failed | None:
+        """Return a failure if the source files have changed since their checksum was read, and otherwise None.
+
+        This failure replaces any other outcome.
+        """
+        try:
+            self._sources.refuse_changed()
+        except SourceChangedError as error:
+            return _make_failure(clip, clock, error)
+        return None
+
+    def _with_audio(self, clip: Clip, probed: Probe, clock: StepClock) -> tuple[Probe, str | None]:
+        """Attach the clip's separate audio file to its probe, if it has one.
+
+        Returns:
+            The probe, and the reason if the audio file cannot be used. The video is still useful in that case.
+        """
+        if clip.audio_path is not None and not self._config.voice.find:
+            return probed, f"{clip.audio_path} is read only with voice.find=true"
+        try:
+            return self._sources.with_audio(clip, probed, clock), None
+        except UnpairedError as error:
+            return probed, str(error)
+
+    def _store_of(self, clip: Clip, probed: Probe) -> tuple[AnalysisStore | None, ClipReuse | None]:
+        """Create the store for a clip's analysis, filled with what an earlier build has for the clip.
+
+        Returns:
+            The store, or None if the analysis is neither stored nor reused; and the report on reuse, or None without an
+            earlier build.
+        """
+        if self._earlier is None and not self._config.run.store_analysis:
+            return None, None
+        source_checksum = self._sources.get_combined_checksum(probed)
+        if self._earlier is None:
+            return AnalysisStore(clip.clip_id, source_checksum), None
+        with attempts(self._config.storage):
+            tables, reuse = self._earlier.choose_build(clip).find(clip, source_checksum)
+        return AnalysisStore(clip.clip_id, source_checksum, tables), reuse
+
+    def _pop_analysis(self) -> list[ClipTables | None]:
+        """Hand over the last clip's analysis as a list of one element, or return an empty list if the run stores none."""
+        analysis = self._analysis
+        self._analysis = None
+        return [analysis] if self._config.run.store_analysis else []
+
+    def decide_as_objects(self, clip: Clip) -> list[Any]:
+        """Process a clip, and return the results as a list of fixed length that Ray can split into objects.
+
+        Returns:
+            The list of decisions, followed by the draft of each (see :meth:`_finish`), padded with None to
+            ``window.most`` entries. With ``run.store_analysis``, the analysis comes last.
+        """
+        results = list(starmap(self._finish, self.decide(clip)))
+        drafts = [draft for _, draft in results]
+        is_worn = resident_mib() > size_face_pool(self._config).recycle_mib
+        return [
+            [replace(decision, worn=is_worn) for decision, _ in results],
+            *drafts,
+            *[None] * (self._config.window.most - len(drafts)),
+            *self._pop_analysis(),
+        ]
+
+
+class FlowWork:
+    """A flow worker, which adds optical flow, the aligned face, its tokens and the reference frame to drafts.
+
+    It runs on a CPU or a GPU.
+
+    Args:
+        planned: The fingerprint of the face encoder with which the run was planned, if it is known.
+        reusing: Whether the run reuses an earlier build. If so, a model is loaded only when a draft needs it.
+        _tools: Models that are already loaded.
+    """
+
+    def __init__(
+        self, config: CurationConfig, planned: str | None = None, reusing: bool = False, _tools: FlowTools | None = None
+    ) -> None:
+        self._config = config
+        self._tools = _tools or (LateFlowTools(config, planned) if reusing else FlowTools.for_worker(config, planned))
+
+    def finish(
+        self, decision: Decision, draft: Draft, _share: Callable[[str, EncodedFields], EncodedFields] | None = None
+    ) -> tuple[Decision, dict[str, bytes] | None]:
+        """Finish a draft, and return the final decision and the sample's encoded fields, which are None if it failed.
+
+        Args:
+            _share: Called with the sample's id and fields, and returns the fields with any shared face tokens added.
+        """
+        clock = StepClock()
+        statistics = dict(decision.statistics)
+        outcome = decision.outcome
+        fields = None
+        try:
+            finished_fields = finish(draft, self._tools, self._config, statistics, clock)
+            fields = dict(_share(decision.clip.clip_id, finished_fields)) if _share else finished_fields
+        except Exception as error:
+            _raise_if_machine_fault(error)
+            outcome = _make_failure(decision.clip, clock, error)
+            if isinstance(error, CannotLoad):
+                decision = replace(decision, _reuse=ClipReuse(cannot_load=str(error)))
+
+        wall_s = decision.wall_s | clock.wall_s
+        cpu_s = decision.cpu_s | clock.cpu_s
+        is_worn = resident_mib() > self._config.run.flow.recycle_mib
+        final_decision = replace(decision, outcome=outcome, statistics=statistics, wall_s=wall_s, cpu_s=cpu_s)
+        return replace(final_decision, worn=is_worn, traceback=clock.traceback), fields
+
+
+# The same classes as Ray actors. ``decide_as_objects`` and ``finish`` are called with ``num_returns``, so that every payload
+# is an object of its own.
+FaceWorker: Any = make_gpu_actor(FaceWork)
+FlowWorker: Any = make_gpu_actor(FlowWork)
+
+
+def start_worker(actor: Any, pool: ClipPoolConfig, *arguments: Any) -> Any:
+    """Start a Ray actor with the resources and the memory limit of ``pool``, passing ``arguments`` to its constructor."""
+    options = {"num_cpus": pool.cpus, "num_gpus": pool.needs.get("GPU"), "resources": pool.resources}
+    worker = apply_placement(actor, **options).remote(*arguments)
+    worker.__ray_call__.remote(_limit_memory, pool.memory_mib)
+    return worker
+
+
+def _limit_memory(_worker: object, mib: int) -> None:
+    """Limit the memory of the actor's process. ``__ray_call__`` runs this there, and passes the worker as first argument."""
+    limit_memory(mib)
+
+
+def _cut_window(
+    pipeline: ClipPipeline,
+    chosen_window: ChosenWindow,
+    decision: Decision,
+    clock: StepClock,
+    clean_message: Callable[[str], str],
+) -> tuple[Decision, Draft | None]:
+    """Encode one window, and return its decision and its draft.
+
+    An error gives a failed decision without a draft, so that the other windows are not affected. It is raised only if
+    the machine is to blame.
+
+    Args:
+        decision: The decision to fill in.
+        clean_message: Removes from an error's text what must not be stored.
+    """
+    draft = None
+    outcome: Outcome = Kept()
+    try:
+        draft = pipeline.cut(chosen_window, clock)
+    except Exception as error:
+        _raise_if_machine_fault(error)
+        outcome = _make_failure(chosen_window.clip, clock, error, clean_message)
+    decision = replace(
+        decision,
+        clip=chosen_window.clip,
+        track=chosen_window.track,
+        lane=chosen_window.lane.number,
+        signature=chosen_window.signature,
+    )
+
+    # `_earlier` holds the fields of an earlier build's sample if its video was reused, and is otherwise empty.
+    if decision._reuse is not None and draft is not None:
+        decision = replace(decision, _reuse=replace(decision._reuse, video=bool(draft._earlier)))
+    return _complete_decision(decision, outcome, chosen_window.window.statistics, chosen_window.window, clock), draft
+
+
+def _complete_decision(
+    decision: Decision, outcome: Outcome, statistics: Mapping[str, float], window: Candidate | None, clock: StepClock
+) -> Decision:
+    """Return ``decision`` with its outcome, statistics, timings and traceback, and the text results of ``window``."""
+    if window is not None:
+        decision = replace(decision, text_boxes=window.text_boxes, texts=window.texts)
+    decision = replace(decision, wall_s=clock.wall_s, cpu_s=clock.cpu_s, traceback=clock.traceback)
+    return replace(decision, outcome=outcome, statistics=dict(statistics))
+
+
+def _make_failure(clip: Clip, clock: StepClock, error: Exception, clean_message: Callable[[str], str] = str) -> Failed:
+    """Convert the exception that is being handled to a failed outcome, and save its traceback in ``clock``.
+
+    Args:
+        clean_message: Removes from a text what must not be stored, such as secrets and temporary paths.
+    """
+    clock.traceback = clean_message(traceback.format_exc())  # The driver writes this to its log.
+    message = clean_message(message_of(error))
+    if clip.path not in message:
+        message = f"{clip.path}: {message}"
+    return Failed(clock.current, type(error).__name__, message)

@@ -1,4 +1,0 @@
-"""Read a user's table of clips: decide what each column means, which time span a row gives, and where its video is.
-
-The project calls such a table a *list*. :mod:`faceloom.curation.manifest.adapters.clip_list` combines these modules.
-"""

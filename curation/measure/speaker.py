@@ -1,0 +1,154 @@
+"""The measure ``speaker``, which finds out whether a person speaks or listens, and whether somebody else speaks too.
+
+A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
+Voices are attributed to people in *moments* of 0.2 s, and this module sums them up for a window. The
+*turns* (:class:`SpeakerTurns`) say who speaks when, and their method ``between`` returns the moments of a time span.
+
+A :class:`SourceWindow` is read from the source video during curation. It begins at the frame ``start`` of its *shot*, a
+run of frames without a cut. Any other window is a stored sample, which has only its own crop and audio. Each
+:class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``self.loaded`` is the
+result of ``load``, and ``self._own_versions`` holds the chosen versions of the weights that come with Faceloom.
+"""
+
+from typing import Any
+
+import numpy as np
+from pydantic import Field
+
+from faceloom.curation.audio.lip_sync import LipSync, lip_shape
+from faceloom.curation.audio.roles import (
+    LISTENING_REASON,
+    MAX_LISTENING_S,
+    OVERLAP_REASON,
+    SPEAKER_MEASURE,
+    TURNS_REVISION,
+)
+from faceloom.curation.audio.speech import SOUND_RATE, SPEECH_FILE, SpeechFinder
+from faceloom.curation.audio.turns import SpeakerTurns, sum_moments_s
+from faceloom.curation.audio.voices import LipTrack, VoiceStates
+from faceloom.curation.measure.base import Limit, Measure
+from faceloom.curation.measure.turns import find_shot_turns
+from faceloom.curation.measure.view import SourceWindow, Window
+from faceloom.landmarks.topology import LEFT_EYE_OUTER_CORNER, RIGHT_EYE_OUTER_CORNER
+from faceloom.weights.models import model_path
+
+_MIN_SPEECH_S = 0.5
+"""A window with less speech than this counts as having none."""
+_MIN_ROLE_FRACTION = 2 / 3
+"""The fraction of the speech during which the person must speak, or listen, to be given that role."""
+_EYE_CORNER_DISTANCE_CM = 8.9
+"""The distance between the outer corners of the eyes in the canonical face."""
+
+
+class Speaker(Measure):
+    """A measure of whether the person speaks, listens or is silent. It compares everybody's lips with the audio."""
+
+    max_listening_s: float | None = Field(None, ge=0)
+    """Maximum time in a window during which only someone else is speaking, in seconds."""
+    max_overlap_s: float | None = Field(None, ge=0)
+    """Maximum time in a window during which a second visible person speaks at the same time, in seconds."""
+
+    name = SPEAKER_MEASURE
+    revision = TURNS_REVISION
+    statistics = {
+        "speaking_s": ("s", "time in which the person speaks"),
+        "listening_s": ("s", "time in which somebody else speaks, and the person does not"),
+        "overlap_s": ("s", "time in which the person and another one in the picture speak at once"),
+    }
+    text_columns = {"role": "speaking, listening or silent; null if that cannot be judged"}
+    limits = (
+        Limit(
+            "overlap",
+            "overlap_s",
+            at_most="max_overlap_s",
+            says=OVERLAP_REASON + " for {}",
+            label="two people speak at once",
+        ),
+        Limit(
+            "listens",
+            "listening_s",
+            at_most="max_listening_s",
+            says=LISTENING_REASON + " for {}",
+            label="somebody else speaks",
+        ),
+    )
+    models = (SPEECH_FILE,)
+
+    def weight_hashes(self) -> list[str]:
+        """Return the hashes of the speech detector and of the lip-sync model."""
+        return [*super().weight_hashes(), self._read_fit().fingerprint]
+
+    def load(self, device: str) -> SpeechFinder:
+        """Load the speech detector."""
+        return SpeechFinder(model_path(SPEECH_FILE, "measures.speaker"))
+
+    def __call__(self, window: Window) -> dict[str, Any]:
+        """Return the durations of speaking, listening and overlapping speech, and the person's role.
+
+        Without audio, all results are None. For a stored sample, ``overlap_s`` is None, because it shows nobody else.
+        """
+        if isinstance(window, SourceWindow):
+            return measure_speaker_role(window, self.loaded, self._own_versions.lip_sync)
+        return summarise_voices(self._find_sample_turns(window).between(0.0, window.length / window.fps)) | {
+            "overlap_s": None
+        }
+
+    def _read_fit(self) -> LipSync:
+        """Load the lip-sync model in the version that the run has chosen."""
+        return LipSync.read(version=self._own_versions.lip_sync)
+
+    def _find_sample_turns(self, window: Window) -> SpeakerTurns:
+        """Return the speaker turns of a stored sample, with times counted from its start.
+
+        The 2D landmarks are converted to cm by the distance between the eyes.
+        """
+        audio = window.audio()
+
+        # None requests the landmarks of every frame.
+        points = window.landmarks(None)
+        eye_distances_px = np.linalg.norm(points[:, RIGHT_EYE_OUTER_CORNER] - points[:, LEFT_EYE_OUTER_CORNER], axis=1)
+        lips = LipTrack(
+            np.arange(len(points)) / window.fps,
+            lip_shape(points * (_EYE_CORNER_DISTANCE_CM / eye_distances_px)[:, None, None]),
+        )
+
+        def read(start_s: float, duration_s: float) -> np.ndarray | None:
+            first_sample = round(start_s * SOUND_RATE)
+            num_samples = round(duration_s * SOUND_RATE)
+            return (
+                None
+                if audio is None
+                else np.pad(audio, (0, num_samples))[None, first_sample : first_sample + num_samples]
+            )
+
+        return SpeakerTurns(lips, [], read, 0.0, window.length / window.fps, self.loaded, self._read_fit())
+
+
+def measure_speaker_role(window: SourceWindow, finder: SpeechFinder, version: int) -> dict[str, Any]:
+    """Return the results of :class:`Speaker` for a window of a source video.
+
+    Args:
+        version: The version of the ``lip_sync`` weights.
+    """
+    start_s = float(window.shot.times_s[window.start])
+    return summarise_voices(
+        find_shot_turns(window, finder, version).between(start_s, start_s + window.length / window.fps)
+    )
+
+
+def summarise_voices(voice_states: VoiceStates | None) -> dict[str, Any]:
+    """Sum up the voice states of a window into the results of :class:`Speaker`. Without states, all results are None."""
+    if voice_states is None:
+        return dict.fromkeys([*Speaker.statistics, *Speaker.text_columns])
+
+    # The states are five masks over the moments. The second, ``moving``, says whether the lips move as in speech.
+    speech_s, _, speaking_s, listening_s, overlap_s = map(sum_moments_s, voice_states)
+    role = None
+    if speech_s < _MIN_SPEECH_S:
+        # If the lips move, the voice may have been muted or missed by the detector, so the role is unknown.
+        role = "silent" if voice_states.moving.mean() < 0.5 else None
+    elif speaking_s >= _MIN_ROLE_FRACTION * speech_s:
+        role = "speaking"
+    elif listening_s >= _MIN_ROLE_FRACTION * speech_s and listening_s > MAX_LISTENING_S:
+        role = "listening"
+    return {"speaking_s": speaking_s, "listening_s": listening_s, "overlap_s": overlap_s, "role": role}

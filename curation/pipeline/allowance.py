@@ -1,0 +1,73 @@
+"""Compute how long a face worker may take for a clip, which is known only once the clip's file has been opened.
+
+A *face worker* analyses a clip and cuts its samples. A *window* is a range of frames that can become a sample, and a
+*measure* is a plug-in that scores windows. Depending on the settings, a worker either fills every shot of every tracked
+person with windows (:func:`selects_all_windows`), or picks only the best few windows of the main person.
+"""
+
+from dataclasses import replace
+
+from faceloom.curation.analysis.sampling import pixels_in_span
+from faceloom.curation.config import CurationConfig, own_measures
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.clip import selects_all_windows
+from faceloom.curation.selection.tiles import _MEASURED_STEP
+from faceloom.shards.schema import HEIGHT, WIDTH
+from faceloom.video.probe import _MAX_CLIP_HOURS, OversizedVideoError, Probe
+
+
+def compute_extra_deadline_s(clip: Clip, probed: Probe, config: CurationConfig) -> float:
+    """Return the seconds that ``clip`` gets on top of ``run.face.deadline_s``.
+
+    They grow with the pixels to decode and encode, and with the time of the user's measures. The errors of
+    :func:`pixels_in_span` are passed on.
+    """
+    pixels = pixels_in_span(probed, clip) + _count_skipped_pixels(probed, clip)
+    num_people = 1
+    if selects_all_windows(clip, config):  # Each person is tracked, and all of their frames may become samples.
+        # ``character.each`` tracks everybody, unless the clip's ``box`` singles out one face.
+        num_people = int(config.character.max_people) if config.character.each and clip.box is None else 1
+        pixels += round(num_people * _compute_clip_duration_s(clip, probed) * config.video.fps) * HEIGHT * WIDTH
+        export_frame_pixels = max((width * height for width, height in config.export.sizes), default=0)
+        pixels += round(num_people * _compute_clip_duration_s(clip, probed) * config.export.fps) * export_frame_pixels
+    return pixels / 1e9 * config.run.face.deadline_s_per_gigapixel + num_people * _estimate_measure_time_s(
+        clip, probed, config
+    )
+
+
+def check_clip_duration(clip: Clip, probed: Probe) -> None:
+    """Raise :class:`OversizedVideoError` if ``clip`` lasts longer than is supported."""
+    if (hours := _compute_clip_duration_s(clip, probed) / 3600) > _MAX_CLIP_HOURS:
+        raise OversizedVideoError(
+            f"{clip.path} lasts {hours:.1f} hours, but at most {_MAX_CLIP_HOURS} are supported; split it, or list "
+            "shorter segments of it"
+        )
+
+
+def _estimate_measure_time_s(clip: Clip, probed: Probe, config: CurationConfig) -> float:
+    """Return how long the user's measures may take for one person. In the worst case, they see and reject every window."""
+    # The stride is the number of analysed frames from one measured window to the next.
+    stride = _MEASURED_STEP if selects_all_windows(clip, config) else config.window.stride
+    num_windows = 1 + _compute_clip_duration_s(clip, probed) * config.video.fps / stride
+    if len(config.export.frames) > 1:
+        num_windows *= 2  # Where a longer window is rejected, the shortest one is tried too.
+
+    # With ``window.longer_s``, longer windows around the samples are measured too. ``window_s`` is the time that a
+    # measure declares for one window.
+    return (
+        num_windows * (2 if config.window.longer_s else 1) * sum(measure.window_s for measure in own_measures(config))
+    )
+
+
+def _compute_clip_duration_s(clip: Clip, probed: Probe) -> float:
+    """Return the duration of the clip's time span, limited to what the file has."""
+    return max(0.0, min(probed.duration_s, clip.t1_s or probed.duration_s) - clip.t0_s)
+
+
+def _count_skipped_pixels(probed: Probe, clip: Clip) -> int:
+    """Return the pixels before ``clip`` that must be decoded too, because its file can be read only from the start."""
+    # Seeking is possible if the file has timestamps (``timed``), and is not several recordings in one file
+    # (``joined``).
+    if (probed.timed and not probed.joined) or not clip.t0_s:
+        return 0
+    return pixels_in_span(probed, replace(clip, t0_s=0.0, t1_s=clip.t0_s))

@@ -1,0 +1,218 @@
+"""Find what an earlier build has stored for a clip, so that its analysis and its samples need not be computed again.
+
+This module uses the following terms:
+
+- A *block* is a group of consecutive clips that are written together, and ``part`` is its number.
+- The *ledger* is the table of per-clip results. It has one file, or *fragment*, per block.
+- A *revision* is a clip that was processed again, and has a new id.
+- A *fingerprint* is a hash of the settings and models behind one group of a sample's fields.
+- A block's samples are stored in a tar file, whose *index* says where each field of each sample lies.
+- A clip's *analysis* is a set of tables with its shots, faces, landmarks and measurements.
+"""
+
+import hashlib
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from functools import lru_cache
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from numpy.typing import NDArray
+
+from faceloom.curation.additions import _clip_ids_to_uint64
+from faceloom.curation.analysis.store.tables import PARTS
+from faceloom.curation.ledger import manifest_rows, read_fragments
+from faceloom.curation.manifest.clips import _IDENTITY_COLUMNS, Clip, _make_id
+from faceloom.curation.pipeline.reused import ClipReuse
+from faceloom.errors import UserError
+from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
+from faceloom.shards.decisions.decisions import ReviewDecision
+from faceloom.shards.decisions.places import list_committed_parts
+from faceloom.shards.index import DamageError, LayerIndex, read_field, read_index
+from faceloom.shards.schema import BASE_LAYER
+from faceloom.shards.side_tables.analysis import AnalysisError, BlockAnalysis, ClipTables, list_analysed_parts
+from faceloom.storage.location import location
+from faceloom.storage.transfers import StorageConfig, attempts
+from faceloom.storage.whole_files import read_bytes
+
+_FINGERPRINT_GROUPS_BY_FIELD = {
+    "video.mp4": (),
+    "meta.json": (),
+    "landmarks.u16.npy": (),
+    "flow.npy": ("flow",),
+    "flow_pairs.npy": ("flow",),
+    "face.jpg": ("face",),
+    "reference.jpg": ("face",),
+    "face_tokens.npy": ("face", "face_tokens"),
+}
+"""The sample fields that a new build can reuse, each with the groups whose fingerprints must match for that."""
+
+
+@dataclass(frozen=True, eq=False)
+class ReusableAnalysis:
+    """An index of the clips whose analysis an earlier build has stored.
+
+    Attributes:
+        root: The earlier dataset.
+        ids: The ids of its N analysed clips as integers, in ascending order.
+        parts: The block of each of these clips, ``[N]``.
+        fingerprints: The dataset's fingerprints, by group.
+    """
+
+    root: str
+    ids: NDArray[np.uint64]
+    parts: NDArray[np.int32]
+    fingerprints: Mapping[str, str]
+    indexes: Mapping[int, str]
+    """The sha256 of each block's tar index, if the dataset is complete."""
+    revised: Mapping[str, str]
+    """The latest id of each clip that was processed again, keyed by its id without a revision."""
+    alike: frozenset[str] = frozenset()
+    """The groups of fields that the new build makes in the same way. :meth:`for_build` sets this."""
+    cuts: Mapping[str, Sequence[ReviewDecision]] = field(default_factory=dict)
+    """The windows that reviewers have cut by hand, keyed by the clip's id without a revision."""
+    others: tuple["ReusableAnalysis", ...] = ()
+    """Further builds, for the clips that this one lacks."""
+
+    @classmethod
+    def from_datasets(cls, dataset: Path, *others: Path) -> "ReusableAnalysis":
+        """Index the analysed clips of ``dataset`` by reading its ledger. The ``others`` serve as fallbacks, in order.
+
+        Raises:
+            UserError: If a ledger fragment cannot be read.
+        """
+        # Use the blocks that have both a stored analysis and a ledger fragment, which marks a block as finished.
+        parts = sorted(set(list_analysed_parts(dataset)).intersection(list_committed_parts(dataset)))
+        record = DatasetRecord.load(dataset)
+        ids_by_part = []
+        revised = {}
+
+        # A clip's further samples have rows too, which name the clip in ``of_clip``, and which ``manifest_rows`` drops.
+        # The identity columns are those from which an id is computed. They are needed to find a revised clip's original
+        # id.
+        columns = ["clip_id", "of_clip", *(_IDENTITY_COLUMNS if record.revisions else ())]
+        for rows in map(manifest_rows, read_fragments([ledger_path(dataset, part) for part in parts], columns)):
+            ids_by_part.append(_clip_ids_to_uint64(rows["clip_id"].to_pylist()))
+            if "revision" not in rows.column_names:
+                continue
+            for row in rows.filter(pc.is_valid(rows["revision"])).to_pylist():
+                revised[_make_id(**{name: row[name] for name in _IDENTITY_COLUMNS if name != "revision"})] = row[
+                    "clip_id"
+                ]
+
+        ids = np.concatenate([np.empty(0, np.uint64), *ids_by_part])
+        order = np.argsort(ids)
+        part_numbers = np.repeat(np.array(parts, np.int32), [*map(len, ids_by_part)])
+
+        # Groups of fields may have tar files of their own, called layers. Reusable fields are read from the base layer.
+        indexes = {file.part: file.index_sha256 for file in record.shards if file.layer == BASE_LAYER}
+        return cls(
+            str(dataset.absolute()),
+            ids[order],
+            part_numbers[order],
+            dict(record.fingerprints),
+            indexes,
+            revised,
+            others=tuple(map(cls.from_datasets, others)),
+        )
+
+    @classmethod
+    def from_cuts(cls, cuts: Mapping[str, Sequence[ReviewDecision]]) -> "ReusableAnalysis":
+        """Create an empty index that only carries reviewers' cuts, for a run that applies them and reuses no analysis."""
+        return cls("", np.empty(0, np.uint64), np.empty(0, np.int32), {}, {}, {}, cuts=cuts)
+
+    def for_build(self, fingerprints: Mapping[str, str]) -> "ReusableAnalysis":
+        """Return a copy that knows which groups of fields a new build with these fingerprints can reuse."""
+        matching_groups = frozenset(group for group, _ in fingerprints.items() & self.fingerprints.items())
+        return replace(
+            self, alike=matching_groups, others=tuple(other.for_build(fingerprints) for other in self.others)
+        )
+
+    def choose_build(self, clip: Clip) -> "ReusableAnalysis":
+        """Return the first of this build and its fallbacks that has analysed ``clip``, or this build if none has."""
+        return next(
+            (build for build in (self, *self.others) if build.part_of(build.get_latest_clip_id(clip)) is not None), self
+        )
+
+    def get_latest_clip_id(self, clip: Clip) -> str:
+        """Return the id of the clip's latest revision in the earlier build, or its id without a revision if it has none."""
+        base_id = replace(clip, revision=None).clip_id
+        return self.revised.get(base_id, base_id)
+
+    def part_of(self, clip_id: str) -> int | None:
+        """Return the number of the block that has the clip, or None if no block with a stored analysis has it."""
+        numeric_id = _clip_ids_to_uint64([clip_id])[0]
+        position = int(np.searchsorted(self.ids, numeric_id))
+        return int(self.parts[position]) if position < len(self.ids) and self.ids[position] == numeric_id else None
+
+    def find(self, clip: Clip, source: str) -> tuple[ClipTables, ClipReuse]:
+        """Load the stored analysis of ``clip``.
+
+        Args:
+            source: The checksum that the clip's file has now.
+
+        Returns:
+            The analysis tables under the clip's current id, and a report. The tables are empty if nothing can be
+            reused. The report then says so if the analysis is damaged or the source has changed.
+        """
+        part = self.part_of(clip_id := self.get_latest_clip_id(clip))
+        try:
+            tables = {} if part is None else _open_block_analysis(self, part).read_clip_tables(clip_id)
+        except AnalysisError as error:
+            return {}, ClipReuse(damage=str(error))
+
+        # This table has a row for each run of the clip's frames (not for each block), with the checksum that the source
+        # had then.
+        if PARTS.name in tables and set(tables[PARTS.name]["source"].to_pylist()) != {source}:
+            return {}, ClipReuse(changed=True)
+        renamed_tables = {
+            name: rows.set_column(0, "clip_id", pa.repeat(clip.clip_id, len(rows))) for name, rows in tables.items()
+        }
+        return renamed_tables, ClipReuse()
+
+    def read_reusable_fields(self, clip_id: str, storage: StorageConfig, sample: str) -> dict[str, bytes]:
+        """Return the encoded fields of an earlier sample that the new build can reuse. Unreadable fields are left out.
+
+        Args:
+            clip_id: The id of the input clip in the earlier build.
+            sample: The id of a sample that was cut from that clip.
+        """
+        part = self.part_of(clip_id)
+        fields = {}
+        with attempts(storage):
+            if part is None or (index := _load_block_index(self, part)) is None:
+                return {}
+            tar = tar_path(location(self.root), part)
+            for name in (
+                name for name, groups in _FINGERPRINT_GROUPS_BY_FIELD.items() if self.alike.issuperset(groups)
+            ):
+                with suppress(KeyError, DamageError, OSError, UserError):
+                    fields[name] = read_field(tar, index.entry(sample, name))
+        return fields
+
+
+@lru_cache(maxsize=1)
+def _load_block_index(earlier: ReusableAnalysis, part: int) -> LayerIndex | None:
+    """Load the tar index of a block.
+
+    Return None if it is damaged, or if it belongs to another dataset, to which the fingerprints would not apply.
+    """
+    path = index_path(location(earlier.root), part)
+    try:
+        # An unfinished dataset has recorded no hashes yet, so its index is accepted as it is.
+        is_expected_index = earlier.indexes.get(part) in (None, hashlib.sha256(read_bytes(path)).hexdigest())
+        return read_index(path) if is_expected_index else None
+    except (DamageError, OSError, UserError):
+        return None
+
+
+@lru_cache(maxsize=1)
+def _open_block_analysis(earlier: ReusableAnalysis, part: int) -> BlockAnalysis:
+    """Open the stored analysis of a block.
+
+    The last one is cached, because a worker's next clip is often in the same block.
+    """
+    return BlockAnalysis(location(earlier.root), part)

@@ -1,0 +1,98 @@
+"""List the model files that a configuration needs, by the pool of workers that loads them.
+
+The *face pool* analyses clips, and the *flow pool* computes optical flow and face tokens. The *census* is face
+detection on a few frames per second, and a *measure* is a plug-in that scores footage. Each listing maps a model's name
+in ``models.toml`` to the setting that asks for it.
+
+*Built-in* measures have their own sections of settings. Their ``wanted_by`` is the setting that switches them on, or
+None if they are off. *Added* measures (``own_measures``) come from ``--measure`` or the section ``measures``.
+"""
+
+from faceloom.curation.audio.finding import VOICE_KEY
+from faceloom.curation.audio.speech import SPEECH_FILE
+from faceloom.curation.character.dlib_resnet import DLIB_FILE
+from faceloom.curation.character.faces import FULL_RANGE_FILE, MTCNN_FILES
+from faceloom.curation.character.silhouettes import SEGMENTATION_FILE
+from faceloom.curation.config import CurationConfig, _list_packaged_measures, built_in, own_measures
+from faceloom.curation.face_tokens.encoder import fetch_encoder
+from faceloom.curation.measure.text import TEXT_FILES
+
+
+def fetch_large_models(config: CurationConfig) -> None:
+    """Download the face encoder and the models of the added measures, if this machine lacks them.
+
+    Raises:
+        UserError: If a model cannot be fetched.
+    """
+    fetch_encoder(config.face)
+    for measure in own_measures(config):
+        measure.fetch()
+
+
+def weights(config: CurationConfig) -> dict[str, str]:
+    """Return the model files of a whole run, mapping each name in ``models.toml`` to the setting that asks for it.
+
+    These are the files with a pinned hash. Large models from the Hugging Face hub (see :func:`fetch_large_models`) and
+    files that the user must supply are not included.
+    """
+    return face_weights(config) | flow_weights(config)
+
+
+def face_weights(config: CurationConfig) -> dict[str, str]:
+    """Return the models of the face pool, mapping each name in ``models.toml`` to the setting that asks for it."""
+    return {
+        **census_weights(config),
+        **_silhouette_weights(config),
+        **_overlay_weights(config),
+        **({DLIB_FILE: "people.find"} if _needs_face_embeddings(config) and config.people.model == "dlib" else {}),
+        **({SPEECH_FILE: VOICE_KEY} if config.voice.find else {}),
+        **{name: key for measure in built_in(config).values() if (key := measure.wanted_by) for name in measure.models},
+        **{
+            name: f"measures.{added_measure.declaration.name}"
+            for added_measure in own_measures(config)
+            for name in added_measure.models
+        },
+    }
+
+
+def census_weights(config: CurationConfig) -> dict[str, str]:
+    """Return the models for face detection, mapping each name in ``models.toml`` to the setting that asks for it."""
+    mtcnn_files = MTCNN_FILES if config.census.detector != "blazeface" else ()
+    return {
+        "face_landmarker": "census",
+        **({FULL_RANGE_FILE: "census.tiles"} if config.census.searches_squares else {}),
+        **dict.fromkeys(mtcnn_files, "census.detector"),
+    }
+
+
+def _silhouette_weights(config: CurationConfig) -> dict[str, str]:
+    """Return the person segmentation model and the setting that asks for it, if ``character.silhouettes`` is on."""
+    return {SEGMENTATION_FILE: "character.silhouettes"} if config.character.silhouettes else {}
+
+
+def _overlay_weights(config: CurationConfig) -> dict[str, str]:
+    """Return the models for finding overlays such as text, each with the setting that asks for it.
+
+    Of the text models, only the detector (``TEXT_FILES[0]``) is needed, and not the recogniser.
+    """
+    segmentation_weights = {SEGMENTATION_FILE: "overlays.thorough"} if config.overlays.thorough else {}
+    return {TEXT_FILES[0]: "overlays.find", **segmentation_weights} if config.overlays.find else {}
+
+
+def _needs_overlay_probe(config: CurationConfig) -> bool:
+    """Return whether crops are checked for overlays.
+
+    The check uses the model of the packaged measure ``company``. It is off without that measure, so that such a build
+    does not need the model.
+    """
+    return config.overlays.find and config.overlays.probe and "company" in _list_packaged_measures(config)
+
+
+def _needs_face_embeddings(config: CurationConfig) -> bool:
+    """Return whether face embeddings are computed, which happens only if they are wanted and the analysis is stored."""
+    return config.people.find and config.run.store_analysis
+
+
+def flow_weights(config: CurationConfig) -> dict[str, str]:
+    """Return the optical flow model and the setting that asks for it, or an empty dict if flow is off."""
+    return {} if config.flow.model == "none" else {config.flow.model: "flow.model"}

@@ -1,0 +1,118 @@
+"""Compose the notes about a run and its clips that several commands print.
+
+The *manifest* lists the input clips, and the *ledger* is the table of their results. A *takedown* removes footage or a
+person from a dataset, and keeps them out of later runs.
+"""
+
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.curation.accounting.words import describe_rejection
+from faceloom.curation.config import CurationConfig, kept_defaults
+from faceloom.curation.manifest.clips import Manifest
+from faceloom.curation.preflight import CurationPlan, stand_in_note
+from faceloom.curation.rules.redecide import StatisticColumns
+from faceloom.host.messages.plural import pluralize
+from faceloom.host.messages.terminal import _escape_unprintable
+from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.schema import HEIGHT
+from faceloom.shards.side_tables.receipts import _PERSON_COLUMNS, KeptOut
+
+_MAX_NAMED_SOURCES = 10
+"""The number of withheld sources that a note names."""
+
+
+def plan_notes(plan: CurationPlan, given: CurationConfig) -> Iterator[str]:
+    """Yield a note for each way in which a plan differs from what the user may expect.
+
+    Args:
+        given: The configuration that the user passed, before it was adjusted to the existing dataset.
+    """
+    if former_defaults := kept_defaults(given, plan.config):
+        yield f"{plan.out} was started with different defaults, which still apply to it: {', '.join(former_defaults)}"
+
+    # `refused` counts the manifest's clips that a takedown keeps out.
+    if plan.additions is not None and plan.additions.refused:
+        clips_text = pluralize(plan.additions.refused, "video")
+        yield f"{plan.out} skips {clips_text} of {plan.manifest.path} because of a full or partial takedown"
+        yield from _describe_withheld_sources(plan._original_manifest, plan.additions.taken_down)
+    if plan.finished:
+        return
+    if unused_columns := plan.manifest.unused:
+        yield (
+            f"{plan.manifest.path}: these columns are ignored: {', '.join(unused_columns)}; to keep their values, "
+            "move them into the column labels"
+        )
+    if note := stand_in_note(plan.config):
+        yield note
+    if plan.config.people.find and not plan.config.run.store_analysis:
+        yield (
+            "people.find has no effect unless the analysis, which holds the embeddings, is stored; add --set "
+            "run.store_analysis=true"
+        )
+
+
+def _describe_withheld_sources(manifest: Manifest, taken_down: KeptOut) -> Iterator[str]:
+    """Yield a note on the sources that are excluded only because their person has a name that was taken down, if any."""
+    if not (taken_down.knows("person") or taken_down.knows("name")):
+        return
+
+    # The dict serves as an ordered set. The person columns hold the names that the manifest gives to a clip's people. A
+    # source that was itself taken down (`has`) is not listed.
+    withheld_sources: dict[str, None] = {}
+    for _, rows in manifest._iter_row_batches(None, ["dataset", "source_key", *_PERSON_COLUMNS]):
+        for column in _PERSON_COLUMNS:
+            taken_down_names = pa.array(
+                filter(taken_down._has_name, rows[column].unique().to_pylist()), rows[column].type
+            )
+            for row in rows.filter(pc.is_in(rows[column], taken_down_names)).to_pylist():
+                if not taken_down.has({name: row[name] for name in ("dataset", "source_key")}):
+                    withheld_sources[_escape_unprintable(f"{row['source_key']} ({row[column]})")] = None
+    if withheld_sources:
+        total_text = f", … {len(withheld_sources):,} in all" if len(withheld_sources) > _MAX_NAMED_SOURCES else ""
+        yield (
+            f"{', '.join(list(withheld_sources)[:_MAX_NAMED_SOURCES])}{total_text}: withheld, because a person with "
+            "this name was taken down; if this is someone else, use a different name for them in the list"
+        )
+
+
+def why_not_kept(row: Mapping[str, Any]) -> str:
+    """Return why the clip of a ledger row was rejected or failed. For a failure, the path and the remedy are removed."""
+    if row["outcome"] == "failed":
+        return str(row["message"]).removeprefix(row["path"]).lstrip(": ").partition(";")[0]
+    return describe_rejection(row, config=None)
+
+
+def _describe_small_faces(dataset: Path, config: CurationConfig) -> str | None:
+    """Return a note on the samples whose face fills less of the height than ``character.min_face_window_share``.
+
+    That filter judges only the tightest crop, so such samples can pass. The note counts them and suggests a setting.
+    The result is None if there are none.
+    """
+    min_fraction = config.character.min_face_window_share
+    num_samples = 0
+    num_small = 0
+    for batch in ClipTable(dataset).iter_batches(["outcome", "face_crop_share", "face_height_px", "upscale"]):
+        kept_statistics = StatisticColumns(batch.filter(pc.equal(batch["outcome"], "kept")))
+        # `face_crop_share` is the face's height as a fraction of the crop's. Earlier releases stored only the face's
+        # height in the source, and `upscale`, the output pixels per source pixel. A missing value is NaN.
+        face_fractions = kept_statistics["face_height_px"] * kept_statistics["upscale"] / HEIGHT
+        if "face_crop_share" in kept_statistics:
+            face_fractions = np.where(
+                np.isnan(kept_statistics["face_crop_share"]), face_fractions, kept_statistics["face_crop_share"]
+            )
+        num_samples = num_samples + len(face_fractions)
+        num_small = num_small + int((face_fractions < min_fraction - 1e-6).sum())
+    if not num_small:
+        return None
+    setting = "window.tile=true" if config.crop.mode == "portrait" else "crop.mode=portrait"
+    return (
+        f"in {num_small} of {pluralize(num_samples, 'sample')}, the face fills less than {100 * min_fraction:g} % of "
+        "the height, because character.min_face_window_share applies only to the tightest possible crop; to avoid "
+        f"this, curate with --set {setting}, or use faceloom build"
+    )

@@ -1,0 +1,337 @@
+"""Split the long clips of a manifest into pieces, and group clips into blocks by their duration.
+
+The *manifest* lists the input clips. A *piece* is a part of a long clip, and is then processed as a clip of its own. A
+*block* is a group of consecutive clips that are written together. A *window* is a range of frames that can become a
+sample. A *length table* holds the duration of each clip by id (see :mod:`faceloom.curation.planning.lengths`), and a
+*revision* gives clips new ids so that they are processed again.
+
+The pieces of a clip depend on that clip alone. Its last piece ends where the clip does, so no footage is lost if the
+duration was wrong.
+
+A *takedown* removes footage from a dataset, and its *receipt* is the record that keeps it out. *Face tokens* are
+features of the face that a sample may store, and a *shard* is a tar file with samples of one block. *Analysed frames*
+are those that are examined, at the rate ``video.fps``.
+"""
+
+import math
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+from numpy.typing import NDArray
+
+from faceloom.arrow.nulls import null_unless
+from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.manifest.clips import SCHEMA, Manifest, _parse_ids, _with_ids
+from faceloom.curation.manifest.unboxed import find_taken_down
+from faceloom.curation.planning.lengths import (
+    CLIP_LENGTH_DTYPE,
+    LengthReader,
+    LengthReadOptions,
+    load_stored_lengths,
+    merge_length_tables,
+    read_lengths,
+)
+from faceloom.curation.planning.revisions import apply_revisions
+from faceloom.shards.dataset import DatasetRecord, _Revision
+from faceloom.shards.side_tables.receipts import KeptOut
+from faceloom.storage.transfers import current
+from faceloom.video.probe import _MAX_CLIP_HOURS
+
+_MIN_PIECES_TO_SPLIT = 1.5
+"""A clip that is shorter than this many pieces stays whole, so that no last piece is shorter than half a piece."""
+_TARGET_BLOCKS = 32
+"""The number of blocks that a run aims for, unless the dataset is large."""
+_BLOCK_PIECES_RANGE = (2, 8)
+"""The minimum and maximum footage per block, in pieces, unless the dataset is large."""
+_LARGE_BLOCKS = 256
+"""A dataset that would have more blocks than this gets longer ones instead, up to :data:`_LONGEST_BLOCK_S`."""
+_LONGEST_BLOCK_S = 3600
+"""The most footage, in seconds, that the blocks of a large dataset are planned for."""
+_FACE_TOKENS_BLOCK_FACTOR = 0.45
+"""The factor on :data:`_LONGEST_BLOCK_S` if samples have face tokens. At the yield that the forecast assumes, a shard
+then has about 1 GB with or without them.
+"""
+
+
+@dataclass(frozen=True)
+class SplitManifest:
+    """A manifest whose long clips have been replaced by their pieces.
+
+    Attributes:
+        listed: The original manifest.
+        manifest: The manifest with pieces in place of the long clips.
+        seconds: The duration of each clip of ``manifest``, ``[N]``. It is 0 if it is unknown.
+    """
+
+    listed: Manifest
+    manifest: Manifest
+    seconds: NDArray[np.float64]
+    lengths: NDArray[Any]
+    """The length table for the dataset to store, see :mod:`faceloom.curation.planning.lengths`."""
+    unread: int = 0
+    """The number of clips that were left whole because their files were not read."""
+    made_with: object = None
+    """The other inputs that determine the pieces, besides ``listed`` and ``lengths``. A later plan compares them."""
+
+
+def compute_piece_s(config: CurationConfig) -> float:
+    """Return the duration of a piece in seconds, rounded up to 1 ms.
+
+    A piece has the whole number of windows that is nearest to ``video.piece_s``, unless ``video.piece_frames`` is set.
+    """
+    # The inner rounding keeps a floating-point error from adding a whole millisecond.
+    return math.ceil(round(_count_piece_frames(config) / config.video.fps * 1000, 6)) / 1000
+
+
+def _count_piece_frames(config: CurationConfig) -> int:
+    """Return the analysed frames per piece: ``video.piece_frames`` if set, or else a whole number of windows."""
+    video = config.video
+    window_frames = config.window.frames
+    return video.piece_frames or max(1, round(video.piece_s / (window_frames / video.fps))) * window_frames
+
+
+def get_matching_piece_settings(dataset: Path, config: CurationConfig) -> list[str]:
+    """Return the ``--set`` override that makes ``config`` split long sources at the same times as an existing dataset.
+
+    The list is empty if it does so anyway, if no source is long enough to be split, or if ``config`` asks for another
+    frame rate or piece length.
+
+    The times can differ because a piece is a whole number of windows, whose length may have changed. Pieces with other
+    times would have other ids, and count as new footage.
+    """
+    dataset_config = recorded_config(DatasetRecord.load(dataset).config)
+    has_same_settings = (dataset_config.video.fps, dataset_config.video.piece_s) == (
+        config.video.fps,
+        config.video.piece_s,
+    )
+    if (
+        not (has_same_settings and dataset_config.video.piece_s)
+        or config.video.piece_frames
+        or _count_piece_frames(dataset_config) == _count_piece_frames(config)
+    ):
+        return []
+    is_long = load_stored_lengths(dataset)["seconds"] >= _MIN_PIECES_TO_SPLIT * min(
+        compute_piece_s(dataset_config), compute_piece_s(config)
+    )
+    return [f"video.piece_frames={_count_piece_frames(dataset_config)}"] if is_long.any() else []
+
+
+def split_long_clips(
+    manifest: Manifest,
+    limit: int | None,
+    config: CurationConfig,
+    known: NDArray[Any],
+    taken_down: KeptOut,
+    reading: LengthReadOptions,
+    earlier: SplitManifest | None = None,
+    revisions: tuple[_Revision, ...] = (),
+) -> SplitManifest:
+    """Split the long clips among the first ``limit`` of a manifest, reading only the durations that are not known yet.
+
+    Clips that were taken down stay whole, because the takedown's receipt identifies them in that form. Duplicate files
+    stay whole too, because they are rejected without being opened.
+
+    Args:
+        known: The length table that the dataset has stored.
+        taken_down: The footage that must stay out of the dataset.
+        reading: How to read the missing durations.
+        earlier: The result of an earlier call. Its durations are reused, and it is returned itself if nothing has
+            changed.
+        revisions: The dataset's revisions, which give some clips and pieces new ids.
+    """
+    piece_s = compute_piece_s(config)
+    made_with = limit, piece_s, taken_down, revisions
+    if earlier is not None:
+        known = merge_length_tables(known, earlier.lengths)
+        has_same_inputs = (earlier.listed, earlier.made_with) == (manifest, made_with)
+        if has_same_inputs and not earlier.unread and known.tobytes() == earlier.lengths.tobytes():
+            return earlier
+
+    original_manifest = manifest
+    # A revised clip has no stored duration under its new id, so it is read again.
+    manifest = apply_revisions(manifest, revisions)
+    table, is_missing, is_duplicate = _look_up_lengths(manifest, limit, known, _MIN_PIECES_TO_SPLIT * piece_s)
+
+    # Only clips that might be split are checked for takedowns. A duration of 0 keeps a clip whole.
+    is_taken_down = find_taken_down(
+        manifest, is_missing | (table["seconds"] >= _MIN_PIECES_TO_SPLIT * piece_s), taken_down
+    )
+    table["seconds"][is_taken_down] = 0.0
+    is_missing &= ~is_taken_down
+
+    # Read the first ``reading.most`` missing durations. An MP4 header is trusted only if it says that the file is too
+    # short to split, and one file may take as long as a worker's basic deadline for a clip.
+    should_read = is_missing & (is_missing.cumsum() <= reading.most)
+    reader = LengthReader(config.storage, _MIN_PIECES_TO_SPLIT * piece_s, config.run.face.deadline_s)
+    with closing(reader):
+        table[should_read] = read_lengths(
+            manifest._iter_chosen_clips(should_read), table["clip"][should_read], reader, reading
+        )
+    # Store a duration of 0 for a duplicate, so that it stays whole even after its original has left the manifest.
+    lengths = merge_length_tables(known, table[should_read | (is_duplicate & (table["seconds"] == 0))])
+
+    piece_manifest, seconds = _split_manifest(manifest, table["seconds"], piece_s)
+
+    # A revision may name single pieces, which exist only now.
+    if piece_manifest is not manifest and any(revision.clips for revision in revisions):
+        piece_manifest = apply_revisions(piece_manifest, revisions)
+    return SplitManifest(
+        original_manifest, piece_manifest, seconds, lengths, int((is_missing & ~should_read).sum()), made_with
+    )
+
+
+def _look_up_lengths(
+    manifest: Manifest, limit: int | None, stored_lengths: NDArray[Any], min_split_s: float
+) -> tuple[NDArray[Any], NDArray[np.bool_], NDArray[np.bool_]]:
+    """Find the durations that are known without opening a file: the stored ones, and time spans below ``min_split_s``.
+
+    Returns:
+        A length table in manifest order, with 0 where nothing is known; a mask of the clips whose file must be read;
+        and a mask of the duplicate files, which need not be.
+    """
+    table = np.zeros(manifest.count(limit), CLIP_LENGTH_DTYPE)
+    is_duplicate = np.zeros(len(table), bool)
+    spans_s = np.zeros(len(table))
+    for row_slice, rows in manifest._iter_row_batches(limit, ["clip_id", "t0_s", "t1_s", "duplicate_of"]):
+        table["clip"][row_slice] = _parse_ids(rows["clip_id"])
+        is_duplicate[row_slice] = np.asarray(rows["duplicate_of"].is_valid())
+        spans_s[row_slice] = np.asarray(pc.subtract(rows["t1_s"], rows["t0_s"]).fill_null(math.inf))
+    has_length = spans_s < min_split_s
+    table["seconds"][has_length] = np.maximum(0.0, spans_s[has_length])
+
+    # The stored table is sorted by id, so search it by bisection. A stored duration overrides the span.
+    if len(stored_lengths):
+        nearest_rows = stored_lengths.take(np.searchsorted(stored_lengths["clip"], table["clip"]), mode="clip")
+        is_known = nearest_rows["clip"] == table["clip"]
+        table[is_known] = nearest_rows[is_known]
+        has_length |= is_known
+    return table, ~has_length & ~is_duplicate, is_duplicate
+
+
+def _split_manifest(
+    manifest: Manifest, seconds: NDArray[np.float64], piece_s: float
+) -> tuple[Manifest, NDArray[np.float64]]:
+    """Return a manifest with pieces in place of the long clips, and the duration of each of its clips.
+
+    Args:
+        seconds: The duration of each clip. If it is NaN or too long to be accepted, the clip stays whole and counts as
+            0 s.
+    """
+    # NaN fails both comparisons, and so becomes 0. The number of pieces is rounded to the nearest.
+    seconds = np.where((seconds < _MIN_PIECES_TO_SPLIT * piece_s) | (seconds <= _MAX_CLIP_HOURS * 3600), seconds, 0.0)
+    piece_counts = np.where(seconds < _MIN_PIECES_TO_SPLIT * piece_s, 1, (seconds / piece_s + 0.5).astype(np.int64))
+    if (piece_counts == 1).all():
+        return manifest, seconds
+
+    # The last piece of each clip, or the clip itself if it stays whole, takes the rest of its duration.
+    piece_seconds = np.full(piece_counts.sum(), piece_s)
+    piece_seconds[piece_counts.cumsum() - 1] = seconds - (piece_counts - 1) * piece_s
+    file = current().scratch.file(".parquet")
+    ids = []
+    with pq.ParquetWriter(file, SCHEMA) as writer:
+        for row_slice, rows in manifest._iter_row_batches(len(seconds)):
+            is_long = piece_counts[row_slice] > 1
+            pieces = _split_rows(rows.filter(is_long), piece_counts[row_slice][is_long], piece_s)
+
+            # Index into the rows followed by the pieces, so that each long row is replaced by its pieces in place.
+            order = np.repeat(np.arange(len(rows)), piece_counts[row_slice])
+            order[is_long[order]] = len(rows) + np.arange(len(pieces))
+            original_rows = pa.RecordBatch.from_arrays([rows[name] for name in SCHEMA.names], schema=SCHEMA)
+            writer.write_table(table := pa.Table.from_batches([original_rows, pieces]).take(order))
+            ids.append(_parse_ids(table["clip_id"]))
+    # Time spans in a manifest may overlap and give identical pieces. Keep the first of each.
+    is_first = np.zeros(len(piece_seconds), bool)
+    is_first[np.unique(np.concatenate(ids), return_index=True)[1]] = True
+    piece_manifest = replace(manifest, file=file, clips=len(piece_seconds))
+    return piece_manifest if is_first.all() else _filter_manifest(piece_manifest, is_first), piece_seconds[is_first]
+
+
+def _split_rows(rows: pa.RecordBatch, piece_counts: NDArray[np.int64], piece_s: float) -> pa.RecordBatch:
+    """Split each manifest row into its number of pieces, and return their rows with new time spans and ids."""
+    starts: list[float] = []
+    ends: list[float | None] = []
+    for t0_s, t1_s, count in zip(
+        rows["t0_s"].to_pylist(), rows["t1_s"].to_pylist(), piece_counts.tolist(), strict=True
+    ):
+        cut_times_s = [round(t0_s + number * piece_s, 6) for number in range(1, count)]
+        starts += [t0_s, *cut_times_s]
+        ends += [*cut_times_s, t1_s]
+
+    pieces = rows.take(np.repeat(np.arange(len(rows)), piece_counts))
+    # A piece may show only someone else, such as the host. So `person_id` moves to `may_show`, unless a box or a single
+    # shot identifies the person, or `may_show` is already set. `may_show` names somebody who is in the source, but need
+    # not be the one in the clip. A box is a rectangle that selects the person.
+    is_person_certain = pc.or_(pieces["box"].is_valid(), pieces["single_shot"].fill_null(False))
+    keeps_person = pc.or_(is_person_certain, pieces["may_show"].is_valid())
+    changed_columns = {
+        "t0_s": pa.array(starts, pa.float64()),
+        "t1_s": pa.array(ends, pa.float64()),
+        "person_id": null_unless(keeps_person, pieces["person_id"]),
+        "may_show": pc.if_else(keeps_person, pieces["may_show"], pieces["person_id"]),
+    }
+    return _with_ids({name: pieces[name] for name in SCHEMA.names} | changed_columns)
+
+
+def _filter_manifest(manifest: Manifest, mask: NDArray[np.bool_]) -> Manifest:
+    """Return a manifest with the rows that ``mask`` selects, and delete the scratch file of the one that was passed."""
+    file = current().scratch.file(".parquet")
+    with pq.ParquetWriter(file, SCHEMA) as writer:
+        for row_slice, rows in manifest._iter_row_batches():
+            writer.write_batch(rows.filter(mask[row_slice]))
+    manifest.file.unlink()
+    return replace(manifest, file=file, clips=int(mask.sum()))
+
+
+def count_block_pieces(new_s: float, all_s: float, step_s: float, *, tokens: bool = False) -> float:
+    """Return how much footage a block should hold, in pieces.
+
+    Args:
+        new_s: The seconds of footage that this run processes.
+        all_s: The seconds of footage in the whole dataset.
+        step_s: The duration of a piece.
+        tokens: Whether samples have face tokens, which makes them larger.
+    """
+    large_block_pieces = (
+        min(all_s / _LARGE_BLOCKS, _LONGEST_BLOCK_S * (_FACE_TOKENS_BLOCK_FACTOR if tokens else 1)) // step_s
+    )
+    return (
+        large_block_pieces
+        if is_large_dataset(all_s, step_s)
+        else float(np.clip(new_s / step_s // _TARGET_BLOCKS, *_BLOCK_PIECES_RANGE))
+    )
+
+
+def is_large_dataset(all_s: float, step_s: float) -> bool:
+    """Return whether ``all_s`` seconds of footage are enough for blocks of more than a few pieces of ``step_s`` seconds."""
+    return min(all_s / _LARGE_BLOCKS, _LONGEST_BLOCK_S) // step_s > _BLOCK_PIECES_RANGE[1]
+
+
+def plan_block_sizes(
+    seconds: NDArray[np.float64], most_clips: int, step_s: float, all_s: float = 0.0, *, tokens: bool = False
+) -> Iterator[int]:
+    """Yield the number of clips in each block, so that blocks hold similar amounts of footage.
+
+    Args:
+        seconds: The duration of each clip, ``[N]``.
+        most_clips: The maximum number of clips per block.
+        step_s: The duration of a piece.
+        all_s: The seconds of footage in the whole dataset. With the default, the dataset does not count as large.
+        tokens: Whether samples have face tokens, which makes them larger.
+    """
+    pieces_per_block = count_block_pieces(float(seconds.sum()), all_s, step_s, tokens=tokens)
+    ends_s = np.concatenate([[0.0], seconds.cumsum()])
+    start = 0
+    while start < len(seconds):
+        # Count the clips that fit into the block, which may exceed its target by half a piece.
+        num_fitting = (
+            int(np.searchsorted(ends_s, ends_s[start] + (pieces_per_block + 0.5) * step_s, "right")) - 1 - start
+        )
+        yield (size := min(max(num_fitting, 1), most_clips))
+        start += size

@@ -1,0 +1,98 @@
+"""Measure whether a frame differs from the previous one, and whether the face in it is sharp.
+
+This module also holds the settings of the filters for frozen, badly exposed and blurred footage. A *window* is a range
+of frames that can become a training sample.
+"""
+
+import cv2
+import numpy as np
+from pydantic import Field
+
+from faceloom.config import Section
+from faceloom.curation.frames.shrinking import shrunk
+from faceloom.landmarks.landmarker import Box
+
+
+class QualityConfig(Section):
+    """When footage is frozen, badly exposed or out of focus."""
+
+    still_change: float = Field(0.5, gt=0)
+    """Maximum change at which a frame counts as a repeat of the previous one. The change is the mean pixel difference
+    (0 to 255) in the cell of a 16 × 9 grid that changes most. Still images score 0.0 to 0.5, even if they are small or
+    strongly compressed. If a person barely moves, 3 to 8 % of the frames count as repeats; averaged over the whole
+    frame instead, up to 90 % of them would change by less than 0.3."""
+    max_frozen_share: float = Field(0.3, ge=0, le=1)
+    """Maximum fraction of a window's frames that may repeat the previous frame."""
+    min_sharpness: float = Field(30.0, ge=0)
+    """Minimum sharpness of the face, measured as the median variance of its Laplacian after scaling to 112 px. Talking
+    heads score 120 to 500, even at CRF 35 or at half their size. A blur of 1/50 of the face's size reduces this to
+    between 10 and 40."""
+    max_held_s: float | None = Field(None, ge=0.3, exclude_if=lambda limit: limit is None)
+    """Maximum duration of a freeze frame, in seconds. A window that overlaps a longer one is rejected."""
+    max_clipped_share: float | None = Field(None, ge=0, le=1, exclude_if=lambda limit: limit is None)
+    """Maximum fraction of the skin in which a colour channel may be clipped (overexposed) for a quarter of a window."""
+    min_contrast: float | None = Field(None, ge=0, le=1, exclude_if=lambda limit: limit is None)
+    """Minimum contrast: how much darker the shadows are than the highlights, as a fraction. It is the mean of the
+    values for the face and for the whole image."""
+    max_colour_jump: float | None = Field(None, ge=0, exclude_if=lambda limit: limit is None)
+    """Maximum relative change in the ratio of two colour channels of the skin within four analysed frames."""
+    grading: bool = Field(False, exclude_if=lambda wanted: not wanted)
+    """Whether to record in the ledger which footage looks as if it was not colour-graded. This rejects nothing."""
+    repeat_fps: float | None = Field(None, gt=0, exclude_if=lambda fps: fps is None)
+    """The frame rate at which each window is checked against ``video.max_repeated_share``, including frames that are
+    already repeated in the source video. A build sets it to the frame rate of its export."""
+    judge_exports: bool = Field(False, exclude_if=lambda wanted: not wanted)
+    """Whether every export excludes the clips that exceed ``video.max_repeated_share`` at the export's own frame
+    rate."""
+
+
+THUMBNAIL_WIDTH = 256
+_GRID = (16, 9)
+"""The columns and rows of the cells whose changes are compared."""
+_DENOISE_SIZE = (64, 36)
+"""The width and height to which a difference image is shrunk first, so that grain and compression noise average out."""
+_FACE_PX = 112
+"""The size to which a face is scaled before its sharpness is measured."""
+_FACE_SCALE = 1.2
+"""The side of the crop for sharpness, as a multiple of the landmarks' box, so that the whole face is inside."""
+_HEAD_SCALE = 1.5
+"""The side of the crop in which the head's change is measured, as a multiple of the landmarks' box."""
+
+
+def thumbnail(frame: np.ndarray) -> np.ndarray:
+    """Shrink ``frame`` (uint8 RGB ``[H, W, 3]``) to a width of 256 px. A narrower frame is returned unchanged."""
+    return shrunk(frame, THUMBNAIL_WIDTH)
+
+
+def picture_change(before: np.ndarray, after: np.ndarray) -> float:
+    """Return the largest mean change, from 0 to 255, in any cell of a 16 × 9 grid between two float32 grey thumbnails.
+
+    Cells are compared because a person who sits still in front of a fixed camera changes the whole image little more
+    than noise does.
+    """
+    change = cv2.resize(after - before, _DENOISE_SIZE, interpolation=cv2.INTER_AREA)
+    return float(cv2.resize(np.abs(change), _GRID, interpolation=cv2.INTER_AREA).max())
+
+
+def _measure_head_change(face: Box, before: np.ndarray, after: np.ndarray) -> float:
+    """Return the :func:`picture_change` of the head alone between two uint8 RGB frames, measured in the green channel.
+
+    The head may freeze while the rest of the image keeps moving.
+    """
+    x, y, w, h = face.square(_HEAD_SCALE, after.shape[1], after.shape[0])
+    step = max(1, min(w, h) // _FACE_PX)
+    green = np.s_[y : y + h : step, x : x + w : step, 1]
+    return picture_change(before[green].astype(np.float32), after[green].astype(np.float32))
+
+
+def face_sharpness(frame: np.ndarray, face: Box) -> float:
+    """Return the sharpness of the face in ``frame`` (uint8 RGB ``[H, W, 3]``): the variance of its Laplacian at a size
+    of 112 px.
+
+    All faces are compared at one size, so that a large one does not count as sharp because of its pores. A face below
+    112 px is enlarged, which adds no detail.
+    """
+    x, y, w, h = face.square(_FACE_SCALE, frame.shape[1], frame.shape[0])
+    grey = cv2.cvtColor(np.ascontiguousarray(frame[y : y + h, x : x + w]), cv2.COLOR_RGB2GRAY)
+    interpolation = cv2.INTER_AREA if min(w, h) >= _FACE_PX else cv2.INTER_CUBIC
+    return float(cv2.Laplacian(cv2.resize(grey, (_FACE_PX, _FACE_PX), interpolation=interpolation), cv2.CV_64F).var())

@@ -1,0 +1,110 @@
+"""Define how a rule is presented to users: its label, its rejection message and the curve that is plotted for it.
+
+A *rule* is a filter on footage. Some rules come from the *limits* of a *measure*, which is a plug-in that computes
+statistics of a *window*, the range of frames that would become a sample.
+"""
+
+from dataclasses import dataclass
+from enum import StrEnum
+from functools import cache
+
+from faceloom.curation.measure.base import Limit
+from faceloom.curation.measure.loading.code import BUILTIN_MEASURES
+from faceloom.curation.measure.loading.own import configure_measure
+
+_DISPLAY_UNITS = {"share": "%", "deg": "°", "score": "", "0..1": "", "ratio": ""}
+"""The symbol that is displayed for a statistic's unit. Units that are not listed are displayed as they are."""
+_DISPLAYED_REASONS = {
+    "the picture is dark: its highlights reach {}": "the image is too dark: its highlights reach only {}",
+    "the video was enlarged from a small original, which a clip would show at {} times its size": (
+        "the video was upscaled from a small original, which a sample would show at {} times its size"
+    ),
+    "the face is blurred or enlarged: its finest detail is {} wide": (
+        "the face is blurred or upscaled: its finest detail is {} wide"
+    ),
+    "the face is in the dark: its highlights reach {}": "the face is underexposed: its highlights reach only {}",
+    "the voice is only {} above the background": "the voice is only {} above the background noise",
+    "the audio reaches only {}": "the audio bandwidth is only {}",
+    "people in the background are found in {} of the crop": "people in the background cover {} of the crop",
+    "something hides mouth or eyes for {}": "the mouth or eyes are covered for {}",
+}
+"""The displayed form of some rejection messages of Faceloom's optional measures.
+
+The messages themselves are part of a build's fingerprint, so rewording them would prevent begun builds from resuming.
+"""
+
+
+class RuleCurve(StrEnum):
+    """The quantity that ``faceloom inspect`` plots over time for a rule.
+
+    ``WINDOWS`` suits every rule on windows. The others are measured in each frame.
+    """
+
+    WINDOWS = "the filter's value in the best window that contains the frame"
+    NO_FACE = "1 where no face was found"
+    SECOND_FACE = "1 where there is a second person"
+    FACE_PX = "height of the face, px"
+    FACE_IN_CROP = "height of the face as a fraction of the tightest crop"
+    FACE_SHARE = "height of the face as a fraction of the frame"
+    LOST = "1 where the face was lost"
+    LOST_OR_CUT = "1 where the face was lost or a shot begins"
+    UNUSABLE = "1 where the face was lost, a shot begins, or another person is near"
+    YAW = "yaw (turn to the side), degrees"
+    PITCH = "pitch (up or down), degrees"
+    NOD = "pitch (up or down), degrees from its median"
+    ROLL = "roll (tilt), degrees"
+    POSE = "largest angle, as a multiple of its default threshold"
+    SPEED = "speed of the head, degrees per second"
+    COVERED = "1 where something covers the face"
+    OUTSIDE = "1 where part of the face is out of frame"
+    CHANGE = "change from the previous frame, grey levels"
+    SHARPNESS = "sharpness of the face, levels²"
+
+
+@dataclass(frozen=True)
+class RuleDisplay:
+    """The wording and the plot with which a rule is presented.
+
+    Attributes:
+        label: The rule's name for users, in a few words.
+        says: The rejection message, with ``{}`` in place of the value and its unit.
+        unit: The displayed unit. With ``%``, the value is a fraction and is displayed as a percentage.
+        at_zero: A message to use instead if the value is 0, because nobody says that something lasts for 0 s.
+    """
+
+    label: str = ""
+    says: str = ""
+    unit: str = ""
+    curve: RuleCurve = RuleCurve.WINDOWS
+    at_zero: str = ""
+
+    @classmethod
+    def from_limit(cls, limit: Limit, unit: str, prefix: str) -> "RuleDisplay":
+        """Create the presentation of a measure's limit, with generic wording where the limit provides none.
+
+        Args:
+            unit: The unit of the limited statistic.
+            prefix: The prefix of the measure's column names, including the underscore. It may be empty.
+        """
+        # ``limit.rule`` and ``limit.statistic`` are names within the measure. A limit that was read from a dataset may
+        # lack its label, so look that up in the code before making one up from the names.
+        label = limit.label or find_label(prefix + limit.rule) or f"{limit.rule.replace('_', ' ')} ({prefix[:-1]})"
+        reason = reword_reason(limit.says) or f"{prefix}{limit.statistic} is {{}}"
+        return cls(label, reason, _DISPLAY_UNITS.get(unit, unit))
+
+
+def reword_reason(stored_reason: str) -> str:
+    """Return the rejection message to display for the one that a measure's limit declares."""
+    return _DISPLAYED_REASONS.get(stored_reason, stored_reason)
+
+
+@cache
+def find_label(rule: str) -> str:
+    """Return the label of a rule of one of Faceloom's optional measures, or an empty string for any other rule.
+
+    These labels must be looked up in the code, because datasets do not record them.
+    """
+    # Such a rule is named ``MEASURE_RULE``. Create that measure with its default settings, only to read its limits.
+    measure, _, name = rule.partition("_")
+    limits = configure_measure(measure, {}).limits if measure in BUILTIN_MEASURES else ()
+    return next((limit.label for limit in limits if limit.rule == name), "")

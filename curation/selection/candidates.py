@@ -1,0 +1,142 @@
+"""Build the windows of a tracked face that could become samples, each with its crop and statistics.
+
+A *window* is a half-open range of analysed frames. A *measure* is a plug-in that scores windows; it runs later, and
+adds its results to the :class:`Candidate`. The *census* is the sparse face detection that precedes tracking, and the
+*ledger* is the table of per-clip results.
+
+A :class:`FollowedClip` is one tracked face. Its ``track.record.found`` marks the frames that have landmarks, and its
+``clear`` is False near a second person whose frames must be left out. Its ``shots`` are the runs of frames that meet
+both conditions and contain no cut, in which the face may be lost for up to ``character.max_gap`` frames.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from math import inf
+
+import numpy as np
+
+from faceloom.curation.analysis.followed import FollowedClip
+from faceloom.curation.analysis.per_frame import Span
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.crop.window import CropWindow
+from faceloom.curation.selection.trial import WindowTrial
+from faceloom.curation.selection.window import candidate_windows, followed
+from faceloom.landmarks.landmarker import Box
+from faceloom.landmarks.record import LandmarkRecord, interpolate_missing
+from faceloom.video.audio.hearing import VoiceSource
+
+_LONGER_WINDOW_STRIDE = 6
+"""The number of frames between the starts of the windows that :func:`longer_candidates` tries."""
+
+
+@dataclass(frozen=True)
+class Candidate:
+    """A window that could become a sample, with its crop, landmarks and statistics.
+
+    Attributes:
+        start: The first analysed frame.
+        stop: The analysed frame after the last one.
+        record: The window's landmarks, with short gaps interpolated.
+        text_boxes: Where text was found, in the format of :class:`faceloom.curation.measure.text.Text`. None if text
+            was not searched for.
+        longer: A longer window around this one, if ``window.longer_s`` asks for one and it passes every rule.
+        texts: The text results of the measures, by ledger column.
+        others: The head boxes of the neighbouring people that the crop had to leave out, in source pixels.
+        _overlays: The boxes of overlays, such as captions and logos, in source pixels.
+        _signs: The boxes of things that may be overlays, but may also be part of the scene.
+        _passers: The areas that are crossed by people who walk past.
+        _pictures_per_s: The rate of distinct frames in the source. It is infinite if it is unknown, or if
+            ``quality.judge_exports`` is off.
+        _hearing: The audio file, track, channel and gain with which the shot's voice is read.
+    """
+
+    start: int
+    stop: int
+    crop: CropWindow
+    record: LandmarkRecord
+    statistics: dict[str, float]
+    text_boxes: list[float] | None = None
+    longer: "Candidate | None" = None
+    texts: Mapping[str, str] = field(default_factory=dict)
+    others: Sequence[Box] = ()
+    _overlays: Sequence[Box] = ()
+    _signs: Sequence[Box] = ()
+    _passers: Sequence[Box] = ()
+    _pictures_per_s: float = inf
+    _hearing: VoiceSource = field(default_factory=VoiceSource)
+
+
+def candidates(clip: FollowedClip, config: CurationConfig) -> list[Candidate]:
+    """Return the candidate windows of every shot of ``clip``. The rules have not been applied to them yet."""
+    is_usable = clip.track.record.found & clip.clear
+    all_candidates = []
+    for shot in clip.shots(config.character.max_gap):
+        windows = candidate_windows(shot, is_usable, config.window, config.character)
+        all_candidates += _build_candidates(clip, shot, windows, config)
+    return all_candidates
+
+
+def longer_candidates(clip: FollowedClip, sample: Candidate, config: CurationConfig) -> Iterator[Candidate]:
+    """Yield windows of ``window.longer_s`` seconds that contain ``sample`` and lie in its shot.
+
+    The latest start is tried first. If the shot has room, that is the start of the sample itself.
+    """
+    is_usable = clip.track.record.found & clip.clear
+
+    # The duration counts from the first frame to the last, which takes one frame more.
+    length = round(config.window.longer_s * clip.sampling.fps) + 1
+    for shot_start, shot_stop in clip.shots(config.character.max_gap):
+        if shot_start <= sample.start and sample.stop <= shot_stop:
+            starts = range(
+                min(sample.start, shot_stop - length), max(shot_start, sample.stop - length) - 1, -_LONGER_WINDOW_STRIDE
+            )
+            windows = [
+                (start, start + length)
+                for start in starts
+                if followed(is_usable[start : start + length], config.character)
+            ]
+            for window in windows:
+                yield from _build_candidates(clip, (shot_start, shot_stop), [window], config)
+
+
+def _build_candidates(clip: FollowedClip, shot: Span, windows: list[Span], config: CurationConfig) -> list[Candidate]:
+    """Build a candidate for each window of one shot, but skip the windows that show a second person for too long.
+
+    Such a window is skipped even if the second person is tolerated in the clip as a whole.
+    """
+    return [
+        _build_candidate(clip, WindowTrial(clip, shot, window, config), config)
+        for window in windows
+        if _is_alone_in_window(clip, window, config)
+    ]
+
+
+def _build_candidate(clip: FollowedClip, trial: WindowTrial, config: CurationConfig) -> Candidate:
+    """Turn a trial into a candidate, which computes all its statistics and interpolates short gaps in its landmarks."""
+    record = interpolate_missing(clip.track.record.frames(slice(*trial.window)), config.character.max_gap)
+
+    # These are the things that the crop should leave out. ``large`` holds the heads of the neighbours that it must not
+    # show. If a kind of thing was not searched for, its field is None, except that ``signs`` is then empty.
+    surroundings = trial.around
+    return Candidate(
+        *trial.window,
+        trial.crop,
+        record,
+        trial.statistics(),
+        others=[*(surroundings.large or ())],
+        _overlays=surroundings.overlays or (),
+        _signs=surroundings.signs,
+        _passers=surroundings.passers or (),
+        _pictures_per_s=trial.effective_fps if config.quality.judge_exports else inf,
+    )
+
+
+def _is_alone_in_window(clip: FollowedClip, window: Span, config: CurationConfig) -> bool:
+    """Return whether at most ``character.max_contested_run`` census frames within the window show a second person."""
+    times_s = clip.sampling.times_s
+
+    # These are the times of the census frames with a second person. There are none if crops avoid other people instead,
+    # as with ``character.each``.
+    contested_s = clip.census.contested_s
+    is_in_window = (contested_s >= times_s[window[0]]) & (contested_s <= times_s[window[1] - 1])
+    return bool(np.count_nonzero(is_in_window) <= config.character.max_contested_run)

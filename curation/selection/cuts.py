@@ -1,0 +1,247 @@
+"""Turn a reviewer's manual cuts into windows, regardless of the rules.
+
+Here a *cut* is not a shot change, but a reviewer's decision that some time span of one face should be a clip. Its
+*place* names that time span and face. A *lane* is one face tracked through one shot, and a *window* is a range of a
+lane's analysed frames that becomes a sample. The automatically chosen windows are kept, unless a cut overlaps or
+replaces them.
+
+The analysis of a lane stops as soon as a rule (filter) fails. ``lane.ended`` is then that rule, ``lane.cause`` holds
+those of its statistics that ``lane.statistics`` lacks, and ``lane.followed``, the tracked face, may be None. A cut
+there must therefore have the face tracked first. A lane whose ``number`` is None is a time span in which no person is
+known. ``lane.face`` and ``cut.crop`` are boxes ``(x0, y0, x1, y1)`` in fractions of the frame.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import fields, replace
+
+import numpy as np
+
+from faceloom.curation.analysis.followed import FollowedClip
+from faceloom.curation.analysis.lanes import AnalysedLane, SegmentAnalyser, ShotAnalysis
+from faceloom.curation.analysis.per_frame import Span
+from faceloom.curation.character.likeness import signature
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.measure.view import Shot
+from faceloom.curation.selection.candidates import Candidate, _build_candidate
+from faceloom.curation.selection.clip_lengths import _TIMESTAMP_ERROR_S
+from faceloom.curation.selection.every_second import TiledLane
+from faceloom.curation.selection.judging import WindowJudge
+from faceloom.curation.selection.snapping import UNCUTTABLE_REASONS, CutBounds, fit_crop
+from faceloom.curation.selection.tiles import FrameRejection, Tiling
+from faceloom.curation.selection.trial import WindowTrial
+from faceloom.errors import UserError
+from faceloom.landmarks.record import interpolate_missing
+from faceloom.shards.decisions.cuts import FACE_NOT_FOUND_MESSAGE
+from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
+from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S, is_same_face
+from faceloom.shards.format.ledger_columns import CUT_COLUMN
+from faceloom.shards.schema import FRAMES
+
+_JudgeFactory = Callable[[AnalysedLane, Iterable[Shot]], WindowJudge]
+"""A function that creates the judge of a lane, from the lane and the other people in the frame."""
+_MIN_FRAMES_WITH_FACE = 3
+"""The minimum number of frames of a sample that must have landmarks."""
+
+
+class _SingleShotClip(FollowedClip):
+    """A tracked face that counts as one shot, so that a reviewer's window can span edits and frames without the face."""
+
+    def shots(self, max_gap: int) -> list[Span]:  # noqa: ARG002
+        """Return a single span that covers all frames."""
+        return [(0, len(self.clear))]
+
+
+class ReviewerCutApplier:
+    """Applies the reviewer's cuts of one clip, shot by shot. Each cut must have exactly one place.
+
+    Attributes:
+        refusals: For each cut id, the reason why the cut was not made, or None if it was made.
+    """
+
+    def __init__(self, cuts: Sequence[ReviewDecision], config: CurationConfig) -> None:
+        self._cuts = cuts
+        self._config = config
+        self.refusals: dict[str, str | None] = {cut.id: FACE_NOT_FOUND_MESSAGE for cut in cuts}
+
+    def touches(self, lane: AnalysedLane) -> bool:
+        """Return whether the midpoint of any cut lies within the time span of ``lane``."""
+        start_s = lane.frame_time_s(0)
+        end_s = lane.frame_time_s(len(lane.sampling.indices))
+        return any(start_s <= sum(cut.places[0].span_s) / 2 < end_s for cut in self._cuts)
+
+    def apply(
+        self, shot: ShotAnalysis, lanes: list[TiledLane], analyst: SegmentAnalyser, judge_of: _JudgeFactory
+    ) -> list[TiledLane]:
+        """Return the lanes of a shot with a window added for each cut that lies in them, and update ``refusals``.
+
+        Args:
+            lanes: The shot's lanes with their automatically chosen windows. The list may be modified.
+            analyst: Tracks the face of a lane whose analysis was ended early by a rule.
+            judge_of: Creates the judge of a lane, from the lane and the other people in the frame.
+        """
+        for cut in self._cuts:
+            if _find_lane(lanes, cut) is None:
+                continue
+            try:
+                # Tracking may take two rounds. A time span without a known person is first split into lanes, and the
+                # lane of the cut is then tracked.
+                for _ in range(2):
+                    if (index := _find_lane(lanes, cut)) is not None and lanes[index].lane.followed is None:
+                        lanes = [*lanes[:index], *_force_tracking(lanes[index].lane, analyst), *lanes[index + 1 :]]
+                if (index := _find_lane(lanes, cut)) is None or lanes[index].lane.followed is None:
+                    raise UserError(FACE_NOT_FOUND_MESSAGE)
+                lane = lanes[index].lane
+                window = _make_window(lane, cut, self._config, judge_of, shot.list_others(lane))
+            except UserError as error:
+                self.refusals[cut.id] = str(error)
+            except (ArithmeticError, IndexError, ValueError) as error:
+                # A cut that cannot be measured must not make the other clips from this footage fail.
+                self.refusals[cut.id] = f"it could not be measured ({error})"
+            else:
+                lanes[index] = _add_cut_window(lanes[index], window, cut)
+                self.refusals[cut.id] = None
+        return lanes
+
+
+def _find_lane(lanes: Sequence[TiledLane], cut: ReviewDecision) -> int | None:
+    """Return the index of the lane that a cut refers to, or None if no lane matches its face and its midpoint.
+
+    Several lanes can match, for example if the cut names no face. A face inside the cut's crop is then preferred, next
+    one that is present throughout the cut, and finally the tallest.
+    """
+    place = cut.places[0]
+    (left, top, right, bottom) = cut.crop or (0, 0, 1, 1)
+    ranks = {}
+    for index, lane in enumerate(tiled.lane for tiled in lanes):
+        start_s = lane.frame_time_s(0)
+        end_s = lane.frame_time_s(len(lane.sampling.indices))
+        if start_s <= sum(place.span_s) / 2 < end_s and is_same_face(lane.face, place.face):
+            x0, y0, x1, y1 = lane.face or (0, 0, 0, 0)
+            covers_cut = (
+                start_s - OVERLAP_TOLERANCE_S <= place.span_s[0] and place.span_s[1] <= end_s + OVERLAP_TOLERANCE_S
+            )
+            ranks[index] = left < (x0 + x1) / 2 < right and top < (y0 + y1) / 2 < bottom, covers_cut, y1 - y0
+    return max(ranks, key=ranks.__getitem__, default=None)
+
+
+def _force_tracking(lane: AnalysedLane, analyst: SegmentAnalyser) -> Iterator[TiledLane]:
+    """Yield the lanes that replace a lane whose analysis was ended by a rule. That rule still rejects all their frames.
+
+    A person's lane is replaced by its tracked version. A time span without a known person is replaced by the lanes that
+    are found in it, which are not tracked yet.
+
+    Raises:
+        UserError: If the time span has no known person, and its rule is one of :data:`UNCUTTABLE_REASONS`.
+    """
+    assert lane.ended is not None
+    if lane.number is None and lane.ended.rule in UNCUTTABLE_REASONS:
+        raise UserError(UNCUTTABLE_REASONS[lane.ended.rule])
+    for new_lane in analyst.force_tracking(lane):
+        yield TiledLane(new_lane, Tiling([FrameRejection(lane.ended, lane.cause)] * len(new_lane.sampling.indices)))
+
+
+def _make_window(
+    lane: AnalysedLane, cut: ReviewDecision, config: CurationConfig, create_judge: _JudgeFactory, others: Iterable[Shot]
+) -> Candidate:
+    """Build the window for a cut, and run the measures (scoring plug-ins) on it as on any other window.
+
+    The cut's id is stored among the window's ``texts``.
+
+    Raises:
+        UserError: If the lane is too short for a clip, or the face was found in too few frames.
+    """
+    assert lane.followed is not None
+    clip = lane.followed
+    record = lane.followed.track.record
+    bounds = CutBounds.from_span(lane.frame_time_s(0), lane.frame_time_s(len(record)), config)
+    start, stop = _find_frames(lane, bounds, cut.places[0], config)
+
+    # A window may be longer than a sample, which shows only its first ``FRAMES`` (49) frames.
+    if record.found[start:stop][:FRAMES].sum() < _MIN_FRAMES_WITH_FACE:
+        raise UserError(FACE_NOT_FOUND_MESSAGE)
+
+    # If no shot contains the whole window, treat the lane as a single shot.
+    shot = next((span for span in clip.shots(config.character.max_gap) if span[0] <= start and stop <= span[1]), None)
+    if shot is None:
+        clip = _SingleShotClip(**{field.name: getattr(clip, field.name) for field in fields(clip)})
+        shot = (0, len(record))
+
+    # If the reviewer drew no box, the crop is chosen automatically.
+    crop = None if cut.crop is None else fit_crop(cut.crop, (record.width, record.height), bounds.sizes)
+    window = _build_candidate(clip, WindowTrial(clip, shot, (start, stop), config, crop), config)
+
+    # Interpolate the landmarks across gaps of any length, because the rules do not limit them here.
+    window = replace(window, record=interpolate_missing(window.record, stop - start))
+    window = create_judge(replace(lane, followed=clip), others).measure_and_reframe(window)
+    return replace(window, texts={**window.texts, CUT_COLUMN: cut.id})
+
+
+def _find_frames(lane: AnalysedLane, bounds: CutBounds, place: FaceSpan, config: CurationConfig) -> Span:
+    """Return the shortest span of analysed frames that holds the clip for ``place``.
+
+    The span starts at the frame nearest to the clip's start, or earlier if the lane would end too soon. If no span is
+    long enough, the whole lane is returned.
+
+    Raises:
+        UserError: If no span is long enough, and the clip already has the shortest allowed length.
+    """
+    # ``frames`` counts frames at ``bounds.fps``. That is the export's rate if ``export.frames`` is set, in which case
+    # durations are compared below. Otherwise it is the rate of the analysis, and frames can be counted directly.
+    t0_s, frames = bounds.fit(place)
+    sampling = lane.sampling
+    num_lane_frames = len(sampling.indices)
+    min_span_s = (frames - 1) / bounds.fps - _TIMESTAMP_ERROR_S
+
+    def holds_clip(start: int, stop: int) -> bool:
+        if not config.export.frames:
+            return stop - start >= frames
+        return sampling._span_s(start, stop, lane.statistics["source_fps"]) >= min_span_s
+
+    # ``times_s`` is on the file's clock, whereas ``t0_s`` counts from the source's first frame, ``pts_s[0]``.
+    nearest_frame = int(np.abs(sampling.times_s - lane.part.probed.pts_s[0] - t0_s).argmin())
+    spans = ((start, stop) for start in range(nearest_frame, -1, -1) for stop in range(start + 2, num_lane_frames + 1))
+    if (
+        shortest_span := next((span for span in spans if holds_clip(*span)), None)
+    ) is None and frames == bounds.lengths[0]:
+        raise UserError("this shot is slightly too short for the shortest sample")
+    return shortest_span or (0, num_lane_frames)
+
+
+def _add_cut_window(tiled: TiledLane, window: Candidate, cut: ReviewDecision) -> TiledLane:
+    """Return a copy of the lane with the window of a cut added, and with the windows that are in its way displaced.
+
+    A window is in the way if it overlaps the cut's clip by more than :data:`OVERLAP_TOLERANCE_S`, or if more than half
+    of it lies in a place that the cut replaces (``cut.others``).
+    """
+    lane = tiled.lane
+    assert lane.followed is not None
+    # A window is a little longer than its clip. That margin must not displace a neighbouring window, so end the span
+    # where the clip ends, but discount no more than the window's last two frames.
+    start_s = lane.frame_time_s(window.start)
+    (t0_s, t1_s) = cut.places[0].span_s
+    clip_span_s = (
+        start_s,
+        min(lane.frame_time_s(window.stop), max(start_s + t1_s - t0_s, lane.frame_time_s(window.stop - 2))),
+    )
+
+    def is_in_way(other: Candidate) -> bool:
+        other_start_s = lane.frame_time_s(other.start)
+        other_end_s = lane.frame_time_s(other.stop)
+        overlap_s, *replaced_overlaps_s = (
+            min(other_end_s, b) - max(other_start_s, a)
+            for a, b in (clip_span_s, *(place.span_s for place in cut.others))
+        )
+        return (
+            overlap_s > OVERLAP_TOLERANCE_S or max(replaced_overlaps_s, default=0.0) > (other_end_s - other_start_s) / 2
+        )
+
+    # Displaced automatic windows stay in the tiling, and are only listed by their start frames. A lane that had no
+    # window has no signature (its fingerprint for finding duplicate footage) yet.
+    track = lane.followed.track
+    return replace(
+        tiled,
+        cuts=[*(earlier_cut for earlier_cut in tiled.cuts if not is_in_way(earlier_cut)), window],
+        displaced=tiled.displaced
+        | {automatic_window.start for automatic_window in tiled.tiling.windows if is_in_way(automatic_window)},
+        signature=tiled.signature or signature(track.hashes, track.record, lane.sampling.times_s, track.embeddings),
+    )

@@ -1,0 +1,84 @@
+"""The result of selection for one clip: the windows that become samples, or the rule that rejected the clip.
+
+Terms:
+
+- A *lane* is one face tracked through one shot, and a *window* is a range of its analysed frames.
+- A *stretch* is a time span of one lane with one outcome.
+- The *ledger* is the table of results, with one row per clip and one per further sample.
+- A *measure* is a plug-in that scores windows.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from faceloom.curation.accounting.stretches import Stretch
+from faceloom.curation.analysis.lanes import AnalysedLane
+from faceloom.curation.analysis.sampling import Sampling
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.rules.outcome import Rejected
+from faceloom.curation.selection.candidates import Candidate
+from faceloom.curation.selection.measures import UnmeasuredSpan
+from faceloom.shards.side_tables.signatures import Signature
+
+
+@dataclass(frozen=True)
+class ChosenWindow:
+    """A window that becomes a sample.
+
+    Attributes:
+        clip: The clip that the sample's ledger row describes.
+        window: The window, with all statistics of that row.
+        signature: The lane's fingerprint for finding duplicate footage.
+        track: The id of the lane's first sample. It is only set when all usable footage is selected, as in a build.
+        unseen: The names of the measures whose result was only guessed. This never happens when the footage is available.
+    """
+
+    clip: Clip
+    lane: AnalysedLane
+    window: Candidate
+    signature: Signature | None
+    track: str | None = None
+    unseen: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True)
+class WindowSelection:
+    """The windows that were chosen from a clip, or the reason why there are none.
+
+    Attributes:
+        statistics: The statistics of the clip's own ledger row.
+        rejected: The rule that rejected the clip, if no window was chosen.
+        lane: The lane from which these statistics come, if any.
+        window: The window from which these statistics come, if any.
+        chosen: The windows that become samples.
+        leap_marks: The track's record of jumps between frames, from which ``what-if`` tells whether other
+            ``continuity`` settings would change the shots.
+        unseen: The time spans for which a measure's result was only guessed.
+    """
+
+    statistics: Mapping[str, float] = field(default_factory=dict)
+    rejected: Rejected | None = None
+    lane: AnalysedLane | None = None
+    window: Candidate | None = None
+    chosen: Sequence[ChosenWindow] = ()
+    stretches: list[Stretch] | None = None
+    """The outcome of every time span of the clip, or None if only the best windows were selected."""
+    several: bool = False
+    """Whether the clip may show several people, side by side or in turn."""
+    leap_marks: list[float] | None = None
+    unseen: Sequence[UnmeasuredSpan] = ()
+    tried_cuts: Mapping[str, str | None] = field(default_factory=dict)
+    """For the id of each cut that a reviewer made by hand, the reason why it was refused, or None if it was applied."""
+
+
+def narrow_clip_to_window(clip: Clip, window: Candidate, sampling: Sampling, zero_s: float) -> Clip:
+    """Return a copy of ``clip`` whose time span is that of ``window``.
+
+    Args:
+        sampling: The analysed frames that the window's indices refer to.
+        zero_s: The timestamp of the source's first frame, from which a clip's times are counted.
+    """
+    times_s = sampling.times_s - zero_s
+    t0_s = round(float(times_s[window.start]), 6)
+    last_s = float(times_s[window.stop - 1])
+    return replace(clip, t0_s=t0_s, t1_s=round(last_s + 1 / sampling.fps, 6))

@@ -1,0 +1,427 @@
+"""Split the shots of one tracked face into non-overlapping windows, and record why the other frames were rejected.
+
+A window is a range of analysed frames that can become a training sample. All positions in this module are indices of
+analysed frames, and a ``Span`` is a half-open ``(start, stop)`` pair.
+
+Windows are checked in two stages. The cheap rules use only what the analysis has already computed, such as landmarks.
+The measures run neural networks, so they see only windows that have passed the cheap rules.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+
+import numpy as np
+
+from faceloom.curation.analysis.lanes import reject_too_short
+from faceloom.curation.analysis.per_frame import Span
+from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.rules.outcome import Rejected
+from faceloom.curation.selection.candidates import Candidate, _build_candidate, _is_alone_in_window
+from faceloom.curation.selection.clip_lengths import compute_export_duration_s, map_window_frames_to_seconds
+from faceloom.curation.selection.judging import WindowJudge
+from faceloom.curation.selection.pauses import count_cut_words
+from faceloom.curation.selection.trial import WindowTrial
+from faceloom.curation.selection.window import followed
+
+_STEP = 3
+"""How many frames the search advances after a window fails a cheap rule."""
+_MEASURED_STEP = 12
+"""How many frames the search advances after a measure rejects a window. It is larger because each attempt is expensive."""
+_OCCLUSION_RULE = "cover_on_face"
+"""This rule reports how long the face is covered, so the next attempt can start as soon as the occlusion ends."""
+_MAX_PAUSE_SHIFT_S = 2.0
+"""The longest delay of a window that is accepted to avoid cutting through a spoken word."""
+_LONG_SHOT_SHIFT_S = 1.0
+"""In a long shot, a window may be delayed this much to reach a pause, even if that wastes footage."""
+_LONG_SHOT_WINDOWS = 6
+"""A shot counts as long while at least this many windows still fit into it."""
+_MAX_FAULT_SHIFT_S = 1.0
+"""The longest delay of a window that directly follows rejected frames."""
+_MAX_FAULT_SHIFT_IN_RUN_S = 0.5
+"""A lower limit for when more windows follow. They all move too, and a measure may then reject the last one."""
+_MIN_SPLIT_GAIN_S = 0.75
+"""Two short clips replace a long one only if they add more than this many seconds of footage."""
+
+_ClipDurations = Mapping[int, float]
+"""Maps a window's length in analysed frames to the duration in seconds of the clip that is exported from it."""
+
+
+@dataclass(frozen=True, eq=False)
+class FrameRejection:
+    """The reason why some frames are not part of any window.
+
+    Attributes:
+        rule: The rule that failed, with the measured value and its threshold.
+        statistics: The statistics on which the rule was evaluated.
+        window: The rejected window, if the search got far enough to build one.
+    """
+
+    rule: Rejected
+    statistics: Mapping[str, float]
+    window: Candidate | None = None
+
+
+@dataclass
+class Tiling:
+    """The result of :func:`tile_lane`.
+
+    Attributes:
+        losses: One entry per analysed frame. For a frame outside the windows, it holds the rejection reason, or None if
+            the frame was merely left over.
+        windows: The accepted windows, in chronological order.
+    """
+
+    losses: list[FrameRejection | None]
+    windows: list[Candidate] = field(default_factory=list)
+
+
+def tile_lane(judge: WindowJudge, brief: bool = False) -> Tiling:
+    """Fill each shot with as many valid windows as possible.
+
+    The search is greedy: it accepts the earliest window that passes, and continues after it. Full-length windows are
+    placed first, and shorter ones then fill the gaps. If ``export.frames`` is set, each window instead has the length of
+    the longest export clip that passes.
+
+    Args:
+        judge: Holds the tracked face and the configuration, and evaluates the rules.
+        brief: Skip the details of rejections. This is faster and gives the same windows and failed rules, but a
+            :class:`FrameRejection` may lack its window and statistics.
+    """
+    clip = judge.clip
+    config = judge.config
+    face_found = clip.track.record.found
+    fps = clip.sampling.fps
+    min_frames = config.window.min_frames
+
+    # Frames outside every shot keep these initial reasons. `clip.clear` is False near a second person.
+    face_lost = FrameRejection(*reject_too_short("face_lost", "track_run_s", 0, fps, min_frames))
+    second_face = FrameRejection(*reject_too_short("second_face_in_shot", "single_run_s", 0, fps, min_frames))
+    tiling = Tiling([face_lost if is_clear else second_face for is_clear in clip.clear])
+
+    for shot in clip.shots(config.character.max_gap):
+        start, stop = shot
+        durations = _get_clip_durations(judge, shot) if config.export.frames else None
+        if stop - start < min_frames or durations == {}:
+            bounded_by_cut = any(frame < len(face_found) and clip.track.starts[frame] for frame in shot)
+            cause = ("shot_too_short", "shot_run_s") if bounded_by_cut else ("face_lost", "track_run_s")
+            rejection = FrameRejection(*reject_too_short(*cause, stop - start, fps, min_frames))
+            tiling.losses[start:stop] = [
+                rejection if stop - start < min_frames else _make_short_export_rejection(judge, shot, *cause)
+            ] * (stop - start)
+            continue
+
+        tiling.losses[start:stop] = [None] * (stop - start)
+        if durations:
+            tiling.windows += _fill_span(judge, shot, shot, min(durations), tiling, brief, durations)
+            continue
+
+        full_windows = list(_fill_span(judge, shot, shot, config.window.frames, tiling, brief))
+        is_free = np.ones(stop, bool)
+        for used_start, used_stop in [(0, start), *((window.start, window.stop) for window in full_windows)]:
+            is_free[used_start:used_stop] = False
+        gaps = runs_of(is_free) if min_frames < config.window.frames else []
+        short_windows = [window for gap in gaps for window in _fill_span(judge, shot, gap, min_frames, tiling, brief)]
+        tiling.windows += sorted(full_windows + short_windows, key=lambda window: window.start)
+    return tiling
+
+
+def _get_clip_durations(judge: WindowJudge, shot: Span) -> _ClipDurations:
+    """Return the window lengths that fit into ``shot``, each with the duration of its export clip.
+
+    Window lengths include a safety margin, so a shot can be too short for a window and still hold its clip. In that case
+    the length of the whole shot is added as an option.
+    """
+    config = judge.config
+    shot_length = shot[1] - shot[0]
+    durations = {
+        length: seconds for length, seconds in map_window_frames_to_seconds(config).items() if length <= shot_length
+    }
+    shot_clip_s = compute_export_duration_s(
+        shot_length, judge.clip.sampling._span_s(*shot, judge.statistics["source_fps"]), config
+    )
+    return durations | {shot_length: shot_clip_s} if shot_clip_s > max(durations.values(), default=0.0) else durations
+
+
+def _make_short_export_rejection(judge: WindowJudge, shot: Span, rule: str, statistic: str) -> FrameRejection:
+    """Create the rejection of a shot that has enough frames for a window, but is shorter than the shortest export clip."""
+    export = judge.config.export
+    span_s = judge.clip.sampling._span_s(*shot, judge.statistics["source_fps"])
+    return FrameRejection(Rejected(rule, span_s, (export.frames[0] - 1) / export.fps), {statistic: span_s})
+
+
+def _fill_span(
+    judge: WindowJudge,
+    shot: Span,
+    span: Span,
+    min_length: int,
+    tiling: Tiling,
+    brief: bool,
+    durations: _ClipDurations | None = None,
+) -> Iterator[Candidate]:
+    """Yield accepted windows from left to right, and write the reasons for rejected frames to ``tiling.losses``.
+
+    Args:
+        judge: Evaluates the rules. Its ``on_taken`` callback is called for each accepted window.
+        shot: The shot that contains ``span``.
+        span: The frames to fill.
+        min_length: The minimum window length, in frames.
+        tiling: Its ``losses`` are updated in place. The caller adds the windows.
+        brief: See :func:`tile_lane`.
+        durations: If given, only these window lengths are allowed.
+    """
+    start, stop = span
+    full_length = judge.config.window.frames
+    # A build that an older release started must resume with that release's behaviour.
+    has_fixes = judge.config.history.fixes >= 1
+    follows_fault = start > 0 and tiling.losses[start - 1] is not None and not judge.clip.track.starts[start]
+
+    while start + min_length <= stop:
+        remaining = (start, stop)
+        step = _STEP
+        result = (
+            _find_export_window(judge, shot, remaining, durations, brief)
+            if durations
+            else _find_longest_window(judge, shot, remaining, min_length, brief)
+        )
+
+        # The cheap rules passed, so run the measures. If they reject the window, a shorter one may still pass.
+        if isinstance(result, Candidate):
+            lengths = durations or (range(min_length, full_length, _STEP) if has_fixes else ())
+            window_stop = result.stop
+            result = _run_measures(judge, result)
+            step = _MEASURED_STEP
+            if isinstance(result, FrameRejection) and (
+                shorter := _shorten_window(judge, shot, (start, window_stop), lengths)
+            ):
+                tiling.losses[shorter.stop : window_stop] = [result] * (window_stop - shorter.stop)
+                result = shorter
+
+        if isinstance(result, FrameRejection):
+            tiling.losses[start : start + min_length] = [result] * min_length
+            if result.rule.rule == _OCCLUSION_RULE:
+                step = min(step, max(_STEP, round(result.rule.value * judge.clip.sampling.fps)))
+            # Never step over the last position at which a window fits.
+            start = min(start + step, stop - min_length) if start + min_length < stop else stop
+            follows_fault = True
+            continue
+
+        # The window is accepted. Frames that would be left over at the end of the span can be spent on delaying it.
+        num_windows, spare_frames = divmod(stop - start, result.stop - start if durations else min_length)
+        if durations and len(durations) > 1 and stop - result.stop >= min_length:
+            spare_frames = 0  # A shorter clip can use these frames.
+        if num_windows >= _LONG_SHOT_WINDOWS:
+            spare_frames = max(spare_frames, round(_LONG_SHOT_SHIFT_S * judge.clip.sampling.fps))
+        if durations or result.stop - start == full_length:
+            result = _shift_to_pause(judge, shot, result, spare_frames)
+        if has_fixes and follows_fault and result.start == start:
+            result = _shift_past_fault(judge, shot, result, stop, durations)
+
+        # Failed attempts also marked frames from here on, but what made them fail lies before this window.
+        if durations or min_length == full_length:
+            tiling.losses[start:stop] = [None] * (stop - start)
+        judge.on_taken(result)
+        yield result
+        start = result.stop
+        follows_fault = False
+
+
+def _find_longest_window(
+    judge: WindowJudge, shot: Span, span: Span, min_length: int, brief: bool
+) -> Candidate | FrameRejection:
+    """Return the longest window at the start of ``span`` that passes the cheap rules.
+
+    If the window of ``min_length`` frames fails, its rejection is returned and no longer window is tried.
+    """
+    start, stop = span
+    shortest = _check_cheap_rules(judge, shot, (start, start + min_length), brief)
+    stops = range(min(stop, start + judge.config.window.frames), start + min_length, -_STEP)
+    return (
+        shortest if isinstance(shortest, FrameRejection) else _find_first_passing(judge, shot, start, stops) or shortest
+    )
+
+
+def _find_export_window(
+    judge: WindowJudge, shot: Span, span: Span, durations: _ClipDurations, brief: bool
+) -> Candidate | FrameRejection:
+    """Return the best window at the start of ``span`` that has an export length and passes the cheap rules.
+
+    This is normally the longest one, but a shorter window wins if it leaves room for a second clip and the two cover
+    more footage. If both the longest and the shortest length fail, the lengths between them are not tried.
+    """
+    start, stop = span
+    *longer_stops, shortest_stop = sorted(
+        (start + length for length in durations if start + length <= stop), reverse=True
+    )
+    window = _find_first_passing(judge, shot, start, longer_stops[:1])
+    if window is None:
+        shortest = _check_cheap_rules(judge, shot, (start, shortest_stop), brief)
+        if isinstance(shortest, FrameRejection):
+            return shortest
+        window = _find_first_passing(judge, shot, start, longer_stops[1:]) or shortest
+    if len(durations) == 1:
+        return window
+
+    # Find how far the usable footage extends beyond the window. If that remainder is too short for a clip of its own,
+    # split the whole stretch into two shorter clips.
+    min_length = shortest_stop - start
+    for usable_stop in range(min(stop, window.stop + min_length), window.stop, -_STEP):
+        if (first_length := _choose_split(durations, usable_stop - start, window.stop - start)) is None:
+            break
+        if _find_first_passing(judge, shot, usable_stop - min_length, [usable_stop]):
+            return (
+                window
+                if usable_stop - min_length == window.stop
+                else _find_first_passing(judge, shot, start, [start + first_length]) or window
+            )
+    return window
+
+
+def _choose_split(durations: _ClipDurations, num_frames: int, single_length: int) -> int | None:
+    """Choose the two window lengths that export the most footage from ``num_frames`` frames.
+
+    Returns:
+        The longer of the two lengths, or None if they are not clearly better than one window of ``single_length``.
+    """
+    pairs = [
+        (round(durations[first] + durations[second], 3), first)
+        for first in durations
+        for second in durations
+        if second <= first <= single_length and first + second <= num_frames
+    ]
+    total_s, first_length = max(pairs, default=(0.0, None))
+    return first_length if total_s > durations[single_length] + _MIN_SPLIT_GAIN_S else None
+
+
+def _find_first_passing(judge: WindowJudge, shot: Span, start: int, stops: Iterable[int]) -> Candidate | None:
+    """Try the window ``(start, stop)`` for each of ``stops``, and return the first that passes the cheap rules."""
+    results = (_check_cheap_rules(judge, shot, (start, stop), brief=True) for stop in stops)
+    return next((result for result in results if isinstance(result, Candidate)), None)
+
+
+def _shorten_window(judge: WindowJudge, shot: Span, rejected_span: Span, lengths: Iterable[int]) -> Candidate | None:
+    """Return the longest prefix of a rejected window that passes all rules and has one of ``lengths``, or None.
+
+    Every attempt runs the measures, so this is a binary search. It starts with the shortest length, and gives up at once
+    if that fails.
+    """
+    start, stop = rejected_span
+    untried = sorted(length for length in lengths if start + length < stop)
+    best = None
+    index = 0
+    while untried:
+        window = _find_first_passing(judge, shot, start, [start + untried[index]])
+        if window and isinstance(result := _run_measures(judge, window), Candidate):
+            best = result
+            untried = untried[index + 1 :]
+        else:
+            untried = untried[:index]
+        index = len(untried) // 2
+    return best
+
+
+def _run_measures(judge: WindowJudge, window: Candidate) -> Candidate | FrameRejection:
+    """Run the measures on ``window``, and return it with their statistics added, or the rejection if a rule fails.
+
+    Its crop may also be moved away from an overlay.
+    """
+    window = judge.measure_and_reframe(window)
+    failed_rule = judge.find_failed_rule(window)
+    return window if failed_rule is None else _make_window_rejection(judge, failed_rule, window)
+
+
+def _check_cheap_rules(judge: WindowJudge, shot: Span, span: Span, brief: bool) -> Candidate | FrameRejection:
+    """Build the window for ``span``, and return it if it passes the cheap rules. Otherwise return the rejection.
+
+    With ``brief``, the rejection may hold only the failed rule.
+    """
+    clip = judge.clip
+    config = judge.config
+    # The face must be found in enough frames, and a second person may be in view only briefly.
+    if not followed(clip.track.record.found[slice(*span)], config.character):
+        return FrameRejection(Rejected("no_window", 0.0, 1.0), {"windows": 0.0})
+    if not _is_alone_in_window(clip, span, config):
+        return FrameRejection(
+            *reject_too_short("second_face_in_shot", "single_run_s", 0, clip.sampling.fps, config.window.min_frames)
+        )
+
+    # A trial computes statistics lazily, so a brief check can stop at the first rule that fails.
+    trial = WindowTrial(clip, shot, span, config)
+    if brief and (failed_rule := trial.find_failed_rule(judge.statistics)):
+        return FrameRejection(failed_rule, {})
+    window = _build_candidate(clip, trial, config)
+    failed_rule = judge.find_failed_rule(window)
+    return window if failed_rule is None else _make_window_rejection(judge, failed_rule, window)
+
+
+def _make_window_rejection(judge: WindowJudge, rule: Rejected, window: Candidate) -> FrameRejection:
+    """Create the rejection of a window that failed ``rule``."""
+    # Hundreds of windows may fail. To save memory, they share the track's landmarks instead of keeping their own copies.
+    shared_landmarks = judge.clip.track.record.frames(slice(window.start, window.stop))
+    return FrameRejection(rule, window.statistics, replace(window, record=shared_landmarks))
+
+
+def _shift_to_pause(judge: WindowJudge, shot: Span, window: Candidate, max_shift: int) -> Candidate:
+    """Delay ``window`` by up to ``max_shift`` frames, so that its export clip cuts through as few words as possible.
+
+    The delay is at most :data:`_MAX_PAUSE_SHIFT_S`. The window is returned unchanged if ``export.seconds`` is 0, if the
+    word timings are unknown, or if the delayed window fails a rule.
+    """
+    sampling = judge.clip.sampling
+    max_shift = min(max_shift, round(_MAX_PAUSE_SHIFT_S * sampling.fps), shot[1] - window.stop)
+    if not (judge.config.export.seconds and max_shift) or (word_times := judge.get_word_spans(window)) is None:
+        return window
+    start_times_s = sampling.times_s[window.start : window.start + max_shift + 1]
+    shift = int(count_cut_words(start_times_s, judge.export_duration_s(window), word_times).argmin())
+    shifted = (
+        _check_cheap_rules(judge, shot, (window.start + shift, window.stop + shift), brief=True) if shift else None
+    )
+    return (judge.accept_if_passing(shifted) if isinstance(shifted, Candidate) else None) or window
+
+
+def _shift_past_fault(
+    judge: WindowJudge, shot: Span, window: Candidate, stop: int, durations: _ClipDurations | None
+) -> Candidate:
+    """Delay a window that directly follows rejected frames, using frames before ``stop`` that no other window needs.
+
+    The rules tolerate a few bad frames, so the first window that passes after a fault usually still shows the end of it.
+    The window is returned unchanged if there are no frames to spare, or if the delayed window fails a rule.
+    """
+    length = window.stop - window.start
+    min_length = min(durations) if durations else judge.config.window.min_frames
+
+    def passes(start: int, num_frames: int) -> bool:
+        return start + num_frames <= stop and _find_first_passing(judge, shot, start, [start + num_frames]) is not None
+
+    # A short sample is padded anyway, so it can simply drop its first frames. An export clip must keep its length.
+    if not durations and length < judge.config.window.frames:
+        shifted = _find_first_passing(
+            judge, shot, window.start + _STEP, [window.stop] if length - _STEP >= min_length else []
+        )
+        return (shifted and judge.accept_if_passing(shifted)) or window
+
+    # Delaying this window also delays the run of equally long windows after it, so find where that run ends.
+    run_stop = window.stop
+    while passes(run_stop, length):
+        run_stop += length
+    if passes(run_stop, min_length) or (run_stop > window.stop and len(durations or ()) > 1):
+        # Shorter windows can use the frames after the run, so at most one step can be spared.
+        shifts = [_STEP] if not durations and passes(run_stop + _STEP, min_length) else []
+    else:
+        # List the shifts, largest first, after which the last window of the run still passes.
+        max_shift = round(
+            (_MAX_FAULT_SHIFT_S if run_stop == window.stop else _MAX_FAULT_SHIFT_IN_RUN_S) * judge.clip.sampling.fps
+        )
+        shifts = [
+            shift
+            for shift in range(min(max_shift, stop - run_stop), 0, -_STEP)
+            if passes(run_stop - length + shift, length)
+        ]
+
+    # Discard shifts that would cut through more words than the window does now.
+    if shifts and judge.config.export.seconds and (word_times := judge.get_word_spans(window)) is not None:
+        num_words_cut = count_cut_words(
+            judge.clip.sampling.times_s[window.start :][: shifts[0] + 1], judge.export_duration_s(window), word_times
+        )
+        shifts = [shift for shift in shifts if num_words_cut[shift] <= num_words_cut[0]]
+    shifted = _find_first_passing(judge, shot, window.start + shifts[0], [window.stop + shifts[0]]) if shifts else None
+    return (shifted and judge.accept_if_passing(shifted)) or window

@@ -1,0 +1,242 @@
+"""Find the cuts that explain why footage is too short for a sample.
+
+The *ledger* (the table of per-clip results) joins consecutive short shots into one *stretch*, a time span with one
+outcome, so it does not say where the cuts are. Nor does it say that time is left over because of a cut. This module
+recovers the cuts from the analysed *lanes*. A lane is one face tracked through one shot.
+
+The word *part* has two meanings here. In a clip, it is a run of frames with one frame size. In a dataset, it is the
+number of a *block*, a group of clips that are stored together.
+
+A part's ``sampling.times_s`` are the times of its analysed frames on the file's clock, and a lane's are a slice of
+them. Stretches count from the source's first frame instead, which is at ``probed.pts_s[0]`` on that clock.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from faceloom.audit.prediction.block import _CLIP_COLUMNS, _load_canonical_face
+from faceloom.curation.accounting.stretches import LEFTOVER_REASON
+from faceloom.curation.accounting.words import CUT_TIMES_KEY, JUMP_CUT_TIMES_KEY, SHORT_SHOT_RULE
+from faceloom.curation.analysis.lanes import NOT_ANALYSED, AnalysedLane, RuleFailure, SegmentAnalyser
+from faceloom.curation.analysis.parts import SourceSegment
+from faceloom.curation.analysis.segment_reader import SegmentReader
+from faceloom.curation.analysis.store.cache import AnalysisStore, NotAnalysed, iter_stored_results
+from faceloom.curation.analysis.store.stored_rows import read_clip_analyses
+from faceloom.curation.analysis.store.tables import PARTS
+from faceloom.curation.clock import StepClock
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.ledger import SCHEMA
+from faceloom.curation.manifest.clips import Clip
+from faceloom.errors import UserError
+from faceloom.shards.contents.looking_up import ClipFinder
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.side_tables.analysis import AnalysisError, ClipTables, read_record
+
+REASONS_WITH_CUTS = (SHORT_SHOT_RULE, LEFTOVER_REASON)
+"""The reasons of the stretches that a cut may explain."""
+_TIME_TOLERANCE_S = 0.002
+"""The tolerance for comparing frame times with the rounded times of stretches."""
+_Row = Mapping[str, Any]
+_Shots = Sequence[Sequence[AnalysedLane]]
+"""The lanes of each shot of a clip."""
+
+
+class ShotBoundary(NamedTuple):
+    """A cut or a gradual transition between two shots.
+
+    Attributes:
+        part: The part of the clip in which it lies.
+        before: The index of the last frame before it, among the part's analysed frames.
+        after: The index of the first frame after it.
+        is_within_lane: Whether one face track continues across it, as at a jump cut.
+    """
+
+    part: SourceSegment
+    before: int
+    after: int
+    is_within_lane: bool = False
+
+    def frame_time_s(self, frame_index: int) -> float:
+        """Return the time of one of the part's analysed frames, counted from the first frame of the source."""
+        return round(float(self.part.sampling.times_s[frame_index] - self.part.probed.pts_s[0]), 6)
+
+    @property
+    def span_s(self) -> tuple[float, float]:
+        """The start and end time of the transition. They are equal for a cut, even if one frame mixes both shots."""
+        t0_s = self.frame_time_s(self.before + 1)
+        return t0_s, t0_s if self.after - self.before <= 2 else self.frame_time_s(self.after)
+
+    @property
+    def kind(self) -> str:
+        """``transition``, ``jump cut`` or ``cut``."""
+        t0_s, t1_s = self.span_s
+        return "transition" if t0_s < t1_s else "jump cut" if self.is_within_lane else "cut"
+
+
+def find_cuts(shots: _Shots, stretches: Sequence[_Row]) -> list[ShotBoundary]:
+    """Return the cuts and transitions that lie within the stretches or at their ends, in chronological order.
+
+    A jump cut, which is found in the track of one face, counts only if one of the stretches has that lane's number.
+
+    Args:
+        shots: The lanes of each shot of one clip.
+    """
+    shot_starts_by_part: dict[int, tuple[SourceSegment, np.ndarray]] = {}
+    lane_starts: set[tuple[int, int]] = set()
+    lane_numbers = {stretch["lane"] for stretch in stretches}
+
+    # Mark the frames of each part at which a shot starts. A shot starts with its earliest lane.
+    for lanes in shots:
+        part = lanes[0].part
+        times_s = lanes[0].part.sampling.times_s
+        _, is_shot_start = shot_starts_by_part.setdefault(id(part), (part, np.zeros(len(times_s), bool)))
+        first_frames = times_s.searchsorted([lane.sampling.times_s[0] for lane in lanes])
+        is_shot_start[first_frames.min()] = True
+        lane_starts.add((id(part), int(first_frames.min())))
+        for lane, first_frame in zip(lanes, first_frames, strict=True):
+            # `followed` is None if the face was not tracked. `track.starts` marks the lane's frames that do not
+            # continue the previous one. Its first frame is skipped, because a face may simply appear in the middle of a
+            # shot.
+            if lane.followed and lane.number in lane_numbers:
+                is_shot_start[first_frame + 1 : first_frame + len(lane.sampling.times_s)] |= lane.followed.track.starts[
+                    1:
+                ]
+
+    # Every frame of a transition counts as the start of a shot, so each run of starts is one boundary. A part's first
+    # frame also starts a shot, but is not a cut, and is skipped. That shifts the indices by one, so `start` is the
+    # frame before the run and `stop` is its last frame, with which the next shot begins.
+    cuts = [
+        ShotBoundary(
+            part, int(start), int(stop), all((id(part), frame + 1) not in lane_starts for frame in range(start, stop))
+        )
+        for part, is_shot_start in shot_starts_by_part.values()
+        for start, stop in runs_of(is_shot_start[1:])
+    ]
+
+    # Keep the boundaries that touch a stretch.
+    spans = [(stretch["t0_s"] - _TIME_TOLERANCE_S, stretch["t1_s"] + _TIME_TOLERANCE_S) for stretch in stretches]
+    cuts_by_span = {
+        cut.span_s: cut
+        for cut in cuts
+        if any(t0_s <= cut.frame_time_s(cut.after) and cut.frame_time_s(cut.before + 1) <= t1_s for t0_s, t1_s in spans)
+    }
+    return [cuts_by_span[span_s] for span_s in sorted(cuts_by_span)]
+
+
+def add_cut_times(
+    dataset: Path, config: CurationConfig, stretches: Iterable[_Row], clips: Iterable[_Row]
+) -> list[_Row]:
+    """Return the stretches, with their cuts added to those that were rejected for short shots or are left over.
+
+    The times are ``(start, end)`` pairs under the key ``cuts_s``, and ``jump_cuts_s`` repeats those of any jump cuts.
+    They come from the stored analysis, so no video is read, and only the blocks with such stretches are opened. A
+    stretch stays unchanged if its analysis cannot be read or shows no cut, or if the dataset has only the best windows
+    of each clip.
+
+    Args:
+        stretches: Stretches in chronological order. A leftover one is explained best if its neighbours are included.
+        clips: The ledger rows of the stretches' clips, each with its ``part``.
+    """
+    stretches = list(stretches)
+
+    # `_fills_shots` is False if only the best windows (the frame ranges that become samples) of each clip were taken.
+    wanted_clip_ids = {
+        stretch["clip_id"] for stretch in stretches if stretch["rule"] in REASONS_WITH_CUTS and config._fills_shots
+    }
+    rows_by_part: defaultdict[int, dict[str, _Row]] = defaultdict(dict)
+    for row in clips:
+        if row["clip_id"] in wanted_clip_ids:
+            rows_by_part[row["part"]][row["clip_id"]] = row
+
+    for part, rows in rows_by_part.items():
+        with suppress(AnalysisError, UserError):  # The ledger's description then has to do.
+            record = read_record(dataset, part)
+            for clip_id, tables in read_clip_analyses(dataset, part, record, record.tables, rows).items():
+                shots = list(_read_shots(rows[clip_id], tables, config))
+                indices = [index for index, stretch in enumerate(stretches) if stretch["clip_id"] == clip_id]
+                clip_stretches = [stretches[index] for index in indices]
+                for index, stretch in zip(indices, clip_stretches, strict=True):
+                    if cuts := _find_explaining_cuts(shots, stretch, clip_stretches):
+                        stretches[index] = {**stretch, **summarise_cuts(cuts)}
+    return stretches
+
+
+def summarise_cuts(cuts: Sequence[ShotBoundary]) -> dict[str, Any]:
+    """Return the keys with which a stretch describes its cuts: ``cuts_s`` and, if there are jump cuts, ``jump_cuts_s``."""
+    jump_cuts_s = [cut.span_s[0] for cut in cuts if cut.kind == "jump cut"]
+    return {CUT_TIMES_KEY: [cut.span_s for cut in cuts]} | ({JUMP_CUT_TIMES_KEY: jump_cuts_s} if jump_cuts_s else {})
+
+
+def _find_explaining_cuts(shots: _Shots, stretch: _Row, clip_stretches: Sequence[_Row]) -> list[ShotBoundary]:
+    """Return the cuts that make a stretch too short for a sample, or nothing if it has another reason."""
+    if stretch["rule"] not in REASONS_WITH_CUTS:
+        return []
+    if (cuts := find_cuts(shots, [stretch])) or stretch["rule"] == SHORT_SHOT_RULE:
+        return cuts
+
+    # The samples of a shot may be placed next to its cut, which puts the leftover time at the shot's other end. So
+    # extend the stretch over the adjacent samples of its lane, and take the nearest cut.
+    samples = [
+        other
+        for other in clip_stretches
+        if other["sample"] and (other["lane"], other["face"]) == (stretch["lane"], stretch["face"])
+    ]
+    t0_s = stretch["t0_s"]
+    t1_s = stretch["t1_s"]
+    for later in samples:
+        t1_s = later["t1_s"] if abs(later["t0_s"] - t1_s) < _TIME_TOLERANCE_S else t1_s
+    for earlier in reversed(samples):
+        t0_s = earlier["t0_s"] if abs(earlier["t1_s"] - t0_s) < _TIME_TOLERANCE_S else t0_s
+    cuts = find_cuts(shots, [{**stretch, "t0_s": t0_s, "t1_s": t1_s}])
+    return sorted(cuts, key=lambda cut: abs(cut.span_s[0] - stretch["t0_s"]))[:1]
+
+
+def look_up_cut_times(dataset: Path, config: CurationConfig, stretch: _Row) -> _Row:
+    """Look up the clip of one stretch in the ledger, and return the stretch as :func:`add_cut_times` extends it."""
+    clips = ClipFinder(dataset, DatasetRecord.load(dataset), SCHEMA).find_rows([stretch["clip_id"]], "clip_id")
+    return add_cut_times(dataset, config, [stretch], clips.to_pylist())[0]
+
+
+def _read_shots(
+    row: _Row, tables: ClipTables, config: CurationConfig, *, with_tracks: bool = True
+) -> Iterator[Sequence[AnalysedLane]]:
+    """Yield the lanes of each shot of a clip, rebuilt from its stored analysis.
+
+    Within each part of the clip, this stops at the first shot that needs a result that was not stored.
+
+    Args:
+        row: The clip's ledger row.
+        tables: The clip's stored analysis.
+        with_tracks: Whether to restore the landmarks and jump cuts of each lane, which takes most of the time.
+    """
+    clip = Clip(**{name: row[name] for name in _CLIP_COLUMNS if name in row})
+    stored_parts = list(iter_stored_results(tables, PARTS))
+
+    # The analyser does not track a lane for which a failure is predicted.
+    predicted_failures = None if with_tracks else [RuleFailure(NOT_ANALYSED, {})]
+
+    # `source` identifies the bytes of the clip's file.
+    for source, part in stored_parts:
+        if "duration_s" not in part.statistics:  # A photo has no duration, and no shots.
+            continue
+
+        # A clip that as a whole is too short for a full sample may have a lower minimum length.
+        clip_config = config._fit_to_take(part.statistics["duration_s"]) if len(stored_parts) == 1 else config
+        clock = StepClock()
+
+        # This reader has no models (the first None), no export frame rate (the second) and no video, so it raises
+        # `NotAnalysed` for a result that is not stored.
+        reader = SegmentReader(
+            part, AnalysisStore(row["clip_id"], source, tables, footage=False), None, clip_config, clock, None
+        )
+        analyser = SegmentAnalyser(
+            clip, reader, _load_canonical_face(), clip_config, clock, lambda *_: predicted_failures
+        )
+        with suppress(NotAnalysed):
+            yield from (shot.lanes for shot in analyser.analyse_shots())

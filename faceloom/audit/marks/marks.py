@@ -1,0 +1,93 @@
+"""Import the marks that were saved from the audit page into a dataset's decisions.
+
+A *mark* is a reviewer's judgement that a sample, or a rejected time span (*stretch*), should or should not be kept. The
+*decisions* are the dataset's log of what reviewers did.
+"""
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from faceloom.audit.marks.marked import ReviewMark, read_marks
+from faceloom.curation.config import recorded_config
+from faceloom.errors import UserError
+from faceloom.fingerprint import fingerprint
+from faceloom.host.messages.plural import pluralize
+from faceloom.shards.contents.table import SampleTable
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.decisions import (
+    DECISIONS_NAME,
+    MAX_TEXT_CHARACTERS,
+    ReviewDecision,
+    append_decisions,
+    read_decisions,
+)
+from faceloom.shards.decisions.left_out import get_dropped_ids
+
+
+def import_marks(root: Path, tables: Sequence[Path], say: Callable[[str], None] = lambda _: None) -> int:
+    """Add the marks in ``tables`` to the decisions of the dataset ``root``, and return how many were added.
+
+    The caller must hold the lease (lock) ``deciding``. A mark is imported only once, so what a reviewer has undone
+    stays undone. A mark never restores a dropped sample, because a table has no date and may be older than the drop.
+
+    Args:
+        say: Called with each note on marks that could not be used.
+
+    Raises:
+        UserError: If a table cannot be used, or if two contradict each other. Nothing is added then. Also if the
+            decisions cannot be written.
+    """
+    marks, notes = read_marks(root, recorded_config(DatasetRecord.load(root).config), tables, "--marks")
+    usable_marks = [mark for mark in marks if mark.outcome in ("kept", "rejected")]
+    if num_skipped := len(marks) - len(usable_marks):
+        notes.append(
+            f"{pluralize(num_skipped, 'mark refers', 'marks refer')} to footage that is neither kept nor rejected in {root}"
+        )
+
+    known_ids = {decision.id for decision in read_decisions(root)}
+
+    # The scope `not_dropped` leaves out the samples that reviewers have dropped, and those that were replaced.
+    dropped_ids = get_dropped_ids(SampleTable(root).read_left_out("not_dropped"))
+    new_decisions = [decision for decision in map(_make_decision, usable_marks) if decision.id not in known_ids]
+    accepted_decisions = [
+        decision
+        for decision in new_decisions
+        if (decision.action, decision.of) != ("keep", "clip") or decision.places[0].sample not in dropped_ids
+    ]
+    if num_skipped := len(new_decisions) - len(accepted_decisions):
+        notes.append(
+            f"{pluralize(num_skipped, 'sample stays', 'samples stay')} dropped although marked as good; "
+            "a table cannot undo a drop"
+        )
+
+    try:
+        if accepted_decisions:
+            append_decisions(root, accepted_decisions)
+    except OSError as error:
+        raise UserError(
+            f"cannot write {root / DECISIONS_NAME}: {error.strerror}; free some space or fix the permissions"
+        ) from None
+    for note in notes:
+        say(note)
+    return len(accepted_decisions)
+
+
+def _make_decision(mark: ReviewMark) -> ReviewDecision:
+    """Convert a mark into a decision. Its id depends only on the clip id and the verdict, so that a second import is
+    noticed.
+    """
+    review = mark.review
+    is_sample = mark.outcome == "kept"
+
+    # For a sample, the rule is the one that the reviewer blames, if any. For a stretch, it is the one that rejected it.
+    # The place is the time span and the face that the mark is about.
+    return ReviewDecision(
+        action="keep" if review.keep else "drop",
+        of="clip" if is_sample else "stretch",
+        text=review.note[:MAX_TEXT_CHARACTERS] or None,
+        rule=review.rule if is_sample else mark.rule,
+        places=(mark.place,),
+        # Leave the time span out of the id. Otherwise, after the footage was cut differently, the same row of the table
+        # would be imported again, and drop whichever sample then has the clip's id.
+        id=fingerprint(clip=mark.place.sample, keep=review.keep)[:16],
+    )

@@ -1,0 +1,123 @@
+"""Select the windows of a whole dataset again under other settings, and add up the results.
+
+A *window* is a range of frames that can become a sample. The work is divided by *blocks*, the groups of clips that are
+stored together, and runs in several processes if there is enough of it. For a large dataset, a random subset of the
+clips stands for all.
+
+No video is read, because the selection runs on the stored *analysis*: the shots, landmarks and scores. A *query* is one
+set of settings to try, and a block's number is called ``part``.
+"""
+
+import math
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from faceloom.audit.prediction.block import ReselectionBlock, ReselectionQuery, reselect_block
+from faceloom.audit.prediction.drawing import pick_random_clips, sum_clip_seconds
+from faceloom.audit.prediction.outlook import PredictedSample, ReselectionTotals
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.ledger import committed
+from faceloom.errors import UserError
+from faceloom.host import machine
+from faceloom.host.messages.progress_hook import iter_with_progress
+from faceloom.runtime.subprocesses import apart
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.side_tables.analysis import list_analysed_parts
+from faceloom.shards.side_tables.receipts import KeptOut, kept_out
+from faceloom.storage.location import location
+
+_FOOTAGE_PER_PROCESS_S = 600.0
+"""The seconds of footage whose selection takes about as long as starting a process."""
+Answers = list[tuple[ReselectionTotals, list[PredictedSample]]]
+"""The totals and the predicted samples of one block, for each query."""
+
+
+@dataclass(frozen=True)
+class ReselectionResult:
+    """The result of :func:`reselect_dataset`.
+
+    Attributes:
+        outlooks: The totals of the clips that were selected again, for each query.
+        blocks: The number of blocks from which these clips come.
+        of_blocks: The number of finished blocks in the dataset.
+    """
+
+    outlooks: list[ReselectionTotals]
+    blocks: int
+    of_blocks: int
+    scale: float
+    """The factor that turns the totals into estimates for the whole dataset. It is 1 if they are exact."""
+
+
+def can_reselect(dataset: Path, recorded_config: CurationConfig) -> bool:
+    """Return whether a dataset has a stored analysis, and was built by trying every second rather than only the best
+    windows.
+    """
+    return recorded_config._fills_shots and bool(list_analysed_parts(dataset))
+
+
+def reselect_dataset(
+    dataset: Path,
+    queries: Sequence[ReselectionQuery],
+    max_footage_s: float = math.inf,
+    on_samples: Callable[[Sequence[PredictedSample]], object] = lambda _: None,
+) -> ReselectionResult:
+    """Predict the samples of a dataset under the settings of each query.
+
+    Args:
+        max_footage_s: Use about this many seconds of footage. If the dataset has more, clips are drawn from all over it.
+        on_samples: Called for each block with its predicted samples under the first query.
+
+    Raises:
+        UserError: If the dataset's ledger (its table of results) cannot be read, or if a process dies.
+    """
+    parts = sorted(committed(dataset, DatasetRecord.load(dataset).manifest.blocks))
+    clips_by_part, scale = pick_random_clips(dataset, parts, max_footage_s)
+    seconds = sum(map(sum_clip_seconds, clips_by_part.values()))
+    totals_per_query = [ReselectionTotals() for _ in queries]
+    analysed_parts = set(list_analysed_parts(dataset))
+    blocks = [ReselectionBlock(part, clips_by_part[part], part in analysed_parts) for part in sorted(clips_by_part)]
+    num_workers = min(machine.cores(), len(clips_by_part), int(seconds // _FOOTAGE_PER_PROCESS_S))
+
+    for block_results in iter_with_progress(
+        _iter_block_results(dataset, blocks, queries, num_workers), len(blocks), "block"
+    ):
+        on_samples(block_results[0][1])
+        for totals, (block_totals, _) in zip(totals_per_query, block_results, strict=True):
+            totals.add(block_totals)
+    return ReselectionResult(totals_per_query, len(clips_by_part), len(parts), scale)
+
+
+def _iter_block_results(
+    dataset: Path, blocks: Sequence[ReselectionBlock], queries: Sequence[ReselectionQuery], num_workers: int
+) -> Iterator[Answers]:
+    """Yield the results of each block in order. They are computed in subprocesses if there are at least two workers."""
+    # This is the footage that was removed by a takedown, and that a new run would skip.
+    taken_down = kept_out(dataset)
+    if num_workers < 2:
+        yield from (reselect_block(dataset, block, queries, taken_down) for block in blocks)
+        return
+    work = partial(_reselect_in_subprocess, str(dataset), queries, taken_down)
+
+    # `apart` runs the work in subprocesses, here without a deadline, and yields None if a process dies. A string is an
+    # error message.
+    for block, result in zip(blocks, apart(work, blocks, num_workers, math.inf), strict=True):
+        if not isinstance(result, list):
+            raise UserError(
+                result or f"a worker process died at block {block.part} of {dataset}; free some memory, and try again"
+            )
+        yield result
+
+
+def _reselect_in_subprocess(
+    dataset: str, queries: Sequence[ReselectionQuery], taken_down: KeptOut, block: ReselectionBlock
+) -> Answers | str:
+    """Run :func:`reselect_block`, and return the message of a :class:`UserError`, since a subprocess's task must not
+    raise.
+    """
+    try:
+        return reselect_block(location(dataset), block, queries, taken_down)
+    except UserError as error:
+        return str(error)

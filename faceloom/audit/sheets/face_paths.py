@@ -1,0 +1,127 @@
+"""Look up where a person's face is at a given time, so that a box or a portrait matches the frame that is shown.
+
+A *lane* is one face tracked through one shot, and a *stretch* is a time span of one lane with one outcome. A stretch
+stores only its lane's median box, which misses a person who moves. The boxes here come from the face detections in the
+stored *analysis*, so no video is read.
+
+Times count from the source's first frame, and boxes are ``(x0, y0, x1, y1)`` as fractions of the frame.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from faceloom.audit.cuts import _read_shots
+from faceloom.audit.prediction.block import _CLIP_COLUMNS
+from faceloom.curation.analysis.lanes import AnalysedLane, list_detections
+from faceloom.curation.analysis.store.stored_rows import read_clip_analyses
+from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.errors import UserError
+from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.side_tables.analysis import AnalysisError, read_record
+
+_MAX_INTERPOLATED_GAP_S = 1.4
+"""The box is interpolated between two detections that are at most this far apart. Footage with only small faces is
+sampled as rarely as every 4/3 s. Over a longer gap, the face counts as lost.
+"""
+_MAX_HOLD_S = 0.1
+"""How long a detection's box stays valid where there is no other one to interpolate with. The face may move fast."""
+_FACE_TOLERANCE = 0.002
+"""The tolerance for comparing median boxes, which the ledger stores rounded."""
+_UNNEEDED_TABLES = ("tracks", "measures")
+"""The large tables of the analysis that only tracking and filtering read. Finding the shots needs most others."""
+_Row = Mapping[str, Any]
+
+
+@dataclass(frozen=True)
+class FacePath:
+    """The positions of one lane's face over time.
+
+    Attributes:
+        face: The lane's median box, which identifies it together with its time span.
+        span_s: The start and end of the lane.
+        times_s: The ascending times at which the face was detected, ``[N]``.
+        boxes: The box at each of these times, ``[N, 4]``.
+    """
+
+    face: tuple[float, ...]
+    span_s: tuple[float, float]
+    times_s: np.ndarray
+    boxes: np.ndarray
+
+    @classmethod
+    def from_lane(cls, lane: AnalysedLane) -> "FacePath | None":
+        """Return the path of a lane's face, or None if the lane has no detected face."""
+        detections = list_detections(lane.census) if lane.census else lane.detections
+        if lane.face is None or not detections:
+            return None
+        times_s, boxes = map(np.array, zip(*detections, strict=True))
+        span_s = lane.frame_time_s(0), lane.frame_time_s(len(lane.sampling.times_s))
+        return cls(lane.face, span_s, times_s - lane.part.probed.pts_s[0], boxes)
+
+    def locate_face(self, time_s: float) -> tuple[float, ...] | None:
+        """Return the face's box at a time, or None if the face was not detected around then."""
+        after = int(np.searchsorted(self.times_s, time_s))
+        if 0 < after < len(self.times_s) and self.times_s[after] - self.times_s[after - 1] <= _MAX_INTERPOLATED_GAP_S:
+            return tuple(float(np.interp(time_s, self.times_s, coordinates)) for coordinates in self.boxes.T)
+        nearest = np.abs(self.times_s - time_s).argmin()
+        return tuple(self.boxes[nearest].tolist()) if abs(self.times_s[nearest] - time_s) <= _MAX_HOLD_S else None
+
+    def find_visible_span(self, t0_s: float, t1_s: float) -> tuple[float, float] | None:
+        """Return the longest part of a time span in which :meth:`locate_face` has a box, or None if there is none."""
+        runs = np.split(self.times_s, np.flatnonzero(np.diff(self.times_s) > _MAX_INTERPOLATED_GAP_S) + 1)
+        spans = ((max(t0_s, float(run[0]) - _MAX_HOLD_S), min(t1_s, float(run[-1]) + _MAX_HOLD_S)) for run in runs)
+        start_s, end_s = max(spans, key=lambda span: span[1] - span[0])
+        return (start_s, end_s) if start_s < end_s else None
+
+
+def read_face_paths(dataset: Path, config: CurationConfig, clips: Iterable[_Row]) -> dict[str, list[FacePath]]:
+    """Return the paths of all faces in some clips, by clip id. A clip whose analysis cannot be read is omitted.
+
+    The landmarks are not restored, which would take most of the time.
+
+    Args:
+        clips: The clips' ledger rows, each with its ``part``, the number of the block that holds it.
+    """
+    rows_by_part: defaultdict[int, dict[str, _Row]] = defaultdict(dict)
+    for row in clips if config._fills_shots else ():  # Other datasets have no boxes in their stretches.
+        rows_by_part[row["part"]][row["clip_id"]] = row
+
+    paths_by_clip = {}
+    for part, rows in rows_by_part.items():
+        with suppress(AnalysisError, UserError):
+            record = read_record(dataset, part)
+            names = [name for name in record.tables if name not in _UNNEEDED_TABLES]
+            for clip_id, tables in read_clip_analyses(dataset, part, record, names, rows).items():
+                shots = _read_shots(rows[clip_id], tables, config, with_tracks=False)
+                paths_by_clip[clip_id] = [
+                    path for lanes in shots for lane in lanes if (path := FacePath.from_lane(lane))
+                ]
+    return paths_by_clip
+
+
+def look_up_face_paths(dataset: Path, part: int, clip_id: str) -> list[FacePath]:
+    """Return the paths of all faces in one clip of the block ``part``, or nothing if they cannot be read."""
+    with suppress(UserError, KeyError):
+        config = recorded_config(DatasetRecord.load(dataset).config)
+        row = ClipTable(dataset, [part]).find([clip_id], _CLIP_COLUMNS)[clip_id]
+        return read_face_paths(dataset, config, [{**row, "clip_id": clip_id, "part": part}])[clip_id]
+    return []
+
+
+def match_face_path(paths: Iterable[FacePath], face: Sequence[float] | None, time_s: float) -> FacePath | None:
+    """Return the path of the lane that has the median box ``face`` and contains ``time_s``, or None."""
+    return next(
+        (
+            path
+            for path in paths
+            if face and path.span_s[0] <= time_s < path.span_s[1] and np.allclose(path.face, face, atol=_FACE_TOLERANCE)
+        ),
+        None,
+    )

@@ -1,0 +1,55 @@
+"""Distinguish footage that was rejected for a watermark from footage that was rejected for other overlays.
+
+The *ledger* (the table of per-clip results) records both under the rule ``overlay``, so the stored analysis is
+consulted. A *stretch* is a time span of a clip with one outcome.
+"""
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from faceloom.shards.side_tables.analysis import AnalysisError, read_record
+
+WITHOUT_WATERMARKS = "overlays.watermarks=false"
+"""The override that admits footage with watermarks. Loosening ``overlays.max_share`` would also admit on-screen captions.
+"""
+_Stretch = Mapping[str, Any]
+
+
+def find_watermarked(dataset: Path, part: int, clip_id: str, rejected_stretches: Sequence[_Stretch]) -> list[_Stretch]:
+    """Return the stretches of a clip that the rule ``overlay`` rejected at a time when a face had a watermark on it.
+
+    The result is empty if the clip's stored analysis cannot be read.
+
+    Args:
+        part: The number of the dataset's block that holds the clip.
+    """
+    if not (overlay_stretches := [stretch for stretch in rejected_stretches if stretch["rule"] == "overlay"]):
+        return []
+    from faceloom.curation.analysis.store.cache import iter_stored_results  # These are slow to import.
+    from faceloom.curation.analysis.store.stored_rows import read_clip_analyses
+    from faceloom.curation.analysis.store.tables import PARTS, WATERMARKS_TABLE
+
+    try:
+        tables = read_clip_analyses(
+            dataset, part, read_record(dataset, part), (PARTS.name, WATERMARKS_TABLE.name), [clip_id]
+        )[clip_id]
+    except (AnalysisError, KeyError):
+        return []
+
+    # Watermarks are timed on the file's clock, whereas stretches count from the source's first frame.
+    source_start_s = min(
+        (float(segment.probed.pts_s[0]) for _, segment in iter_stored_results(tables, PARTS)), default=0.0
+    )
+
+    # `sure` has the detections that are confidently overlays, as opposed to things in the room.
+    watermark_spans = [
+        (watermark.t0_s - source_start_s, watermark.t1_s - source_start_s)
+        for shot in iter_stored_results(tables, WATERMARKS_TABLE)
+        for watermark in shot.sure
+    ]
+    return [
+        stretch
+        for stretch in overlay_stretches
+        if any(stretch["t0_s"] < t1_s and t0_s < stretch["t1_s"] for t0_s, t1_s in watermark_spans)
+    ]

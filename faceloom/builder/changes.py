@@ -1,0 +1,405 @@
+"""Derive the settings of a build that differs from an existing one, and format the command that makes it.
+
+Such a *rebuild* runs in a new folder with ``--reuse``, so that it can use the existing build's stored analysis (its
+shots, faces and landmarks). A *recipe* (:class:`BuildRecipe`) holds the options that determine a build's settings, and
+an *override* is one ``key=value`` argument of ``--set``. A *measure* is a plug-in that scores windows of frames; it
+either comes with Faceloom or is the user's own code.
+
+A *former setting* (:data:`FORMER_SETTINGS`) is the value that a setting had in an earlier release. A build that was
+begun with it keeps it, and ``--reuse`` passes some of them on, so that the earlier work stays usable. A *target* is the
+trainer of ``--for``. ``leaves(values(config))`` flattens settings into a dictionary with dotted keys.
+"""
+
+import json
+import os
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from itertools import count, filterfalse, islice, takewhile
+from pathlib import Path
+
+from faceloom.builder.recipe import SPEAKER_LIMITS, BuildRecipe
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.reuse import EarlierBuild
+from faceloom.config import leaves, load, values
+from faceloom.curation.config import (
+    CurationConfig,
+    _attach_measures,
+    _list_packaged_measures,
+    own_measures,
+    reconfigured,
+)
+from faceloom.curation.measure.loading.own import DeclaredMeasure
+from faceloom.curation.planning.hardware import GPU_FLOW_SETTINGS
+from faceloom.errors import UserError
+from faceloom.exports.record import read_record
+from faceloom.exports.registry import target_of
+from faceloom.exports.targets.control import parse_control
+from faceloom.exports.targets.frames import AUTO, Frames, Lengths, format_frames_option
+from faceloom.exports.targets.shapes import resolve_lengths
+from faceloom.exports.targets.sizes import format_sizes
+from faceloom.exports.targets.target import Target
+from faceloom.history import CURRENT_FIX_LEVEL, FORMER_SETTINGS
+from faceloom.host.messages.commands import format_command
+from faceloom.shards.format.build_folder import DATASET_FOLDER
+from faceloom.storage.urls import is_remote
+from faceloom.takedown.erasure.beside import BuildOutputs
+from faceloom.text.settings_yaml import load_yaml
+
+_UNRECOVERED_PREFIXES = ("run.", "storage.", "flow.device", "face.device", "face.per", "video.piece_frames")
+"""The prefixes of the settings for which :func:`recover_recipe` makes no override."""
+_LENGTH_SETTINGS = ("export.frames", "export.fps", "window.min_frames")
+"""Settings that follow from the lengths of the exported clips."""
+_TRAINER_MEASURES = ("acoustics", "speaker", "transcript")
+"""Measures that a rebuild gets if its trainer needs them, even if the first build did not have them."""
+_NO_SIGNS_OVERRIDE = "measures.transcript.keep_signs=false"
+"""The override that keeps the transcripts of a build that was begun without the setting ``keep_signs``."""
+_MEASURE_PLACEHOLDER = "FILE.py:CLASS"
+"""Stands in a command for a user's own measure, whose file is not known."""
+
+
+def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
+    """Return the recipe that reproduces the settings of an existing build.
+
+    Settings that the hardware chose are left out, and so are those of :data:`_UNRECOVERED_PREFIXES`, such as ``run.*``.
+
+    Each of the user's own measures is represented only by a placeholder.
+
+    Args:
+        config: The settings of ``dataset``.
+
+    Raises:
+        UserError: If the build is for a trainer, and has no export yet.
+    """
+    recipe = BuildRecipe()
+
+    # Only a build for a trainer has a clip duration. The trainer and its options are saved in the export's record, not
+    # in the settings. `target.hears` says that the model trains on audio: its build lacks the speaker limits if
+    # --other-voices was passed.
+    if config.export.seconds:
+        if (export_folder := BuildOutputs.from_dataset(dataset).export) is None:
+            raise UserError(
+                f"{dataset} was built for another trainer, but its export does not exist yet; run the same `faceloom "
+                "build` command again to finish it"
+            )
+        record = read_record(export_folder)
+        target = target_of(record.trainer, record.fps)
+        default_config = BuildRecipe(record.trainer).make_config()
+        speaker_limits = config.measures.get("speaker", {})
+        recipe = BuildRecipe(
+            record.trainer,
+            _abbreviate_lengths(record.lengths, target),
+            None if config.export.sizes == default_config.export.sizes else format_sizes(config.export.sizes),
+            None if config.export.framing == default_config.export.framing else config.export.framing,
+            other_voices=target.hears and all(speaker_limits.get(name) is None for name in SPEAKER_LIMITS),
+            fps=record.fps,
+            control=record.control or None,
+            silent_share=record.silent_share,
+        )
+
+    # Whatever differs from the settings of this recipe becomes an override. The user's own measures have no defaults to
+    # compare with.
+    default_config = recipe.make_config()
+    custom_prefixes = tuple(measure.declaration.setting_key("") for measure in _list_custom_measures(config))
+    default_values = {
+        key: value for key, value in leaves(values(default_config)).items() if not key.startswith(custom_prefixes)
+    }
+    # The hardware chooses between a CPU and a GPU variant of the flow settings. Any other variant is the user's, and
+    # needs all its settings to come out the same.
+    unfitted_flow = CurationConfig().flow  # The flow before the hardware is known.
+    cpu_flow = load(CurationConfig, "build").flow
+    former_cpu_flow = cpu_flow.model_copy(update={"model": unfitted_flow.model, "coarse": False})
+    strided_cpu_flow = cpu_flow.model_copy(update={"every": config.flow.every})
+    hardware_flows = (
+        unfitted_flow,
+        strided_cpu_flow,
+        former_cpu_flow,
+        unfitted_flow.model_copy(update=GPU_FLOW_SETTINGS),
+    )
+
+    # These three settings play no part in telling the variants apart, so each variant gets the build's own values.
+    ignored_fields = {name: getattr(config.flow, name) for name in ("device", "quick", "subtract_camera")}
+    is_hardware_flow = config.flow in [flow.model_copy(update=ignored_fields) for flow in hardware_flows]
+    has_custom_stride = strided_cpu_flow != cpu_flow and config.flow == strided_cpu_flow.model_copy(
+        update=ignored_fields
+    )
+    has_custom_flow = not is_hardware_flow and config.flow.model != "none"
+    # A build that an earlier version began has that version's window lengths. As overrides, they would undo --frames.
+    skipped_prefixes = _UNRECOVERED_PREFIXES + _LENGTH_SETTINGS * bool(
+        config.export.seconds and not config.export.frames
+    )
+
+    # Some settings are named even if they equal the default, because the default changes with the circumstances. The
+    # hardware would choose the flow's scale, iterations and stride. And a user's `crf` or `preset` turns `constant_qp`
+    # off, unless that is set too.
+    overrides = [
+        f"{key}={_format_override_value(value)}"
+        for key, value in leaves(values(config)).items()
+        if not key.startswith(skipped_prefixes)
+        if (value != default_values.get(key) and not (key.startswith("flow.") and is_hardware_flow))
+        or (has_custom_flow and key in ("flow.scale", "flow.iterations"))
+        or (has_custom_stride and key == "flow.every")
+        or (key == "sample_video.constant_qp" and value and config.sample_video != default_config.sample_video)
+    ]
+
+    # Turn off the default measures that the build does not have.
+    overrides += [
+        f"measures.{name}=false"
+        for name in default_config.measures
+        if name not in (*config.measures, *_TRAINER_MEASURES)
+    ]
+    if "transcript" in _list_packaged_measures(config) and "keep_signs" not in config.measures["transcript"]:
+        overrides.append(_NO_SIGNS_OVERRIDE)
+    return replace(recipe, overrides=overrides, measures=[_MEASURE_PLACEHOLDER] * len(_list_custom_measures(config)))
+
+
+def override_recipe(
+    recipe: BuildRecipe,
+    target: str | None = None,
+    frames: Frames | None = None,
+    size: str | None = None,
+    framing: str | None = None,
+    overrides: Sequence[str] = (),
+) -> BuildRecipe:
+    """Return a copy of ``recipe`` in which the passed options replace its own.
+
+    A different ``target`` resets the export options except the framing, so that it gets its own default length and
+    size. It also drops the overrides of flow and face tokens, which no trainer reads.
+    """
+    # A target that is None, or the same as before, resets nothing. `_has_transcripts` says whether a target uses the
+    # spoken words.
+    if target not in (None, recipe.target):
+        unused_prefixes = "flow.", "face.encoder", "face.siglip_model", "face.device", "face.per"
+        kept_overrides = [override for override in recipe.overrides if not override.startswith(unused_prefixes)]
+        transcript_overrides = [override for override in kept_overrides if override.startswith("measures.transcript.")]
+        if target and transcript_overrides == [_NO_SIGNS_OVERRIDE] and not target_of(target, None)._has_transcripts:
+            kept_overrides.remove(_NO_SIGNS_OVERRIDE)  # Any setting of the measure would turn transcripts on.
+        recipe = BuildRecipe(
+            target, framing=recipe.framing, config=recipe.config, overrides=kept_overrides, measures=recipe.measures
+        )
+    replaced_keys = {override.partition("=")[0].strip() for override in overrides}
+    # A new setting of a measure also replaces `measures.NAME=false`, which turns the measure on again.
+    replaced_keys |= {key.rpartition(".")[0] for key in replaced_keys}
+    earlier_overrides = [
+        override for override in recipe.overrides if override.partition("=")[0].strip() not in replaced_keys
+    ]
+    recipe = replace(
+        recipe, frames=frames or recipe.frames, size=size or recipe.size, framing=framing or recipe.framing
+    )
+    return replace(recipe, overrides=[*earlier_overrides, *overrides])
+
+
+def replace_config(recipe: BuildRecipe, config: str) -> BuildRecipe:
+    """Return a copy of ``recipe`` with the file or packaged config ``config`` in place of its overrides.
+
+    The overrides that keep an older analysis usable stay, unless the config asks for other values. They are the former
+    values of analysis settings, and the versions of weights.
+    """
+    new_config = load(CurationConfig, config)
+    new_values = leaves(values(new_config))
+
+    # `is_search` marks the former settings whose change would require a new analysis.
+    kept_prefixes = [
+        former.override
+        for former in FORMER_SETTINGS
+        if former.is_search and new_values.get(former.key, former.value) == former.value
+    ]
+    kept_prefixes += [
+        f"weights.{name}=" for name, _ in new_config.weights if name not in new_config.weights.model_fields_set
+    ]
+    return replace(
+        recipe,
+        config=config,
+        overrides=[override for override in recipe.overrides if override.startswith(tuple(kept_prefixes))],
+    )
+
+
+def resolve_recipe_config(recipe: BuildRecipe, existing_config: CurationConfig) -> CurationConfig:
+    """Return the settings of ``recipe``, with the user's own measures taken from an existing build.
+
+    The code of those measures is not needed.
+
+    Args:
+        existing_config: The settings of the existing build.
+    """
+    recipe.refuse_export_options()
+    custom_measures = _list_custom_measures(existing_config)
+    custom_names = [measure.declaration.name for measure in custom_measures]
+    custom_overrides = [
+        override
+        for override in recipe.overrides
+        if override.startswith(tuple(f"measures.{name}." for name in custom_names))
+    ]
+
+    # Make the settings without the user's own measures, whose code would have to be loaded. Then add those as the
+    # existing build declares them, with their overrides applied.
+    config = replace(
+        recipe, overrides=[override for override in recipe.overrides if override not in custom_overrides], measures=()
+    ).make_config()
+    settings = config.measures | {
+        name: reconfigured(existing_config, None, custom_overrides).measures[name] for name in custom_names
+    }
+    measures_by_name = {measure.declaration.name: measure for measure in (*own_measures(config), *custom_measures)}
+    measures = [measures_by_name[name] for name in sorted(settings)]
+    return _attach_measures(config, settings, measures)
+
+
+def format_rebuild_command(
+    footage: object, build: Path, recipe: BuildRecipe, extra_arguments: Sequence[str] = (), number: int = 0
+) -> str:
+    """Return the command that builds ``footage`` with ``recipe`` in a new folder, reusing an existing build's analysis.
+
+    Args:
+        build: The folder of the existing build.
+        extra_arguments: Further arguments of the command. Any additional manifests must come first.
+        number: Which of the free folder names to use, from 0. Commands that are shown together need different numbers.
+    """
+    out = _choose_folder(build, number)
+    manifests = list(takewhile(lambda word: not word.startswith("-"), extra_arguments))
+    extra_arguments = extra_arguments[len(manifests) :]
+    arguments = ["build", footage, *manifests, "--out", out, "--reuse", build]
+    frames = format_frames_option(recipe.frames) if recipe.frames else None
+    options = {"--for": recipe.target, "--frames": frames, "--size": recipe.size, "--framing": recipe.framing}
+    control = ",".join(parse_control(recipe.control)) or None
+    export_options = {"--fps": recipe.fps, "--control": control, "--silent-share": recipe.silent_share}
+    for option, value in {**options, **export_options, "--config": recipe.config}.items():
+        arguments += [] if value is None else [option, str(value)]
+
+    # A `paired` model learns from pairs of videos, and needs the file that lists them. The user must replace this
+    # placeholder, and also `PHOTO` below.
+    if recipe.target is not None and target_of(recipe.target, None).paired and "--pairs" not in extra_arguments:
+        arguments += ["--pairs", "FILE"]
+    arguments += ["--other-voices"] * recipe.other_voices
+    arguments += [
+        word
+        for measure in recipe.measures
+        for word in ("--measure", measure if isinstance(measure, str) else _MEASURE_PLACEHOLDER)
+    ]
+
+    # `people.photos` is derived from the photos of --person, so the command asks for that option instead.
+    overrides = [override for override in recipe.overrides if not override.startswith("people.photos=")]
+    if len(overrides) < len(recipe.overrides) and "--person" not in extra_arguments:
+        arguments += ["--person", "PHOTO"]
+    inherited_overrides = _list_inherited_overrides(EarlierBuild(build / DATASET_FOLDER, out / DATASET_FOLDER), recipe)
+    # Shorten values such as 2.0 to 2, except for a measure, whose settings may be of any type.
+    overrides = [
+        re.sub(r"^(?!measures)([\w.]+=\d+)\.0$", r"\1", override)
+        for override in overrides
+        if override not in inherited_overrides
+    ]
+    return format_command(
+        *arguments, *extra_arguments, *(word for override in overrides for word in ("--set", override))
+    )
+
+
+def list_rebuild_options(request: BuildRequest, recipe: BuildRecipe) -> list[str]:
+    """Return the command-line arguments of ``request`` that a rebuild neither gets from ``recipe`` nor inherits.
+
+    Any additional manifests come first.
+    """
+    arguments = [f"./{path}" if str(path).startswith("-") else str(path) for path in request.more_footage]
+    arguments += [word for column in request.columns for word in ("--column", column)]
+    options = {"--limit": request.limit, "--address": request.address, "--pairs": recipe.target and request.pairs}
+    options["--captioner"] = request.captioner
+    arguments += [word for option, value in options.items() if value for word in (option, str(value))]
+    arguments += [word for person in request.person for word in ("--person", str(person))]
+    arguments += str(request.selection).split() if recipe.target and request.selection else []
+    return arguments + ["--voice-references"] * request.voice_references
+
+
+def suggest_rebuild_command(request: BuildRequest, config: CurationConfig) -> str:
+    """Return the command that carries out ``request`` in a new folder, because its own was begun with other settings.
+
+    Args:
+        config: The settings of the existing build, with the requested ones applied on top.
+    """
+    recipe = requested_recipe = request.recipe
+    with suppress(UserError):  # This fails if there is no export yet that names the trainer.
+        # The request need not repeat the options that the build was begun with, so recover them.
+        stored_recipe = recover_recipe(request.dataset, config)
+
+        # The command will have the requested --config, so drop the recovered overrides whose values the request gives
+        # anyway.
+        if requested_recipe.config:
+            requested_values = leaves(values(requested_recipe.make_config()))
+            config_values = leaves(values(config))
+            implied_prefixes = tuple(
+                f"{key}=" for key in config_values if requested_values.get(key) == config_values[key]
+            )
+            # A config with its own flow scale would otherwise get the large RAFT model.
+            flow_overrides = [
+                f"{key}={_format_override_value(config_values[key])}"
+                for key in ("flow.model", "flow.coarse")
+                if requested_values["flow.scale"] < 1
+            ]
+            needed_overrides = dict.fromkeys(
+                override
+                for override in (*stored_recipe.overrides, *flow_overrides)
+                if not override.startswith(implied_prefixes)
+            )
+            stored_recipe = replace(stored_recipe, overrides=list(needed_overrides))
+        stored_recipe = override_recipe(stored_recipe, requested_recipe.target, overrides=requested_recipe.overrides)
+
+        # The options that the request passes explicitly, which differ from the defaults of the class, win over the
+        # recovered ones.
+        options = {name: value for name, value in vars(requested_recipe).items() if value != getattr(BuildRecipe, name)}
+        recipe = replace(stored_recipe, **options | {"overrides": stored_recipe.overrides})
+    saved_options = {"--caption": request.caption, "--trigger": request.trigger, "--stills": request.stills}
+    saved_arguments = [
+        word for option, value in saved_options.items() if value is not None for word in (option, str(value))
+    ]
+    return format_rebuild_command(
+        request.footage, request.out, recipe, [*list_rebuild_options(request, recipe), *saved_arguments]
+    )
+
+
+def _choose_folder(build: Path, number: int) -> Path:
+    """Return an unused folder among ``BUILD-2``, ``BUILD-3``, ..., after skipping ``number`` unused ones."""
+
+    def is_taken(folder: Path) -> bool:
+        with suppress(OSError):  # The user may not be allowed to list the bucket.
+            return folder.exists() if is_remote(folder) else os.path.lexists(folder)
+        return False
+
+    named_build = build.resolve() if build.name in ("", "..") and not is_remote(build) else build
+    folders = (named_build.parent / f"{named_build.name or 'build'}-{suffix}" for suffix in count(2))
+    return next(islice(filterfalse(is_taken, folders), number, None))
+
+
+def _list_inherited_overrides(earlier: EarlierBuild, recipe: BuildRecipe) -> set[str]:
+    """Return the overrides that a rebuild command can omit, mostly because ``--reuse`` takes them from ``earlier``."""
+    inherited = set() if recipe.config else set(earlier.inherit_settings(BuildRecipe(recipe.target)))
+
+    # The video encoder's overrides are inherited only together, and only if they are exactly the former defaults.
+    encoder_overrides = {override for override in recipe.overrides if override.startswith("sample_video.")}
+    former_encoder_overrides = {
+        setting.override for setting in FORMER_SETTINGS if setting.key.startswith("sample_video.")
+    }
+    inherited = (
+        inherited | encoder_overrides
+        if encoder_overrides == former_encoder_overrides and inherited & encoder_overrides
+        else inherited - encoder_overrides
+    )
+    # `people.short_shots` comes with the inherited --stills. `history.fixes` is omitted because a new build takes every
+    # fix.
+    return inherited | {"people.short_shots=true", *(f"history.fixes={number}" for number in range(CURRENT_FIX_LEVEL))}
+
+
+def _abbreviate_lengths(lengths: Lengths, target: Target) -> Frames | None:
+    """Return the shortest value of ``--frames`` that gives ``lengths``, or None if they are the target's default."""
+    if len(lengths) > 1:
+        return AUTO if lengths == resolve_lengths(target, AUTO) else lengths
+    return None if lengths[0] == target.usual_frames else lengths[0]
+
+
+def _format_override_value(value: object) -> str:
+    """Format a value for ``--set``. Simple text is quoted only if YAML would misread it, as it does the language ``no``."""
+    is_plain = isinstance(value, str) and re.fullmatch(r"[\w/][\w./-]*", value) and load_yaml(value, value) == value
+    return str(value) if is_plain else json.dumps(value, ensure_ascii=False)
+
+
+def _list_custom_measures(config: CurationConfig) -> list[DeclaredMeasure]:
+    """Return the measures of ``config`` that are the user's own code, and do not come with Faceloom."""
+    # `own_measures` also lists Faceloom's measures. Only the user's have hashes of their code in `declaration.code`.
+    return [measure for measure in own_measures(config) if measure.declaration.code]

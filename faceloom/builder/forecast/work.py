@@ -1,0 +1,220 @@
+"""Estimate the total CPU time, GPU time and storage that a build needs, regardless of how many workers share the work.
+
+*Face workers* analyse the footage and cut a sample from each accepted *window* (run of frames). *Flow workers* add RAFT
+flow and SigLIP face tokens. A *measure* is a plug-in that scores windows.
+
+``costs`` holds benchmark results in CPU seconds and bytes, for two kinds of build: the paper's ``dataset``, and one
+that exports clips ``for_trainer``. A *target* is such a trainer, and its ``parts`` are the kinds of data that it reads
+per clip.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+
+from faceloom.builder.forecast import operations
+from faceloom.builder.forecast.costs import MeasuredCosts
+from faceloom.builder.forecast.footage import FootageSize
+from faceloom.builder.forecast.gpus import GpuKind
+from faceloom.builder.forecast.yields import YieldEstimate, estimate_yield
+from faceloom.builder.request import ExportOptions
+from faceloom.curation.config import CurationConfig, _list_packaged_measures
+from faceloom.curation.planning.hardware import _WHISPER_CPU_S_PER_S, _get_whisper_model
+from faceloom.exports.clips.cutting import _has_skeleton
+from faceloom.exports.clips.landmarks import MEASURED
+from faceloom.exports.targets.sizes import area
+from faceloom.exports.targets.target import Target
+from faceloom.shards import schema
+
+PIXELS_PER_S_720P = 1280 * 720 * 30
+"""The pixel rate of 720p at 30 fps, which is assumed for footage of unknown size."""
+_TOKEN_BYTES = 2 * schema.FACE_TOKENS * schema.FACE_DIM
+"""The size of one sample's face tokens."""
+_FLOW_BYTES = 2 * schema.LATENT_FRAMES * schema.LATENT_HEIGHT * schema.LATENT_WIDTH
+"""The size of one sample's flow data."""
+_SKELETON_S = 0.026 * 30
+"""The CPU seconds for the skeleton of one exported second, as measured by ``bench.skeleton``."""
+_LANDMARKS_S = 0.008
+"""The CPU seconds for the landmarks of one exported frame. It is one part of the time of ``bench.control_cost``."""
+_DRAWING_S = 13.0
+"""The CPU seconds per gigapixel of a control video or mask. It is the other part of the time of ``bench.control_cost``."""
+_FRAME_BYTES = {"control": 4600, "face_mask": 2100, "keep_mask": 2100, "lip_mask": 1900, "landmarks": 6009}
+"""The size per frame of each export part that is made from landmarks. For videos, it is the mean of four real clips at
+480p.
+"""
+_TOKENS_PER_S = 4
+"""The assumed number of Whisper tokens per second of speech."""
+
+
+@dataclass(frozen=True)
+class WorkEstimate:
+    """The total work of a build. Times are seconds of one core, or of one GPU if the name says so.
+
+    Attributes:
+        face_s: The work of the face workers.
+        flow_s: The CPU work of the flow workers.
+        ray_s: The work of Ray's own processes, and of writing the dataset.
+        closing_s: The work of composing the prompts.
+        fixed_s: The time for starting and ending the build, which does not depend on the footage.
+        clips: The number of exported clips.
+        is_precut: Whether the exported clips are cut during curation, so that the footage is not decoded again.
+    """
+
+    samples: float
+    face_s: float
+    flow_s: float
+    flow_gpu_s: float = 0.0
+    whisper_gpu_s: float = 0.0
+    ray_s: float = 0.0
+    export_s: float = 0.0
+    closing_s: float = 0.0
+    fixed_s: float = 0.0
+    dataset_bytes: float = 0.0
+    export_bytes: float = 0.0
+    clips: float = 0.0
+    is_precut: bool = True
+    decoding_s: float = 0.0
+    """The time to decode one second of footage. Unlike the other times, it is not a total."""
+    filled: float = 1.0
+    """The mean length of a sample, as a fraction of a full window."""
+
+
+def estimate_curation_work(
+    footage: FootageSize, config: CurationConfig, gpu: GpuKind, costs: MeasuredCosts, usable_fraction: float = 1.0
+) -> WorkEstimate:
+    """Estimate the work of making the dataset, without an export.
+
+    Args:
+        gpu: The GPU model. It matters only for the workers to which ``config`` assigns GPUs.
+        usable_fraction: The fraction of the footage that yields as much as the benchmark's. The rest gives no sample,
+            but is charged the full analysis, so the work is an upper bound.
+    """
+    # Only a build for a trainer has export sizes.
+    build_costs = costs.for_trainer if config.export.sizes else costs.dataset
+    footage_s = footage.seconds
+    sample_yield = estimate_yield(footage, config, build_costs.kept, costs.faces)
+    num_samples = usable_fraction * sample_yield.samples
+    window_s = sample_yield.filled * config.window.frames / config.video.fps
+    decoding_s = build_costs.decoding_s * (footage.pixels_per_s or PIXELS_PER_S_720P) / 1e9
+
+    # The audio cost follows the setting ``sound.measure`` (speech detection and lip sync), and not the kind of build.
+    audio_s = (costs.dataset if config.sound.measure else costs.for_trainer).audio_s
+    whisper_s, whisper_gpu_s = _estimate_whisper_s(config, window_s, gpu)
+    flow_s, flow_gpu_s = _estimate_flow_worker_s(config, gpu, costs, sample_yield)
+    analysis_bytes = footage_s * build_costs.analysis_bytes * config.run.store_analysis
+    return WorkEstimate(
+        samples=num_samples,
+        face_s=footage_s * (decoding_s + build_costs.analysis_s + audio_s)
+        + num_samples * (build_costs.sample_s + whisper_s),
+        flow_s=num_samples * flow_s,
+        flow_gpu_s=num_samples * flow_gpu_s,
+        whisper_gpu_s=num_samples * whisper_gpu_s,
+        ray_s=footage_s * build_costs.ray_s,
+        closing_s=num_samples * build_costs.closing_s,
+        fixed_s=build_costs.fixed_s,
+        dataset_bytes=num_samples * (sample_yield.filled * build_costs.sample_bytes + estimate_feature_bytes(config))
+        + analysis_bytes,
+        decoding_s=decoding_s,
+        filled=sample_yield.filled,
+    )
+
+
+def add_export_work(
+    work: WorkEstimate, target: Target, options: ExportOptions, costs: MeasuredCosts, *, is_precut: bool = True
+) -> WorkEstimate:
+    """Return an estimate that also includes the export.
+
+    Each sample is assumed to give the longest clip that fits, until the limit of ``--take`` is reached.
+
+    Args:
+        is_precut: Whether the clips are cut during curation. Otherwise the time for decoding them again is added.
+    """
+    # ``options.frames`` lists the clip lengths in ascending order. A clip shrinks with the mean sample, but not below
+    # the shortest length. ``written`` adds the extra frames that some trainers need in order to use that many.
+    clip_frames = max(work.filled * target.written(options.frames[-1]), target.written(options.frames[0]))
+    num_clips = work.samples
+    if options.selection and (take := options.selection.take):
+        num_clips = min(num_clips, take.value * target.fps / clip_frames if take.unit == "s" else take.value)
+    size = target.sizes_of(options.size)[0] if options.size else (schema.WIDTH, schema.HEIGHT)
+
+    # The clip and its driving video have the export's size, and the video of the face alone has a fixed one.
+    pixels_per_frame = area(size) * len(target.parts & {"video", "driver"}) + schema.FACE_SIZE**2 * (
+        "face" in target.parts
+    )
+    gigapixels = num_clips * clip_frames * pixels_per_frame / 1e9
+    cost_per_exported_s = _SKELETON_S * _has_skeleton(target) + work.decoding_s * (not is_precut)
+    export_s = gigapixels * costs.export_s + cost_per_exported_s * num_clips * clip_frames / target.fps
+
+    # ``MEASURED`` names the parts that are made from landmarks. All but ``landmarks`` itself are videos that have to be
+    # drawn.
+    if landmark_parts := target.parts & MEASURED:
+        export_s += (
+            num_clips
+            * clip_frames
+            * (_LANDMARKS_S + _DRAWING_S * len(landmark_parts - {"landmarks"}) * area(size) / 1e9)
+        )
+    export_bytes = gigapixels * costs.export_bytes + num_clips * clip_frames * sum(
+        _FRAME_BYTES[part] for part in landmark_parts
+    )
+    return replace(work, export_s=export_s, export_bytes=export_bytes, clips=num_clips, is_precut=is_precut)
+
+
+def estimate_feature_bytes(config: CurationConfig) -> int:
+    """Return the size of one sample's flow and face tokens, counting each only if it is enabled."""
+    return _FLOW_BYTES * (config.flow.model != "none") + _TOKEN_BYTES * (config.face.encoder != "none")
+
+
+def list_unknown_costs(config: CurationConfig) -> Iterator[str]:
+    """Yield a phrase for each enabled model or measure whose cost the forecast does not include."""
+    # These built-in measures count as covered by the benchmark's times, unless a user's own measure has taken the name.
+    # Whisper is estimated separately, if its model is known.
+    counted_measures = _list_packaged_measures(config) & {
+        "acoustics",
+        "backlight",
+        "company",
+        "cover",
+        "picture",
+        "speaker",
+    }
+    counted_measures |= {"transcript"} if _get_whisper_model(config) else set()
+    yield from (f"the measure {name}" for name in config.measures if name not in counted_measures)
+    is_used = {
+        "SMIRK": config.landmarks.backend == "smirk",
+        "MTCNN": config.census.detector != "blazeface",
+        "SyncNet": bool(config.sound.syncnet),
+        "text detection": bool(config.text.wanted_by),
+    }
+    yield from (name for name in is_used if is_used[name])
+
+
+def _estimate_flow_worker_s(
+    config: CurationConfig, gpu: GpuKind, costs: MeasuredCosts, sample_yield: YieldEstimate
+) -> tuple[float, float]:
+    """Return the CPU seconds and the GPU seconds that a flow worker needs for one sample."""
+    flow = config.flow
+    face = config.face
+    statistics_s = costs.coarse_s if flow.coarse else costs.statistics_s
+    cpu_s = costs.face_s + statistics_s * (flow.model != "none")
+    gpu_s = 0.0
+    raft_operations = operations.count_raft_operations(
+        flow, costs.width, max(2, round(sample_yield.filled * costs.frames))
+    )
+    if config.run.flow.gpus and flow.device != "cpu":
+        gpu_s += gpu.estimate_seconds(raft_operations, tensor_cores=flow.dtype in ("tf32", "bf16"))
+    else:
+        cpu_s += costs.raft_s * raft_operations.flop / 1e12
+
+    # With ``face.per=shot``, one person's samples in a shot share their tokens, and ``sample_yield.faces`` is the mean
+    # number of passes per sample.
+    siglip_passes = (face.encoder == "siglip") * (sample_yield.faces if face.per == "shot" else 1.0)
+    if config.run.flow.gpus and face.device != "cpu":
+        return cpu_s, gpu_s + siglip_passes * gpu.estimate_seconds(operations.count_siglip_operations())
+    return cpu_s + siglip_passes * costs.siglip_s, gpu_s
+
+
+def _estimate_whisper_s(config: CurationConfig, window_s: float, gpu: GpuKind) -> tuple[float, float]:
+    """Return the CPU seconds and the GPU seconds for transcribing one window. Both are 0 without a known Whisper model."""
+    if (model := _get_whisper_model(config)) is None:
+        return 0.0, 0.0
+    if config.run.measure.gpus or config.run.face.gpus:
+        return 0.0, gpu.estimate_seconds(operations.count_whisper_operations(model, _TOKENS_PER_S * window_s))
+    return _WHISPER_CPU_S_PER_S[model] * window_s, 0.0

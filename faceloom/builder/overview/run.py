@@ -1,0 +1,199 @@
+"""Compute and cache the two tables that ``faceloom review`` needs at its start: the ranking and the export's outcomes.
+
+For a large dataset, they are stored in the *catalogue*, its folder of cached tables, and a build updates them in
+advance. Storing needs a *lease*, the lock that keeps other writers out.
+
+The *ranking* orders the samples by how close they came to being rejected. The *outcomes*, called ``fates`` in names,
+say whether an *export* (a folder of clips for another trainer) contains each sample. The dataset's *record* is
+``dataset.json``, and its *ledger* is the table of per-clip results.
+"""
+
+import os
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from contextvars import copy_context
+from functools import cached_property, partial
+from logging import getLogger
+from pathlib import Path
+
+import pyarrow as pa
+
+import faceloom
+from faceloom.builder.overview.fates import list_export_outcomes
+from faceloom.builder.overview.ranking import rank_samples
+from faceloom.errors import UserError
+from faceloom.exports.outcomes import fragment_path
+from faceloom.exports.record import ExportRecord, read_record
+from faceloom.fingerprint import fingerprint
+from faceloom.runtime.tasks import map_tasks
+from faceloom.shards.catalogue.memos import read_memo, write_memo
+from faceloom.shards.contents.table import SampleTable
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.places import SAMPLE_SPANS_SCHEMA
+from faceloom.shards.decisions.sample_places import iter_sample_spans
+from faceloom.shards.format.leases import lease_for_writing
+from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.storage.urls import is_remote
+from faceloom.storage.versions import read_file_versions
+from faceloom.takedown.erasure.beside import BuildOutputs
+
+logger = getLogger(__name__)
+
+MIN_CACHED_SAMPLES = 50_000
+"""The smallest dataset whose tables are cached. Smaller ones are read quickly enough."""
+MAX_REVIEWED_SAMPLES = 10_000_000
+"""The largest dataset that can be reviewed."""
+_REVISION = 2
+"""Increase this when the form or the values of a table change, to invalidate the stored ones."""
+_TASK_BYTES_PER_SAMPLE = 800
+"""The memory that the task for one table reserves, per sample of the dataset."""
+
+
+class ReviewOverview:
+    """The tables about all samples of a complete dataset that the review needs, read from the cache where possible.
+
+    The constructor and the methods raise :class:`UserError` if the dataset is unfinished, damaged or too large.
+
+    Args:
+        stores: Whether to cache what had to be computed. If so, the caller must hold a lease.
+
+    Attributes:
+        table: The dataset's samples, without the reviewers' decisions applied.
+        is_large: Whether the cache is used.
+    """
+
+    def __init__(self, dataset: Path, *, stores: bool) -> None:
+        record = DatasetRecord.load_complete(dataset)
+        if (num_samples := _count_samples(record)) > MAX_REVIEWED_SAMPLES:
+            raise UserError(
+                f"{dataset} has {num_samples:,} samples, but review shows at most {MAX_REVIEWED_SAMPLES:,}; create a "
+                "subset with faceloom shards repack --where"
+            )
+        self.table = SampleTable(dataset, record, reviewed=False)
+        self.is_large = num_samples >= MIN_CACHED_SAMPLES
+        self._dataset = dataset
+        self._stores = stores
+        self._num_samples = num_samples
+
+    def read_samples(self) -> pa.Table:
+        """Return all stored samples in ``SAMPLE_SPANS_SCHEMA``, with each column in a single chunk."""
+
+        def read(names: list[str]) -> list[pa.Array]:
+            columns = pa.concat_tables(iter_sample_spans(self._dataset, self.table.sources.parts, names)).columns
+            # Combine the columns one at a time, so that each frees its chunks before the next is copied.
+            return [columns.pop(0).combine_chunks() for _ in names]
+
+        # This is the longest step before the first page, so two threads share the columns.
+        column_groups = (
+            [SAMPLE_SPANS_SCHEMA.names[:4], SAMPLE_SPANS_SCHEMA.names[4:]]
+            if self.is_large
+            else [SAMPLE_SPANS_SCHEMA.names]
+        )
+        with ThreadPoolExecutor() as pool:
+            futures = [pool.submit(copy_context().run, read, names) for names in column_groups]
+        samples = pa.table([column for future in futures for column in future.result()], SAMPLE_SPANS_SCHEMA)
+        # Another count means that files of the per-clip results were put back, so cached row numbers would be wrong.
+        self.is_large &= len(samples) == self._num_samples
+        return samples
+
+    def read_ranking(self, samples: Callable[[], pa.Table]) -> pa.Table:
+        """Return the samples to show, with their order and their proximity to a threshold, as computed by
+        :func:`rank_samples`.
+
+        Args:
+            samples: Returns the result of :meth:`read_samples`. It is called only if the ranking must be computed.
+        """
+        # The record covers neither of these. The columns of measures (plug-ins that score samples) can replace the
+        # ledger's statistics, and the keys identify the footage and people that were taken down, which are not shown.
+        dependencies = [
+            [measure.checksum for measure in self.table.sources.measures],
+            sorted(kept_out(self._dataset).keys),
+        ]
+        return self._load_or_compute("review_ranking", dependencies, lambda: rank_samples(self.table, samples()))
+
+    def read_export_outcomes(self, export: Path, record: ExportRecord) -> pa.Table:
+        """Return whether the export contains each sample, and why not, as computed by :func:`list_export_outcomes`."""
+        # `selection` limits how many clips are exported, and `where` is a SQL condition on them. The export stores its
+        # outcomes in one file per block of clips, all in the folder of block 0's file.
+        has_selection = record.selection is not None or record.where is not None
+        dependencies = [has_selection, _list_file_versions(fragment_path(export, 0).parent)]
+        return self._load_or_compute(
+            "review_fates", dependencies, partial(list_export_outcomes, self.table, export, has_selection)
+        )
+
+    @cached_property
+    def _base(self) -> str:
+        """The checksum of the dataset's record without its list of shards.
+
+        The rest still has the sha256 of every file of the ledger, so this changes when clips are added or removed.
+        """
+        return self.table.record.model_copy(update={"shards": ()}).checksum
+
+    def _load_or_compute(self, name: str, dependencies: object, compute: Callable[[], pa.Table]) -> pa.Table:
+        """Return a table from the cache if it is still valid, or else compute it. A small dataset is always computed.
+
+        Args:
+            dependencies: Everything besides the dataset's record on which the table depends.
+        """
+        if not self.is_large:
+            return compute()
+        cache_key = fingerprint(code=[faceloom.__version__, _REVISION], base=self._base, given=dependencies)
+        table, metadata = read_memo(self._dataset, name)
+        if metadata.get("stamp") != cache_key:
+            table = compute()
+
+            # Test `is_large` again, because `compute` may have called `read_samples`, which clears it if the count is
+            # wrong.
+            if self._stores and self.is_large:
+                with suppress(OSError):
+                    write_memo(self._dataset, name, table, {"stamp": cache_key})
+        return table
+
+
+def update_overview(dataset: Path) -> None:
+    """Recompute and store the outdated tables of a large dataset, each in its own task.
+
+    A :class:`UserError` or ``OSError`` while doing so is only logged, because it merely slows the start of the next
+    review.
+    """
+    if MIN_CACHED_SAMPLES <= (num_samples := _count_samples(DatasetRecord.load(dataset))) <= MAX_REVIEWED_SAMPLES:
+        try:
+            # The arguments are the command's name, and the portion of the dataset that is locked.
+            with lease_for_writing(dataset, "build", "build"):
+                store = partial(_update_table, dataset.absolute())
+                list(
+                    map_tasks(
+                        store, ["ranking", "fates"], None, memory_bytes=num_samples * _TASK_BYTES_PER_SAMPLE, retries=0
+                    )
+                )
+        except (UserError, OSError) as error:
+            logger.warning("the next review of %s will start slowly: %s", dataset, error)
+
+
+def _update_table(dataset: Path, name: str) -> None:
+    """Update the cached ranking if ``name`` is "ranking", and otherwise the outcomes of the build's export, if it has
+    one.
+    """
+    overview = ReviewOverview(dataset, stores=True)
+    if name == "ranking":
+        overview.read_ranking(overview.read_samples)
+    elif (export := BuildOutputs.from_dataset(dataset).export) is not None:
+        overview.read_export_outcomes(export, read_record(export))
+
+
+def _count_samples(record: DatasetRecord) -> int:
+    """Return the number of stored samples according to the dataset's record."""
+    return sum(shard.samples for shard in record.shards if shard.layer == "base")
+
+
+def _list_file_versions(folder: Path) -> dict[str, str]:
+    """Return, for each file in a folder, a string that changes when the file does.
+
+    Local files use their size and modification time, because hashing them would take as long as reading them.
+    """
+    if is_remote(folder):
+        return read_file_versions(folder)
+    with suppress(FileNotFoundError), os.scandir(folder) as entries:
+        return {entry.name: f"{entry.stat().st_size} {entry.stat().st_mtime_ns}" for entry in entries}
+    return {}

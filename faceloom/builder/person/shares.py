@@ -1,0 +1,104 @@
+"""Count each person's samples, seconds and photos in a dataset, and how much of their footage was skipped.
+
+A *lane* is one face tracked through one shot, and the table of people assigns lanes to people. The *ledger* is the
+table of per-clip results, whose *stretches* are time spans with one outcome. A stretch names the ``sample`` (training
+clip) that was made from it, or the ``rule`` that rejected it. A *track* is a lane that has samples. Clips are stored in
+numbered *blocks*, and the column ``part`` holds that number.
+"""
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass
+from itertools import islice
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.curation.rules.table import NOT_IN_PHOTOS
+from faceloom.shards.catalogue.tables import VOLUME_BLOCKS
+from faceloom.shards.contents.clips import ClipTable, concat_ledger_rows
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format.photos import PHOTO_DURATION_S
+from faceloom.shards.format.tracks import get_track_ids
+
+_COLUMNS = ["clip_id", "of_clip", "track", "outcome", "stretches"]
+
+
+@dataclass(frozen=True)
+class PerPersonTotals:
+    """Totals by person id. The key None collects what cannot be attributed to a person."""
+
+    samples: Counter[str | None]
+    seconds: Counter[str | None]
+    """The duration of each person's samples."""
+    skipped_s: Counter[str | None]
+    """The duration that was skipped because the face was too unlike the photos with which the build was begun."""
+    photos: dict[str | None, list[str]]
+    """The clip ids of the photos in the footage that show each person."""
+
+    def count_photos(self, people: Iterable[str | None]) -> int:
+        """Return the number of photos that show at least one of these people."""
+        return len({photo for person in people for photo in self.photos.get(person, ())})
+
+
+def count_per_person(dataset: Path, people: pa.Table) -> PerPersonTotals:
+    """Count the samples, seconds and photos of each person in a complete dataset.
+
+    Args:
+        people: The table of ``people.parquet``.
+
+    Raises:
+        UserError: If the ledger cannot be read.
+    """
+    clips = ClipTable(dataset, range(DatasetRecord.load(dataset).manifest.blocks))
+
+    # A photo's lanes are recognised by their nominal end time. A clip is *replaced* if its source was processed again
+    # or removed from the input list.
+    photo_lanes = clips.replaced.drop_replaced(people.filter(pc.equal(people["t1_s"], PHOTO_DURATION_S)))
+    totals = PerPersonTotals(Counter(), Counter(), Counter(), {})
+    for lane in photo_lanes.select(["person", "clip_id"]).to_pylist():
+        totals.photos.setdefault(lane["person"], []).append(lane["clip_id"])
+
+    # Read the ledger ``VOLUME_BLOCKS`` blocks at a time, together with the lanes of those blocks.
+    lane_parts = people["part"].to_numpy()
+    people = people.select(["clip_id", "lane", "t0_s", "track", "person"])
+    blocks = (rows for _, rows in clips.iter_blocks(_COLUMNS))
+    for first_part in range(0, len(clips.parts), VOLUME_BLOCKS):
+        ledger = concat_ledger_rows(islice(blocks, VOLUME_BLOCKS))
+        lanes = people.filter((first_part <= lane_parts) & (lane_parts < first_part + VOLUME_BLOCKS))
+
+        # Each kept row is a sample. Its track leads to its lane, and so to its person.
+        sample_rows = ledger.drop_columns("stretches").filter(pc.equal(ledger["outcome"], "kept"))
+        sample_people = lanes["person"].take(pc.index_in(get_track_ids(sample_rows), lanes["track"]))
+        totals.samples.update(sample_people.to_numpy())
+
+        # A sample's duration is the sum of the stretches that name it.
+        stretch_lists = ledger["stretches"].combine_chunks()
+        stretches = pa.Table.from_struct_array(stretch_lists.flatten())
+        seconds = pc.subtract(stretches["t1_s"], stretches["t0_s"])
+        sample_indices = pc.index_in(stretches["sample"], sample_rows["clip_id"])
+        _add_seconds(
+            totals.seconds, sample_people.take(sample_indices.drop_null()), seconds.filter(sample_indices.is_valid())
+        )
+
+        # A skipped stretch has no sample, so it is matched to its lane by clip, lane number and start time.
+        is_skipped = pc.and_(sample_indices.is_null(), pc.equal(stretches["rule"], NOT_IN_PHOTOS))
+        stretches = stretches.append_column("clip_id", ledger["clip_id"].take(pc.list_parent_indices(stretch_lists)))
+        if len(stretches := stretches.filter(is_skipped)):
+            lane_indices = pc.index_in(_make_lane_keys(stretches), _make_lane_keys(lanes))
+            _add_seconds(totals.skipped_s, lanes["person"].take(lane_indices), seconds.filter(is_skipped))
+    return totals
+
+
+def _make_lane_keys(rows: pa.Table) -> pa.ChunkedArray:
+    """Return a key for each row, made of its clip id, lane number and start time."""
+    return pc.binary_join_element_wise(*(rows[name].cast(pa.string()) for name in ("clip_id", "lane", "t0_s")), " ")
+
+
+def _add_seconds(totals: Counter[str | None], people: pa.ChunkedArray, seconds: pa.ChunkedArray) -> None:
+    """Add each duration to the total of the person at the same index."""
+    person_ids = people.unique()
+    sums = np.bincount(pc.index_in(people, person_ids).to_numpy(), seconds.to_numpy())
+    totals.update(dict(zip(person_ids.to_pylist(), sums.tolist(), strict=True)))

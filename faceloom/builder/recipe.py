@@ -1,0 +1,251 @@
+"""Compute the settings of a build from its options.
+
+The settings are layered. The packaged config ``build`` comes first, and is adapted to the trainer and then to the
+hardware. The user's config and ``--set`` overrides go on top. A *tree* is a nested dictionary of settings. A *window*
+is a range of analysed frames that can become a sample, and a *measure* is a plug-in that scores windows.
+
+A *target* is a trainer with one of its models. ``target.hears`` says that the model trains on audio, and
+``target._has_transcripts`` that it uses the spoken words. In the names of settings, ``sound`` means audio. A setting is
+in ``model_fields_set`` if it was set explicitly.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from faceloom.config import _packaged_settings, load, values
+from faceloom.curation.audio.roles import MAX_LISTENING_S, MAX_OVERLAP_S
+from faceloom.curation.config import (
+    CurationConfig,
+    _keep_weight_versions,
+    _list_packaged_measures,
+    _read_weight_versions,
+    _restore_recipe,
+    with_measures,
+)
+from faceloom.curation.crop.export_crop import ExportConfig
+from faceloom.curation.measure.base import Measure
+from faceloom.curation.planning.hardware import (
+    ClusterHardware,
+    choose_face_defaults,
+    choose_flow_defaults,
+    choose_measure_defaults,
+    choose_pool_defaults,
+    choose_transcript_defaults,
+)
+from faceloom.curation.selection.clip_lengths import count_analysed_frames, count_window_frames
+from faceloom.errors import UserError
+from faceloom.exports.clips.cutting import later_by
+from faceloom.exports.plan import frames_of
+from faceloom.exports.registry import target_of
+from faceloom.exports.selection.audio_rules import get_audio_limits, has_limits
+from faceloom.exports.targets.frames import Frames, Lengths
+from faceloom.exports.targets.shapes import resolve_export_crops, resolve_lengths
+from faceloom.exports.targets.target import Target
+
+NAME = "build"
+"""The name of the packaged config."""
+SPEAKER_LIMITS = {"max_listening_s": MAX_LISTENING_S, "max_overlap_s": MAX_OVERLAP_S}
+"""The limits of the measure ``speaker`` that keep other voices from a model that trains on audio."""
+_TRAINER_ENCODING = {"preset": "ultrafast", "crf": 13, "constant_qp": False}
+"""The video encoder's settings in a build for a trainer.
+
+Trainers mostly read a clip once, to cache its latents, so speed matters more than size. See ``bench.presets``.
+"""
+_MAX_CLIP_S = 10.0
+"""The duration of the longest clip that a build can look for."""
+
+
+@dataclass(frozen=True)
+class BuildRecipe:
+    """The options of a build that determine its settings. It needs no footage, output folder or model.
+
+    The fields are the command's options of the same names, except that ``target`` is ``--for`` and ``overrides`` has
+    the ``key=value`` arguments of ``--set``. The methods raise :class:`UserError` for an invalid target, length, size
+    or setting.
+    """
+
+    target: str | None = None
+    frames: Frames | None = None
+    size: str | None = None
+    framing: str | None = None
+    other_voices: bool = False
+    config: str | None = None
+    overrides: Sequence[str] = ()
+    measures: Sequence[str | Measure | type[Measure]] = ()
+    fps: int | None = None
+    control: str | Sequence[str] | None = None
+    silent_share: float | None = None
+
+    def make_config(
+        self, hardware: ClusterHardware | None = None, begun: Mapping[str, Any] | None = None
+    ) -> CurationConfig:
+        """Return the complete settings of a build.
+
+        Args:
+            hardware: The cluster to fit the settings to. Without it, flow, devices and pools have the defaults of
+                ``curate``. None of these affects what is selected.
+            begun: The tree of settings that an existing build was begun with, or None for a new build.
+        """
+        defaults = self._make_defaults() if begun is None else begun
+
+        def load_with(*hardware_defaults: Mapping[str, Any]) -> CurationConfig:
+            """Load the user's settings on top of the build's defaults and these further trees."""
+            config = self._load_config(defaults, *hardware_defaults)
+            if begun is not None:  # A user's config that extends the packaged one would bring newer defaults.
+                config = _keep_weight_versions(config, _read_weight_versions(begun))
+                if self.config is not None:
+                    config = _restore_recipe(config, load(CurationConfig, None, defaults=[begun]))
+            return with_measures(config, self.measures)
+
+        requested_config = load_with()
+
+        # `keep_signs` keeps a sign such as the `%` of `50 %` in the transcript, with the word before it. Only new
+        # builds turn it on.
+        if begun is None and "transcript" in _list_packaged_measures(requested_config):
+            defaults["measures"].setdefault("transcript", {})["keep_signs"] = True
+            requested_config = load_with()
+        if hardware is None:
+            return requested_config
+
+        # An existing build keeps its models, so the hardware chooses them only for a new one.
+        model_defaults: dict[str, Any] = {}
+        if begun is None:
+            model_defaults = (
+                choose_flow_defaults(requested_config, hardware)
+                | choose_face_defaults(requested_config, hardware)
+                | choose_transcript_defaults(requested_config)
+            )
+        measure_defaults = choose_measure_defaults(requested_config, hardware)
+        if measure_defaults or "measures" in model_defaults:  # Both change the memory that workers need.
+            requested_config = load_with(model_defaults, measure_defaults)
+        return load_with(model_defaults, measure_defaults, choose_pool_defaults(requested_config, hardware))
+
+    def is_enabled_by_user(self, section: str, name: str) -> bool:
+        """Return whether the user's config or overrides turn on the setting ``section.name``, whatever its default is."""
+        config = self._load_config(self._make_defaults(), {section: {name: False}})
+        return bool(getattr(getattr(config, section), name))
+
+    def make_crops(self, target: Target, known: ExportConfig, lengths: Lengths) -> ExportConfig:
+        """Return the sizes and the framing of the export.
+
+        Args:
+            known: Provides the sizes and the framing where the recipe has none.
+        """
+        crops = resolve_export_crops(target, self.size, self.framing or known.framing, known, lengths)
+        assert crops is not None  # A build always has the trainer's own sizes.
+        return crops
+
+    def refuse_export_options(self, other_options: Mapping[str, object] | None = None) -> None:
+        """Raise :class:`UserError` if an option that needs a target is set without one.
+
+        Args:
+            other_options: Further such options by their command-line names, each with None if it was not passed.
+        """
+        options = {"--frames": self.frames, "--size": self.size, "--framing": self.framing, **(other_options or {})}
+        options |= {"--fps": self.fps, "--control": self.control or None, "--silent-share": self.silent_share}
+        options["--other-voices"] = self.other_voices or None
+        if self.target is None and (option := next((name for name in options if options[name] is not None), None)):
+            raise UserError(
+                f"{option} applies only to an export for another trainer; pass --for TRAINER, or remove the option"
+            )
+
+    def _load_config(self, *defaults: Mapping[str, Any]) -> CurationConfig:
+        """Load the user's config and overrides on top of the settings trees ``defaults``."""
+        # Ignore `--config build`. Loaded on top, it would undo what was fitted to the trainer and the hardware.
+        is_packaged_config = self.config == NAME and not Path(NAME).is_file()
+        return load(CurationConfig, None if is_packaged_config else self.config, self.overrides, defaults=defaults)
+
+    def _make_defaults(self) -> dict[str, Any]:
+        """Return the packaged config as a settings tree, adapted to the user's settings and to what the trainer reads."""
+        tree = _packaged_settings(NAME, CurationConfig.part)
+        del tree["face"]["per"]  # The hardware chooses this, and also most flow settings.
+        tree["flow"] = {"subtract_camera": tree["flow"]["subtract_camera"]}
+
+        # The audio settings are put back below only where they are needed. `user_config` shows what the user's settings
+        # make of the defaults. In it, `sound.measure` is on unless the user turns it off.
+        sound = tree.pop("sound")
+
+        user_config = self._load_config(tree, {"sound": {"measure": True}})
+        if not (user_config.run.store_analysis and user_config._fills_shots):
+            del tree["people"]  # Face embeddings belong to tracked faces, and are kept in the analysis.
+        if "max_hand_share" in user_config.occlusion.model_fields_set and user_config.occlusion.max_hand_share < 1:
+            del tree["occlusion"]["hands"]  # The user's limit needs the search for hands.
+        user_encoder_fields = user_config.sample_video.model_fields_set
+        if user_encoder_fields & {"crf", "preset"} and "constant_qp" not in user_encoder_fields:
+            # The user's values keep x264's usual meaning.
+            tree["sample_video"] = _packaged_settings("quick", CurationConfig.part)["sample_video"]
+        if self.target is not None:
+            return self._adapt_to_trainer(self.target, tree, sound)
+
+        # `character.each` follows every person in the image. In that case the audio is measured for a later export. If
+        # the user has set limits on it, they judge the whole shot, and not only the person's own turn to speak
+        # (`own_turns`).
+        if not user_config.character.each:
+            del tree["measures"]["speaker"]  # With one person in the frame, it does not matter who speaks.
+        elif user_config.sound.measure:
+            tree["sound"] = sound | {"own_turns": False} if has_limits(user_config.sound) else sound
+        return tree
+
+    def _adapt_to_trainer(self, name: str, tree: dict[str, Any], sound: dict[str, Any]) -> dict[str, Any]:
+        """Adapt a settings tree to a trainer in place, and return it.
+
+        Windows become as long as the trainer's clips, crops get its sizes, and flow and face tokens are turned off.
+
+        Args:
+            name: The value of ``--for``.
+            sound: The packaged audio settings, which are added if the trainer uses audio.
+        """
+        target = target_of(name, self.fps)
+        user_config = self._load_config()
+        lengths = resolve_lengths(target, self.frames or target.usual_frames)
+        crops = self.make_crops(target, self._load_config({"export": tree["export"]}).export, lengths)
+
+        # The small size is a fallback for videos in which the regular sizes give no clean crop. There is none if the
+        # user has chosen sizes.
+        small_size = None if self.size or user_config.export.sizes else target._choose_small_size(lengths, crops.sizes)
+        if user_config.export.small_size not in (None, small_size):
+            choices = f"{list(small_size)} or null" if small_size else "null with this trainer, length and size"
+            raise UserError(f"export.small_size must be {choices}; use --size to choose other sizes")
+
+        # These calls only validate. They raise if the model does not accept a length, if a clip would be too long, or
+        # if the trainer cannot have a bucket for each length and size.
+        for frames in lengths:
+            target.refuse_length(frames)
+            frames_of(name, target, frames, _MAX_CLIP_S)
+        target._trainer.validate_buckets(lengths, crops.sizes)
+
+        # A video may need more frames than the trainer uses of it. Convert the longest and the shortest length (the
+        # lengths ascend) from the trainer's frame rate to analysed frames. `later_by` adds the frames for the clip's
+        # files that begin later than its video.
+        written_lengths = [*map(target.written, lengths)]
+        fps = user_config.video.fps
+        window = {
+            "frames": count_window_frames(written_lengths[-1] + later_by(target), target.fps, fps),
+            "min_frames": count_analysed_frames(written_lengths[0], target.fps, fps),
+        }
+        export = {"seconds": round(written_lengths[-1] / target.fps, 4), "frames": written_lengths, "fps": target.fps}
+        tree["sample_video"] |= _TRAINER_ENCODING
+        tree |= {
+            "flow": {"model": "none"},
+            "face": tree["face"] | {"encoder": "none"},
+            "export": values(crops) | export | {"small_size": small_size, "video": dict(tree["sample_video"])},
+        }
+        tree["video"]["max_fps"] = fps  # A higher rate of analysed frames would make a window too short.
+        # Windows stay at least `window.min_frames` long, because motion and lip sync cannot be judged in less time.
+        tree["window"] |= {key: max(frames, user_config.window.min_frames) for key, frames in window.items()}
+
+        # Judge repeated frames at the rate at which they will be exported.
+        tree["quality"]["repeat_fps"] = target.fps
+
+        if target.hears:
+            tree["sound"] = sound | {"required": True, **get_audio_limits(self._load_config({"sound": sound}).sound)}
+            tree["sound"]["allow_silent"] = bool(self.silent_share)
+            tree["measures"]["acoustics"] = {}
+            if not self.other_voices:  # Clips that the export would leave out are not worth encoding.
+                tree["measures"]["speaker"] = dict(SPEAKER_LIMITS)
+        if target._has_transcripts:
+            tree["measures"]["transcript"] = {}
+            tree["measures"] |= choose_transcript_defaults(self._load_config(tree)).get("measures", {})
+        return tree

@@ -1,0 +1,264 @@
+"""Implement ``--reuse``: find the settings and takedowns that a new build inherits from an earlier one.
+
+The earlier build's samples and stored *analysis* (shots, faces and landmarks) are only read. The one thing that is
+written there is an entry that registers the new build.
+
+A *takedown* removes footage for good. Its *receipt* holds hashed *keys* by which that footage is recognised and kept
+out. A source is *closed* if one person was removed from it: it keeps its other samples, but may give no new ones.
+
+``kept_out(dataset)`` returns the keys of all receipts of a dataset. Long videos are analysed in *pieces*, each of which
+is a clip of its own. The new build is also called a second *cut* of the footage.
+"""
+
+from dataclasses import dataclass
+from itertools import chain
+from pathlib import Path
+
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.config import leaves, values
+from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.manifest.clips import open_manifest
+from faceloom.curation.manifest.unboxed import is_clip_taken_down
+from faceloom.curation.planning.pieces import get_matching_piece_settings
+from faceloom.errors import UserError
+from faceloom.history import FORMER_SETTINGS
+from faceloom.host.messages.commands import format_command, quote_path
+from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
+from faceloom.shards.contents.presence import raise_if_files_lost
+from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
+from faceloom.shards.decisions.decisions import read_decisions
+from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.leases import lease_for_writing
+from faceloom.shards.layers import LAYERS_FOLDER, _is_made_by_add
+from faceloom.shards.side_tables.analysis import list_analysed_parts
+from faceloom.shards.side_tables.derivatives import Derivative, register_derivative
+from faceloom.shards.side_tables.people import has_person_choice, read_people
+from faceloom.shards.side_tables.receipts import KeptOut, file_key, kept_out, read_receipts, write_receipt
+from faceloom.shards.side_tables.relations import RELATIONS_NAME
+from faceloom.shards.side_tables.worse_copies import COPIES_NAME
+from faceloom.storage.whole_files import file_names, make_folder, read_bytes, resolve
+from faceloom.takedown.derivatives.finding import record_origin
+
+_CLIPS_PER_READ = 4096
+"""How many clips are read from a manifest at a time."""
+
+
+@dataclass(frozen=True)
+class EarlierBuild:
+    """A build that is passed to ``--reuse``.
+
+    Attributes:
+        dataset: The dataset of the earlier build.
+        new: The dataset of the build that reuses it.
+    """
+
+    dataset: Path
+    new: Path
+
+    @classmethod
+    def from_path(cls, reuse_path: Path, new: Path) -> "EarlierBuild":
+        """Find and check an earlier build.
+
+        Args:
+            reuse_path: The folder of the earlier build, or its dataset.
+            new: The dataset of the new build.
+
+        Raises:
+            UserError: If there is no such build, if it is or contains the new dataset, or if it is damaged or has an
+                unfinished takedown.
+        """
+        dataset = find_dataset(reuse_path)
+        if RECORD_NAME not in file_names(dataset):
+            raise UserError(
+                f"--reuse {reuse_path}: no build was found there; pass the --out folder of an earlier `faceloom build`"
+            )
+        if resolve(dataset) == resolve(new):
+            raise UserError(f"--reuse {reuse_path} is this build itself; choose another --out")
+        if resolve(dataset) in resolve(new).parents:
+            raise UserError(f"--out is inside {dataset}, which --reuse must not modify; choose another --out")
+        # Avoid `DatasetRecord.load`, which would finish an interrupted takedown. Until that is finished, its receipt
+        # may be missing, so such a build is refused.
+        record_path = dataset / RECORD_NAME
+        remedy = "restore it, or build without --reuse"
+        try:
+            record = DatasetRecord.from_bytes(read_bytes(record_path), record_path, remedy)
+        except OSError as error:
+            raise UserError(
+                f"--reuse {reuse_path}: cannot read {record_path}: {error.strerror or error}; {remedy}"
+            ) from None
+        if record.has_next:
+            raise UserError(
+                f"--reuse {reuse_path}: it has an unfinished takedown; to finish that first, run: faceloom status "
+                f"{quote_path(dataset)}"
+            )
+        raise_if_files_lost(dataset, but=[COPIES_NAME, RELATIONS_NAME])  # The new build reads neither.
+        read_decisions(dataset)  # Refuse a bad line now, and not after the curation.
+        return cls(dataset, new)
+
+    def list_required_overrides(self, config: CurationConfig) -> list[str]:
+        """Return the overrides that make a new build with ``config`` split long videos into the pieces that were
+        analysed.
+        """
+        return get_matching_piece_settings(self.dataset, config) if list_analysed_parts(self.dataset) else []
+
+    def inherit_settings(self, recipe: BuildRecipe) -> list[str]:
+        """Return overrides for the former defaults that a new build must keep in order to reuse this build's work.
+
+        Put them before the user's own overrides. A feature that ``recipe`` explicitly turns on is not turned off.
+        """
+        if not list_analysed_parts(self.dataset):
+            return []
+        config = recorded_config(DatasetRecord.load(self.dataset).config)
+        requested_config = recipe.make_config()
+
+        # Each of `FORMER_SETTINGS` is a value from an earlier release. Its `inherited_with` names the kind of result
+        # that depends on it, and this table says which kinds the new build takes over. A build for a trainer makes
+        # other samples and no flow, and explicit encoder or flow model settings overrule the inheritance. A flow that
+        # skips frames (`every` > 1) is the variant for CPUs.
+        is_reused = {
+            "analysis": True,
+            "samples": not (recipe.target or requested_config.sample_video.model_fields_set),
+            "flow": config.flow.model != "none",
+            "cpu flow": config.flow.every > 1
+            and not (recipe.target or "model" in requested_config.flow.model_fields_set),
+            "takedowns": bool(kept_out(self.dataset)),
+        }
+        earlier_values = leaves(values(config))
+        return [
+            former.override
+            for former in FORMER_SETTINGS
+            if former.inherited_with and is_reused[former.inherited_with] and earlier_values[former.key] == former.value
+            if not (former.value is False and recipe.is_enabled_by_user(*former.key.split(".")))
+        ]
+
+    def read_takedowns(self) -> KeptOut:
+        """Return what was taken down from the earlier dataset, and so must stay out of the new one. This writes nothing.
+
+        Raises:
+            UserError: If the new dataset has missed one of these takedowns and already has clips.
+        """
+        taken_down = kept_out(self.dataset)
+
+        # A new dataset without blocks (`parts`) can simply get the receipts. One with blocks may already hold the
+        # footage.
+        missed_keys = kept_out(self.new).find_lacking(taken_down.keys)
+        if missed_keys and ClipTable(self.new).parts:
+            command = format_command("takedown", self.dataset, self.new)
+            # A track is identified by the id of its first sample, which is different in another build.
+            track_advice = (
+                "; tracks have different ids there, so specify them again with --track"
+                if _has_closed_source(missed_keys)
+                else ""
+            )
+            raise UserError(
+                f"footage was taken down from {self.dataset} after {self.new} was started; remove it there too: "
+                f"{command}{track_advice}"
+            )
+        return taken_down
+
+    def refuse_renamed(self, manifest: Path) -> None:
+        """Raise :class:`UserError` if ``manifest`` would bring back footage that was taken down, by giving its file a
+        new name.
+        """
+        if not (taken_down := kept_out(self.dataset)):
+            return
+
+        # Find the clips whose file has had a takedown, but which no receipt covers under their present name.
+        clips = chain.from_iterable(open_manifest(manifest).blocks(_CLIPS_PER_READ))
+        unblocked_clips = [
+            clip
+            for clip in clips
+            if file_key(clip.path) in taken_down.keys and not is_clip_taken_down(clip, taken_down)
+        ]
+        if not unblocked_clips:
+            return
+
+        # If the earlier dataset has a source of that name, the clip is one that the takedown left there. Otherwise the
+        # file is listed under a new name, which the receipts would miss.
+        ledger = ClipTable(self.dataset).read(["dataset", "source_key"])
+        known_sources = set(zip(ledger["dataset"].to_pylist(), ledger["source_key"].to_pylist(), strict=True))
+        for clip in unblocked_clips:
+            if (clip.dataset, clip.source_key) not in known_sources:
+                raise UserError(
+                    f"footage from {clip.path} was taken down from {self.dataset}, but would return under the name "
+                    f"{clip.dataset}/{clip.source_key}; pass the footage in the same way as for that build, or remove "
+                    "the file from the input"
+                )
+
+    def pass_on_takedowns(self) -> None:
+        """Copy the receipts of the earlier dataset to the new one, unless that already has all their keys.
+
+        Raises:
+            UserError: If the new dataset has missed a takedown and already has clips.
+        """
+        if not kept_out(self.new).find_lacking(self.read_takedowns().keys):
+            return
+        make_folder(self.new)
+        with lease_for_writing(self.new, "build", "build"):
+            # One takedown may have applied to several reused builds, so merge the keys of receipts with the same name.
+            existing_keys = {existing.name: existing.keys for existing in read_receipts(self.new)}
+            for receipt in read_receipts(self.dataset):
+                keys = tuple(sorted({*receipt.keys, *existing_keys.get(receipt.name, ())}))
+                write_receipt(self.new, receipt.model_copy(update={"keys": keys}))
+
+    def register(self) -> None:
+        """Record in each of the two datasets that the new one was made from the earlier one.
+
+        Call this before the new dataset's first block is written, and again when it is complete and has an id.
+        """
+        record = DatasetRecord.load(self.new) if RECORD_NAME in file_names(self.new) else None
+        new_id = record._id if record and record.complete else None
+        register_derivative(self.dataset, Derivative.from_output(self.dataset, "second cut", self.new, new_id))
+        record_origin(self.new, self.dataset)
+
+    def list_notes(self) -> list[str]:
+        """Return notes to show before the run: that the earlier build has no stored analysis, or that it had takedowns."""
+        notes = []
+        if not list_analysed_parts(self.dataset):
+            notes.append(f"{self.dataset} has no stored analysis, so all footage is analysed again")
+        if keys := kept_out(self.dataset).keys:
+            closed_note = (
+                "; a video from which one person was removed is excluded entirely" if _has_closed_source(keys) else ""
+            )
+            notes.append(
+                f"footage that was taken down from {self.dataset} is also excluded from this build{closed_note}"
+            )
+        return notes
+
+    def describe_uninherited(self) -> list[str]:
+        """Return notes on what the new dataset lacks of the earlier one's: its choice of people, and data added after
+        its build.
+        """
+        notes = []
+        if has_person_choice(read_people(self.dataset, ["chosen"])) and not has_person_choice(
+            read_people(self.new, ["chosen"])
+        ):
+            notes.append(
+                f"note: {self.dataset} is limited to selected people, but this build keeps everybody; to select "
+                "people, add --person"
+            )
+
+        # These kinds of files are neither inherited nor remade by the new build ("left"), and `command` is the
+        # subcommand that makes one. Some layers (groups of sample fields) are made by `faceloom add` instead.
+        for kind in (kind for kind in DATASET_FILE_KINDS if kind.reuse == "left" and kind.command):
+            for name in sorted(_list_entries(self.dataset, kind.name) - _list_entries(self.new, kind.name)):
+                command = "add" if _is_made_by_add(name.removeprefix(f"{LAYERS_FOLDER}/")) else kind.command
+                notes.append(
+                    f"note: {self.dataset / name} was not copied; run `faceloom {command}` to create it for this build"
+                )
+        return notes
+
+
+def _list_entries(dataset: Path, name: str) -> set[str]:
+    """Return the file ``name``, or the layers or measures in the folder ``name``, as paths relative to ``dataset``."""
+    if (dataset / name).is_file():
+        return {name}
+
+    # Layers and measures are folders, whose names have no dot. Other files, such as temporary ones, are skipped.
+    return {f"{name}/{entry}" for entry in file_names(dataset / name) if "." not in entry}
+
+
+def _has_closed_source(keys: frozenset[str]) -> bool:
+    """Return whether any takedown key closes a source, so that it may give no new samples."""
+    return any(key.startswith("closed:") for key in keys)

@@ -1,0 +1,193 @@
+"""Run the steps of a build in order.
+
+A build repairs its dataset, lists the footage, curates it, runs the finishing steps (which include the export), and
+prints a summary. Most options are checked before the first step. The footage, and conflicts with the dataset's saved
+settings, are checked after the repair and before any new clip is curated. A *job* is the lease that keeps a second
+command out and records the build's state.
+
+Code that needs the audit page is imported where it is used, so that the first clip does not wait for DuckDB and pandas.
+"""
+
+from typing import TYPE_CHECKING, Any
+
+from rich.console import Console
+
+from faceloom.builder.forecast import plan as _preview
+from faceloom.builder.job import make_build_job
+from faceloom.builder.progress import BuildStep, StepDisplay
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.result import BuildResult
+from faceloom.builder.setup import BuildSetup
+from faceloom.builder.steps.catalogue import update_catalogue
+from faceloom.builder.steps.curate import run_curation_step
+from faceloom.builder.steps.decisions.cutting import resume_cuts
+from faceloom.builder.steps.export import ExportSummary, run_export_step
+from faceloom.builder.steps.inventory import check_contents
+from faceloom.builder.steps.repair import run_repair_step
+from faceloom.builder.steps.update import run_finishing_steps
+from faceloom.builder.summary.summary import BuildTotals, collect_sample_notes, count_yield, format_build_summary
+from faceloom.builder.summary.verdict import BuildSuccessLimits, report_build_verdict
+from faceloom.curation.config import recorded_config
+from faceloom.exports.job import EXPORT_JOB_NAME
+from faceloom.host.messages.progress_hook import use_progress_display
+from faceloom.runtime import logs
+from faceloom.runtime.jobs.state import job_path, remove_ended_job
+from faceloom.runtime.nodes.needs import require_on_nodes, requirement_scope, set_node_wait_s
+from faceloom.runtime.nodes.outside import refuse_external_driver
+from faceloom.shards.catalogue.tables import may_have_catalogue
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.decisions import read_decisions
+from faceloom.shards.format.unfinished import BuildJob
+from faceloom.shards.side_tables.measures import find_vectors_record
+from faceloom.storage.runs import run_as_driver
+from faceloom.storage.transfers import attempts
+
+if TYPE_CHECKING:
+    from faceloom.builder.forecast.budget import Budget
+
+
+class BuildRunner:
+    """One run of a build.
+
+    The constructor and all methods may raise :class:`UserError`. The same request resumes the build afterwards.
+
+    Args:
+        limits: The values of ``--min-yield`` and ``--max-failed``, which decide whether the build counts as failed.
+    """
+
+    def __init__(self, request: BuildRequest, console: Console, limits: BuildSuccessLimits | None = None) -> None:
+        self._setup = BuildSetup(request, console)
+        self._limits = limits or BuildSuccessLimits()
+        self._log = logs._DeferredFileHandler(logs.default_file(request.dataset, "build"), "build")
+        self.summary: dict[str, Any] = {}
+        """The output of ``--json``, which :meth:`run` fills in. Its ``error`` says why the build as a whole has failed."""
+
+    def show_plan(self, machine: str | None = None, hours: float | None = None) -> None:
+        """Print what :meth:`run` would do, and a forecast of its cost.
+
+        Args:
+            machine: The value of ``--machine``, which describes other hardware to plan for.
+            hours: Forecast this many hours of similar footage.
+        """
+        if machine is None:
+            refuse_external_driver(self._setup.request.address)
+        _preview.show_plan(self._setup, machine, hours)
+
+    def estimate(self, clips: int) -> "Budget":
+        """Print the plan, and estimate the cost of :meth:`run` from a trial on a random sample of size ``clips``."""
+        refuse_external_driver(self._setup.request.address)
+        return _preview.estimate_build_cost(self._setup, clips)
+
+    def run(self) -> BuildResult:
+        """Do all work that is not done yet, print the summary, and return the build's paths and counts."""
+        storage = self._setup.config.storage
+        request = self._setup.request
+
+        # Refuse at once if this process cannot drive the cluster at that address.
+        refuse_external_driver(request.address)
+
+        # The log is buffered until the curation step opens it, so that a refused command writes none. `run_as_driver`
+        # and `attempts` say how long to wait for storage and how to retry it. Within `requirement_scope`, a node gets
+        # work only after it has passed a check of the paths that are required below.
+        with self._log, run_as_driver(storage.wait_s), attempts(storage), requirement_scope():
+            require_on_nodes("output", request.dataset, request.export if request.target else None)
+            require_on_nodes("folder", *self._setup.reused)
+            set_node_wait_s(self._setup.config.run.wait_s)
+            with make_build_job(request.dataset, request.export) as job:
+                return self._run_steps(job)
+
+    def _run_steps(self, job: BuildJob) -> BuildResult:
+        """Run the steps of the build, beginning with the repair, and report their progress to ``job``."""
+        setup = self._setup
+        request = self._setup.request
+        console = self._setup.console
+        steps = StepDisplay(console, hidden=_list_unasked_steps(setup), job=job)
+
+        # Make sure that an existing dataset is intact: refuse lost files, remake damaged blocks (groups of clips), and
+        # finish any interrupted work on the clips that a reviewer has cut differently.
+        check_contents(request.dataset, cuts_stills=request.stills is not None)
+        run_repair_step(setup)
+        setup.print_lines(resume_cuts(request.dataset, request))
+
+        steps.announce(BuildStep.LIST)
+        with use_progress_display(steps.report_progress), setup.temporary_manifest() as manifest:
+            num_beyond_limit = steps.run(BuildStep.CURATE, run_curation_step, setup, manifest, self._log.open)
+
+            # From here to `end_last_steps`, readers of the dataset warn that it is unfinished, because the new samples
+            # still lack captions, people and the like.
+            job.begin_last_steps()
+            steps.run(BuildStep.CATALOGUE, update_catalogue, request.dataset, setup.sources.reads_analysis)
+            finishing_results = run_finishing_steps(
+                request.dataset,
+                request,
+                setup,
+                steps,
+                setup.print_lines,
+                lambda: run_export_step(setup, steps.report_progress),
+            )
+            job.end_last_steps()
+
+            # This run has finished the export, so the job file of an earlier, interrupted export is obsolete.
+            if request.target is not None:
+                remove_ended_job(job_path(request.export, EXPORT_JOB_NAME))
+
+            totals = steps.run(
+                BuildStep.YIELD,
+                count_yield,
+                request,
+                finishing_results.exported,
+                finishing_results.stills.count,
+                setup.reused,
+            )
+            if console.quiet:  # The remaining steps mainly serve the printed summary.
+                return self._record_verdict(totals, finishing_results.exported)
+            advice = steps.run(BuildStep.ADVICE, _try_other_settings, setup, totals.result)
+            notes = steps.run(BuildStep.NOTES, collect_sample_notes, setup)
+            summary = format_build_summary(setup, num_beyond_limit, finishing_results, totals, advice, notes)
+        setup.print_lines(["", *summary])
+        return self._record_verdict(totals, finishing_results.exported)
+
+    def _record_verdict(self, totals: BuildTotals, exported: ExportSummary) -> BuildResult:
+        """Log whether the build has succeeded, fill in :attr:`summary`, and return the build's result."""
+        # `said` holds the lines that were printed, and `compared` a comparison with each build of --reuse.
+        self.summary = report_build_verdict(totals.result, exported, self._limits, self._setup.said)
+        if totals.compared:
+            self.summary["reused"] = list(totals.compared.values())
+        return totals.result
+
+
+def _list_unasked_steps(setup: BuildSetup) -> list[BuildStep]:
+    """Return the steps to hide from the progress display, because their names would mislead in this run.
+
+    They may still run, to keep what an earlier run has made up to date.
+    """
+    datasets = [setup.request.dataset, *setup.reused]
+    is_requested = {
+        BuildStep.CATALOGUE: may_have_catalogue(setup.request.dataset),
+        BuildStep.CUTS: any(decision.action == "cut" for root in datasets for decision in read_decisions(root)),
+        BuildStep.TRANSCRIPTS: setup.transcripts is not None,
+        BuildStep.SEARCH: any(map(find_vectors_record, datasets)),
+        BuildStep.PEOPLE: setup.config.people.find,
+        BuildStep.CHOICE: bool(setup.request.person),
+        BuildStep.COPIES: setup.config.copies.keep == "best",
+        BuildStep.STILLS: bool(setup.request.stills),
+        BuildStep.EXPORT: setup.request.target is not None,
+    }
+    return [step for step, is_asked in is_requested.items() if not is_asked]
+
+
+def _try_other_settings(setup: BuildSetup, result: BuildResult) -> list[str]:
+    """Return advice on settings that would keep more footage, and add the changes that were tried to the audit page."""
+    from faceloom.audit.page.rules.tried import TriedChange
+    from faceloom.builder.steps.audit_page import add_tried_changes
+    from faceloom.builder.summary.advice import suggest_changes
+
+    tried_changes: list[TriedChange] = []
+    # For a new build, `setup.config` lacks the flow settings that the hardware chose, so take them from the dataset.
+    flow = recorded_config(DatasetRecord.load(result.dataset).config).flow
+    lines = list(
+        suggest_changes(setup.request, setup.config.model_copy(update={"flow": flow}), result, tried_changes.append)
+    )
+    if tried_changes:
+        add_tried_changes(setup.request, tried_changes)
+    return lines

@@ -1,0 +1,236 @@
+"""Keep the audit page of a build up to date, and give it access to the export beside the dataset.
+
+The *audit page* is an HTML report on why footage was rejected. It contains a *stamp*, a hash of its inputs, and is
+rewritten only when that changes. The dataset and the export are divided into *blocks* (or *parts*) of clips. The export
+has one *fragment* file of outcomes per block, and the dataset's *catalogue* caches such small tables. A *twin* is a
+sample that the export has under an earlier id, from before a reviewer cut a neighbouring clip. A *lease* is a write
+lock. A *takedown* removes a person's footage on request. A *measure* is a set of added columns with a value per sample,
+and a *prompt* is the text that a trainer gets with a clip.
+"""
+
+import hashlib
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import cache, partial
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+from rich.console import Console
+
+import faceloom
+from faceloom.audit.page.page import render, write_page
+from faceloom.audit.page.rules.tried import TriedChange, write_tried_changes
+from faceloom.audit.page.shown import ExportLookup
+from faceloom.builder.changes import format_rebuild_command, recover_recipe
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.result import cache_time_breakdown
+from faceloom.curation.config import recorded_config
+from faceloom.errors import UserError
+from faceloom.exports.files import find_exported_video
+from faceloom.exports.outcomes import exported_clips, fragment_path
+from faceloom.exports.record import read_record
+from faceloom.exports.updates.recut import find_exported_twins
+from faceloom.fingerprint import fingerprint
+from faceloom.runtime.tasks import map_tasks
+from faceloom.shards.catalogue.tables import Catalogue, CatalogueTable
+from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
+from faceloom.shards.dataset import DatasetRecord, part_name
+from faceloom.shards.format.leases import lease_for_writing
+from faceloom.shards.side_tables.measures import MEASURES_FOLDER, catalogue_measures, read_measures
+from faceloom.storage.urls import is_remote
+from faceloom.storage.versions import read_file_versions
+from faceloom.storage.whole_files import map_parts, read_bytes
+from faceloom.takedown.erasure.beside import BuildOutputs
+
+_CLIP_ID_SCHEMA = pa.schema([("clip_id", pa.string())])
+
+
+def find_build_export(dataset: Path) -> ExportLookup | None:
+    """Return the audit page's access to the export of the build that made ``dataset``, or None if there is no export.
+
+    Raises:
+        UserError: If there is no dataset.
+    """
+    folder = BuildOutputs.from_dataset(dataset).export
+    return None if folder is None else _ExportFiles(dataset, folder).for_page(dataset)
+
+
+def list_rebuild_commands(dataset: Path, count: int) -> list[str]:
+    """Return ``count`` commands that build ``dataset`` again with ``--reuse``, each in another folder.
+
+    The list is empty if the dataset does not come from a build, or if the build's options cannot be recovered yet.
+    """
+    if (manifest := BuildOutputs.from_dataset(dataset).manifest) is None:
+        return []
+    try:
+        # The recipe reproduces the build's settings. The manifest, its list of clips, lies in the build's folder.
+        recipe = recover_recipe(dataset, recorded_config(DatasetRecord.load(dataset).config))
+        return [format_rebuild_command(manifest, manifest.parent, recipe, number=number) for number in range(count)]
+    except UserError:
+        return []
+
+
+@contextmanager
+def update_page_on_exit(request: BuildRequest, console: Console) -> Iterator[None]:
+    """Update the audit page after the ``with`` block, which runs the export.
+
+    The page is also updated if the block raises :class:`UserError`, because it helps to find out why.
+
+    Raises:
+        UserError: On entry, if all clips of the dataset were taken down.
+    """
+    if not DatasetRecord.load(request.dataset).manifest.clips:
+        raise UserError(f"all videos in {request.footage_names} were taken down; add other footage")
+    try:
+        yield
+    except UserError:
+        with suppress(UserError), console.status("writing the audit page"):
+            update_audit_page(request.dataset, request.audit)
+        raise
+    with console.status("writing the audit page"):
+        update_audit_page(request.dataset, request.audit)
+
+
+def update_audit_page(dataset: Path, page: Path) -> None:
+    """Write the audit page of ``dataset`` to ``page``, unless that was made from the same inputs.
+
+    Raises:
+        UserError: If the dataset is in use, for example.
+    """
+    # The arguments are the command's name and the scope of the lock. Commands with other scopes may write meanwhile.
+    with lease_for_writing(dataset, "build", "build"):
+        # Compute the stamp before the page reads its inputs. A review decision that is made meanwhile must leave the
+        # page outdated.
+        folder = BuildOutputs.from_dataset(dataset).export
+
+        # These are the checksums of the blocks' result tables, which identify the state that the page describes.
+        ledger = DatasetRecord.load(dataset).ledger
+        export = None if folder is None else _ExportFiles(dataset, folder)
+        stamp = _compute_page_stamp(dataset, export)
+
+        # Refresh the caches, even if the page turns out to be up to date. ``map_tasks`` spreads that work over a
+        # cluster.
+        catalogue_measures(dataset, map_tasks)
+        if export is not None:
+            export.update_catalogue()
+        if page.is_file() and stamp.encode() in read_bytes(page):
+            return
+
+        export_lookup = export.for_page(dataset) if export else None
+        list_commands = partial(list_rebuild_commands, dataset)
+
+        # ``_on_cluster`` says that the cluster's nodes can read the dataset, and ``_sparing`` limits how much source
+        # video is decoded for thumbnails. ``_second_cuts`` supplies the commands that the page suggests for rebuilding.
+        page_result = write_page(
+            dataset,
+            page,
+            export=export_lookup,
+            stamp=stamp,
+            _on_cluster=True,
+            _sparing=True,
+            _second_cuts=list_commands,
+        )
+
+    # The page has added up how much footage was kept and lost. Cache that, so that the build's result need not redo it.
+    if page_result._account is not None:
+        cache_time_breakdown(dataset, ledger, page_result._account)
+
+
+def add_tried_changes(request: BuildRequest, tried: Sequence[TriedChange]) -> None:
+    """Add the settings that the build has tried to its audit page. Failures are ignored, since the summary has them, too."""
+    # Without the lease, this could bring back a page that a takedown has just deleted.
+    with suppress(OSError, ValueError, UserError), lease_for_writing(request.dataset, "build", "build"):
+        write_tried_changes(request.audit, tried)
+
+
+class _ExportFiles:
+    """Reads the clips, prompts and videos of a dataset's export for the audit page.
+
+    Attributes:
+        versions: The storage version of each of the export's fragments, by file name.
+    """
+
+    def __init__(self, dataset: Path, folder: Path) -> None:
+        self.folder = folder.absolute()
+        self._catalogue = Catalogue(dataset.absolute())
+        self._twins: dict[str, dict[str, Any]] = {}
+        """Maps a twin's current id to its earlier ``clip_id`` and ``part``, and to its current block, ``own_part``."""
+        self.versions = versions = read_file_versions(fragment_path(folder, 0).parent)
+
+        # Declare the cached table by its name, the revision of its format, the function that makes it for one block,
+        # and a function that returns each block's version. ``record.ledger`` has one entry per block.
+        self._catalogue_table = CatalogueTable(
+            "exported",
+            1,
+            partial(_read_ids, self.folder),
+            lambda _, record: [versions.get(f"{part_name(part)}.parquet", "") for part in range(len(record.ledger))],
+        )
+
+    def update_catalogue(self) -> None:
+        """Cache the ids of each block's exported clips in the dataset's catalogue."""
+        self._catalogue.update([self._catalogue_table], map_tasks)
+
+    def for_page(self, dataset: Path) -> ExportLookup:
+        """Find the export's twins, and return the functions through which the page reads the export."""
+        with suppress(UserError):
+            self._twins = find_exported_twins(dataset, self.folder)
+        return ExportLookup(cache(self._read_prompts), cache(self._find_video), self._read_clips)
+
+    def _find_video(self, clip: str, part: int) -> Path | None:
+        """Return the exported video of a clip in block ``part``, or None if there is none. A twin is found by its
+        earlier id.
+        """
+        twin = self._twins.get(clip, {})
+        return find_exported_video(self.folder, twin.get("clip_id", clip), twin.get("part", part))
+
+    def _read_prompts(self, part: int) -> dict[str, str]:
+        """Return the prompts of a block's exported clips by id, including its twins. The result is empty if they cannot
+        be read.
+        """
+        # The block may not be exported yet. If it is damaged, the export's own command reports that.
+        with suppress(UserError):
+            twins = {new_id: twin for new_id, twin in self._twins.items() if twin["own_part"] == part}
+            prompts = dict(exported_clips(self.folder, {part, *(twin["part"] for twin in twins.values())}))
+            return prompts | {new_id: prompts[twin["clip_id"]] for new_id, twin in twins.items()}
+        return {}
+
+    def _read_clips(self, parts: Sequence[int]) -> pa.ChunkedArray:
+        """Return the ids of the exported clips in the blocks ``parts``, and the ids of all twins."""
+        read_uncached = partial(
+            map_parts, self.folder, lambda part: pa.table([list(self._read_prompts(part))], _CLIP_ID_SCHEMA)
+        )
+        tables = self._catalogue.read_blocks(self._catalogue_table, parts, otherwise=read_uncached)
+        return pa.concat_tables([pa.table([list(self._twins)], _CLIP_ID_SCHEMA), *tables])["clip_id"]
+
+
+def _read_ids(export: Path, _dataset: Path, part: int, version: str) -> pa.Table:
+    """Return the ids of one block's exported clips as a table. An empty ``version`` means that the block is not
+    exported yet.
+    """
+    return pa.table([[clip for clip, _ in exported_clips(export, [part] if version else [])]], _CLIP_ID_SCHEMA)
+
+
+def _compute_page_stamp(dataset: Path, export: _ExportFiles | None) -> str:
+    """Return a hash of everything that the page is made from.
+
+    Data files are not read if a record with their checksums can stand for them.
+    """
+    # ``affects`` is set for the dataset's files and folders that describe the samples, or decide which are left out.
+    # Measures are represented by their checksums below.
+    names = [kind.name for kind in DATASET_FILE_KINDS if kind.affects and kind.name != MEASURES_FOLDER]
+    if is_remote(dataset):
+        file_versions = read_file_versions(dataset)
+    else:  # Hash only the known files, because the user may keep large ones in the folder.
+        file_versions = {
+            name: hashlib.sha256(read_bytes(dataset / name)).hexdigest() for name in names if (dataset / name).is_file()
+        }
+
+    # Rendering the page without data covers changes to its template. A name without a file version may be a folder,
+    # which is represented by the versions of its files.
+    return fingerprint(
+        page=[faceloom.__version__, hashlib.sha256(render({})).hexdigest(), str(dataset)],
+        export=export and [read_record(export.folder).model_dump(mode="json"), export.versions],
+        measures=[measure.checksum for measure in read_measures(dataset)],
+        files={name: file_versions.get(name) or read_file_versions(dataset / name) for name in names},
+    )

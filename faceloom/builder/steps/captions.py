@@ -1,0 +1,247 @@
+"""Manage a build's ``--caption``, ``--trigger`` and ``--captioner``, and give every sample a caption.
+
+The options are stored in the dataset's ``prompts.json``. Each sample first gets a caption that needs no model: the
+user's own, the text of ``--caption``, or a sentence made from measurements. If possible, the *writer* of its block
+(group of clips) does this during curation. A captioner then replaces the captions that are not the user's own.
+
+A *view* is the crop and length of the clips that the trainer gets, which the captions describe. A *lease* is a write
+lock.
+
+Besides the options, the *record* in ``prompts.json`` has two fingerprints of what the stored captions were made for.
+``described`` identifies the view of the measured sentences, and ``asked`` the captioner and its question. The dataset's
+*inventory* lists the files that it must have, and its *catalogue* caches the blocks' small tables, such as the
+captions.
+"""
+
+import shlex
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+
+from rich.console import Console
+
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.steps.caption_summary import describe_prompt_origins
+from faceloom.captions.prompts.asking import SampleCaptioningWork
+from faceloom.captions.prompts.captioner import BuildCaptioner, normalise_captioner
+from faceloom.captions.prompts.in_writer import caption_sample, clear_uncommitted_captions
+from faceloom.captions.prompts.pictures import SOURCE_FRAME_READER
+from faceloom.captions.prompts.storing import find_outdated_parts, make_fallback_captions
+from faceloom.captions.prompts.view import ClipFormat
+from faceloom.curation.execution.writing import BlockCaptioning
+from faceloom.errors import UserError
+from faceloom.fingerprint import fingerprint
+from faceloom.host.messages.progress_hook import iter_with_progress
+from faceloom.ingest.sidecars.captions import catalogue_captions
+from faceloom.runtime.cluster import connect
+from faceloom.runtime.jobs.lease import Lease
+from faceloom.runtime.tasks import map_tasks
+from faceloom.shards.catalogue.tables import MIN_CATALOGUE_BLOCKS
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format.inventory import add_to_inventory, has_file
+from faceloom.shards.format.leases import lease_for_writing
+from faceloom.shards.side_tables.captions import StoredCaptions, by_clip, write_captions
+from faceloom.shards.side_tables.prompts import PROMPTS_NAME, PromptsRecord, read_prompts, write_prompts
+from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.text.cells import to_single_line
+
+_OPTIONS = ("caption", "trigger", "captioner")
+_CLEAR_KEYWORD = "none"
+"""The value that clears an option. An empty string does so too, but some shells do not pass that on."""
+
+
+class BuildPrompts:
+    """The caption options of a build, and the steps that apply them.
+
+    Options that the request omits keep the values of earlier runs. A new build takes the caption and the trigger from
+    the datasets that it reuses. An existing build without ``prompts.json`` was begun by an earlier release, and is left
+    as it is until one of the options is passed.
+
+    The constructor and the methods may raise :class:`UserError`.
+
+    Args:
+        reused: The datasets of ``--reuse``.
+        new: Whether this run begins the build.
+    """
+
+    def __init__(self, request: BuildRequest, reused: Sequence[Path], *, new: bool) -> None:
+        self._request = request
+        self._root = request.dataset
+        options = {
+            name: _normalise_option(name, value) for name in _OPTIONS if (value := getattr(request, name)) is not None
+        }
+        # A lost record is not read if options were passed, because they replace it.
+        stored_record = read_prompts(self._root) if not options or has_file(self._root, PROMPTS_NAME) else None
+        self._uninherited_captioner = None
+        """The captioner of a reused build, which is suggested to the user but not taken over."""
+        if stored_record is None and new and (records := list(filter(None, map(read_prompts, reused)))):
+            # The captioner is not inherited: frames and an API key go only to an address that the user named for this
+            # build.
+            self._uninherited_captioner = (
+                None if "captioner" in options else next(filter(None, (record.captioner for record in records)), None)
+            )
+            for option in (name for name in ("caption", "trigger") if name not in options):
+                # The reused builds must agree on each option that is inherited.
+                options[option], *other_values = {getattr(record, option) for record in records}
+                if other_values:
+                    raise UserError(
+                        f"{request.reused_build_names} have different values of --{option}; pass one for this build, "
+                        "or `none`"
+                    )
+
+        self._is_active = new or stored_record is not None or bool(options)
+        self._record = (stored_record or PromptsRecord()).model_copy(update=options)
+        name = self._record.captioner
+        self._captioner = None if name is None else BuildCaptioner(name, trigger=self._record.trigger is not None)
+        self._captioner_fingerprint = self._captioner.fingerprint if self._captioner else None
+
+    def describe(self) -> str | None:
+        """Return a line for the build's plan on where the captions will come from, or None if this build manages no
+        prompts.
+        """
+        if not self._is_active:
+            return None
+        origin = "the text of --caption" if self._record.caption else "generated from a template"
+        if self._captioner is not None:
+            origin = f"from {self._captioner.given}{' (to be downloaded)' * self._captioner.needs_download}"
+        trigger_text = f"; trigger word: {self._record.trigger}" if self._record.trigger else ""
+        return f"{origin}, for samples without a caption of your own{trigger_text}"
+
+    def check(self, *, downloads: bool = True) -> None:
+        """Raise :class:`UserError` if the captioner cannot be used.
+
+        Args:
+            downloads: Whether its model may be downloaded. If not, a model that is missing is not checked.
+        """
+        if self._captioner is not None and (downloads or not self._captioner.needs_download):
+            self._captioner.check()
+
+    def prepare(self, view: ClipFormat | None, committed: Collection[int]) -> BlockCaptioning | None:
+        """Store the options before curation, so that a resumed run has them, and return how the writers should caption
+        samples.
+
+        Caption files that killed writers have left for unfinished blocks are deleted.
+
+        Args:
+            view: The crop and length that the captions should describe, or None.
+            committed: The blocks that have already been written.
+
+        Returns:
+            None if the writers should make no captions: without a view, if the stored captions describe another view,
+            or if this build manages no prompts. In the first two cases, :meth:`apply` makes them.
+        """
+        if not self._is_active:
+            return None
+        with lease_for_writing(self._root, "build", "captions"):
+            self._save_record()
+            captioned_parts = clear_uncommitted_captions(self._root, committed)
+
+            # No block has captions yet, so all will be made for this view, and the record can already say so.
+            if view is not None and not captioned_parts:
+                # Without an inventory, a build that has described its samples would count as finished.
+                add_to_inventory(self._root, [PROMPTS_NAME])
+                self._save_record(described=_fingerprint_view(view), asked=self._captioner_fingerprint)
+        if view is None or self._record.described != _fingerprint_view(view):
+            return None
+        return BlockCaptioning(partial(caption_sample, view, self._record.caption), captioned_parts)
+
+    def apply(self, view: ClipFormat, console: Console) -> None:
+        """Give each sample of the complete dataset an up-to-date caption, running the captioner if there is one.
+
+        Measured captions are made again if the view has changed. Earlier answers are discarded if the captioner or its
+        question has.
+        """
+        if not self._is_active:
+            return
+        view_fingerprint = _fingerprint_view(view)
+        redescribe = view_fingerprint != self._record.described
+        forget = self._captioner_fingerprint != self._record.asked
+        if forget:
+            self.check()  # Check the new captioner before the old one's answers are discarded.
+        with lease_for_writing(self._root, "build", "captions") as lease:
+            # Clear the fingerprint first, because an interrupted run would leave captions of both views.
+            if redescribe:
+                self._save_record(described=None)
+            self._store_fallback_captions(view, lease, redescribe=redescribe, forget=forget)
+            self._save_record(described=view_fingerprint, asked=self._captioner_fingerprint)
+
+        if self._captioner is not None:
+            # Passing --captioner again retries the samples on which it has failed.
+            work = SampleCaptioningWork(self._root, view, again=self._request.captioner is not None)
+            if work.is_needed():
+                work.name = self._captioner.check()
+                with closing(SOURCE_FRAME_READER):
+                    self._captioner.ask(self._root, work, console, self._request.address)
+                with lease_for_writing(self._root, "build", "captions"):
+                    catalogue_captions(self._root)
+
+    def format_lines(self) -> Iterator[str]:
+        """Yield the summary's lines on where the prompts came from, and on a captioner that was not inherited."""
+        if self._is_active or self._request.target is not None:
+            yield from describe_prompt_origins(self._root)
+        if self._uninherited_captioner:
+            option = shlex.join(["--captioner", self._uninherited_captioner])
+            yield (
+                "note: the reused build has a captioner, which is not inherited; to use it here too, run this "
+                f"command again with {option}"
+            )
+
+    def _store_fallback_captions(self, view: ClipFormat, lease: Lease, *, redescribe: bool, forget: bool) -> None:
+        """Store the captions that need no model, where the writers have not made them or they are outdated.
+
+        Args:
+            redescribe: Make the measured captions again.
+            forget: Discard the captioner's answers.
+        """
+        root = self._root
+        caption_option = self._record.caption
+        catalogue_captions(root)
+        parts: Sequence[int] = range(DatasetRecord.load_complete(root).manifest.blocks)
+        if not (parts := parts if redescribe or forget else list(find_outdated_parts(root, parts, caption_option))):
+            return
+        make_captions = partial(
+            make_fallback_captions,
+            taken_down=kept_out(root),
+            view=view,
+            given=caption_option,
+            redescribe=redescribe,
+            forget=forget,
+        )
+
+        # A part holds the files of one block. Describe a few parts in this process, and many on the cluster. Either
+        # way, only this process writes.
+        if len(parts) < MIN_CATALOGUE_BLOCKS:
+            captions_by_part = iter_with_progress((make_captions(root, part) for part in parts), len(parts), "block")
+        else:
+            connect(self._request.address)
+            captions_by_part = map_tasks(partial(make_captions, root.absolute()), parts, "block")
+        for part, captions, stored_table in zip(parts, captions_by_part, StoredCaptions(root).read(parts), strict=True):
+            if captions != by_clip(stored_table):
+                lease.check()
+                write_captions(root, part, captions)
+        catalogue_captions(root)
+
+    def _save_record(self, **changes: str | None) -> None:
+        """Apply changes to the record, and write ``prompts.json`` if it is missing or differs."""
+        self._record = self._record.model_copy(update=changes)
+        if not has_file(self._root, PROMPTS_NAME) or self._record != read_prompts(self._root):
+            write_prompts(self._root, self._record)
+
+
+def _fingerprint_view(view: ClipFormat) -> str:
+    """Return a fingerprint of the clip lengths, frame rate and crop that measured captions describe."""
+    # Changing the revision would rewrite the stored sentences of every existing build.
+    return fingerprint(view=(view.lengths, view.fps, view.crop), revision=1)
+
+
+def _normalise_option(option: str, value: object) -> str | None:
+    """Return an option's value as it is stored, or None if the value clears it. Raise :class:`UserError` if it is
+    invalid.
+    """
+    if not isinstance(value, str) and not (option == "captioner" and isinstance(value, Path)):
+        raise UserError(f'{option}={value!r}: pass a string, or "" to clear the value')
+    text = str(value).strip() if option == "captioner" else to_single_line(str(value))
+    if text.lower() in ("", _CLEAR_KEYWORD):
+        return None
+    return normalise_captioner(text) if option == "captioner" else text

@@ -1,0 +1,129 @@
+"""The step of a build that curates the listed clips and writes their samples.
+
+The *manifest* is the table of clips that was listed from the footage. A *takedown* removes footage for good. Takedowns
+from the builds in ``--reuse`` are passed on to this one before anything is curated.
+
+The curation *plan* says which clips there are, and which *blocks* (groups of clips that are committed together) are
+``done``. Its ``_original_manifest`` is the listing before long videos were split into pieces. A *relisting* holds the
+differences between that listing and the clips that the dataset already has, such as changed labels or clips that are no
+longer listed. It can be applied only to a complete dataset.
+"""
+
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+import pyarrow as pa
+
+from faceloom.builder.clip_format import choose_clip_format
+from faceloom.builder.setup import BuildSetup
+from faceloom.builder.sources.relisting import Relisting
+from faceloom.builder.steps.decisions.steps import mark_dataset_growing
+from faceloom.builder.steps.export import make_precutter
+from faceloom.curation.pipeline.reuse import ReusableAnalysis
+from faceloom.curation.planning.model_files import fetch_large_models
+from faceloom.curation.planning.notes import plan_notes
+from faceloom.curation.preflight import CurationPlan
+from faceloom.curation.run import Runner
+from faceloom.lineage.recording import adopt_derivatives
+from faceloom.runtime import logs
+from faceloom.runtime.progress import progress_display
+from faceloom.shards.dataset import RECORD_NAME
+from faceloom.shards.format.leases import lease_for_writing
+from faceloom.shards.side_tables.receipts import kept_out
+from faceloom.storage.whole_files import write_atomic
+
+
+def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], None] = lambda: None) -> int:
+    """Curate the clips of ``manifest`` that are not done yet. If there are none, no cluster is started.
+
+    Args:
+        begin: Called once the checks that could refuse the curation have passed.
+
+    Returns:
+        The number of listed clips that ``--limit`` leaves out.
+    """
+    request = setup.request
+
+    # Add any missing links between the dataset, its repacked copies and the training runs on them.
+    adopt_derivatives(request.dataset)
+    for earlier_build in setup.earlier:
+        earlier_build.pass_on_takedowns()
+    # Fetch the models before starting Ray, so that an unavailable one is reported at once.
+    fetch_large_models(setup.config)
+    plan = setup.prepare_plan(setup.config, manifest)
+    num_beyond_limit = plan._original_manifest.clips - plan._original_manifest.count(request.limit)
+    relisting = Relisting(request, plan, setup.sources)
+    setup.print_lines(relisting.describe_changes())
+
+    # The dataset is complete and has every listed clip, so only the changes to the listing remain to be stored.
+    if plan.finished:
+        _store_listing(setup, plan, relisting.seen)
+        begin()
+        relisting.apply()
+        setup.print_lines(f"note: {note}" for note in plan_notes(plan, setup.config))
+        verb = "do" if request.target is None else "curate"
+        clips_label = f"in {request.footage_names}" + (" within --limit" if num_beyond_limit else "")
+        setup.print_lines(
+            [f"nothing to {verb}: all videos {clips_label} have already been processed into {request.dataset}"]
+        )
+        return num_beyond_limit
+
+    # Refuse to go on if the build was begun with photos of --person that were not passed again, or if the captioning
+    # model cannot be used.
+    setup.wanted.refuse_without_photos(setup.config)
+    setup.prompts.check()
+    plan, pool_sizes = setup.join_cluster(manifest, plan)
+    _store_listing(setup, plan, relisting.seen)
+
+    # The plan has another record name if it adds clips to a complete dataset.
+    if plan.record_name != RECORD_NAME:
+        mark_dataset_growing(request.dataset)
+    # A generated caption depends on the spoken words, so it must wait if the transcripts are made after curation.
+    clip_format = choose_clip_format(request, setup.options, setup.config) if setup.transcripts is None else None
+    captioning = setup.prompts.prepare(clip_format, plan.done)
+    begin()
+
+    # Curate. The runner takes over the shots, faces and landmarks that the reused builds have stored. Where possible,
+    # it also captions the samples and cuts the export's clips while their data is in memory.
+    log_path = logs.default_file(request.dataset, "curate")
+    with logs.log_file(log_path, command="curate"), progress_display(setup.console, "curating") as report:
+        reusable_analysis = ReusableAnalysis.from_datasets(*setup.reused) if setup.reused else None
+        runner = Runner(
+            plan, pool_sizes, report, reusable_analysis, captioning, make_precutter(request, setup.options, plan.config)
+        )
+        runner.run()
+    relisting.apply()
+    # Register again, because the dataset has an id only now that it is complete.
+    for earlier_build in setup.earlier:
+        earlier_build.register()
+    if request.reuse:
+        setup.print_lines(runner._reused.format_summary(request.reused_build_names))
+    return num_beyond_limit
+
+
+def _store_listing(setup: BuildSetup, plan: CurationPlan, seen: pa.Table) -> None:
+    """Save the state of the sources, and copy the manifest into the output folder without the clips that were taken down.
+
+    Nothing is copied if the footage is that copy itself. This also registers the new dataset with the builds that it
+    reuses.
+
+    Args:
+        seen: The new contents of ``sources.parquet``.
+    """
+    request = setup.request
+    for earlier_build in setup.earlier:
+        earlier_build.register()
+    with lease_for_writing(plan.out, "build", "build"):
+        setup.sources.store_listing(seen)
+        if request.footage.absolute() == request.manifest.absolute():
+            return
+
+        # `kept_out` returns the keys by which footage that was taken down is recognised. It is false if there are none.
+        if taken_down := kept_out(plan.out):
+            from faceloom.takedown.erasure.beside import write_manifest_without
+
+            write_manifest_without(plan._original_manifest, taken_down, request.manifest)
+            return
+        with plan._original_manifest.file.open("rb") as manifest_file:
+            write_atomic(request.manifest, lambda stream: shutil.copyfileobj(manifest_file, stream))

@@ -1,0 +1,112 @@
+"""Preserve the captions of samples whose piece is curated again because of a reviewer's cut.
+
+A *piece* is a clip of the manifest, often a part of a long video. A *cut* is a reviewer's choice of a sample's time or
+crop. Applying it gives all samples of the piece new ids, so their captions are found by lane and time instead. A *lane*
+is one face tracked through one shot, and a *stretch* is a time span of a lane with one outcome. Rows come from the
+*ledger*, the table of outcomes, which is stored in *blocks* (or *parts*).
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.captions.prompts.in_writer import caption_sample
+from faceloom.captions.prompts.view import ClipFormat
+from faceloom.curation import ledger
+from faceloom.curation.cutting.shared_tokens import EncodedFields
+from faceloom.curation.execution.writing import BlockCaptioning, CaptionFunction
+from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.decisions.cuts import Row
+from faceloom.shards.decisions.replaced import read_replaced
+from faceloom.shards.format.ledger_columns import CUT_COLUMN
+from faceloom.shards.side_tables.analysis import ClipTables
+from faceloom.shards.side_tables.caption_origins import BUILD_SOURCE_PREFIX
+from faceloom.shards.side_tables.captions import Caption, StoredCaptions, by_clip
+from faceloom.shards.side_tables.prompts import read_prompts
+
+_LANE_COLUMNS = ("dataset", "source_key", "lane")
+"""The columns that, together with a time, identify a lane."""
+_COLUMNS = [*_LANE_COLUMNS, "clip_id", "t0_s", "t1_s", "stretches", "file_checksum", CUT_COLUMN]
+_CaptionsByLane = Mapping[tuple[object, ...], Sequence[tuple[Row, Caption]]]
+"""The earlier samples and their captions, oldest first, keyed by the values of :data:`_LANE_COLUMNS`."""
+
+
+def carry_captions(dataset: Path, pieces: Sequence[Row], clip_format: ClipFormat) -> BlockCaptioning:
+    """Return the captioning with which the new samples of ``pieces`` get the captions of the samples that they replace.
+
+    Args:
+        pieces: The ledger rows of the pieces that are curated again.
+        clip_format: Is used to generate a caption for a sample that has no earlier one.
+    """
+    # Also read the blocks that earlier cuts replaced. A clip that an undo brings back has its caption there.
+    parts = sorted(read_replaced(dataset).recut_parts.union(row["part"] for row in pieces))
+    source_keys = pa.array({row["source_key"] for row in pieces})
+    earlier_captions = defaultdict(list)
+    for rows, stored_captions in zip(
+        ClipTable(dataset, parts).iter_samples(_COLUMNS), StoredCaptions(dataset).read(parts), strict=True
+    ):
+        captions = by_clip(stored_captions)
+        for row in rows.filter(pc.is_in(rows["source_key"], source_keys)).to_pylist():
+            if caption := captions.get(row["clip_id"]):
+                earlier_captions[tuple(map(row.get, _LANE_COLUMNS))].append((_with_sample_time(row), caption))
+
+    # New captions are generated only if the dataset has saved settings for its prompts.
+    prompts = read_prompts(dataset)
+    describe = None if prompts is None else partial(caption_sample, clip_format, prompts.caption)
+
+    # The empty tuple says that no block is exempt from captioning.
+    return BlockCaptioning(partial(_find_caption, earlier_captions, describe), ())
+
+
+def _with_sample_time(row: Row) -> Row:
+    """Return a copy of a sample's ledger row with the sample's own time span, and without its stretches.
+
+    This is needed because the row of a piece's first sample has the time of the whole piece.
+    """
+    sample_span = next((stretch for stretch in row.get("stretches") or () if stretch["sample"] == row["clip_id"]), row)
+    return row | {"t0_s": sample_span["t0_s"], "t1_s": sample_span["t1_s"] or sample_span["t0_s"], "stretches": None}
+
+
+def _find_caption(
+    earlier_captions: _CaptionsByLane,
+    describe: CaptionFunction | None,
+    decision: ledger.Decision,
+    fields: EncodedFields,
+    analysis: Callable[[], ClipTables],
+) -> Caption | None:
+    """Return the caption for a new sample, preferably that of an earlier sample of its lane that covers its midpoint.
+
+    The earlier caption is kept if both samples come from the same cut, or both from none. Otherwise, the clip was
+    moved. A user's caption then still applies, but a generated one does not, because it described another crop and
+    time.
+
+    Args:
+        describe: Generates a caption if no earlier one applies. Without it, the result is None in that case.
+        decision: The outcome of curation for the new sample, from which its ledger row is made. It is not a reviewer's.
+        fields: The sample's encoded fields, for ``describe``.
+        analysis: Returns the stored analysis of the sample's piece, for ``describe``.
+    """
+    new_row = _with_sample_time(ledger.row(decision, None))
+    candidates = reversed(earlier_captions.get(tuple(map(new_row.get, _LANE_COLUMNS)), ()))
+    middle_s = (new_row["t0_s"] + new_row["t1_s"]) / 2
+    user_caption = None
+
+    # Go from the newest sample to the oldest. One that is known to come from another version of the file does not
+    # count.
+    for old_row, caption in candidates:
+        if (
+            old_row.get("file_checksum") in (None, new_row["file_checksum"])
+            and old_row["t0_s"] <= middle_s < old_row["t1_s"]
+        ):
+            if old_row.get(CUT_COLUMN) == new_row.get(CUT_COLUMN):
+                return caption
+
+            # A caption counts as the user's unless a build wrote it, or it is a ``measured`` sentence made from the
+            # sample's statistics.
+            if not caption.source.startswith(BUILD_SOURCE_PREFIX) and caption.source != "measured":
+                user_caption = user_caption or caption
+    return user_caption or (describe(decision, fields, analysis) if describe else None)

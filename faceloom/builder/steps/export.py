@@ -1,0 +1,331 @@
+"""The step of a build that exports clips for the trainer of ``--for``, or updates the export of an earlier run.
+
+To *cut* a clip is to encode it from its source video, which needs a Ray cluster. A *precut* is a clip that was already
+cut during curation, while its frames were in memory. Like the dataset, the export is divided into *blocks* (also called
+parts) of consecutive clips. A *recut* is a change that a reviewer made to where a clip lies; it gives new ids to the
+neighbouring samples, too. A *twin* is such a sample that the export still has under its old id.
+
+An export has a *record* with its options. The record's ``dataset`` is the *checksum* of the dataset as the export knows
+it. That checksum changes when the dataset grows or loses footage, but not when a caption or a drop is stored. Each
+block of the export has a table of *outcomes*, which says whether each clip was exported, was left out or failed. A
+*packed* export stores its clips in tars. A *paired* target learns from pairs of videos, which the file of ``--pairs``
+lists.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+from rich.console import Console
+
+from faceloom.builder.request import BuildRequest, ExportOptions
+from faceloom.builder.setup import BuildSetup
+from faceloom.curation.config import CurationConfig
+from faceloom.errors import UserError
+from faceloom.exports.clip_ids import ClipIds
+from faceloom.exports.clips.checksums import ExportChecksums
+from faceloom.exports.clips.precuts import can_precut, can_precut_videos, remove_leftover_precuts
+from faceloom.exports.clips.precutting import Precutter
+from faceloom.exports.display import empty_note, outcome_lines
+from faceloom.exports.outcomes import committed_parts, exported_clips, read_outcomes
+from faceloom.exports.plan import ExportPlan, _plan_resumed_export, _sync_with_dataset, prepare
+from faceloom.exports.record import RECORD, read_record
+from faceloom.exports.reframing import ExportCrops
+from faceloom.exports.refusing import remove_export_on_refusal
+from faceloom.exports.run import ExportRunner, _finish_without_cutting
+from faceloom.exports.states import ClipExportState
+from faceloom.exports.stills import list_stills
+from faceloom.exports.storage import read_bytes_if_exists
+from faceloom.exports.targets.frames import format_frames_option
+from faceloom.exports.targets.target import CAPTION
+from faceloom.exports.updates.repairing import repair_export
+from faceloom.host.messages.commands import quote_path
+from faceloom.host.messages.plural import pluralize
+from faceloom.landmarks.control import choose_thickness
+from faceloom.runtime import logs
+from faceloom.runtime.cluster import connect
+from faceloom.runtime.failures import failure_lines
+from faceloom.runtime.jobs.lease import Lease
+from faceloom.runtime.jobs.lease_file import lease_path
+from faceloom.runtime.progress import progress_display
+from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.decisions import DECISIONS_NAME
+from faceloom.shards.decisions.replaced import ReplacedRows
+from faceloom.shards.side_tables.analysis import list_analysed_parts
+from faceloom.storage.urls import is_remote
+
+
+@dataclass(frozen=True)
+class ExportSummary:
+    """The result of the export step.
+
+    Attributes:
+        clips: The number of exported clips, or None without ``--for``.
+        report: The lines to print about the export.
+        left_out: The number of samples that the export left out.
+        failed: The number of clips whose export failed.
+    """
+
+    clips: int | None
+    report: Sequence[str]
+    left_out: int = 0
+    failed: int = 0
+
+
+def make_precutter(request: BuildRequest, options: ExportOptions | None, config: CurationConfig) -> Precutter | None:
+    """Create the object that cuts the export's clips during curation.
+
+    Returns:
+        None if nothing is exported, if the clips cannot be precut, or if the options may leave out most of them.
+    """
+    if request.target is None or options is None or not config.run.store_analysis:
+        return None
+
+    # Limits on the amount (`selection`), voice references and a choice of people may each leave out most clips.
+    if options.selection or options.voice_references or request.person:
+        return None
+    target = options.make_target(request.target)
+    crops = options.make_crops(target, config)
+
+    # `crops` is None if the export uses the samples' own crops.
+    if crops is None or not (
+        can_precut(target, export_crops := ExportCrops(crops, config)) or can_precut_videos(target, export_crops)
+    ):
+        return None
+
+    # Each clip comes with a video of its drawn landmarks. The lines must be as thick as those in an existing export.
+    if "control" in target.parts:
+        export_record = read_record(request.export) if read_bytes_if_exists(request.export / RECORD) else None
+        target = replace(
+            target, _thickness=export_record.line_thickness if export_record else choose_thickness(crops.sizes)
+        )
+    return Precutter(str(request.dataset.absolute()), target, options.frames, export_crops)
+
+
+def run_export_step(setup: BuildSetup, report_progress: Callable[[int, int], None]) -> ExportSummary:
+    """Bring the export up to date, and summarise it. Without ``--for``, only an already existing export is updated.
+
+    Args:
+        report_progress: Called with the number of blocks whose outcomes have been read, and the number of all blocks.
+    """
+    request = setup.request
+    options = setup.options
+    if request.repair:
+        setup.print_lines(_repair_existing_export(request.dataset))
+    if request.target is None:
+        remove_leftover_precuts(request.dataset)
+        return ExportSummary(None, [*sync_existing_export(request.dataset, request.address), *_describe_lag(request)])
+    assert options is not None
+
+    # If a new export is refused before it has stored a clip, it is removed again. `CAPTION` is the default text for
+    # clips without a caption.
+    with remove_export_on_refusal(request.dataset, request.export):
+        plan = prepare(
+            request.dataset,
+            request.export,
+            request.target,
+            caption=CAPTION,
+            pairs=request.pairs,
+            **options.as_arguments(),
+        )
+        if not _finish_without_cutting(plan):
+            checksums = _load_checksums(setup)
+            if num_copied := _cut_clips(plan, request.address, setup.console, checksums):
+                setup.print_lines(
+                    [f"copied {pluralize(num_copied, 'exported clip')} from {request.reused_build_names}"]
+                )
+    remove_leftover_precuts(request.dataset)  # These belong to clips that the export left out.
+
+    outcome_counts = Counter[str]()
+
+    def iter_counted_outcomes() -> Iterator[pa.Table]:
+        """Yield the outcome table of each block, and count its rows on the way."""
+        for num_read, table in enumerate(read_outcomes(plan.out, plan.parts), 1):
+            # The column `stage` marks the twins. They are not counted.
+            is_not_twin = pc.not_equal(table["stage"].fill_null(""), ClipExportState.TWIN)
+            outcome_counts.update(table["outcome"].filter(is_not_twin).to_pylist())
+            report_progress(num_read, plan.parts)
+            yield table
+
+    lines = list(outcome_lines(plan, iter_counted_outcomes()))
+    return ExportSummary(outcome_counts["exported"], lines, outcome_counts["left out"], outcome_counts["failed"])
+
+
+def _repair_existing_export(dataset: Path) -> list[str]:
+    """Check and repair the files of the export beside ``dataset``, if there is one. Return the lines to print."""
+    from faceloom.takedown.erasure.beside import BuildOutputs
+
+    if (export_folder := BuildOutputs.from_dataset(dataset).export) is None:
+        return []
+    changes = repair_export(dataset, export_folder)
+    record = read_record(export_folder)
+    status = "all files are intact" if record.complete else "some clips must be exported again"
+    return [f"checked the files of {export_folder}: {status}", *changes.iter_notes(record.target)]
+
+
+def _cut_clips(plan: ExportPlan, address: str | None, console: Console, checksums: ExportChecksums | None) -> int:
+    """Run an export plan on a Ray cluster, and return how many clips could be copied from an earlier build."""
+    resources = connect(address)
+    log_path = logs.default_file(plan.out, "export")
+    with logs.log_file(log_path, command="export"), progress_display(console, "exporting") as report:
+        runner = ExportRunner(plan, report, checksums)
+        runner.run(resources)
+    return runner._copied
+
+
+def _load_checksums(setup: BuildSetup) -> ExportChecksums | None:
+    """Load the checksums with which exported clips are reused between builds.
+
+    Returns:
+        None if this build neither stores an analysis nor reuses one.
+    """
+    if not setup.reused:
+        return ExportChecksums.load(setup.request.dataset) if setup.config.run.store_analysis else None
+    from faceloom.takedown.erasure.beside import BuildOutputs
+
+    return ExportChecksums.load(
+        setup.request.dataset,
+        {
+            reused_dataset: export_folder
+            for reused_dataset in setup.reused
+            if (export_folder := BuildOutputs.from_dataset(reused_dataset).export)
+        },
+    )
+
+
+def _was_recut(dataset: Path, record: DatasetRecord, checksum: str) -> bool:
+    """Return whether a reviewer's cuts were applied to the dataset since it had ``checksum``.
+
+    If so, an update of the export that cuts nothing would lose the neighbours of those clips.
+    """
+    # `grown_from` maps an earlier checksum to the number of blocks that the dataset had then. For a checksum that it
+    # does not list, the range is empty.
+    later_blocks = range(record.grown_from.get(checksum, record.manifest.blocks), record.manifest.blocks)
+
+    # A recut clip gets new rows in a later block. Their column `revision` is a position in `record.revisions`, counted
+    # from 1. The blocks are read only if the dataset has any recut rows (`recut_parts`).
+    return bool(ReplacedRows(dataset, record).recut_parts) and any(
+        record.revisions[revision_number - 1].recut
+        for _, rows in ClipTable(dataset, later_blocks).iter_blocks(["revision"])
+        if "revision" in rows.column_names
+        for revision_number in rows["revision"].drop_null().unique().to_pylist()
+    )
+
+
+def sync_existing_export(dataset: Path, address: str | None) -> list[str]:
+    """Update the export of an earlier run during a build without ``--for``, and return the lines to print.
+
+    Added footage alone does not cause any clip to be cut. Clips are cut only if the dataset has review decisions, and
+    the export either covers the whole dataset or would lose clips to a recut.
+    """
+    from faceloom.takedown.erasure.beside import BuildOutputs
+
+    if (export := BuildOutputs.from_dataset(dataset).export) is None:
+        return []
+    export_record = read_record(export)
+    dataset_record = DatasetRecord.load(dataset)
+    has_all_blocks = (
+        export_record.dataset == dataset_record.checksum
+        and len(committed_parts(export, dataset_record.manifest.blocks)) == dataset_record.manifest.blocks
+    )
+    may_cut = has_all_blocks or _was_recut(dataset, dataset_record, export_record.dataset)
+
+    # The first branch resumes the export with its saved options. That cannot cut for a paired target, because the pairs
+    # are not saved. The second branch cuts nothing: the scope "review" applies takedowns, dropped samples and changed
+    # captions, but not changes to the near-duplicates or the choice of people.
+    if may_cut and (dataset / DECISIONS_NAME).exists() and not export_record.target.paired:
+        summary, *notes = finish_export(_plan_resumed_export(dataset, export), address, unchanged="")
+    else:
+        with Lease(lease_path(export), "export"):
+            changes = _sync_with_dataset(dataset, export, "review")
+        summary = changes.format_summary()
+        notes = list(changes.iter_notes(export_record.target))
+    return [f"{export}: {summary}"] * bool(summary) + notes
+
+
+def finish_export(plan: ExportPlan, address: str | None, unchanged: str) -> list[str]:
+    """Carry out an export plan. A cluster is started or joined if a clip must be cut.
+
+    Within :func:`allow_cluster`, rewriting the tars of a packed export may use a cluster, too.
+
+    Args:
+        unchanged: The summary to use if nothing has changed.
+
+    Returns:
+        The lines to print. The first summarises the changes.
+    """
+    # Compare the exported clips before and after, to report how many were added and removed.
+    ids_before = ClipIds(clip for clip, _ in exported_clips(plan.out, committed_parts(plan.out, plan.parts)))
+    must_cut = not _finish_without_cutting(plan)
+    if must_cut:
+        _cut_as_recorded(plan, address)
+    ids_after = ClipIds(clip for clip, _ in exported_clips(plan.out, range(plan.parts)))
+    tables = read_outcomes(plan.out, plan.parts) if must_cut else ()
+    failed_rows = [row for table in tables for row in table.filter(pc.equal(table["outcome"], "failed")).to_pylist()]
+
+    # `plan._followed` holds what planning has already changed in the export. If the export ends up with neither clips
+    # nor still images, and a reviewer has dropped some clips, a note says so.
+    return [
+        plan._followed.format_summary(ids_after.count_outside(ids_before), ids_before.count_outside(ids_after))
+        or unchanged,
+        *plan._followed.iter_notes(plan.target),
+        *failure_lines(failed_rows, "source_key"),
+        *([] if ids_after or list_stills(plan.out) else empty_note(read_outcomes(plan.out, plan.parts))),
+    ]
+
+
+def _cut_as_recorded(plan: ExportPlan, address: str | None) -> None:
+    """Cut the missing clips of a plan that was made from the export's saved options, without showing progress.
+
+    Raises:
+        UserError: If the trainer needs pairs, because the export does not save where they are.
+    """
+    from faceloom.takedown.erasure.beside import BuildOutputs
+
+    if plan.target.paired:
+        record = plan.record
+        dataset = quote_path(plan.dataset)
+        out = quote_path(plan.out)
+        raise UserError(
+            f"{plan.out} is up to date except for clips that must be cut again, which requires the pairs file; repeat "
+            f"the command that created the export, for example: faceloom export-clips {dataset} --for "
+            f"{record.trainer} --frames {format_frames_option(record.lengths)} --pairs PAIRS --out {out}"
+        )
+
+    # Checksums are stored only for the build's own export, and only if the dataset has a stored analysis.
+    build_export = BuildOutputs.from_dataset(plan.dataset).export
+    stores_checksums = (
+        build_export is not None
+        and (build_export == plan.out or (not is_remote(build_export) and build_export.samefile(plan.out)))
+        and bool(list_analysed_parts(plan.dataset))
+    )
+    _cut_clips(
+        plan,
+        address,
+        Console(quiet=True, force_terminal=False),
+        ExportChecksums.load(plan.dataset) if stores_checksums else None,
+    )
+
+
+def _describe_lag(request: BuildRequest) -> list[str]:
+    """Return a note if the export of an earlier run lacks samples or does not follow ``--person``, or else an empty list."""
+    from faceloom.takedown.erasure.beside import BuildOutputs
+
+    dataset = request.dataset
+    if (folder := BuildOutputs.from_dataset(dataset).export) is None:
+        return []
+    record = read_record(folder)
+    if record.complete and record.dataset == DatasetRecord.load(dataset).checksum:
+        if request.person:
+            return [f"note: {folder} does not reflect this selection of people yet; repeat the command that created it"]
+        return []
+    return [
+        (
+            f"note: some samples are not in {folder} yet; to export them, run this command again with --for "
+            f"{record.trainer}"
+        )
+    ]

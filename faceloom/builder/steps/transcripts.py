@@ -1,0 +1,139 @@
+"""Add transcripts after curation, to a build that was begun without them.
+
+Transcripts come from the *measure* (a plug-in that examines samples) named ``transcript``. A begun build cannot add a
+measure to its curation. So it runs the equivalent of ``faceloom measure --measure transcript`` for the user, once it is
+exported for a model whose prompts quote speech, or as shards.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from rich.console import Console
+
+from faceloom.builder.request import BuildRequest
+from faceloom.config import load
+from faceloom.curation.audio.said import TRANSCRIPT_MEASURE, WORDS_COLUMN
+from faceloom.curation.config import CurationConfig
+from faceloom.errors import UserError
+from faceloom.exports.registry import target_of
+from faceloom.features.columns.plan import make_measuring_config, plan_measures
+from faceloom.host.messages.commands import quote_path
+from faceloom.runtime.tasks import map_tasks
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format.leases import lease_for_writing
+from faceloom.shards.side_tables.measures import MeasureRecord, catalogue_measures, find_measure
+
+
+@dataclass(frozen=True)
+class LateTranscripts:
+    """The step that transcribes the samples of a dataset whose curation makes no transcripts.
+
+    Attributes:
+        overrides: The user's ``--set`` arguments for the measure ``transcript``.
+        needed: Whether the export needs transcripts. If not, existing ones are merely extended to new footage, because
+            readers refuse a measure that lacks some samples.
+    """
+
+    dataset: Path
+    overrides: Sequence[str]
+    needed: bool
+
+    @classmethod
+    def split_off(cls, request: BuildRequest) -> tuple[BuildRequest, "LateTranscripts | None"]:
+        """Separate the transcript options from a request, because curation would refuse a measure that it began without.
+
+        Returns:
+            The request without these options, and the step that applies them. If no such step is needed, the unchanged
+            request and None.
+        """
+        stored_settings = request.read_stored_settings()
+
+        # A new build, or one that was begun with transcripts, makes them during curation.
+        if stored_settings is None or TRANSCRIPT_MEASURE in stored_settings.get("measures", {}):
+            return request, None
+        target = None if request.target is None else target_of(request.target, None)
+        is_off = any(
+            override.replace(" ", "").lower() == f"measures.{TRANSCRIPT_MEASURE}=false"
+            for override in request.overrides
+        )
+
+        # A target has transcripts if the spoken words appear in its prompts or in its packed samples (tar shards). Only
+        # for a packed target can the user turn them off.
+        is_needed = target is not None and target._has_transcripts and not (target._packed and is_off)
+        if not is_needed and _find_transcript_record(request.dataset) is None:
+            return request, None
+        transcript_overrides = [
+            override for override in request.overrides if override.strip().startswith(f"measures.{TRANSCRIPT_MEASURE}.")
+        ]
+        other_overrides = [override for override in request.overrides if override not in transcript_overrides]
+        measures = [measure for measure in request.measures if measure != TRANSCRIPT_MEASURE]
+        return replace(request, overrides=other_overrides, measures=measures), cls(
+            request.dataset, transcript_overrides, is_needed
+        )
+
+    def check(self, config: CurationConfig) -> None:
+        """Raise :class:`UserError` if the user's transcript settings are not valid."""
+        if self.overrides:
+            self._make_config(config)
+
+    def transcribe_missing(self, config: CurationConfig, console: Console, address: str | None) -> None:
+        """Transcribe the samples that have no transcript yet, with the worker settings of ``config``.
+
+        Raises:
+            UserError: If that fails and the export needs the transcripts. If it does not, a note is printed instead.
+        """
+        record = _find_transcript_record(self.dataset)
+
+        # Stored transcripts are unusable if, for example, they lack the samples that were added since.
+        is_up_to_date = record is not None and not record.explain_unusable(DatasetRecord.load(self.dataset))
+        if is_up_to_date and not self.overrides:
+            return
+        try:
+            # This runs even if the transcripts are up to date, so that overrides which conflict with their settings are
+            # refused.
+            plans = plan_measures(self.dataset, self._make_config(config))
+            if not is_up_to_date:
+                console.print("transcribing the samples, so that the prompts can include their speech", highlight=False)
+                from faceloom.features.columns.api import run_measure_plans  # imports DuckDB
+
+                run_measure_plans(plans, console, address)
+                with lease_for_writing(self.dataset, "build", "build"):
+                    catalogue_measures(self.dataset, map_tasks)
+        except UserError as error:  # `build` has no option --replace, so name the command that has.
+            remedy = f"run: faceloom measure {quote_path(self.dataset)} --measure {TRANSCRIPT_MEASURE} --replace"
+            message = str(error).replace("add --replace", remedy)
+            if self.needed:
+                raise UserError(message) from None
+            console.print(f"note: the transcripts are out of date: {message}", highlight=False, soft_wrap=True)
+
+    def _make_config(self, config: CurationConfig) -> CurationConfig:
+        """Return the settings for transcribing: the user's overrides on top of those of the stored transcripts.
+
+        Added samples therefore get the same model and language as the earlier ones.
+        """
+        record = _find_transcript_record(self.dataset)
+
+        # First transcripts get `keep_signs`, like those of a new build. It keeps a sign such as the `%` of `50 %` with
+        # its word.
+        stored_settings = (
+            {"keep_signs": True} if record is None or record.declaration is None else record.declaration["settings"]
+        )
+        transcript_config = load(
+            CurationConfig, None, self.overrides, defaults=[{"measures": {TRANSCRIPT_MEASURE: stored_settings}}]
+        )
+        return make_measuring_config(config.model_copy(update={"measures": transcript_config.measures}))
+
+
+def _find_transcript_record(dataset: Path) -> MeasureRecord | None:
+    """Return the record of the dataset's added transcripts, or None if there are none.
+
+    An imported table or a user's measure that merely has the name ``transcript`` does not count.
+    """
+    record = find_measure(dataset, TRANSCRIPT_MEASURE)
+
+    # An imported table has no declaration, and Faceloom's measure is recognised by its column of words.
+    is_builtin = (
+        record is not None and record.declaration and WORDS_COLUMN in (column.name for column in record.columns)
+    )
+    return record if is_builtin else None

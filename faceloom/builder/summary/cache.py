@@ -1,0 +1,73 @@
+"""Cache small results of a build's summary, so that a run without new footage need not read any block for them.
+
+A *block* is a group of clips that are committed together, and its *ledger* fragment holds their outcomes. The results
+are stored as *memos* in the *catalogue*, the dataset's cache of the blocks' small tables.
+"""
+
+import json
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import TypeVar, cast
+
+import pyarrow as pa
+
+import faceloom
+from faceloom.errors import UserError
+from faceloom.fingerprint import fingerprint
+from faceloom.shards.catalogue.memos import read_memo, write_memo
+from faceloom.shards.catalogue.tables import may_have_catalogue
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format.leases import lease_for_writing
+
+_REVISION = 3
+"""The version of the cached results. Increase it when a result gets another form or value."""
+_Json = TypeVar("_Json")
+
+
+def memoise_in_catalogue(
+    dataset: Path,
+    name: str,
+    compute: Callable[[], _Json],
+    given: object = None,
+    *,
+    lasts: Callable[[_Json], bool] = lambda _: True,
+) -> _Json:
+    """Return the result of ``compute``, from the catalogue if it is cached and still valid.
+
+    A new result is stored only if the dataset is complete and may have a catalogue. A failure to store it is ignored.
+    The caller must hold no lease (write lock) on the dataset.
+
+    Args:
+        name: The name under which the result is cached.
+        compute: Returns a JSON value that depends only on the dataset's blocks and on ``given``.
+        given: A JSON value of whatever else the result depends on.
+        lasts: Returns whether a result may be cached.
+    """
+    if not may_have_catalogue(dataset):
+        return compute()
+    record = DatasetRecord.load(dataset)
+    (memo, metadata) = read_memo(dataset, name)
+
+    # `record.ledger` has the checksum of each block's ledger fragment. `revisions` (clips that were processed again)
+    # and `history` (all changes to the complete dataset) can alter which rows count, so their lengths are part of the
+    # key.
+    cache_key = fingerprint(
+        code=[faceloom.__version__, _REVISION],
+        ledger=record.ledger,
+        revisions=len(record.revisions) + len(record.history),
+        given=given,
+    )
+
+    # A memo is a table with a single cell, which holds the result as JSON.
+    if metadata.get("stamp") == cache_key:
+        return cast(_Json, json.loads(memo[0][0].as_py()))
+
+    result = compute()
+    if record.complete and lasts(result):
+        with suppress(OSError, UserError), lease_for_writing(dataset, "build", "build"):
+            # Check that the dataset has not changed meanwhile. The result could name a sample that has been taken down,
+            # or count blocks that are being added. `in_work` returns the record of a run that adds blocks, if any.
+            if DatasetRecord.load(dataset).in_work(dataset).ledger == record.ledger:
+                write_memo(dataset, name, pa.table({"result": [json.dumps(result)]}), {"stamp": cache_key})
+    return result

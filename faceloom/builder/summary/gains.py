@@ -1,0 +1,287 @@
+"""Estimate how much footage other settings would gain, without building again.
+
+The *ledger* (the table of per-clip results) divides each clip into *stretches*, time spans with one outcome and the
+rule that caused it. It is read for some random *parts* (blocks of clips). Clips that lost time to the changed rules are
+drawn until a budget is spent, and are *reselected*: their windows are chosen again from the stored analysis. The gain
+is then extrapolated to the other losses, and to the whole footage.
+
+A loss is *within reach* if the ledger suggests that it would pass under the new settings. The *census* is the sparse
+face detection that precedes tracking.
+
+A *query* holds the new settings (``config``) and the names of the ``rules`` that they loosen. Its ``rules`` are None
+for another change, such as of the clip length. A stretch's ``value`` is what its rule measured, and its ``lane`` is the
+number of the tracked face, or None if it has none.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from itertools import chain, zip_longest
+from pathlib import Path
+from typing import NamedTuple, TypedDict
+
+import numpy as np
+import pyarrow as pa
+
+from faceloom.audit.prediction.block import (
+    ReselectionBlock,
+    ReselectionQuery,
+    Stretch,
+    count_covered_seconds,
+    reselect_block,
+)
+from faceloom.audit.prediction.drawing import pick_random_blocks
+from faceloom.audit.prediction.outlook import ReselectionTotals
+from faceloom.curation.accounting.stretches import LEFTOVER_REASON
+from faceloom.curation.ledger import committed
+from faceloom.curation.rules.expressions import evaluate
+from faceloom.curation.rules.table import RULES, rules_under
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format.photos import PHOTO_DURATION_S
+from faceloom.shards.side_tables.analysis import list_analysed_parts
+from faceloom.shards.side_tables.receipts import kept_out
+
+_LEDGER_S = 1200.0
+"""The ledger is read in whole parts, until they hold this many seconds of footage or none are left."""
+_CENSUS_RULES = frozenset(rule.name for rule in RULES if rule.scope == "census")
+"""The rules that reject footage before any face is tracked."""
+_WINDOW_RULES = frozenset(rule.name for rule in RULES if rule.scope == "window")
+_FAILING_WINDOW_COST = 4
+"""The relative cost of reselecting a second in which windows fail. It is high because a window is tried every few frames.
+"""
+_UNLIKELY_LOSS_WEIGHT = 0.1
+"""The weight of lost time that is not within reach. It is not 0, because the ledger has only one value for a whole
+stretch.
+"""
+_MIN_TRIED_FRACTION = 0.1
+"""If no more than this fraction of the losses was reselected, the ledger alone gives the better estimate."""
+_TOO_SHORT_RULES = frozenset({"too_short", "shot_too_short"})
+
+
+class GainEstimate(NamedTuple):
+    """The seconds of footage that a change of settings may gain.
+
+    Attributes:
+        sure_s: The gain that reselection has shown, extrapolated. It is negative for a loss.
+        open_s: Further footage that may pass, but lacks the analysis that would tell.
+        untried_s: The losses within reach according to the ledger. This replaces the other two if too little was
+            reselected.
+    """
+
+    sure_s: float
+    open_s: float
+    untried_s: float
+
+
+class Gains(TypedDict):
+    """The result of :func:`estimate_gains`, in a form that can be stored as JSON.
+
+    Attributes:
+        gains: The fields of a :class:`GainEstimate` for each query.
+        damaged: Whether any of the stored analysis that was used is damaged.
+    """
+
+    gains: list[Sequence[float]]
+    damaged: bool
+
+
+@dataclass(frozen=True)
+class _RecoverableLoss:
+    """The time that one clip has lost and that one query may recover.
+
+    Attributes:
+        question: The index of the query.
+        row: The clip's row among the clips that were read from its part.
+        lost_s: The seconds that were lost to the query's rules, counting each person separately.
+        work_s: The cost of reselecting the clip, in seconds of tracked faces.
+    """
+
+    question: int
+    part: int
+    row: int
+    lost_s: float
+    likely_s: float
+    """The part of ``lost_s`` that is within reach."""
+    unseen_s: float
+    """The part of ``likely_s`` that was too short to be analysed, and so cannot give a sure gain."""
+    work_s: float
+
+    @property
+    def weight(self) -> float:
+        """The lost seconds, discounting those that are not within reach. It is used for drawing clips and for
+        extrapolating.
+        """
+        return self.likely_s + _UNLIKELY_LOSS_WEIGHT * (self.lost_s - self.likely_s)
+
+
+def estimate_gains(dataset: Path, questions: Sequence[ReselectionQuery], footage_s: float, work_s: float) -> Gains:
+    """Estimate the gain of each query for a whole dataset, counting each person's seconds separately.
+
+    Args:
+        questions: The changed settings to evaluate.
+        footage_s: The duration of all the dataset's footage.
+        work_s: The budget for all queries together, in seconds of tracked faces that are reselected.
+
+    Raises:
+        UserError: If the ledger cannot be read.
+    """
+    parts = sorted(committed(dataset, DatasetRecord.load(dataset).manifest.blocks))
+    clips_by_part = pick_random_blocks(dataset, parts, _LEDGER_S)
+
+    # If only some parts were read, scale their gain up to the whole footage.
+    scale = 1.0 if len(clips_by_part) == len(parts) else footage_s / sum(map(_count_footage_s, clips_by_part.values()))
+    losses_by_query = [_list_losses(clips_by_part, query_index, query) for query_index, query in enumerate(questions)]
+
+    # The queries take turns at spending the budget.
+    rows_to_reselect: defaultdict[tuple[int, int], list[int]] = defaultdict(list)
+    tried_by_query: list[list[_RecoverableLoss]] = [[] for _ in questions]
+    for loss in filter(None, chain.from_iterable(zip_longest(*losses_by_query))):
+        if loss.work_s <= work_s:
+            work_s -= loss.work_s
+            tried_by_query[loss.question].append(loss)
+            rows_to_reselect[loss.part, loss.question].append(loss.row)
+
+    totals_by_query = [ReselectionTotals() for _ in questions]
+    analysed_parts = set(list_analysed_parts(dataset))
+
+    # Footage that was removed for good (*taken down*) would give no samples in a new build.
+    taken_down = kept_out(dataset)
+    for (part, query_index), row_indices in rows_to_reselect.items():
+        block = ReselectionBlock(part, clips_by_part[part].take(row_indices), part in analysed_parts)
+        # `reselect_block` returns (totals, samples) for each query, and there is only one query here.
+        totals_by_query[query_index].add(
+            reselect_block(dataset, block, [replace(questions[query_index], each_person=True)], taken_down)[0][0]
+        )
+    return {
+        "gains": [
+            [scale * seconds for seconds in gain]
+            for gain in map(_extrapolate_gain, totals_by_query, tried_by_query, losses_by_query)
+        ],
+        "damaged": any(totals.damage for totals in totals_by_query),
+    }
+
+
+def _extrapolate_gain(
+    totals: ReselectionTotals, tried_losses: Sequence[_RecoverableLoss], losses: Sequence[_RecoverableLoss]
+) -> GainEstimate:
+    """Extrapolate from the reselected losses of one query to all of its losses, by their weights.
+
+    Args:
+        totals: The result of reselecting ``tried_losses``.
+    """
+    weight, tried_weight = (sum(loss.weight for loss in group) for group in (losses, tried_losses))
+    if tried_weight <= _MIN_TRIED_FRACTION * weight:
+        return GainEstimate(0.0, 0.0, sum(loss.likely_s for loss in losses))
+
+    # Footage that was never analysed cannot show a sure gain, so it is left out of the factor by which ``gain_s``, the
+    # net gain in the reselected clips, is scaled. If too little of the analysed losses was tried, the gain is not
+    # scaled at all.
+    unseen_s, tried_unseen_s = (sum(loss.unseen_s for loss in group) for group in (losses, tried_losses))
+    analysed_weight = weight - unseen_s
+    tried_analysed_weight = tried_weight - tried_unseen_s
+    lost_s = sum(loss.lost_s for loss in losses)
+    sure_s = min(
+        lost_s,
+        totals.gain_s
+        * (
+            analysed_weight / tried_analysed_weight
+            if tried_analysed_weight > max(0, _MIN_TRIED_FRACTION * analysed_weight)
+            else 1
+        ),
+    )
+
+    # ``totals.open_s`` is the reselected footage whose outcome the analysis cannot predict. Scale it up, but count at
+    # least the unanalysed footage that was not tried. Both gains together cannot exceed what was lost.
+    open_s = max(totals.open_s * weight / tried_weight, unseen_s - tried_unseen_s)
+    return GainEstimate(sure_s, min(lost_s - sure_s, open_s), 0.0)
+
+
+def _list_losses(
+    clips_by_part: Mapping[int, pa.Table], query_index: int, query: ReselectionQuery
+) -> list[_RecoverableLoss]:
+    """Return the clips that lost time to a query's rules, or to any rule if it names none.
+
+    The order is a reproducible random draw in which clips with a larger weight tend to come first.
+    """
+    losses = []
+    rules = query.rules
+    is_in_reach = _make_reach_test(query)
+    for part, rows in clips_by_part.items():
+        for row_index, row in enumerate(rows.to_pylist()):
+            # A photo's stretch is recognised by its nominal duration. No setting turns it into a sample.
+            stretches = [stretch for stretch in row.get("stretches") or () if stretch["t1_s"] != PHOTO_DURATION_S]
+            kept_stretches = [stretch for stretch in stretches if stretch["outcome"] == "kept"]
+            lost_stretches = [stretch for stretch in stretches if rules is None or stretch["rule"] in rules]
+
+            # Count only the lost time that the kept stretches do not cover as well.
+            if lost_s := round(
+                _count_stretch_s([*kept_stretches, *lost_stretches]) - _count_stretch_s(kept_stretches), 3
+            ):
+                # Even where no face was tracked, reading the census takes some time.
+                work_s = max(sum(map(_count_work_s, stretches)), _count_stretch_s(stretches, each_person=False) / 4)
+                likely_stretches = [*filter(is_in_reach, lost_stretches)]
+                unseen_stretches = [stretch for stretch in likely_stretches if stretch["rule"] in _TOO_SHORT_RULES]
+                likely_s, unseen_s = (
+                    _count_stretch_s([*kept_stretches, *group]) - _count_stretch_s(kept_stretches)
+                    for group in (likely_stretches, unseen_stretches)
+                )
+                losses.append(_RecoverableLoss(query_index, part, row_index, lost_s, likely_s, unseen_s, work_s))
+
+    # Sorting by exponential noise divided by the weight is weighted sampling without replacement.
+    sort_keys = np.random.default_rng(0).exponential(size=len(losses)) / [loss.weight for loss in losses]
+    return [losses[row_index] for row_index in np.argsort(sort_keys, kind="stable")]
+
+
+def _make_reach_test(query: ReselectionQuery) -> Callable[[Stretch], bool]:
+    """Return a function that says whether a lost stretch is within reach of a query.
+
+    If the query loosens rules, the stretch's value must pass the new threshold. If it names no rules, the stretch must
+    be left over between windows, or have been too short and now be long enough.
+    """
+    config = query.config
+    # Thresholds may depend on the duration. A very short video has the lowest ones.
+    short_take_statistics = {"duration_s": 0.0}
+    limits = {
+        rule.name: (rule.at_most, evaluate(rule.threshold, short_take_statistics, config))
+        for rule in rules_under(config)
+    }
+
+    def is_in_reach(stretch: Stretch) -> bool:
+        rule = stretch["rule"]
+        value = stretch["value"]
+
+        # For the rules about being too short, the value is a duration in seconds. N frames span N - 1 intervals.
+        if query.rules is None:
+            is_long_enough = (value or 0.0) * config.video.fps >= config.window.min_frames - 1
+            return bool(rule == LEFTOVER_REASON or (rule in _TOO_SHORT_RULES and is_long_enough))
+        is_upper_limit, limit = limits[rule]
+        return value is not None and bool(value <= limit if is_upper_limit else value >= limit)
+
+    return is_in_reach
+
+
+def _count_footage_s(rows: pa.Table) -> float:
+    """Return the total duration of some clips.
+
+    Where damage or a change of size divides a clip, ``duration_s`` covers only one section, so the time that its
+    stretches cover is used if that is longer.
+    """
+    lengths = (
+        (row["duration_s"] or 0, _count_stretch_s(row.get("stretches") or (), each_person=False))
+        for row in rows.to_pylist()
+    )
+    return float(sum(map(max, lengths)))
+
+
+def _count_work_s(stretch: Stretch) -> float:
+    """Return the cost of reselecting a stretch, in seconds of tracked faces. It is 0 if no face was tracked."""
+    if stretch["lane"] is None or stretch["rule"] in _CENSUS_RULES:
+        return 0.0
+    return float(stretch["t1_s"] - stretch["t0_s"]) * (_FAILING_WINDOW_COST if stretch["rule"] in _WINDOW_RULES else 1)
+
+
+def _count_stretch_s(stretches: Sequence[Stretch], *, each_person: bool = True) -> float:
+    """Return the time that some stretches cover. With ``each_person``, simultaneous faces each count in full."""
+    return count_covered_seconds(
+        [(stretch["t0_s"], stretch["t1_s"], stretch["lane"]) for stretch in stretches], each_person=each_person
+    )

@@ -1,1 +1,0 @@
-"""The steps of a build that follow curation. ``update.py`` runs them in order."""

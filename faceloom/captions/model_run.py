@@ -1,0 +1,179 @@
+"""Caption samples with a vision-language model that runs on the workers of a Ray cluster.
+
+The *driver*, the process that runs the command, hands out the samples and stores the answers. It does so one *part* at
+a time, which is a numbered group of clips that are stored together, and which the Ray engine calls a block.
+
+A *workload* supplies the samples of each part, holds the answers that it is given, and saves them part by part. Its
+``open`` parts have been handed out, but are not saved yet.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import ray
+
+from faceloom.captions.selection import CaptionAnswer, CaptionWorkload, DatasetCaptioning, request_caption
+from faceloom.captions.sources import Sample, _find_model
+from faceloom.host.messages.cpu_time import LARGE_MODEL_PARAMETERS, warn_about_cpu_time
+from faceloom.runtime.failures import Failure
+from faceloom.runtime.nodes.needs import NodeRequirement
+from faceloom.runtime.nodes.placing import apply_placement
+from faceloom.runtime.pools.gpus import make_gpu_actor
+from faceloom.runtime.pools.workers import WorkersConfig, pool_size
+from faceloom.runtime.progress import Progress
+from faceloom.runtime.runner import SinglePoolRunner
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format.leases import lease_for_writing
+
+_REMEDIES = {"": "use a smaller model, or fix the machine, and run the same command again"}
+"""The advice for a sample that was given up, by the name of the error. The empty name stands for all errors."""
+
+_PROMPT_TOKENS = 1400
+"""The approximate length of a prompt, for estimating the time: four 480×720 frames at 32×32 px per token, as in Qwen3-VL.
+"""
+
+
+class _CaptionActor:
+    """The Ray actor that holds one copy of the model."""
+
+    def __init__(self, model: str, prompt: str, max_tokens: int | None) -> None:
+        from faceloom.captions.local_model import of_local_model  # The driver must not need torch.
+
+        self._source = of_local_model(model, prompt, max_tokens)
+
+    def caption(self, sample: Sample) -> tuple[CaptionAnswer, None]:
+        """Return the model's answer for a sample, and None because there is no payload to pass on."""
+        return request_caption(self._source, sample), None
+
+
+_CaptionWorker: Any = make_gpu_actor(_CaptionActor)
+
+
+class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
+    """Captions the samples of a dataset with a model on the Ray cluster to which this process is connected.
+
+    The base class creates the engine, which calls :meth:`decided` with each answer, and ``write`` for each finished
+    part. ``write`` checks that the run still holds its lease (lock file), and calls :meth:`_commit`. The base's
+    ``_watch`` is the context that holds this lease, and its ``_output`` is the dataset's folder.
+
+    Args:
+        root: The folder of the dataset.
+        model: A folder that all nodes have, or the id of a model on the Hugging Face hub.
+        max_tokens: The maximum length of an answer, or None for the default.
+        report: Called with the progress.
+
+    Raises:
+        UserError: If there is no such model, or no finished dataset.
+    """
+
+    _label = "captioned"
+    """The outcome under which the progress counts successful samples."""
+    _remedies = _REMEDIES
+    _work: CaptionWorkload
+
+    def __init__(
+        self, root: Path, model: str, prompt: str, max_tokens: int | None, report: Callable[[Progress], None]
+    ) -> None:
+        self._samples = {file.part: file.samples for file in DatasetRecord.load_complete(root).shards}
+        """The number of samples in each part."""
+        # The arguments are the command's name, and the share of the dataset that is locked.
+        lease = lease_for_writing(root, "captions", "captions")
+        super().__init__("captions", lease, root, report, Progress(sum(self._samples.values())))
+        self._name, self._folder = _find_model(model)
+        # By default, every node must be able to write to the output. Here only the driver writes, so seeing it is
+        # enough.
+        self._watch._needs = [NodeRequirement.from_path("folder", root)]
+        self._prompt = prompt
+        self._actor_arguments = str(Path(model).absolute()) if Path(model).is_dir() else model, prompt, max_tokens
+
+    def run(self, *, replace: bool) -> Counter[str]:
+        """Caption the samples that need a caption, or all samples if ``replace`` is set.
+
+        Returns:
+            The number of samples by the source of their caption. The key "" counts those without a caption.
+        """
+        with self._watch:
+            work = DatasetCaptioning(self._output, self._name, self._prompt, replace=replace)
+            self._run_workers(work)
+            return work.finish()
+
+    def run_workload(self, work: CaptionWorkload, sizes: dict[int, int] | None = None) -> None:
+        """Caption the samples that another workload supplies, and hand the answers to it.
+
+        Args:
+            sizes: The number of samples in each of the workload's parts, if they differ from the dataset's.
+        """
+        if sizes is not None:
+            self._samples = sizes
+            self.progress.clips = sum(sizes.values())
+        with self._watch:
+            self._run_workers(work)
+
+    def _run_workers(self, work: CaptionWorkload) -> None:
+        """Start the workers, and caption the samples of a workload. Warn first if a large model has to run on CPUs."""
+        pool = _choose_worker_resources()
+        self._work = work
+
+        # Estimate the size of the model from its files, assuming 16 bits per parameter.
+        num_parameters = sum(file.stat().st_size for file in Path(self._folder).glob("*.safetensors")) / 2
+        if not pool.gpus and num_parameters >= LARGE_MODEL_PARAMETERS:
+            # Reading the prompt takes about two operations per parameter and token.
+            warn_about_cpu_time(f"each caption by {self._name}", 2 * num_parameters * _PROMPT_TOKENS, pool.cpus)
+
+        def start_worker() -> Any:
+            return apply_placement(_CaptionWorker, num_cpus=pool.cpus, num_gpus=pool.gpus).remote(
+                *self._actor_arguments
+            )
+
+        get_pool_size = partial(pool_size, pool, worker="a caption worker", section="run")
+
+        # The first "caption" names the pool, and the second the actor's method.
+        try:
+            self._make_single_pool_engine(
+                "caption", self._blocks(), start_worker, "caption", pool, get_pool_size, wait_s=pool.wait_s
+            ).run()
+        finally:
+            # An answer may take a minute, so an interrupted run keeps those of unfinished parts, too.
+            for part in list(work.open):
+                self.write(part, [], [])
+
+    def identity(self, sample: Sample) -> str:
+        """Return the sample's clip id, by which logs name it."""
+        return sample.clip_id
+
+    def decided(self, _sample: Sample, answer: CaptionAnswer) -> None:
+        """Pass a worker's answer to the workload, which holds it until its part is saved."""
+        self._work.take(answer)
+
+    def _make_failed_result(self, sample: Sample, failure: Failure) -> CaptionAnswer:
+        """Create the answer for a sample on which a worker has failed."""
+        return CaptionAnswer(sample.clip_id, failure=failure)
+
+    def _commit(self, part: int, _answers: list[CaptionAnswer], _payloads: list[ray.ObjectRef]) -> None:
+        """Save a part. The workload already has its answers."""
+        self._work.save(part)
+
+    def _blocks(self) -> Iterator[tuple[int, list[Sample]]]:
+        """Yield the parts that have samples to caption, and save the others at once.
+
+        Samples that need no caption are subtracted from the progress total.
+        """
+        for part, samples in self._work.parts():
+            self.progress.clips -= self._samples[part] - len(samples)
+            if samples:
+                yield part, samples
+            else:
+                self.write(part, [], [])
+
+
+def _choose_worker_resources() -> WorkersConfig:
+    """Return the resources of a worker: one GPU, or, in a cluster without GPUs, all CPUs of the largest node.
+
+    A CPU worker takes a whole node because each worker holds a copy of the model.
+    """
+    if ray.cluster_resources().get("GPU"):
+        return WorkersConfig(gpus=1)
+    return WorkersConfig(cpus=max([1, *(node["Resources"].get("CPU", 0) for node in ray.nodes() if node["Alive"])]))

@@ -1,0 +1,305 @@
+"""Decide which samples need a caption, and store the answers, whichever source they come from.
+
+A *source* gives captions: a model, a user's table, or a sentence generated from measurements. Each stored caption
+records the name of its source. A dataset is captioned one *part* at a time, which is a numbered group of clips that are
+stored together. A clip's *labels* come with the user's list of clips, and may include a caption.
+
+A source's name is that of a model, ``table``, ``measured``, ``label``, or ``file`` for a text file beside the video.
+Names that start with ``build:`` mark captions that ``faceloom build`` made. Of these, the measured sentences and the
+text of its ``--caption`` are *placeholders*. A *replacement* is a run with ``--replace``, which asks for every caption
+again. A *refusal* is an answer in which a model declines to describe a sample.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import dataclass
+from functools import partial
+from logging import getLogger
+from pathlib import Path
+from typing import Any, Protocol
+
+from faceloom.captions.replaced import ReplacementProgress
+from faceloom.captions.sources import CaptionSource, Sample
+from faceloom.errors import UserError
+from faceloom.host.messages.commands import quote_path
+from faceloom.runtime.failures import Failure
+from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.contents.presence import forget_lost_files
+from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
+from faceloom.shards.decisions.sample_captions import CAPTION_FROM_LABEL, parse_label_caption
+from faceloom.shards.format.inventory import add_to_inventory
+from faceloom.shards.index import DamageError, Entry, read_field, read_index
+from faceloom.shards.schema import decode_field
+from faceloom.shards.side_tables.caption_cleaning import REFUSAL_MESSAGE_PREFIX, clean_stored_caption
+from faceloom.shards.side_tables.caption_origins import BUILD_SOURCE_PREFIX, is_placeholder_source
+from faceloom.shards.side_tables.captions import (
+    CAPTIONS_FOLDER,
+    FROM_FILE,
+    Caption,
+    captions_file,
+    read_captions,
+    write_captions,
+)
+from faceloom.shards.side_tables.receipts import KeptOut, kept_out
+from faceloom.storage.location import location
+
+logger = getLogger(__name__)
+
+_MAX_CONSECUTIVE_FAILURES = 5
+"""After this many failures in a row, not counting refusals, the source is considered broken."""
+_MAX_REFUSALS = 20
+"""A model that refuses this many samples before its first caption is assumed to refuse all."""
+
+
+@dataclass(frozen=True)
+class CaptionAnswer:
+    """A source's answer for one sample.
+
+    Attributes:
+        text: The caption, or None if the source has none or has failed.
+        failure: What went wrong, if the source has failed.
+    """
+
+    clip_id: str
+    text: str | None = None
+    failure: Failure | None = None
+
+
+def request_caption(source: CaptionSource, sample: Sample) -> CaptionAnswer:
+    """Ask a source for a sample's caption. A :class:`UserError` is not raised, but returned as the answer's failure."""
+    try:
+        return CaptionAnswer(sample.clip_id, source.caption(sample))
+    except UserError as error:
+        return CaptionAnswer(sample.clip_id, failure=Failure.of(error, "caption", of_item=True))
+
+
+class CaptionFailureCounter:
+    """Detects when a source has failed so often that its run should end."""
+
+    has_answered = False
+    """Whether the source has given an answer that was not a failure. From then on, its refusals are tolerated."""
+    _in_a_row = _refusals = 0
+
+    def count(self, answer: CaptionAnswer) -> str | None:
+        """Record an answer. If it is one failure too many, return what is wrong with the source, and otherwise None."""
+        if answer.failure is None:
+            self.has_answered = True
+            self._in_a_row = 0
+        elif not answer.failure.message.startswith(REFUSAL_MESSAGE_PREFIX):
+            self._in_a_row += 1
+            if self._in_a_row == _MAX_CONSECUTIVE_FAILURES:
+                return f"returned no caption {_MAX_CONSECUTIVE_FAILURES} times in a row"
+        elif not self.has_answered:
+            self._refusals += 1
+            if self._refusals == _MAX_REFUSALS:
+                return f"refused {_MAX_REFUSALS} samples and captioned none, so try another model"
+        return None
+
+
+class CaptionWorkload(Protocol):
+    """The interface between a captioning run and its data: it supplies the samples part by part, and stores the answers."""
+
+    blocks: int
+    """The total number of parts."""
+
+    @property
+    def open(self) -> Collection[int]:
+        """The numbers of the parts that were handed out, and are not saved yet."""
+
+    def parts(self) -> Iterator[tuple[int, list[Sample]]]:
+        """Yield the number of each part, with its samples that need a caption."""
+
+    def take(self, answer: CaptionAnswer) -> None:
+        """Hold an answer until its part is saved."""
+
+    def save(self, number: int) -> None:
+        """Store the answers that the part with this number has received so far."""
+
+
+@dataclass(frozen=True)
+class _OpenPart:
+    """The state of a part that was handed out, and is not saved yet. All captions are keyed by clip id.
+
+    Attributes:
+        before: The captions that the part's file held.
+        known: The usable existing caption of each kept sample, from that file or else from the clip's labels.
+        replaced: The clips whose caption an interrupted run of the same replacement has already replaced.
+        asked: The clips for which the source is asked, in the order of the samples.
+    """
+
+    before: Mapping[str, Caption]
+    known: Mapping[str, Caption]
+    replaced: set[str]
+    asked: list[str]
+
+
+class DatasetCaptioning:
+    """One run of a source over a dataset, as a :class:`CaptionWorkload`. The caller must hold the lease (lock) for
+    captions.
+
+    Args:
+        root: The folder of the dataset, which must be complete.
+        name: The name of the source, which is stored with its captions.
+        question: What else determines the captions, such as the prompt. A replacement resumes only if this is unchanged.
+        replace: Also ask for the samples that already have a caption.
+    """
+
+    def __init__(self, root: Path, name: str, question: str, *, replace: bool) -> None:
+        self._root = root
+        self._name = name
+        self._replacement = ReplacementProgress(root, name, question) if replace else None
+        self.blocks = DatasetRecord.load_complete(root).manifest.blocks
+        self.open: dict[int, _OpenPart] = {}
+        self._texts: dict[str, str] = {}
+        """The new captions by clip id, until their part is saved."""
+        self._counts_by_part: dict[int, Counter[str]] = {}
+        """For each saved part, the number of samples by the source of their caption. The key "" counts those without one.
+        """
+        self._failures = CaptionFailureCounter()
+
+    def parts(self) -> Iterator[tuple[int, list[Sample]]]:
+        """Yield the number of each part, with the samples for which the source is to be asked.
+
+        These are the samples without a caption, and those whose caption this source outranks. When replacing, they also
+        include all that were not replaced yet.
+        """
+        taken_down = kept_out(self._root)
+        for part in range(self.blocks):
+            raw_captions = read_captions(self._root, part)
+            replaced_ids = self._replacement.read(part) if self._replacement else set()
+            samples = []
+            known_captions = {}
+            stored_captions = clean_captions(raw_captions)
+            # A resumed run begins with all the samples that were refused before. Count the source's earlier captions as
+            # answers, so that these refusals do not end the run.
+            self._failures.has_answered |= any(
+                stored_caption.source == self._name and (not self._replacement or clip_id in replaced_ids)
+                for clip_id, stored_caption in stored_captions.items()
+            )
+
+            for sample, labels in iter_kept_samples(self._root, part, taken_down):
+                label = parse_label_caption(labels)
+                if caption := stored_captions.get(sample.clip_id) or (
+                    Caption(label, CAPTION_FROM_LABEL) if label else None
+                ):
+                    known_captions[sample.clip_id] = caption
+                if (
+                    not caption
+                    or self._outranks(caption.source)
+                    or (self._replacement and sample.clip_id not in replaced_ids)
+                ):
+                    samples.append(sample)
+            self.open[part] = _OpenPart(
+                raw_captions, known_captions, replaced_ids, [sample.clip_id for sample in samples]
+            )
+            yield part, samples
+
+    def _outranks(self, source: str) -> bool:
+        """Return whether this run replaces a caption from ``source`` even without ``replace``."""
+        if self._name == "table":
+            # A table spares the answers of a model that the user has asked, because only those cannot be recreated.
+            return source in ("table", "measured", CAPTION_FROM_LABEL, FROM_FILE) or source.startswith(
+                BUILD_SOURCE_PREFIX
+            )
+
+        # Any other source replaces only placeholders. The measured sentences do not, because they are no better.
+        return self._name != "measured" and is_placeholder_source(source)
+
+    def take(self, answer: CaptionAnswer) -> None:
+        """Hold an answer until its part is saved, and log it if it is a failure.
+
+        Raises:
+            UserError: If the source has failed too often.
+        """
+        if answer.text:
+            self._texts[answer.clip_id] = answer.text
+        fault = self._failures.count(answer)
+        if answer.failure is not None:
+            logger.warning("%s: no caption: %s", answer.clip_id, answer.failure.message)
+            if fault:
+                raise UserError(f"{self._name} {fault}: {answer.failure.message}; run the same command again to resume")
+
+    def save(self, number: int) -> None:
+        """Store the answers that a part has received so far, together with its existing captions, and close the part."""
+        part = self.open.pop(number)
+        new_captions = {
+            clip_id: Caption(self._texts.pop(clip_id), self._name) for clip_id in part.asked if clip_id in self._texts
+        }
+
+        # The file thus also takes in the captions from labels, and loses those that cleaning has rejected.
+        captions = {**part.known, **new_captions}
+        if captions != part.before:
+            write_captions(self._root, number, captions)
+        if self._replacement and (replaced_ids := part.replaced | new_captions.keys()):
+            self._replacement.write(number, replaced_ids)
+        self._counts_by_part[number] = Counter(caption.source for caption in captions.values())
+        self._counts_by_part[number][""] = len(set(part.asked) - captions.keys())
+
+    def finish(self) -> Counter[str]:
+        """End the run, and update the dataset's inventory, the list of files that it must have.
+
+        Returns:
+            The number of samples by the source of their caption. The key "" counts those without a caption.
+        """
+        if self._replacement:
+            self._replacement.finish()
+        # This command is how lost caption files are repaired, so forget them even if the source has no captions to
+        # give.
+        forget_lost_files(self._root, CAPTIONS_FOLDER)
+        add_to_inventory(
+            self._root, [captions_file(part) for part, counts in self._counts_by_part.items() if counts.keys() - {""}]
+        )
+
+        counts = Counter({"": 0})
+        for part in sorted(self._counts_by_part):
+            counts.update(self._counts_by_part[part])
+        return counts
+
+
+def clean_captions(stored: Mapping[str, Caption]) -> dict[str, Caption]:
+    """Return stored captions without the refusals and the markup that earlier versions accepted as captions."""
+    return {
+        clip_id: Caption(text, caption.source)
+        for clip_id, caption in stored.items()
+        if (text := clean_stored_caption(*caption))
+    }
+
+
+def iter_kept_samples(root: Path, part: int, taken_down: KeptOut) -> Iterator[tuple[Sample, str | None]]:
+    """Yield each kept sample of a part, with its labels as JSON or None. Samples that were taken down are left out.
+
+    A sample reads its fields on demand, so it is small enough to be sent to a worker.
+
+    Args:
+        taken_down: Identifies the footage that was removed from the dataset by a takedown, and must stay out of it.
+    """
+    rows = next(ClipTable(root, [part]).iter_samples(["source_key", "labels"], taken_down)).to_pylist()
+    entries_by_clip: dict[str, dict[str, Entry]] = {}
+    try:
+        for entry in read_index(index_path(root, part)).entries:
+            entries_by_clip.setdefault(entry.key, {})[entry.field] = entry
+    except DamageError as error:
+        raise _make_damage_error(root, error) from None
+    for row in rows:
+        read_sample_field = partial(
+            _read_sample_field, str(root.absolute()), part, entries_by_clip.get(row["clip_id"], {})
+        )
+        yield Sample(row["clip_id"], row["source_key"], read_sample_field), row.get("labels")
+
+
+def _read_sample_field(root: str, part: int, entries: Mapping[str, Entry], name: str) -> Any:
+    """Read and decode one field of a sample from its part's tar file. Raise :class:`UserError` if it is missing or
+    damaged.
+
+    Args:
+        entries: The index entries of the sample's fields, by name.
+    """
+    try:
+        return decode_field(name, read_field(tar_path(location(root), part), entries[name]))
+    except (DamageError, KeyError, ValueError) as error:
+        raise _make_damage_error(root, error) from None
+
+
+def _make_damage_error(root: Path | str, error: Exception) -> UserError:
+    """Create the error for a damaged dataset, which tells the user to run ``faceloom verify``."""
+    return UserError(f"{error}; to see what else is damaged, run: faceloom verify {quote_path(root)}")

@@ -1,0 +1,207 @@
+"""Write the samples (clips) of a held-out dataset as input files for ``faceloom animate --batch``.
+
+Each sample gives a portrait, which is its first frame, and a driving video. A *pair* of the two is named after the
+portrait's sample, as ``ID`` or, if another sample drives it, as ``ID.driven-by.OTHER_ID``. A video that drives its own
+first frame is also the ground truth. Ids are hashes, so the lowest ones are a random choice that is the same in every
+run. A sample has :data:`FRAMES` frames, of which the first ``n_valid`` are real and the others repeat the last real
+one.
+"""
+
+import heapq
+from collections.abc import Callable, Collection, Iterable, Mapping
+from pathlib import Path
+from typing import Any
+
+import cv2
+
+from faceloom.errors import UserError
+from faceloom.evaluation.held_out.drivers import choose_driving_samples
+from faceloom.evaluation.pairs import VIDEOS, Pair, _list_files_by_stem
+from faceloom.host.messages.commands import quote_path
+from faceloom.lineage.originals import register_evaluation
+from faceloom.shards.cache import shared_cache
+from faceloom.shards.contents.table import SampleTable
+from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.index import DamageError
+from faceloom.shards.reader import ShardedDataset
+from faceloom.shards.reading.skipped import LEFT_OUT_KEY, SkippedSamples
+from faceloom.shards.schema import CLIP_ID, FRAMES
+from faceloom.shards.side_tables.derivatives import DRIVEN_BY_SEPARATOR
+from faceloom.shards.video import _decode_audio, _iter_frames, _open_video_stream, decode_video
+from faceloom.splits.sample_people import find_first_samples
+from faceloom.storage.overwriting import refuse_foreign
+from faceloom.storage.urls import is_remote
+from faceloom.storage.whole_files import make_folder, write_atomic
+from faceloom.video.mp4 import AUDIO_RATE
+from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+
+TABLE = "pairs.csv"
+"""The file name of the table of pairs, which is the input of ``faceloom animate --batch``."""
+_NUM_SPARE_SAMPLES = 1024
+"""The number of further samples that may serve as driving videos, in case the chosen ones all show one person."""
+_LOSSLESS = SampleVideoConfig(crf=0, preset="ultrafast")
+
+
+def write_inputs(
+    dataset: Path,
+    folder: Path,
+    max_pairs: int,
+    skipped: SkippedSamples | None = None,
+    motion: str = "self",
+    say: Callable[[str], None] = lambda _note: None,
+) -> list[str]:
+    """Write ``ID.png`` and ``ID.mp4`` for the samples with the lowest ids to ``folder``, with a table of the pairs.
+
+    The files of samples that an earlier call chose, but this one does not, are deleted.
+
+    Args:
+        max_pairs: The maximum number of portraits.
+        skipped: If a training run has split the dataset into training and validation samples, those that its validation
+            skips, which leaves the held-out ones.
+        motion: ``self`` to drive each portrait with its own video, or ``other`` to use another person's.
+        say: Receives notes for the user.
+
+    Returns:
+        The names of the pairs.
+
+    Raises:
+        UserError: If the dataset is empty or damaged, if a file of the user is in the way, or if ``motion`` is
+            ``other`` and no sample shows somebody else.
+    """
+    try:
+        cache = shared_cache() if is_remote(dataset) else None
+
+        # Read the samples that training would read (``leave_out``). With ``skipped``, pose as the resumed run, so that
+        # the reader has exactly the samples with which that run's validation began.
+        reader_state = None if skipped is None else {LEFT_OUT_KEY: skipped}
+        samples = ShardedDataset(
+            dataset, ["video.mp4", "meta.json"], cache=cache, leave_out=True, resuming=reader_state
+        )
+        index_by_id = {samples.key(index): index for index in range(len(samples))}
+
+        # A resumed reader ignores later reviews, so remove the samples that have been dropped or replaced since. These
+        # are the ones outside the scope ``not_dropped``.
+        dropped_ids = set(SampleTable(dataset).read_left_out("not_dropped")["clip_id"].to_pylist() if skipped else ())
+        candidate_indices = {
+            sample_id: index_by_id[sample_id]
+            for sample_id in heapq.nsmallest(max_pairs + _NUM_SPARE_SAMPLES, index_by_id.keys() - dropped_ids)
+        }
+        if not candidate_indices:
+            raise UserError(f"{dataset} contains no samples to evaluate on; choose another --held-out")
+        if not all(map(CLIP_ID.fullmatch, candidate_indices)):  # The ids must be valid, because they become file names.
+            raise DamageError(f"{dataset} has a sample without a valid id")
+
+        pair_names = [*candidate_indices][:max_pairs]
+        if motion == "other":
+            pair_names = [
+                *map(
+                    DRIVEN_BY_SEPARATOR.join,
+                    choose_driving_samples(find_dataset(dataset), samples, candidate_indices, max_pairs, say).items(),
+                )
+            ]
+
+        _claim_files(folder, pair_names)
+
+        # Record in the dataset that this folder holds copies of its samples, so that a later removal of footage can
+        # find them.
+        register_evaluation(find_dataset(dataset), folder)
+        for sample_id in sorted(_list_sample_ids(pair_names)):
+            video_bytes = _drop_padding(
+                *(samples.read_file(candidate_indices[sample_id], field) for field in ("video.mp4", "meta.json"))
+            )
+            portrait_path, driving_path = _get_input_paths(folder, sample_id)
+            # Leave unchanged files alone, because `animate` redoes a pair whose files are newer than its result.
+            if not (portrait_path.is_file() and driving_path.is_file() and driving_path.read_bytes() == video_bytes):
+                write_atomic(portrait_path, cv2.imencode(".png", decode_video(video_bytes)[0, ..., ::-1])[1].tobytes())
+                write_atomic(driving_path, video_bytes)
+    except DamageError as error:
+        raise UserError(f"{error}; to find all damaged files, run: faceloom verify {quote_path(dataset)}") from None
+    return pair_names
+
+
+def _drop_padding(video_bytes: bytes, meta: Mapping[str, Any]) -> bytes:
+    """Remove the frozen frames that pad a short sample's MP4, because they would be scored as if they were motion."""
+    if meta["n_valid"] == FRAMES:
+        return video_bytes
+    audio = _decode_audio(video_bytes, AUDIO_RATE)[None, : round(meta["n_valid"] / meta["fps"] * AUDIO_RATE)]
+    # Re-encode the decoded frames directly, because a detour through RGB would darken them.
+    with _open_video_stream(video_bytes) as stream:
+        return encode_sample(
+            _iter_frames(stream, meta["n_valid"]), meta["fps"], audio if audio.any() else None, _LOSSLESS
+        )
+
+
+def count_portrait_people(dataset: Path, names: Collection[str]) -> int:
+    """Return the number of different people in the portraits of the pairs that :func:`write_inputs` wrote."""
+    portrait_ids = (name.partition(DRIVEN_BY_SEPARATOR)[0] for name in names)
+    return len(find_first_samples(find_dataset(dataset), portrait_ids))
+
+
+def pair_results(results: Path, folder: Path, names: Collection[str]) -> list[Pair]:
+    """Return the evaluation pair of each name, even if its generated video is missing, so that this counts as a failure.
+
+    Args:
+        results: The folder of the generated videos.
+        folder: The folder that :func:`write_inputs` wrote.
+
+    Raises:
+        UserError: If none of the generated videos exists.
+    """
+    result_paths = _list_files_by_stem(results, "--results", VIDEOS)
+    if result_paths.keys().isdisjoint(names):
+        raise UserError(f"--results: {results} has no video of these samples; animate {folder / TABLE} first")
+    input_paths = {name: _get_input_paths(folder, name) for name in names}
+    return [
+        Pair(
+            name,
+            result_paths.get(name, results / f"{name}.mp4"),
+            portrait_path,
+            video_path,
+            None if DRIVEN_BY_SEPARATOR in name else video_path,
+        )
+        for name, (portrait_path, video_path) in input_paths.items()
+    ]
+
+
+def _claim_files(folder: Path, names: Collection[str]) -> None:
+    """Write the table for these pairs, and delete the files of samples that are no longer used.
+
+    The table records which files in the folder are Faceloom's, so it must list each one for as long as it may exist.
+
+    Raises:
+        UserError: If the table has been changed, or if a file that it does not list would be overwritten.
+    """
+    table = folder / TABLE
+    lines = table.read_text("utf-8", "replace").splitlines() if table.is_file() else []
+    first_cells = (line.partition(",")[0] for line in lines)
+    previous_names = [name for name in first_cells if all(map(CLIP_ID.fullmatch, name.split(DRIVEN_BY_SEPARATOR)))]
+
+    # ``refuse_foreign`` raises if a file exists, is not empty, and fails the test. The table passes only if it is
+    # exactly what this module would write, and a file that the table does not list never passes.
+    refuse_foreign(table, lambda path: path.read_bytes() == _format_table(previous_names))
+    for name in _list_sample_ids(names) - _list_sample_ids(previous_names):
+        for path in _get_input_paths(folder, name):
+            refuse_foreign(path, lambda _: False)
+
+    for name in _list_sample_ids(previous_names) - _list_sample_ids(names):
+        for path in _get_input_paths(folder, name):
+            path.unlink(missing_ok=True)
+    make_folder(folder.absolute())
+    write_atomic(table, _format_table(names))
+
+
+def _list_sample_ids(pair_names: Iterable[str]) -> set[str]:
+    """Return the ids of all samples that these pairs use."""
+    return {sample_id for pair_name in pair_names for sample_id in pair_name.split(DRIVEN_BY_SEPARATOR)}
+
+
+def _get_input_paths(folder: Path, pair_name: str) -> tuple[Path, Path]:
+    """Return the paths of a pair's portrait and driving video. A sample's id names the pair that drives itself."""
+    sample_ids = pair_name.split(DRIVEN_BY_SEPARATOR)
+    return folder / f"{sample_ids[0]}.png", folder / f"{sample_ids[-1]}.mp4"
+
+
+def _format_table(pair_names: Iterable[str]) -> bytes:
+    """Return the CSV table of these pairs, with paths that are relative to its folder."""
+    rows = ("{},{},{}\n".format(pair_name, *_get_input_paths(Path(), pair_name)) for pair_name in pair_names)
+    return "".join(["name,portrait,driving\n", *rows]).encode()

@@ -1,0 +1,150 @@
+"""Score one generated video (the *result*) as SkyReels-A1's evaluation scripts do.
+
+This module runs the scripts' models on the frames that the scripts choose. The arithmetic of these *legacy* metrics is
+in :mod:`faceloom.evaluation.paper_scripts.scores`. The *reference* is the portrait that was animated.
+
+A :class:`Measure` takes a value, the number of frames that could be measured, and the number that were considered. It
+discards a value that rests on fewer than :data:`LEAST_FRAMES` frames.
+"""
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import cv2
+import numpy as np
+from numpy.typing import NDArray
+
+from faceloom.evaluation.footage import Footage, Frame, every_frame
+from faceloom.evaluation.measure import LEAST_FRAMES, Measure, absent
+from faceloom.evaluation.networks.loading import Networks
+from faceloom.evaluation.networks.scrfd import Scrfd
+from faceloom.evaluation.paper_scripts import scores as legacy
+from faceloom.evaluation.paper_scripts.faces import LegacyFace, legacy_face
+from faceloom.storage.location import AnyPath, location
+from faceloom.video.probe import FrameReader, probe
+
+if TYPE_CHECKING:
+    from faceloom.evaluation.networks.openpose import OpenPose
+
+
+def legacy_measures(
+    result: AnyPath, reference: Frame | None, driving: AnyPath | None, networks: Networks
+) -> dict[str, Measure]:
+    """Compute the legacy metrics whose models are loaded in ``networks``, and return them by name.
+
+    Raises:
+        VideoError: If a video cannot be read.
+    """
+    result = location(result)
+    driving = None if driving is None else location(driving)
+    measures: dict[str, Measure] = {}
+    if networks.scrfd is not None:
+        measures |= _measure_similarities(result, reference, networks.scrfd, networks)
+        measures["legacy_expression"] = (
+            absent("there is no driving video")
+            if driving is None
+            else _measure_expression(result, driving, networks.scrfd)
+        )
+    if networks.openpose is not None:
+        measures["legacy_pose"] = (
+            absent("there is no driving video")
+            if driving is None
+            else _measure_pose(result, driving, networks.openpose)
+        )
+    return measures
+
+
+def _measure_similarities(
+    result: Path, reference: Frame | None, detector: Scrfd, networks: Networks
+) -> dict[str, Measure]:
+    """Compute FaceSim-Arc, FaceSim-Cur and the scripts' "FID" between the portrait and the result, where their models
+    exist.
+    """
+    embedders: dict[str, Callable[[LegacyFace], NDArray[np.float32]]] = {}
+    if (arcface := networks.arcface) is not None:
+        embedders["legacy_facesim_arc"] = lambda face: arcface.embed_aligned(face.for_arcface)
+    if (curricularface := networks.curricularface) is not None:
+        embedders["legacy_facesim_cur"] = lambda face: curricularface.embed_aligned(
+            np.asarray(cv2.resize(face.aligned, (112, 112)), np.uint8)
+        )
+    if (inception := networks.inception) is not None:
+        embedders["legacy_fid"] = lambda face: inception.features([face.aligned], normalised=False)[0]
+    if not embedders:
+        return {}
+
+    if reference is None:
+        return dict.fromkeys(embedders, absent("there is no reference image"))
+    reference_face = legacy_face(reference, detector)
+    if reference_face is None:
+        return dict.fromkeys(
+            embedders, absent("no face was detected in the reference image, so the legacy script stops")
+        )
+
+    video_info = probe(str(result))
+    frame_indices = legacy.frames_of_similarity(len(video_info.pts_s))
+    detections = [legacy_face(frame, detector) for frame in FrameReader(video_info).frames(frame_indices)]
+    faces = [face for face in detections if face is not None]
+    # Count distinct frames, because the indices repeat in a short video.
+    num_face_frames = len(
+        {frame_index for frame_index, face in zip(frame_indices, detections, strict=True) if face is not None}
+    )
+
+    # The "FID" is a distance between features. The other two scores are cosine similarities.
+    score_functions = {"legacy_fid": legacy.inception_distance}
+    return {
+        name: Measure(
+            score_functions.get(name, legacy.similarity)(embed(reference_face), [embed(face) for face in faces]),
+            num_face_frames,
+            len(set(frame_indices)),
+        )
+        for name, embed in embedders.items()
+    }
+
+
+def _measure_expression(result: Path, driving: Path, detector: Scrfd) -> Measure:
+    """Compute the scripts' expression score. It has no value if any frame of either video lacks a face."""
+    num_frames = len(every_frame(result))
+    points_per_video = []
+    for path, video_label in ((result, "result"), (driving, "driving video")):
+        video_points: list[NDArray[np.float32]] = []
+        for frame_index, frame in enumerate(_resize_frames(every_frame(path))):
+            face = legacy_face(frame, detector)
+            if face is None:
+                reason = (
+                    f"frame {frame_index} of the {video_label} shows no face, so the legacy script skips this video"
+                )
+                return Measure(None, 0, num_frames, reason=reason)
+            video_points.append(face.points)
+        points_per_video.append(np.stack(video_points))
+
+    # `video_points` now belongs to the driving video. If that is too short, so few frames are reported that the measure
+    # has no value.
+    return Measure(
+        legacy.expression(*points_per_video),
+        num_frames if len(video_points) >= LEAST_FRAMES else min(num_frames, len(video_points)),
+        num_frames,
+    )
+
+
+def _measure_pose(result: Path, driving: Path, pose_model: "OpenPose") -> Measure:
+    """Compute the scripts' pose score. It has no value if either video has too few frames with a detected joint."""
+    result_joints, driver_joints = (
+        [pose_model.candidates(frame) for frame in _resize_frames(every_frame(path))] for path in (result, driving)
+    )
+    num_result_frames, num_driver_frames = (
+        sum(bool(len(peaks)) for peaks in video_joints) for video_joints in (result_joints, driver_joints)
+    )
+
+    # If the driving video has too few frames with a joint, report no more than that number, so that the value is
+    # discarded.
+    return Measure(
+        legacy.pose(result_joints, driver_joints),
+        num_result_frames if num_driver_frames >= LEAST_FRAMES else min(num_result_frames, num_driver_frames),
+        len(result_joints),
+    )
+
+
+def _resize_frames(footage: Footage) -> list[Frame]:
+    """Decode all frames of a video, and return them resized to the scripts' 720×480 px."""
+    return [np.asarray(cv2.resize(frame, legacy.FRAME_WH), np.uint8) for frame in footage]

@@ -1,0 +1,81 @@
+"""Commit one part of an export, on any node of the cluster.
+
+A *part* is the files of one block of consecutive clips in the dataset. Writing its *fragment*, the table with the
+export's outcome for each of those clips, commits it.
+
+A ``Cut`` is the result of cutting one clip, and its ``_written`` holds the checksums of its files, if they are
+recorded. A later build uses them to copy the files instead of cutting again. The ``record`` holds the export's options.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from faceloom.exports.clip_files import remove_stale_attempt_files, remove_superseded_files
+from faceloom.exports.clips.checksums import ExportChecksums
+from faceloom.exports.clips.cutting import Cut
+from faceloom.exports.outcomes import _find_fragment, write_fragment
+from faceloom.exports.record import ExportRecord
+from faceloom.storage.transfers import StorageConfig, attempts
+
+
+@dataclass(frozen=True)
+class PartCommitResult:
+    """The result of committing a part.
+
+    Attributes:
+        copied: The number of clips whose files were copied from an earlier build's export.
+    """
+
+    copied: int
+
+
+@dataclass(frozen=True)
+class ExportPartCommitter:
+    """Commits the parts of one export.
+
+    Attributes:
+        out: The export's folder.
+        dataset: The dataset in which to store the checksums of the exported files, or None to store none.
+    """
+
+    out: Path
+    record: ExportRecord
+    dataset: Path | None
+    storage: StorageConfig
+
+    def commit(self, part: int, cuts: Sequence[Cut]) -> PartCommitResult:
+        """Write a part's checksums and then its fragment, and delete its clips' outdated files. It is safe to repeat
+        this.
+        """
+        record = self.record
+        target = self.record.target
+
+        # Within this block, failed transfers are retried.
+        with attempts(self.storage):
+            if self.dataset is not None:
+                ExportChecksums.load(self.dataset).write(
+                    part, cuts, _find_fragment(self.out, part)["clip_id"].to_pylist()
+                )
+
+            # Delete what an earlier attempt may have uploaded for clips that now have failed or are left out, and
+            # voices that clips no longer have.
+            remove_stale_attempt_files(self.out, target, cuts)
+
+            # The flags add columns to the fragment: each clip's size, its length, the origins of its reference image
+            # and voice, the words that its prompt quotes, and whether the person is silent.
+            write_fragment(
+                self.out,
+                part,
+                cuts,
+                sized=record.crops is not None,
+                several=bool(record.shorter),
+                traced=record.references,
+                spoken=target.speech is not None,
+                silence=record.silent_share is not None,
+            )
+
+            # A clip that was once left out may have old files in a separate folder. They can go once its new row is
+            # stored.
+            remove_superseded_files(self.out, target, cuts)
+        return PartCommitResult(sum(cut._written.copied for cut in cuts if cut._written))

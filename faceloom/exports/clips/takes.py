@@ -1,0 +1,169 @@
+"""The description of a clip that is to be exported: the sample that it comes from, and the frames and crop that were
+chosen for it.
+
+A *sample* is an item that curation kept in the dataset. Its exported clip is cut again from the source video, at the
+trainer's frame rate and size. A *part* is the files of one block of consecutive clips in the dataset.
+
+A clip is *set aside* if it was left out of the export after it had been cut, and its files were kept. A *reference* is
+an image or a voice of the clip's person, and its *origin* says where it was taken from.
+"""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from faceloom.curation.audio.said import Transcript
+from faceloom.curation.crop.planes import FrameCropper, Picture
+from faceloom.curation.crop.window import CropWindow, render_window
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.pipeline.judged import CuratedSource
+from faceloom.exports.clips.drivers import Driver
+from faceloom.exports.reference_origins import ClipReferenceCandidates, Kind, ReferenceOrigin, origins_to_cells
+from faceloom.exports.states import ClipExportState
+from faceloom.exports.timeline import get_sound_start_s, read_interpolated_frames
+from faceloom.shards.index import Entry
+from faceloom.video.exact_rgb import ExactRgbReader
+from faceloom.video.probe import FrameReader, Probe
+
+
+@dataclass(frozen=True)
+class KeptClip:
+    """A sample of the dataset, with everything that an export worker needs to cut its clip.
+
+    Attributes:
+        part: The part of the dataset that holds the sample.
+        clip: The source and time span from which the sample was made.
+        clip_id: The sample's id.
+        caption: The caption in the export. Once the clip has been cut, this is its whole prompt.
+        said: The transcript of the person's speech, if there is one.
+    """
+
+    part: int
+    clip: Clip
+    clip_id: str
+    entries: Mapping[str, Entry]
+    """The position of each field in the part's tar. ``reference.jpg`` may belong to another sample of the same person
+    and source.
+    """
+    caption: str
+    driver: Driver | None = None
+    """The driving video, for a model that learns from pairs. It is None if the clip's source is in no pair."""
+    said: Transcript | None = None
+    unfit: str | None = None
+    """The reason why the clip is left out of the export, if that is known before it is cut."""
+    one_voice: bool = False
+    """Whether to leave the clip out if it extends beyond its sample, and another person's voice is heard there."""
+    _candidates: ClipReferenceCandidates | None = None
+    """The samples that may provide its reference image and voice. It is None if the export does not record where those
+    come from.
+    """
+    _judged: CuratedSource | None = None
+    """The source as it was when it was curated, which allows a changed file to be detected."""
+    _has_music: bool = False
+    _cut: str | None = None
+    """The id of the reviewer's decision, if a reviewer cut this clip by hand. No quality rule leaves such a clip out."""
+    _state: ClipExportState = ClipExportState.UNFIT
+    """The state that is recorded if the clip is left out."""
+    _silence: str | None = None
+    """``silent`` or ``listening`` if the person is not speaking and the export uses ``--silent-share``. Otherwise None."""
+    _aside: Mapping[str, Any] | None = None
+    """The clip's row in the export's ``outcomes/``, if its files were exported earlier and then set aside."""
+
+
+@dataclass(frozen=True)
+class ClipCutSpec:
+    """The source frames and the crop from which one clip is cut.
+
+    Attributes:
+        meta: The sample's metadata. If the clip needs a longer span than the sample, it has that span's times.
+        probed: The sizes and frame times of the source.
+        shown: The index of the source frame for each output frame. Entries after the first ``frames`` are for the face
+            and pose files, which may start later than the video.
+        frames: The number of frames in the video.
+        landmarks: The sample's landmarks, quantised as they are stored.
+    """
+
+    kept: KeptClip
+    meta: dict[str, Any]
+    probed: Probe
+    shown: NDArray[np.int64]
+    frames: int
+    crop: CropWindow
+    landmarks: NDArray[np.uint16]
+    landmarks_s: NDArray[np.float64]
+    """The times of the sample's landmarks, in seconds."""
+    reader: FrameReader | None = None
+    """A reader that may already have the frames in memory. If it is None, a new one is opened."""
+
+    @property
+    def sound_start_s(self) -> float:
+        """The time on the source's clock at which the audio for the first frame starts."""
+        return get_sound_start_s(self.meta)
+
+    def read(
+        self, fps: int, *, even: bool, quick: bool, needs_rgb: bool
+    ) -> Iterator[tuple[Picture, np.ndarray | None]]:
+        """Yield the cropped image and the whole RGB frame for each entry of ``shown``.
+
+        Args:
+            even: Interpolate the frames at the exact times of a video at ``fps``, instead of taking the nearest source
+                frames.
+            quick: Use the faster method of cropping and scaling.
+            needs_rgb: Whether the whole frame is needed. If not, it may be None.
+        """
+        if even:
+            for pixels in read_interpolated_frames(self.probed, self.shown, fps):
+                yield render_window(pixels, self.crop, quick), pixels
+            return
+        reader = self.reader or FrameReader(self.probed)
+        cropper = FrameCropper(reader, self.crop, quick)
+        rgb_reader = ExactRgbReader(reader)
+        for index, frame in reader._iter_raw_frames(self.shown):
+            yield cropper.render(frame, index), rgb_reader.convert(frame, index) if needs_rgb else None
+
+    def list_delayed_frames(self, delay: int) -> list[int]:
+        """Return the indices into ``shown`` for a file that starts ``delay`` frames after the video. The last one
+        repeats if frames run out.
+        """
+        return [min(index + delay, len(self.shown) - 1) for index in range(self.frames)]
+
+    def describe(self, fps: int, origins: Mapping[Kind, ReferenceOrigin]) -> dict[str, Any]:
+        """Return the details for the clip's JSON file: its format, its time and crop in the source, its references and
+        its speech.
+        """
+        kept_clip = self.kept
+        probed = self.probed
+        crop = self.crop
+        start_s, end_s = (round(float(probed.pts_s[index] - probed.pts_s[0]), 6) for index in self.shown[[0, -1]])
+        return {
+            "fps": fps,
+            "frames": self.frames,
+            "width": crop.size[0],
+            "height": crop.size[1],
+            "dataset": kept_clip.clip.dataset,
+            "source": kept_clip.clip.source_key,
+            "start_s": start_s,
+            "end_s": end_s,
+            "source_wh": self.meta["source_wh"],
+            "crop_xywh": [crop.x, crop.y, crop.w, crop.h],
+            **origins_to_cells(origins),
+            **({"silence": kept_clip._silence} if kept_clip._silence else {}),
+            **(
+                {}
+                if kept_clip.said is None
+                else {"transcript": kept_clip.said.reliable_text, "language": kept_clip.said.language}
+            ),
+        }
+
+    def make_reference_origin(self, meta: dict[str, Any], frame_index: int) -> ReferenceOrigin:
+        """Return the origin of a reference image that comes from the clip's own shot.
+
+        Args:
+            meta: The metadata of the sample that provides the image.
+            frame_index: The image's frame in the source.
+        """
+        time_s = float(self.probed.pts_s[frame_index] - self.probed.pts_s[0])
+        return ReferenceOrigin(meta["clip_id"], self.kept.clip.source_key, time_s, "the same shot")

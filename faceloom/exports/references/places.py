@@ -1,0 +1,117 @@
+"""Assign group numbers to a dataset's samples, so that samples with the same person, video or shot have the same number.
+
+The numbers decide how far a reference is from its clip.
+
+- A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. The table of people has one
+  row per lane.
+- A *piece* is a section of a long source that was processed as a clip of its own.
+- A *copy* is the same footage in another file, such as a re-upload.
+- The *ledger* is the dataset's table of per-sample results.
+"""
+
+from dataclasses import dataclass
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+import scipy
+from numpy.typing import NDArray
+
+from faceloom.arrow.codes import factorize
+from faceloom.shards.format.tracks import get_track_ids
+
+Int64Array = NDArray[np.int64]
+PEOPLE_COLUMNS = ["clip_id", "dataset", "source_key", "t0_s", "t1_s", "track", "person", "sure"]
+"""The columns of the table of people that :func:`compute_group_ids` needs."""
+_MAX_PIECE_GAP_S = 0.5
+"""A shot counts as continuing in the next piece of its source if a face appears there within this time."""
+_MIN_OVERLAP_S = 0.1
+"""Two lanes of one piece are in the same shot if they overlap for at least this long."""
+
+
+@dataclass(frozen=True)
+class SampleGroupIds:
+    """The person, video, shot and source file of each sample, as arrays of group numbers. Each shot lies within one
+    video.
+    """
+
+    person: Int64Array
+    video: Int64Array
+    shot: Int64Array
+    source: Int64Array
+
+
+def compute_group_ids(samples: pa.Table, people: pa.Table, copies: pa.Table) -> SampleGroupIds:
+    """Compute the group numbers of these ledger rows.
+
+    A track whose identity is uncertain counts as a separate person, and so does a sample without a track. Sources count
+    as one video if they share footage or an audio file. A copy of a shot counts as that shot.
+
+    Args:
+        people: The dataset's table of people, with :data:`PEOPLE_COLUMNS`.
+        copies: The dataset's table of copies, in which tracks with the same ``footage`` are copies of each other.
+    """
+    tracks = get_track_ids(samples)
+
+    # Find each sample's row in the table of people. `sure` says that a lane clearly shows its person and no other.
+    lane_index = pc.index_in(tracks, people["track"].combine_chunks())
+    fallback_person = pc.coalesce(samples["track"], samples["clip_id"])
+    person = pc.if_else(
+        people["sure"].take(lane_index).fill_null(False), people["person"].take(lane_index), fallback_person
+    )
+    footage = copies["footage"].take(pc.index_in(tracks, copies["track"].combine_chunks()))
+    source = _make_source_keys(samples)
+    shot = pa.array(_number_shots(people)).take(lane_index)
+    video = _find_connected_groups(source, footage, samples["audio_path"])
+    return SampleGroupIds(factorize(person), video, _find_connected_groups(tracks, shot, footage), factorize(source))
+
+
+def _make_source_keys(rows: pa.Table) -> pa.ChunkedArray:
+    """Return a string for each row that identifies its source across datasets."""
+    return pc.binary_join_element_wise(rows["dataset"], rows["source_key"], "\0")
+
+
+def _find_connected_groups(*keys: pa.Array | pa.ChunkedArray) -> Int64Array:
+    """Return a group number for each row, such that rows are in one group if a chain of equal values in these columns
+    links them.
+
+    A null value links nothing.
+    """
+    num_rows = len(keys[0])
+    codes = np.array([factorize(key) for key in keys])
+
+    # Build a graph with a node for each row and for each distinct value of each column, and link each row to its
+    # values.
+    key, row = np.nonzero(codes >= 0)
+    num_nodes = num_rows * (len(keys) + 1)
+    edges = scipy.sparse.coo_array(
+        (np.ones(len(row), bool), (row, (key + 1) * num_rows + codes[key, row])), (num_nodes, num_nodes)
+    )
+    return np.asarray(scipy.sparse.csgraph.connected_components(edges, directed=False)[1][:num_rows], np.int64)
+
+
+def _number_shots(people: pa.Table) -> Int64Array:
+    """Return a shot number for each lane in the table of people.
+
+    Lanes without samples count too, because a long shot may pass through a piece that has no samples.
+    """
+    sources = factorize(_make_source_keys(people))
+    clips = factorize(people["clip_id"])
+    starts_s = people["t0_s"].to_numpy()
+    ends_s = people["t1_s"].to_numpy()
+    shots = np.zeros(len(people), np.int64)
+    latest_lane = -1  # The lane of the current shot that ends last.
+
+    # Go through each source's lanes by their start. `clip_id` identifies a lane's piece. Within a piece, a lane must
+    # overlap the current shot, hence the negative gap. A shot is numbered after its first lane.
+    for lane in np.lexsort((starts_s, sources)):
+        max_gap_s = -_MIN_OVERLAP_S if clips[lane] == clips[latest_lane] else _MAX_PIECE_GAP_S
+        is_same_shot = (
+            latest_lane >= 0
+            and sources[lane] == sources[latest_lane]
+            and starts_s[lane] - ends_s[latest_lane] <= max_gap_s
+        )
+        shots[lane] = shots[latest_lane] if is_same_shot else lane
+        if not is_same_shot or ends_s[lane] > ends_s[latest_lane]:
+            latest_lane = lane
+    return shots

@@ -1,0 +1,33 @@
+"""Validate and apply ``--voice-references``, which gives each exported clip its person's speech from another clip.
+
+A *target* is a trainer with one of its models.
+"""
+
+from pathlib import Path
+
+from faceloom.curation.config import CurationConfig
+from faceloom.errors import UserError
+from faceloom.exports.registry import TARGETS
+from faceloom.exports.selection.audio_rules import require_speakers
+from faceloom.exports.targets.target import Target
+
+VOICE_REFERENCES_OPTION = "--voice-references"
+
+
+def add_voice_references(target: Target) -> Target:
+    """Return the target with voice references added. A target whose trainer cannot read them is returned unchanged."""
+    return target._trainer.add_voices(target) or target
+
+
+def validate_voice_references(trainer: str, dataset: Path, config: CurationConfig) -> None:
+    """Raise :class:`UserError` unless the trainer can read voice references and the dataset records who speaks.
+
+    The dataset need not exist yet, if its configuration includes the speaker measurement.
+    """
+    capable_trainers = [name for name, target in TARGETS.items() if target._trainer.add_voices(target)]
+    if trainer not in capable_trainers:
+        raise UserError(
+            f"{VOICE_REFERENCES_OPTION} works only with --for {' and '.join(capable_trainers)}, not with {trainer}; "
+            "remove the option"
+        )
+    require_speakers(VOICE_REFERENCES_OPTION, dataset, config)

@@ -1,0 +1,103 @@
+"""The states that a clip can have in an export, and how its row in the ``outcomes/`` tables stores them.
+
+A clip is exported, failed or *left out*. If it is left out after it was cut, it is *set aside*: its files are kept in a
+separate folder, so that it can be restored without its source. To *mend* such a clip is to give it new references. The
+messages in this module are stored in rows and compared later, so they must not be reworded.
+
+A *reference* is an image or a voice of the clip's person, usually taken from another sample, its *origin*. A *worse
+copy* is a near-duplicate of a better sample. A sample is *replaced* when its clip is processed again or removed from
+its list.
+"""
+
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import NamedTuple
+
+from faceloom.curation.blame import is_defect
+from faceloom.curation.pipeline.fetch import SourceChangedError
+from faceloom.shards.decisions.left_out import DROPPED_REASON, LEFT_OUT_REASONS, REPLACED_REASON
+
+LOST = "has lost its reference image or voice, until the export is run again"
+"""The message of a set-aside clip that waits to be mended."""
+UNCHOSEN_MESSAGE = "is no longer chosen by --where, the caps or --take"
+"""The message of a clip that has files, but that the export's condition or selection no longer includes."""
+
+
+class ClipExportState(StrEnum):
+    """The state of a clip in an export.
+
+    ``EXPORTED`` and ``FAILED`` are stored in a row's ``outcome`` column. The others are stored in the ``stage`` column
+    of a row whose outcome is ``left out``.
+    """
+
+    EXPORTED = "exported"
+    FAILED = "failed"
+    ASIDE = "set aside"
+    """The clip was left out after it was cut. Its row keeps all that is needed to restore it."""
+    BEREFT = "bereft"
+    """The clip is set aside without its reference image, reference voice and paired video, because the dataset has lost
+    the origin of one of them.
+    """
+    DROPPED = "dropped"
+    """The sample was dropped in review or replaced, or it is a worse copy of a dropped sample."""
+    UNWANTED = "unwanted"
+    """The clip is not needed, for example because it is a worse copy, or shows a person who was not chosen."""
+    UNFIT = "unfit"
+    """The trainer cannot use the clip."""
+    TWIN = "twin"
+    """The clip is in the export under an earlier id. Its id changed when a reviewer cut another clip from the same
+    piece of the source.
+    """
+    WAITING = "waiting"
+    """The clip is wanted, and waits to be cut."""
+
+
+SET_ASIDE_STATES = ClipExportState.ASIDE, ClipExportState.BEREFT
+STATES_WITH_FILES = ClipExportState.EXPORTED, *SET_ASIDE_STATES
+"""The states in which a clip has files, either in their usual place or set aside."""
+
+
+class ExportExclusionReason(NamedTuple):
+    """The reason why a clip is left out: the state and the message for its row."""
+
+    state: ClipExportState
+    message: str
+
+
+def read_state(row: Mapping[str, object]) -> ClipExportState:
+    """Return the state of a row of ``outcomes/``.
+
+    Released versions stored most states only in the message, so it is inferred from there if the row has no ``stage``.
+    """
+    if row["outcome"] != "left out":
+        return ClipExportState(str(row["outcome"]))
+    if row.get("stage") is not None:
+        return ClipExportState(str(row["stage"]))
+
+    # `LEFT_OUT_REASONS` begin the messages of samples that the dataset itself leaves out. The end is tested too,
+    # because a worse copy of a dropped sample has a message such as "is a copy of ..., which was dropped ...".
+    if (message := str(row["message"])).startswith(LEFT_OUT_REASONS):
+        return (
+            ClipExportState.DROPPED if message.endswith((DROPPED_REASON, REPLACED_REASON)) else ClipExportState.UNWANTED
+        )
+    return ClipExportState.WAITING if message == LOST else ClipExportState.UNFIT
+
+
+def is_waiting(row: Mapping[str, object]) -> bool:
+    """Return whether the next run must cut or mend the clip of this row of ``outcomes/``."""
+    return row["message"] == LOST or read_state(row) is ClipExportState.WAITING
+
+
+def is_retryable_failure(stage: str, error: str, has_clips: bool = True) -> bool:
+    """Return whether the next export tries a failed clip again.
+
+    It does if the source could not be fetched or opened, or differs from the one that was curated, because the right
+    file may be back by then.
+
+    Args:
+        stage: The step in which the clip failed.
+        error: The name of the exception.
+        has_clips: Whether any clip has been exported. Until then, an unexpected error says more about the installation
+            than about the clip, so it is retried too.
+    """
+    return stage in ("fetch", "probe") or error == SourceChangedError.__name__ or (not has_clips and is_defect(error))

@@ -1,0 +1,503 @@
+"""Describe an export's *target*: a third-party trainer together with one of its models, as named by ``--for``.
+
+A target defines the frame rate, sizes and lengths of the videos, and the files that each clip needs. The terms are:
+
+- A *part* is one kind of data that the model reads for each clip, such as the video, the caption or a pose video.
+- The *list* is the file in which the trainer finds one row per clip.
+- A *sample* is an item of the Faceloom dataset from which a clip is cut. Its own crop is 720×480.
+- A *still* is a single training image.
+- The *generic targets*, ``folder`` and ``webdataset``, are for no particular trainer. They have ``together`` set.
+- A *bucket* is a size, or a size and a length, by which a trainer groups its data.
+"""
+
+import shlex
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any, Literal
+
+from faceloom.errors import UserError
+from faceloom.exports.stills import ExportedStill, list_stills
+from faceloom.exports.storage import get_trainer_path
+from faceloom.exports.targets.contents import (
+    EXPORT_REVISION,
+    ExportContents,
+    ReadmeGuide,
+    SizeArguments,
+    TrainerConfigFn,
+)
+from faceloom.exports.targets.frames import Lengths, parse_frames
+from faceloom.exports.targets.loader import Loader
+from faceloom.exports.targets.sizes import (
+    SMALL_NON_SQUARE_SIZE,
+    SMALL_SIZE,
+    WAN_SIZES,
+    Size,
+    area,
+    find_size_family,
+    format_sizes,
+    parse_sizes,
+)
+from faceloom.exports.targets.trainer import TrainerAdapter
+from faceloom.shards.schema import HEIGHT, WIDTH
+from faceloom.storage.location import AnyPath, location
+
+Part = Literal[
+    "video", "caption", "face", "pose", "points", "reference", "sound", "driver", "driver_caption", "voice",
+    "control", "face_mask", "lip_mask", "keep_mask", "landmarks",
+]  # fmt: skip
+"""One kind of data that a model reads for each clip.
+
+- ``video``, ``caption``: the clip itself and its prompt
+- ``face``: a 512×512 video of the face alone
+- ``pose``: a video of the body's skeleton. If :attr:`Target.skeleton` is False, its column is null where that is
+  allowed, and otherwise names :data:`BLACK`
+- ``points``: the skeleton's keypoints, as a NumPy file
+- ``reference``: an image of the person, from another sample if there is one
+- ``sound``: the audio, in mono at 16 kHz
+- ``driver``: a driving video, in which somebody else makes the same motion at the same time
+- ``driver_caption``: the caption of the driving video. None is known, so it is :data:`CAPTION`
+- ``voice``: the person's speech from another clip, at the sample rate of the video's audio track
+- ``control``: a video of the face landmarks, drawn as in the SkyReels-A1 paper
+- ``face_mask``, ``lip_mask``: videos that are white inside the face or the lips, and black elsewhere
+- ``keep_mask``: the inverse of ``face_mask``, for a trainer that keeps what is white and learns the rest
+- ``landmarks``: the landmarks, blendshapes and head pose of each frame, as a NumPy archive
+"""
+TEXTS: frozenset[Part] = frozenset({"caption", "driver_caption"})
+"""The parts whose column holds a text instead of a file's path."""
+_CONTROL_PARTS: tuple[Part, ...] = ("control", "face_mask", "lip_mask")
+"""The videos that ``--control`` can request."""
+VIDEO_CAPTION_COLUMNS: Mapping[str, Part] = {"video": "video", "caption": "caption"}
+"""The columns of a model that needs only a video and a caption."""
+
+BLACK = "black.mp4"
+"""The name of the black video that replaces every clip's pose video in an export without skeletons."""
+ASIDE = "dropped"
+"""The subfolder of an export for clips that were *set aside*: left out after they were cut, but kept so that they can
+be restored. Trainers do not see it, because they read lists or the video folder.
+"""
+_BORROWED_PARTS: frozenset[Part] = frozenset({"reference", "voice", "driver"})
+"""The parts that may come from footage other than the clip's own."""
+CAPTION = "a portrait video of a person"
+"""The default caption."""
+SAMPLE_S = 4.0
+"""The time in seconds from the first to the last frame of a full-length sample."""
+MOST_FRAMES = 81
+"""The maximum number of frames on which Wan models are usually trained."""
+_MAX_CLIP_S = 9.9
+"""The time in seconds from the first to the last frame of the longest clip that can be exported."""
+_AUTO_RANGE_S = 2.6, 5.0
+"""The durations of the shortest and the longest clip for ``--frames auto``. The model's usual length wins if it is
+longer.
+
+The lower limit exists because the motion and lip-sync checks need a window of 2.7 s. The upper limit is low, so that a
+shot that is too long for one clip soon has room for two.
+"""
+SAMPLE_SIZE = WIDTH, HEIGHT
+"""The width and height of a sample's own crop."""
+_FLAT_CLIPS = 5000
+"""The number of clips from which a new export uses subfolders, if its trainer can read them."""
+
+
+@dataclass(frozen=True)
+class Target:
+    """A third-party trainer together with one of its models.
+
+    It determines what an export contains, and what ``--check`` expects of a folder that somebody else made.
+    """
+
+    loader: Loader
+    """How the trainer reads its data."""
+    fps: int
+    """The model's native frame rate, which every exported video has."""
+    folder: str
+    """The subfolder of the export that holds the videos."""
+    columns: Mapping[str, Part]
+    """Maps each column of the trainer's list to the part that it holds. For a trainer without a list, messages use
+    these names.
+    """
+    arguments: str = ""
+    """A template of the trainer's command-line arguments, with ``{out}`` and ``{frames}``. :meth:`printed` fills it in,
+    and adapts it to the sizes.
+    """
+    nullable: frozenset[str] = frozenset()
+    """The columns that may be null, or whose file may be missing."""
+    listing: str = "metadata.json"
+    """The file name of the trainer's list, if it reads one."""
+    settings: str | None = None
+    """A template of ``dataset.toml`` for clips of 720×480, with ``{videos}``, ``{cache}`` and ``{frames}``."""
+    delay: int = 0
+    """The number of frames by which the face, pose and sound files start after the video, because the trainer pairs
+    them that way.
+    """
+    remainder: int | None = 1
+    """The required remainder when the number of trained frames is divided by :attr:`step`. It is None if any remainder
+    is allowed.
+    """
+    trains_middle: bool = False
+    """Whether the trainer uses only the middle four fifths of a video."""
+    together: bool = False
+    """Whether all files of a clip are in one folder, and the caption file also records where the clip comes from.
+
+    This is true for the generic targets, ``folder`` and ``webdataset``.
+    """
+    optional: Mapping[str, Part] = field(default_factory=dict)
+    """The columns that the model can do without. An export has them only on request, and ``--check`` checks them if a
+    list has them.
+    """
+    sizes: Mapping[str, tuple[Size, ...]] = field(default_factory=lambda: WAN_SIZES)
+    """The model's size presets, keyed by the name that ``--size`` accepts. The order in a preset is landscape,
+    portrait, square.
+    """
+    takes_samples: bool = True
+    """Whether clips have the samples' size of 720×480 by default. If not, the default is the first preset of ``sizes``."""
+    track: tuple[int, int] | None = None
+    """The sample rate and the number of channels of the video's audio track, or None if the video has no audio."""
+    speech: str | None = None
+    """The name of the style in which the model's prompts quote speech, or None if they do not quote it."""
+    skeleton: bool = True
+    """Whether pose videos and keypoints are computed. An export that an earlier release began continues without them."""
+    multiple: int = 16
+    """The number of pixels of which the width and height must be multiples."""
+    step: int = 4
+    """The difference in frames between consecutive lengths that the model accepts."""
+    fewest: int = 1
+    """The minimum number of frames that the trainer accepts."""
+    most: int | None = None
+    """The maximum number of frames that the trainer accepts, or None if it has no limit."""
+    usual: int | None = None
+    """The number of frames on which the model is usually trained.
+
+    It is None for the generic targets, and for Wan models, whose exports are limited to :data:`MOST_FRAMES`.
+    """
+    size_arguments: SizeArguments | None = None
+    """Returns the trainer's arguments for the sizes of the clips. It is not used if the clips have the default size of
+    720×480.
+    """
+    sample_arguments: str = ""
+    """The text in :attr:`arguments` that the size arguments replace. If it is empty, they are appended."""
+    recipe: TrainerConfigFn | None = None
+    """Returns the trainer's configuration files."""
+    caches: tuple[str, ...] = ()
+    """The folders of the export in which the trainer caches latents, in files that are named after clip ids and may be
+    in subfolders.
+    """
+    packed_caches: tuple[str, ...] = ()
+    """The folders of the export in which the trainer caches the latents of many clips in one file."""
+    pose_on_reference: bool = False
+    """Whether the model overlays the pose video on the reference image, which must therefore come from the clip's own
+    shot.
+    """
+    _digits: int = 0
+    """The number of leading digits of a clip's id that name the subfolder of its files. 0 means that there are no
+    subfolders.
+    """
+    _guide: ReadmeGuide = ""
+    """The training instructions for the export's README."""
+    _control_columns: Mapping[Part, str] = field(default_factory=dict)
+    """Maps each control video that the trainer can read to its column in the list."""
+    _packed: bool = False
+    """Whether the clips are packed into tars. Their files stay in :attr:`folder` only until then."""
+    _thickness: int = 0
+    """The line thickness of landmark drawings, as OpenCV counts it. 0 makes it depend on each clip's height."""
+    _revision: int = EXPORT_REVISION
+    """The version of the export rules with which the export was begun; see ``ExportRecord.revision``."""
+
+    @property
+    def _trainer(self) -> TrainerAdapter:
+        """The trainer's hooks for special behaviour."""
+        return self.loader._trainer
+
+    @property
+    def _controls(self) -> Mapping[Part, str]:
+        """The control videos that this target can have, each with its column. The generic targets can have all that
+        ``--control`` names.
+        """
+        return {part: part for part in _CONTROL_PARTS} if self.together else self._control_columns
+
+    @property
+    def _takes_stills(self) -> bool:
+        """Whether the export can include stills.
+
+        A trainer that gets voice references or control videos cannot take stills, because it then needs those for every
+        sample.
+        """
+        if self.together:
+            return not self._packed
+        return self.recipe is not None and self.parts.isdisjoint({"voice", *self._controls})
+
+    @property
+    def _has_transcripts(self) -> bool:
+        """Whether the spoken words appear in the prompts or in the packed samples."""
+        return self.speech is not None or self._packed
+
+    def _list_stills(self, out: Path) -> list[ExportedStill]:
+        """Return the stills of the export in ``out``, or an empty list if this target takes no stills."""
+        return list_stills(out) if self._takes_stills else []
+
+    def _choose_subfolder_digits(self, num_clips: int) -> int:
+        """Return how many leading digits of a clip's id should name its subfolder in a new export, or 0 for no
+        subfolders.
+
+        Dataset hubs and file browsers need fewer than 10 000 entries per folder, and most clips have two files.
+        """
+        allows_subfolders = self.loader.lists or self.loader.subfolders or self._trainer.bucket_lists
+        return 0 if num_clips < _FLAT_CLIPS or not allows_subfolders else 2 if num_clips < 1_000_000 else 3
+
+    def _list_clip_files(self, clip_id: str) -> list[str]:
+        """Return the paths, relative to the export, of all files that a clip may have."""
+        # A caption has a file only if the trainer's format has one beside the video (`loader.beside` is its extension).
+        has_no_file = {"driver_caption": True, "caption": not self.loader.beside, "pose": not self.skeleton}
+        return [self.file(part, clip_id) for part in sorted(self.parts) if not has_no_file.get(part)]
+
+    def _list_own_files(self, clip_id: str) -> set[str]:
+        """Return the relative paths of a clip's files, except the reference image, voice and driving video, which may
+        come from other footage.
+        """
+        return set(self._list_clip_files(clip_id)) - {self.file(part, clip_id) for part in self.parts & _BORROWED_PARTS}
+
+    @property
+    def names_references(self) -> bool:
+        """Whether each clip has its own list of references, to which its prompt refers."""
+        return self.loader.references and "reference" in self.parts
+
+    @property
+    def hears(self) -> bool:
+        """Whether the model is trained on audio. It is False for the generic targets."""
+        return not self.together and (self.track is not None or "sound" in self.parts)
+
+    def sizes_of(self, given: str) -> tuple[Size, ...]:
+        """Return the sizes for a value of ``--size``.
+
+        Args:
+            given: ``480p``, ``720p``, ``WxH``, or several of these separated by commas.
+
+        Raises:
+            UserError: If the model cannot take one of the sizes, or if the trainer cannot take them together.
+        """
+        sizes = parse_sizes(given, self.sizes, self.multiple)
+        if len(sizes) > 1 and self.loader.one_shape:
+            raise UserError(
+                f"--size {given}: this trainer needs the same size for all clips, such as {format_sizes(sizes[:1])}"
+            )
+        if len(sizes) > 1 and self.loader.own_buckets and find_size_family(sizes, self.sizes) is None:
+            nearest_preset = min(
+                self.sizes.values(), key=lambda preset_sizes: abs(area(preset_sizes[0]) - area(sizes[0]))
+            )
+            raise UserError(
+                f"--size {given}: this trainer would crop these sizes to fit its own buckets; pass a single size, or "
+                f"some of {format_sizes(nearest_preset)}"
+            )
+        return sizes
+
+    def _choose_small_size(self, lengths: Lengths, sizes: Collection[Size]) -> Size | None:
+        """Return the fallback size for source videos that are too small for ``sizes``, or None if the trainer would
+        upscale it again.
+        """
+        # The presets already have a square size. A trainer that scales all media of one aspect ratio to one size would
+        # enlarge a second square, so it gets a slightly narrower one.
+        small_size = SMALL_NON_SQUARE_SIZE if self._trainer.buckets_by_shape else SMALL_SIZE
+        try:
+            self._trainer.validate_buckets(lengths, (*sizes, small_size))
+        except UserError:
+            return None
+
+        # These trainers accept only one size, or only the sizes of one preset.
+        return None if self.loader.one_shape or self.loader.own_buckets else small_size
+
+    def _choose_lengths(self) -> Lengths:
+        """Return the frame counts for ``--frames auto``.
+
+        They range from the longest that fits into 2.6 s to the longest that fits into 5 s, or to the model's usual
+        length if that is longer. A trainer that accepts no clips as short as 2.6 s gets all lengths up to the export
+        limit instead. Clips in tars get only lengths of 8n + 1 frames, if there are any in that range.
+        """
+        min_frames, max_frames = (self.frames_in(seconds) for seconds in _AUTO_RANGE_S)
+        max_frames = max(max_frames, self.usual_frames) if min_frames else self.frames_in(_MAX_CLIP_S)
+        lengths = tuple(frames for frames in self._list_frame_counts(_MAX_CLIP_S) if min_frames <= frames <= max_frames)
+        return tuple(frames for frames in lengths if self._round_down(frames) == frames) or lengths
+
+    def refuse_length(self, frames: int) -> None:
+        """Raise :class:`UserError` if the model cannot be trained on this number of frames, or if no exported clip can
+        be that long.
+        """
+        frame_counts = self._list_frame_counts(_MAX_CLIP_S)
+        if frames in frame_counts:
+            return
+        nearest_counts = [count for count in frame_counts if count < frames][-1:] + [
+            count for count in frame_counts if count > frames
+        ][:1]
+        reason = f"the model accepts {self.lengths}"
+
+        # If the model itself accepts this length, one of the export's limits is the reason. A target without `usual`
+        # but with a `remainder` is a Wan model.
+        if self.takes(frames):
+            reason = f"a clip can last at most {_MAX_CLIP_S:g} s"
+            if self.usual is None and self.remainder is not None:
+                reason = f"the model is trained on at most {frame_counts[-1]} frames"
+        subject = "lengths are" if nearest_counts[1:] else "length is"
+        raise UserError(
+            f"--frames {frames}: {reason}; the nearest valid {subject} {' and '.join(map(str, nearest_counts))}"
+        )
+
+    def printed(self, out: AnyPath, frames: int | Lengths, sizes: Collection[Size]) -> str:
+        """Return the trainer's command-line arguments for an export, as they are shown to the user.
+
+        Args:
+            out: The export's folder.
+            frames: The frame count of the clips, or all frame counts if there are several.
+            sizes: The sizes of the clips.
+        """
+        out = location(out)
+        contents = self._make_contents(out, parse_frames(frames), sizes, self._list_stills(out), bool(sizes))
+        return self._format_arguments(shlex.quote(str(contents.out)), contents, sizes)
+
+    def _format_arguments(self, out: str, contents: ExportContents, sizes: Collection[Size]) -> str:
+        """Fill in the template of the trainer's arguments, and adapt it to the clips' sizes.
+
+        Args:
+            out: The text to use for the export's path, such as a quoted path or ``$EXPORT``.
+        """
+        text = self.arguments + self._trainer.extend_arguments(contents)
+        if self.size_arguments and not self._uses_sample_size(sizes):
+            size_text = self.size_arguments(contents)
+            text = text.replace(self.sample_arguments, size_text) if self.sample_arguments else f"{text} {size_text}"
+        return text.format(out=out, frames=contents.frames)
+
+    def notes(self, out: AnyPath, sizes: Collection[Size]) -> list[str]:
+        """Return what the user must do to train on the export, besides passing the arguments from :meth:`printed`."""
+        return list(self._trainer.advise(self, location(out), sizes))
+
+    def _uses_sample_size(self, sizes: Collection[Size]) -> bool:
+        """Return whether 720×480 is this target's default size, and ``sizes`` contains no other."""
+        return self.takes_samples and set(sizes) <= {SAMPLE_SIZE}
+
+    def _make_contents(
+        self, out: Path, lengths: Lengths, sizes: Collection[Size], stills: Collection[ExportedStill], has_clips: bool
+    ) -> ExportContents:
+        """Summarise an export for the functions that generate the trainer's arguments, configuration and README.
+
+        The fields ``buckets``, ``voice`` and ``samples`` keep their defaults.
+        """
+        # An export without clips gets the first size preset, so that its configuration is still valid.
+        clip_sizes = tuple(sorted(set(sizes), key=lambda size: (-size[0], -size[1]))) or next(iter(self.sizes.values()))
+        size_family = find_size_family(clip_sizes, self.sizes) or clip_sizes
+        root = get_trainer_path(out)
+        videos = get_trainer_path(out) / self.folder
+        contents = ExportContents(
+            root, videos, lengths, self.fps, clip_sizes, size_family, self.multiple, "voice" in self.parts
+        )
+        contents = replace(contents, control="control" in self.parts, masks="keep_mask" in self.parts)
+        contents = replace(contents, revision=self._revision)
+        still_sizes = {(still.width, still.height) for still in stills}
+        return replace(contents, subfolders=bool(self._digits), stills=still_sizes, has_clips=has_clips or not stills)
+
+    @property
+    def parts(self) -> frozenset[Part]:
+        """The kinds of data that the model reads for each clip."""
+        return frozenset(part for part in self.columns.values() if self.skeleton or part != "points")
+
+    @property
+    def black(self) -> bool:
+        """Whether the export has no skeletons although the model requires a pose video, so that all clips use
+        :data:`BLACK`.
+        """
+        needs_pose = any(part == "pose" and column not in self.nullable for column, part in self.columns.items())
+        return needs_pose and not self.skeleton
+
+    @property
+    def paired(self) -> bool:
+        """Whether the model learns from pairs of a target video and a driving video."""
+        return "driver" in self.parts
+
+    @property
+    def folders(self) -> frozenset[str]:
+        """The folders, relative to the export, into which the workers write the clips' files."""
+        written_parts = self.parts - ({"driver_caption"} if self.skeleton else {"pose", "driver_caption"})
+        return frozenset(str(Path(self.file(part, "")).parent) for part in written_parts)
+
+    def file(self, part: Part, clip_id: str) -> str:
+        """Return the path of one of a clip's files, relative to the export."""
+        extensions = {"caption": self.loader.beside, "reference": ".png" if self.together else ".jpg"}
+        extensions |= {"sound": ".wav", "voice": ".wav", "points": ".npy", "landmarks": ".npz"}
+        if self.together and part in _CONTROL_PARTS:
+            extensions[part] = f".{part}.mp4"
+        is_beside_video = self.together or part in ("video", "caption")
+        subfolder = f"{clip_id[: self._digits]}/" if self._digits and clip_id else ""
+
+        # Clips that will be packed have all their files in one folder, with the part in each name.
+        if self._packed:
+            extension = ".jpg" if part == "reference" else extensions.get(part, ".mp4")
+            return f"{self.folder}/{subfolder}{clip_id}.{part}{extension}"
+        return f"{self.folder if is_beside_video else part}/{subfolder}{clip_id}{extensions.get(part, '.mp4')}"
+
+    def row(self, clip_id: str, caption: str) -> dict[str, Any]:
+        """Return a clip's row in the trainer's list."""
+
+        def cell(column: str, part: Part) -> str | None:
+            if part == "pose" and not self.skeleton:
+                return None if column in self.nullable else BLACK
+            return {"caption": caption, "driver_caption": CAPTION}.get(part) or self.file(part, clip_id)
+
+        return {column: cell(column, part) for column, part in self.columns.items()} | dict(self.loader.constants)
+
+    def written(self, frames: int) -> int:
+        """Return how many frames an exported video needs so that the trainer uses ``frames`` of them.
+
+        That is 5/4 as many, rounded up, if the trainer uses only the middle of a video.
+        """
+        return -(-frames * 5 // 4) if self.trains_middle else frames
+
+    def takes(self, frames: int) -> bool:
+        """Return whether the model can be trained on this number of frames."""
+        is_in_range = self.fewest <= frames <= (self.most or frames)
+        return is_in_range and (self.remainder is None or frames % self.step == self.remainder)
+
+    @property
+    def lengths(self) -> str:
+        """The frame counts that the model accepts, as a phrase for messages such as "4n + 1 frames from 5"."""
+        if self.remainder is None:
+            return "any number of frames"
+        limits = (
+            f" (from {self.fewest} to {self.most})" if self.most else f" (at least {self.fewest})" * (self.fewest > 1)
+        )
+        return f"{self.step}n{f' + {self.remainder}' * bool(self.remainder)} frames{limits}"
+
+    def frames_in(self, seconds: float) -> int:
+        """Return the largest number of trained frames that fits into a video, or 0 if the model needs more.
+
+        Args:
+            seconds: The time from the video's first frame to its last.
+        """
+        return max(self._list_frame_counts(seconds), default=0)
+
+    @property
+    def usual_frames(self) -> int:
+        """The number of frames on which the model is usually trained.
+
+        Without :attr:`usual`, it is the longest exportable length for a Wan model, and what fits into a full-length
+        sample for a generic target.
+        """
+        return self.usual or self._round_down(self.frames_in(SAMPLE_S if self.remainder is None else _MAX_CLIP_S))
+
+    def _round_down(self, frames: int) -> int:
+        """Round a default length down to 8n + 1 frames if the clips are packed into tars. Other targets' lengths stay
+        as they are.
+
+        Tars can hold any length that the user asks for, but 8n + 1 suits both Wan and LTX-2.
+        """
+        return frames - (frames - 1) % 8 if self._packed and frames > 8 else frames
+
+    def _list_frame_counts(self, seconds: float) -> list[int]:
+        """Return, in ascending order, the numbers of trained frames that can be exported from a video that spans
+        ``seconds``.
+        """
+        available_frames = int(seconds * self.fps) + 1
+
+        # A target without `usual` but with a `remainder` is a Wan model, whose exports have a limit of their own.
+        max_frames = MOST_FRAMES if self.usual is None and self.remainder is not None else available_frames
+        return [
+            frames
+            for frames in range(max_frames + 1)
+            if self.takes(frames) and self.written(frames) <= available_frames
+        ]

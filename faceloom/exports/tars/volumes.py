@@ -1,0 +1,277 @@
+"""The tasks that run before and after a volume's shards are rewritten: one assigns each clip to a shard, and the other
+records the result.
+
+- A *shard* is one tar of a packed export.
+- A *part* is the files of one block of consecutive clips in the dataset, and a *volume* is a group of consecutive parts.
+- The *outcomes* of a part are the export's table of what became of each clip.
+- A *slot* is a row of the volume's table of contents, with a clip's shard and texts. It is *settled* once the tar is
+  known to agree with it. Its ``texts`` (prompt, person, licence and address) are None unless the clip belongs in the
+  tar. A slot that is created without a state is *gone*, which means that its clip is no longer in the export.
+- A clip is *set aside* if it was left out after it had been cut, and *waiting* if it has yet to be cut. Such a clip is
+  in no tar, but keeps its slot if it has one, so that it can return to the same shard.
+- A clip's *shape* is its frame count, height and width.
+"""
+
+import io
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+
+from faceloom.curation.card.card import find_address
+from faceloom.exports.outcomes import _parse_fragment, _store_fragment, read_fragment, without_files
+from faceloom.exports.record import ExportRecord
+from faceloom.exports.states import SET_ASIDE_STATES, ClipExportState, read_state
+from faceloom.exports.tars.contents import GONE_STATE, ShardSlot, read_slots, write_slots
+from faceloom.exports.tars.tars import open_shard
+from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.format.clip_shards import LicenceCounts
+from faceloom.shards.format.tracks import get_track_ids
+from faceloom.shards.side_tables import people
+from faceloom.shards.side_tables.people_of_samples import read_matching_lanes
+from faceloom.storage.whole_files import map_parts
+
+SHARD_BYTES = 500_000_000
+"""The approximate size that a shard should have."""
+FEWEST_CLIPS = 32
+"""The number of clips that a shape needs within a volume to get its own shards. Rarer shapes share ``mixed`` shards,
+unless the volume has only one shape, or already has a shard of that shape.
+"""
+_MAX_MEASURED_CLIPS = 32
+"""The size of a group's clips is estimated from the files of at most this many of them."""
+_MIXED = "mixed"
+_LOST_MESSAGE = "was missing or damaged in its shard, and waits for the export to be run"
+
+
+@dataclass(frozen=True)
+class ShardVolume:
+    """The input of the task that plans one volume.
+
+    Attributes:
+        outcomes: The Parquet bytes of each part's outcomes, keyed by the part's number.
+        shards: The names of the volume's shards that exist or that ``shards.json`` lists.
+        doubtful: Those shards whose files do not match ``shards.json``.
+    """
+
+    number: int
+    outcomes: Mapping[int, bytes]
+    shards: Collection[str]
+    doubtful: Collection[str]
+    twins: Mapping[str, Mapping[str, Any]]
+    """For each exported clip whose sample now has another id in the dataset, that sample's ``clip_id`` and ``part``."""
+
+
+def plan_volume(
+    dataset: Path, out: Path, record: ExportRecord, admit: bool, volume: ShardVolume
+) -> tuple[dict[str, int], bool, LicenceCounts]:
+    """Update a volume's table of slots to say what its shards should hold. It is safe to repeat this.
+
+    Args:
+        admit: Whether clips that have no slot yet get one.
+
+    Returns:
+        The approximate size in bytes of each shard that must be rewritten, whether every exported clip has a slot, and
+        the number of clips per source dataset and licence.
+    """
+    stored_slots = {slot.clip_id: slot for slot in read_slots(out, volume.number) or ()}
+    unmatched_slots = dict(stored_slots)
+    slots = list[ShardSlot]()
+    new_slots = list[ShardSlot]()
+
+    # A shard without slots means that the table was lost, so recover them from the tar.
+    for shard in sorted(set(volume.shards) - {slot.shard for slot in stored_slots.values()}):
+        with open_shard(out, shard) as (_, entries):
+            for clip_id, clip_entries in entries.items():
+                unmatched_slots.setdefault(
+                    clip_id, ShardSlot(clip_id, shard, nbytes=sum(entry.nbytes for entry in clip_entries))
+                )
+
+    # A clip keeps its shard, unless it has left its tar and now returns with another shape.
+    for wanted_slot in _iter_wanted_slots(dataset, out, record, volume):
+        old_slot = unmatched_slots.pop(wanted_slot.clip_id, None)
+        if old_slot is None or (
+            wanted_slot.texts and old_slot.settled and not old_slot.texts and old_slot.shape != wanted_slot.shape
+        ):
+            new_slots += [wanted_slot] * bool(wanted_slot.texts)
+            continue
+
+        # A clip that is set aside or waiting keeps its old shape, which is compared when it returns.
+        updated_slot = (
+            wanted_slot
+            if wanted_slot.texts
+            else replace(wanted_slot, frames=old_slot.frames, height=old_slot.height, width=old_slot.width)
+        )
+        slots.append(
+            replace(
+                updated_slot,
+                shard=old_slot.shard,
+                nbytes=old_slot.nbytes,
+                settled=old_slot.settled and old_slot.texts == updated_slot.texts,
+            )
+        )
+
+    # A clip that is no longer wanted keeps a "gone" slot until its tar has been rewritten.
+    slots += [
+        ShardSlot(old_slot.clip_id, old_slot.shard, nbytes=old_slot.nbytes)
+        for old_slot in unmatched_slots.values()
+        if old_slot.texts or not old_slot.settled
+    ]
+    if admit:
+        slots += list(_assign_shards(out, record, volume.number, slots, new_slots))
+    # A shard without clips gets a blank slot, so that it is rewritten and thereby deleted.
+    slots += [ShardSlot(shard, shard) for shard in set(volume.shards) - {slot.shard for slot in slots}]
+    # A damaged tar looks intact once it has been rewritten. After a kill, only the unsettled slots show that it may
+    # lack clips.
+    slots = [replace(slot, settled=False) if slot.shard in volume.doubtful else slot for slot in slots]
+    if set(slots) != set(stored_slots.values()):
+        write_slots(out, volume.number, slots)
+
+    shard_bytes = _sum_bytes_by_shard(slots)
+
+    # Rewrite the shards with an unsettled slot, and those that should hold clips but do not exist.
+    outdated_shards = {slot.shard for slot in slots if not slot.settled}
+    outdated_shards |= {slot.shard for slot in slots if slot.texts}.difference(volume.shards)
+    licence_counts = Counter((slot.dataset, slot.licence) for slot in slots if slot.texts)
+    origins = tuple((*dataset_and_licence, count) for dataset_and_licence, count in sorted(licence_counts.items()))
+    return {shard: shard_bytes[shard] for shard in sorted(outdated_shards)}, admit or not new_slots, origins
+
+
+def commit_volume(out: Path, rewritten: tuple[int, set[str]]) -> None:
+    """Mark a volume's slots as settled after its shards were rewritten, and remove those of clips that are gone.
+
+    Lost clips are marked as waiting to be cut again, both in their slots and in the outcomes.
+
+    Args:
+        rewritten: The volume's number, and the ids of the clips that were lost or damaged.
+    """
+    volume, lost_clip_ids = rewritten
+    slots = [replace(slot, settled=True) for slot in read_slots(out, volume) or () if slot.state != GONE_STATE]
+    for part in {slot.part for slot in slots if slot.clip_id in lost_clip_ids}:
+        fragment = read_fragment(out, part)
+        rows = [
+            without_files(row, _LOST_MESSAGE) | {"stage": ClipExportState.WAITING}
+            if row["clip_id"] in lost_clip_ids
+            else row
+            for row in fragment.to_pylist()
+        ]
+        _store_fragment(out, part, pa.Table.from_pylist(rows, fragment.schema))
+    write_slots(
+        out,
+        volume,
+        (replace(slot, state=ClipExportState.WAITING) if slot.clip_id in lost_clip_ids else slot for slot in slots),
+    )
+
+
+def _iter_wanted_slots(dataset: Path, out: Path, record: ExportRecord, volume: ShardVolume) -> Iterator[ShardSlot]:
+    """Yield a slot, still without a shard, for each clip that is exported, set aside or waiting, in the dataset's order."""
+    labels = _read_labels(dataset, {*volume.outcomes, *(twin["part"] for twin in volume.twins.values())})
+    for part, data in volume.outcomes.items():
+        for row in _parse_fragment(out, part, io.BytesIO(data)).to_pylist():
+            clip_id = row["clip_id"]
+            state = read_state(row)
+            if state is ClipExportState.EXPORTED:
+                # If the dataset has given the sample a new id, its person and licence are found under that.
+                sample_labels = labels.get(volume.twins.get(clip_id, row)["clip_id"], {})
+                slot = ShardSlot(
+                    clip_id,
+                    state=state,
+                    part=part,
+                    frames=row.get("frames") or record.frames,
+                    height=row["height"],
+                    width=row["width"],
+                    prompt=row["caption"],
+                    person=sample_labels.get("person") or "",
+                    person_name=sample_labels.get("person_name") or "",
+                )
+
+                # This is False for an export that an earlier release began.
+                if record.licences:
+                    licence = sample_labels.get("licence") or "unknown"
+                    address = find_address(sample_labels.get("labels"))
+                    slot = replace(slot, dataset=sample_labels.get("dataset") or "", licence=licence, address=address)
+                yield slot
+            elif state in (*SET_ASIDE_STATES, ClipExportState.WAITING):
+                yield ShardSlot(clip_id, "", state, part)
+
+
+def _read_labels(dataset: Path, parts: Collection[int]) -> dict[str, dict[str, Any]]:
+    """Return the person, source dataset, licence and labels of each sample in these parts, keyed by clip id."""
+    columns = ["of_clip", "track", "dataset", "licence", "labels"]
+    if not (blocks := list(ClipTable(dataset, sorted(parts)).iter_samples(columns))):
+        return {}
+    rows = pa.concat_tables(blocks, promote_options="default")
+
+    # People are recorded per track (one face in one shot), so add each sample's person through its track.
+    rows = people.join_people_columns(
+        rows, read_matching_lanes(dataset, "track", get_track_ids(rows), ["track", *people.COLUMNS])
+    )
+    return {row["clip_id"]: row for row in rows.to_pylist()}
+
+
+def _assign_shards(
+    out: Path, record: ExportRecord, volume: int, existing_slots: Sequence[ShardSlot], new_slots: Sequence[ShardSlot]
+) -> Iterator[ShardSlot]:
+    """Yield the new slots, each with its shard and its estimated size.
+
+    Shards are filled with consecutive clips, so that taking down one source rewrites few of them.
+    """
+    shape_counts = Counter(slot.shape for slot in (*existing_slots, *new_slots) if slot.texts)
+    shard_bytes = _sum_bytes_by_shard(existing_slots)
+    last_number_by_kind = dict[str, int]()
+    slots_by_kind = defaultdict(list)
+    for kind, _, digits in (shard.split("-") for shard in shard_bytes):
+        last_number_by_kind[kind] = max(last_number_by_kind.get(kind, 0), int(digits))
+
+    # A shard's kind is the first field of its name: a shape, or "mixed".
+    for slot in new_slots:
+        kind = f"{slot.width}x{slot.height}x{slot.frames}"
+        slots_by_kind[
+            kind
+            if shape_counts[slot.shape] >= FEWEST_CLIPS or len(shape_counts) == 1 or kind in last_number_by_kind
+            else _MIXED
+        ].append(slot)
+
+    # Spread each kind's clips evenly over shards of about SHARD_BYTES.
+    for kind, slots in slots_by_kind.items():
+        format_name = f"{kind}-{volume:05d}-{{:04d}}".format
+        number = last_number_by_kind.get(kind, 0)
+        clip_bytes = _weigh(out, record, slots)
+        # Fill up the last shard if it is small. Otherwise, every growth of the export would add another small one.
+        number += shard_bytes[format_name(number)] >= SHARD_BYTES / 2
+        existing_bytes = shard_bytes[format_name(number)]
+        total_bytes = existing_bytes + clip_bytes * len(slots)
+        num_shards = max(1, round(total_bytes / SHARD_BYTES))
+
+        # A clip's shard follows from its byte offset, as a fraction of the total.
+        for index, slot in enumerate(slots):
+            yield replace(
+                slot,
+                shard=format_name(number + (existing_bytes + index * clip_bytes) * num_shards // total_bytes),
+                nbytes=clip_bytes,
+            )
+
+
+def _weigh(out: Path, record: ExportRecord, slots: Sequence[ShardSlot]) -> int:
+    """Estimate the mean size of these clips in bytes, from the files of an evenly spaced subset."""
+    measured_slots = slots[:: -(-len(slots) // _MAX_MEASURED_CLIPS)]
+    target = record.target
+    files = [out / name for slot in measured_slots for name in target._list_clip_files(slot.clip_id)]
+
+    def read_file_size(index: int) -> int:
+        with suppress(FileNotFoundError):
+            return files[index].stat().st_size
+        return 0
+
+    return max(1, sum(map_parts(out, read_file_size, range(len(files)))) // len(measured_slots))
+
+
+def _sum_bytes_by_shard(slots: Iterable[ShardSlot]) -> Counter[str]:
+    """Return the estimated size in bytes of each shard, from its slots."""
+    sizes = Counter[str]()
+    for slot in slots:
+        sizes[slot.shard] += slot.nbytes
+    return sizes

@@ -1,0 +1,251 @@
+"""Support for the trainer VideoX-Fun.
+
+Its dataset classes read a list of clips, and its batch sampler has its own size buckets. A *target* is this trainer
+with one of its models. In the README's instructions, ``PRINTED`` is a placeholder for the export's arguments.
+
+A ``Loader`` describes how the trainer reads data. Its texts complete the sentence "the trainer ..." in the reports of
+``--check``, each for one kind of fault, such as an unreadable row (``broken``) or a wrong ``type`` column
+(``untyped``). ``constants`` are further columns that every row gets.
+
+A target's ``columns`` map each column of the list to the kind of data in it. ``trains_middle`` says that the trainer
+uses only the middle four fifths of a video, and ``pose_on_reference`` that the reference image must come from the
+clip's own shot, because the pose is laid over it. ``remainder=0`` asks for 4n frames instead of 4n + 1. An export that
+was begun with ``revision`` 1 of the export rules keeps its original settings.
+"""
+
+import math
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from faceloom.exports.targets.contents import ExportContents
+from faceloom.exports.targets.loader import Loader
+from faceloom.exports.targets.readme import describe_disk, describe_run, format_code_block, introduce_inference
+from faceloom.exports.targets.sizes import Size, SizePresets
+from faceloom.exports.targets.target import Part, Target
+from faceloom.exports.targets.trainer import TrainerAdapter
+from faceloom.exports.trainers import models
+from faceloom.shards.schema import HEIGHT, WIDTH
+
+_SIZES: SizePresets = {
+    "480p": ((832, 480), (480, 832), (640, 640)),
+    "720p": ((1280, 720), (720, 1280), (976, 976)),
+}
+"""The size presets. VideoX-Fun scales all its buckets with the square one, and these squares make the other two equal
+Wan's sizes.
+"""
+_ARGUMENTS = (
+    "--train_data_dir={out} --train_data_meta={out}/metadata.json --video_sample_stride=1 "
+    "--video_sample_n_frames={frames} --enable_bucket"
+)
+_COLUMNS: Mapping[str, Part] = {"file_path": "video", "text": "caption"}
+
+
+class _VideoXFunAdapter(TrainerAdapter):
+    """The hooks that all of VideoX-Fun's models share."""
+
+    def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
+        """Yield the notes for an Animate or speech-to-video export with several sizes, and for an export with control
+        videos.
+        """
+        # Only the Animate and speech-to-video targets have this function for their sizes.
+        if target.size_arguments is _format_size_arguments and len(set(sizes)) > 1:
+            yield "delete --random_hw_adapt from the trainer's script, or it will scale the clips down at random"
+        yield from models.advise_on_fun_control(target, out)
+
+
+class _OptionalControlAdapter(_VideoXFunAdapter):
+    """The hooks for VideoX-Fun's default model, for which control videos are optional."""
+
+    takes_null = True  # The trainer replaces a null control video with a black one.
+
+    def add_control(self, target: Target) -> Target:
+        """Return the target with the README's instructions for Wan Fun-Control."""
+        return replace(target, _guide=_compose_control_guide)
+
+    def is_control_substitute(self, path: Path) -> bool:
+        """Return whether the path names a text file, which the trainer reads as a camera trajectory."""
+        return path.suffix.lower() == ".txt"
+
+
+_REPLACES_ROW_EFFECT = "substitutes another row, and hangs if no row is valid"
+_REPLACES_ROW_LATER_EFFECT = "substitutes another row whenever it samples frames beyond the end"
+VIDEOX = Loader(
+    broken=_REPLACES_ROW_EFFECT,
+    short="trains on fewer frames of it, and of the other videos in its batch",
+    short_control=_REPLACES_ROW_LATER_EFFECT,
+    short_sound=_REPLACES_ROW_LATER_EFFECT,
+    videos=frozenset(),
+    lists=(".json", ".csv"),
+    constants={"type": "video", "width": WIDTH, "height": HEIGHT},
+    untyped="treats it as an image, and hangs when it reaches this row",
+    same_numbers=True,
+    decord=True,
+    own_buckets=True,
+    _trainer=_OptionalControlAdapter(),
+)
+"""How VideoX-Fun reads data for its default model."""
+VIDEOX_CONTROLLED = replace(
+    VIDEOX, untyped="treats it as an image, and skips it if width or height is missing", _trainer=_VideoXFunAdapter()
+)
+"""How VideoX-Fun reads data for Wan-Animate."""
+VIDEOX_SPEECH = replace(VIDEOX_CONTROLLED, lists=(".json",))
+"""How VideoX-Fun reads data for Wan's speech-to-video model."""
+
+
+def _format_size_arguments(export: ExportContents) -> str:
+    """Return the arguments for the clips' sizes: a fixed size if there is only one, and otherwise the side of the
+    square bucket.
+
+    The trainer's buckets scale with ``video_sample_size``, and it takes fewer frames if ``token_sample_size`` is smaller.
+    """
+    (width, height), *other_sizes = export.sizes
+    if not other_sizes:
+        return f"--fix_sample_size {height} {width}"
+
+    # `family` holds the sizes of the clips' preset, of which the last is the square one.
+    square_side = export.family[-1][0]
+    return f"--video_sample_size={square_side} --token_sample_size={square_side}"
+
+
+def _format_size_arguments_with_images(export: ExportContents) -> str:
+    """Return the size arguments for the script that also trains on images.
+
+    That script draws each video's size at random, up to the size of images. So if the clips have several sizes, the
+    image size is set too.
+    """
+    return _format_size_arguments(export) + (f" --image_sample_size={export.family[-1][0]}" if export.sizes[1:] else "")
+
+
+def _compose_guide(script: str, export: ExportContents, *, experts: bool = False, repair: str = "") -> str:
+    """Return the README's training instructions, which adapt one of the trainer's example scripts.
+
+    Resuming differs between the scripts. Those with two experts load a saved state only into their own kind of LoRA,
+    not into PEFT's. The others also load the model's weights, which a state contains only under FSDP or DeepSpeed.
+
+    Args:
+        script: The path of the example script, within ``scripts/``.
+        experts: Whether the script is run once for each of Wan 2.2's two experts (high and low noise).
+        repair: Instructions for fixing a bug in the trainer. They are used only if ``experts`` is False.
+    """
+    # An expert's LoRA is saved inside the training state, which is too large to keep forty of, so save less often.
+    save_steps = min(1000, export.steps // 10) if experts and export.revision > 1 else export.save_steps
+    # Rank 64 doubles the LoRA's size. A state adds two optimiser buffers. Without a state, the LoRA is saved in two
+    # formats.
+    disk_section = describe_disk(
+        export, 2 * models.WAN_LORA_GB * (3 if experts else 2), saves=math.ceil(export.steps / save_steps)
+    )
+
+    length_text = f"{export.steps} steps on one GPU, and saves a checkpoint every {save_steps} steps"
+    run_arguments = f"PRINTED --max_train_steps={export.steps} --checkpointing_steps={save_steps}"
+    if experts:
+        run_arguments += (
+            f" --save_state{' --checkpoints_total_limit=5' * (export.revision == 1)} --resume_from_checkpoint=latest"
+        )
+        edit_instructions = (
+            " and `--use_peft_lora` options. With the latter, training cannot be resumed.\n"
+            f"{models.BOTH_EXPERTS_NOTE}\n"
+            "Run the script twice, each time with one of these lines appended to its `accelerate launch`:"
+        ) + format_code_block(
+            *(f"{run_arguments} --boundary_type={expert} --output_dir=lora_{expert}" for expert in ("low", "high"))
+        )
+        resume_note = "To resume, run the script again."
+    else:
+        edit_instructions = (
+            f" option.{repair}\nAppend these arguments to its `accelerate launch`, and run the script:"
+            + format_code_block(run_arguments)
+        )
+        resume_note = (
+            "As written, the script saves only the LoRA, and cannot resume.\n"
+            "To make a run resumable, launch it with FSDP from the start, as shown in the README next to the script, "
+            "and append `--resume_from_checkpoint=latest`."
+        )
+
+    memory_note = (
+        "The memory requirement is unknown, because the trainer's documentation has no figure. The script already "
+        "uses `--low_vram`, but it keeps the whole transformer on the GPU, so 24 GB are not enough.\n"
+        "The README next to the script shows how to shard the transformer over several GPUs with FSDP."
+    )
+    return (
+        (
+            "In a checkout of https://github.com/aigc-apps/VideoX-Fun (tried at commit 804a425), edit "
+            f"`scripts/{script}`.\n"
+            f"Set `EXPORT` in that script, and delete its `--random_hw_adapt`{edit_instructions}For clips of "
+            "720×480, also append `--fix_sample_size 480 720`.\n\n"
+        )
+        + describe_run(export, memory_note, {}, resume_note, length_text)
+        + disk_section
+    )
+
+
+def _compose_control_guide(export: ExportContents) -> str:
+    """Return the README's instructions for training and inference with control videos.
+
+    The export needs no reference images, because the trainer draws one from each clip.
+    """
+    width, height = export.sizes[0]
+    lora_path = f"checkpoint-{export.steps}/lora_diffusion_pytorch_model.safetensors"
+    return _compose_guide("wan2.2_fun/train_control_lora.sh", export, experts=True) + (
+        f"{introduce_inference(export)}, set `prompt` and these variables in the script below, and run it:"
+        + format_code_block(
+            f'lora_path = "lora_low/{lora_path}"\nlora_high_path = "lora_high/{lora_path}"',
+            "lora_weight = 1.0\nlora_high_weight = 1.0",
+            'control_video = "control.mp4"\nref_image = "control_portrait.png"',
+            f"sample_size = {[height, width]}\nvideo_length = {export.frames}",
+            language="python",
+        ).rstrip()
+        + format_code_block("python examples/wan2.2_fun/predict_v2v_control_ref.py")
+    )
+
+
+_S2V_REPAIR = (
+    "\n"
+    "In `train_s2v_lora.py`, add `args.save_state = False` after `args = parse_args()`, or training will crash at "
+    "the first checkpoint."
+)
+_SHARED_TARGET_FIELDS: Mapping[str, Any] = {
+    "sizes": _SIZES,
+    "arguments": _ARGUMENTS,
+    "size_arguments": _format_size_arguments,
+}
+TARGETS = {
+    "videox-fun": Target(
+        loader=VIDEOX,
+        fps=16,
+        folder="train",
+        columns=_COLUMNS,
+        sizes=_SIZES,
+        arguments=_ARGUMENTS,
+        size_arguments=_format_size_arguments_with_images,
+        _guide=partial(_compose_guide, "wan2.2/train_lora.sh", experts=True),
+        _control_columns={"control": "control_file_path"},
+    ),
+    "videox-fun:animate": Target(
+        loader=VIDEOX_CONTROLLED,
+        fps=30,
+        folder="train",
+        columns={
+            **_COLUMNS,
+            "control_file_path": "pose",
+            "face_file_path": "face",
+            "ref_file_path": "reference",
+        },
+        nullable=frozenset({"control_file_path", "face_file_path"}),
+        trains_middle=True,
+        pose_on_reference=True,
+        **_SHARED_TARGET_FIELDS,
+        _guide=partial(_compose_guide, "wan2.2/train_animate_lora.sh"),
+    ),
+    "videox-fun:s2v": Target(
+        loader=VIDEOX_SPEECH,
+        fps=16,
+        folder="train",
+        columns={**_COLUMNS, "control_file_path": "pose", "audio_path": "sound"},
+        remainder=0,
+        **_SHARED_TARGET_FIELDS,
+        _guide=partial(_compose_guide, "wan2.2/train_s2v_lora.sh", repair=_S2V_REPAIR),
+    ),
+}
+"""This trainer's targets, keyed by the name that ``--for`` accepts."""

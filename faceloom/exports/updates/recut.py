@@ -1,0 +1,96 @@
+"""Preserve exported clips and their edited captions when a reviewer's cut changes their ids.
+
+A *piece* is a span of a source that is processed as a unit. A reviewer's cut gives all samples of its piece new ids. A
+clip that is otherwise unchanged keeps its files under its old id, and its new sample is called its *twin*. If another
+clip has a caption file that the user has edited, that file is backed up, and later moved to the clip that succeeds it.
+If there is no successor, the backup stays. A *part* is one block of the dataset.
+
+The dataset still stores the samples with the old ids, and marks them as *replaced*. In :class:`ReplacedRows`,
+``recut_ids`` are those that a cut has replaced, and ``recut_parts`` are their parts.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.exports.outcomes import _read_fragments, committed_parts
+from faceloom.exports.storage import find_files
+from faceloom.exports.targets.target import Target
+from faceloom.exports.updates.edits import EDITED_BACKUP_GLOB, back_up_edited_texts, is_edited
+from faceloom.shards.decisions.cuts import find_renamed_samples
+from faceloom.shards.decisions.places import FaceSpanIndex, get_face_span
+from faceloom.shards.decisions.replaced import ReplacedRows, list_recut_ids, read_replaced
+from faceloom.shards.decisions.sample_places import iter_sample_spans
+from faceloom.storage.whole_files import move_file
+
+
+def find_exported_twins(dataset: Path, out: Path) -> dict[str, dict[str, Any]]:
+    """Return the samples that the export has under an earlier id.
+
+    Returns:
+        A mapping from each current id to the old sample's row, with its ``clip_id`` and ``part``. The added entry
+        ``own_part`` is the part of the current sample.
+    """
+    if not (twins := find_renamed_samples(dataset, replaced := read_replaced(dataset))):
+        return {}
+    parts = replaced.recut_parts.intersection(committed_parts(out, max(replaced.recut_parts) + 1))
+    exported_ids = {row["clip_id"] for row in _iter_exported_rows(out, parts, replaced.recut_ids)}
+    return {
+        new_sample["clip_id"]: old_sample | {"own_part": new_sample["part"]}
+        for old_sample, new_sample in twins
+        if old_sample["clip_id"] in exported_ids
+    }
+
+
+def back_up_recut_texts(
+    replaced: ReplacedRows, out: Path, target: Target, changing_ids: Mapping[int, Iterable[str]]
+) -> list[Path]:
+    """Back up the edited caption files of the exported clips that a cut has replaced, and return the backups' paths.
+
+    Args:
+        changing_ids: The ids of the clips that the update is about to change, by part. Only these are considered.
+    """
+    if not (affected_parts := replaced.recut_parts.intersection(changing_ids)):
+        return []
+    ids = pa.array([clip_id for part in affected_parts for clip_id in changing_ids[part]], pa.string())
+    rows = _iter_exported_rows(out, affected_parts, ids.filter(pc.is_in(ids, replaced.recut_ids)))
+    return back_up_edited_texts(out, target, {row["clip_id"]: row["caption"] for row in rows})
+
+
+def restore_recut_texts(dataset: Path, out: Path, target: Target) -> None:
+    """Move each backed-up caption of a replaced clip to an exported clip that lies mostly within the old one's time span.
+
+    A clip whose own caption file is edited does not receive one.
+    """
+    # Only text files are moved. A JSON file also describes its video, so it does not fit another clip.
+    backup_by_id = {
+        path.name.partition(".")[0]: path for path in find_files(out, EDITED_BACKUP_GLOB) if ".txt" in path.suffixes
+    }
+    if not backup_by_id:
+        return
+    replaced = read_replaced(dataset)
+    if not (recut_ids := list_recut_ids(replaced.read_samples()).intersection(backup_by_id)):
+        return
+
+    samples = pa.concat_tables(iter_sample_spans(dataset, None))
+    old_samples = samples.filter(pc.field("clip_id").isin(recut_ids))
+    current_samples = replaced.drop_replaced(samples.filter(pc.is_in(samples["source_key"], old_samples["source_key"])))
+    span_index = FaceSpanIndex(current_samples)
+    for old_sample in reversed(old_samples.to_pylist()):
+        # A successor shows the same face, and has more than half of its own duration within the old clip's span.
+        successors = current_samples.take(
+            span_index.find_overlapping(get_face_span(old_sample, old_sample["clip_id"]), 0.5)
+        )
+        for row in _iter_exported_rows(out, set(successors["part"].to_pylist()), successors["clip_id"]):
+            if not is_edited(file := out / target.file("caption", row["clip_id"]), row["caption"]):
+                move_file(backup_by_id[old_sample["clip_id"]], file)
+                break
+
+
+def _iter_exported_rows(out: Path, parts: set[int], ids: pa.Array | pa.ChunkedArray) -> Iterator[dict[str, Any]]:
+    """Yield the ``clip_id``, ``outcome`` and ``caption`` of each exported clip in ``parts`` whose id is among ``ids``."""
+    for _, rows in _read_fragments(out, sorted(parts), ["clip_id", "outcome", "caption"]):
+        yield from rows.filter(pc.is_in(rows["clip_id"], ids)).filter(pc.field("outcome") == "exported").to_pylist()

@@ -1,0 +1,432 @@
+"""Apply the planner's changes to an export. No source is read, and no video is cut.
+
+The order of the steps makes a kill harmless. First the *record* (``export.json``) is marked as incomplete. Then the
+*rows*, which hold the outcome of each clip, are changed. Then the files are moved to match the rows, and last the
+trainer's lists are written. The next run thus finds correct rows, and finishes the rest. The files of erased clips and
+of stale parts, however, are removed before their rows, because nothing else records them.
+
+A *part* is one block of the dataset, and its *fragment* is the table of its rows. A part is *stale* if the dataset no
+longer has the block that it was cut from, and a clip is *erased* if the dataset no longer has its sample. A *takedown*
+removes footage from the dataset for good, and leaves a *receipt*. A clip is *bereft* if its reference or paired video
+may come from such footage. A clip that is *set aside* is left out but keeps its files.
+
+The plan's *scope* says which changes of the dataset it applies: only ``takedowns``, also drops and captions
+(``review``), or everything (``all``). The scope ``run`` is used by the *run*, which cuts the clips, between its rounds.
+The plan's ``parts`` are those that have a fragment and are not stale, and ``lacking`` are those in which a clip must
+still be cut or mended. A *reference* is an image or a voice of a clip's person, and to *mend* a clip is to give it new
+ones. A *still* is a single training image.
+"""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+
+from faceloom.exports.clip_files import (
+    mark_files_dirty,
+    recover_dirty_files,
+    remove_files,
+    sync_files_with_rows,
+)
+from faceloom.exports.mirror import OUTCOMES, update_catalogue
+from faceloom.exports.outcomes import (
+    _list_clips,
+    _read_fragments,
+    _remove_fragments,
+    _store_fragment,
+    _store_record,
+    drivers_of,
+    with_drivers,
+    without_files,
+)
+from faceloom.exports.record import ExportRecord, read_record
+from faceloom.exports.reference_origins import FIELDS
+from faceloom.exports.selection.chosen import forget_taken_down
+from faceloom.exports.states import (
+    LOST,
+    STATES_WITH_FILES,
+    UNCHOSEN_MESSAGE,
+    ClipExportState,
+    ExportExclusionReason,
+    read_state,
+)
+from faceloom.exports.targets.dataset_toml import is_legacy_dataset_toml
+from faceloom.exports.targets.lists import lacks_added_configuration, write_all_lists
+from faceloom.exports.tars.run import ClipShardPacker
+from faceloom.exports.updates.edits import back_up_edited_lists, back_up_edited_texts, remove_edited_backups
+from faceloom.exports.updates.planner import ClipUpdateAction, ExportUpdatePlan
+from faceloom.exports.updates.recaptioning import roll_back_interrupted_prompts, sync_prompts
+from faceloom.exports.updates.recut import back_up_recut_texts
+from faceloom.exports.updates.report import ExportChanges
+from faceloom.exports.updates.still_files import remove_taken_down_stills, sync_stills
+from faceloom.exports.updates.strays import UNKNOWN, forget_origins, move_unknown_clips, remove_strays
+from faceloom.runtime import logs
+from faceloom.runtime.runner import make_write_error
+from faceloom.shards.decisions.replaced import ReplacedRows
+from faceloom.shards.side_tables.receipts import read_receipts
+from faceloom.storage.urls import is_remote
+from faceloom.storage.whole_files import file_names, remove_folder, remove_temporaries
+
+_WAITING_REASON = ExportExclusionReason(ClipExportState.WAITING, "is wanted again, and waits for the export to be run")
+_Row = dict[str, Any]
+
+
+def apply_changes(
+    dataset: Path,
+    out: Path,
+    record: ExportRecord,
+    changes: ExportUpdatePlan,
+    *,
+    relist: bool = False,
+    looks: bool = False,
+) -> ExportChanges:
+    """Apply an update plan to the export ``out``, and return what has changed. The caller must hold its lease (write
+    lock).
+
+    Args:
+        record: The record to store at the end. It is marked as incomplete if a clip must still be cut.
+        relist: Write the trainer's lists even if nothing has changed.
+        looks: For a takedown, compare all files with the rows. The files of erased clips are then deleted even if the
+            dataset has no new receipt.
+
+    Raises:
+        UserError: If the export cannot be written, or a table is damaged.
+    """
+    try:
+        return _UpdateWriter(dataset, out, record, changes, looks).apply(relist)
+    except OSError as error:
+        raise make_write_error(out, error) from None
+
+
+class _UpdateWriter:
+    """Carries out one :class:`ExportUpdatePlan`. The arguments are described in :func:`apply_changes`."""
+
+    def __init__(self, dataset: Path, out: Path, record: ExportRecord, changes: ExportUpdatePlan, looks: bool) -> None:
+        self._dataset = dataset
+        self._out = out
+        self._target = record.target
+        self._changes = changes
+        # After a review, the record may still name the dataset as it was before it grew.
+        has_all_clips = not changes.lacking and (
+            (changes.scope == "review" and not changes.stale) or len(changes.parts) == changes.base.manifest.blocks
+        )
+        self._record = record.model_copy(update={"complete": record.complete and has_all_clips})
+        # The record as it was before this update, and as it currently is on disk.
+        self._before = self._stored_record = read_record(out)
+        self._followed = ExportChanges()
+        """What this update has changed so far."""
+        self._has_changed = False
+        self._looks = looks
+
+    @cached_property
+    def _should_erase(self) -> bool:
+        """Whether a takedown may be the reason why the dataset lacks a clip, so that its files must be deleted.
+
+        After a repair or a restored backup, the files are kept in :data:`UNKNOWN` instead.
+        """
+        # The record counts the receipts that the export has applied, so another number means a takedown that it has not
+        # followed.
+        return self._looks or self._before.takedowns != len(read_receipts(self._dataset))
+
+    def apply(self, relist: bool) -> ExportChanges:
+        """Carry out the plan, and return what has changed.
+
+        Args:
+            relist: Write the trainer's lists even if nothing has changed.
+        """
+        out = self._out
+        target = self._target
+        scope = self._changes.scope
+
+        # Clean up after a run that may have been killed.
+        if not self._before.complete:
+            recover_dirty_files(out, target)
+            roll_back_interrupted_prompts(out, target)
+
+        # A run need not follow the scopes "takedowns" and "review", so they write the lists of an incomplete export
+        # themselves.
+        if relist or self._changes.actions or (not self._record.complete and scope in ("takedowns", "review")):
+            self._begin_change()
+        elif not self._record.complete:
+            self._mark_incomplete()
+
+        if self._changes.stale:
+            self._discard_stale_parts()
+        if scope == "takedowns":
+            self._erase_traces()
+        self._apply_clip_actions()
+        if self._looks:
+            self._remove_stray_files()
+        if scope != "takedowns" and self._changes.parts:
+            self._update_prompts_and_stills()
+
+        if scope != "run":  # A run does this itself, once it has cut all clips.
+            if target._packed:
+                self._pack_shards()
+            elif self._has_changed:
+                self._write_lists()
+            elif self._record.complete and lacks_added_configuration(out, target):
+                self._write_lists(unchanged=True, keep_listing=True)
+            update_catalogue(out)
+        self._store(self._record)
+
+        # If it is not known where a trainer keeps its cache, it may have one anywhere.
+        cache_folders = {cache.partition("/")[0] for cache in target.caches}
+        return replace(
+            self._followed, may_have_cache=not cache_folders or not cache_folders.isdisjoint(file_names(out))
+        )
+
+    def _pack_shards(self) -> None:
+        """Update the tar shards to match the rows, and leave the record incomplete if clips turn out to be lost.
+
+        With the scope ``all``, the caller can cut clips. The work is then left to its run, which also replaces any lost
+        clip.
+        """
+        record = self._record
+        changes = self._changes
+
+        # `admit` lets new clips into shards, which must wait until all are cut. `pack` returns the number of lost
+        # clips.
+        packer = ClipShardPacker(self._dataset, self._out, record, changes.base.manifest.blocks, admit=record.complete)
+        if packer.has_work:
+            self._mark_incomplete()
+            if changes.scope == "all" or packer.pack():
+                self._record = record.model_copy(update={"complete": False})
+
+    def _begin_change(self) -> None:
+        """Note that the trainer's lists must be written again, and mark the export as incomplete."""
+        self._has_changed = True
+        self._mark_incomplete()
+
+    def _mark_incomplete(self) -> None:
+        """Mark the stored record as incomplete if it is not yet, after backing up the lists that the user has edited.
+
+        Only the lists of a complete export agree with its rows, so this is the last moment at which edits can be
+        detected.
+        """
+        if not self._stored_record.complete:
+            return
+        base = self._changes.base
+        parts = sorted(self._changes.parts + self._changes.stale)
+        # If parts are missing although the dataset is unchanged, rows were lost, and the lists cannot be compared.
+        if self._before.dataset != base.checksum or len(parts) == base.manifest.blocks:
+            self._followed.copies += back_up_edited_lists(self._out, self._target, parts)
+
+            # Earlier releases kept no hidden copy of `dataset.toml` by which to detect edits. Write it now, while the
+            # clips are still those for which it was made.
+            if is_legacy_dataset_toml(self._out):
+                self._write_lists(unchanged=True)
+        self._store(self._stored_record.model_copy(update={"complete": False}))
+
+    def _store(self, record: ExportRecord) -> None:
+        """Write ``record`` as the export's record, unless it equals the stored one."""
+        if record != self._stored_record:
+            _store_record(self._out, record)
+            self._stored_record = record
+
+    def _write_lists(self, *, unchanged: bool = False, keep_listing: bool = False) -> None:
+        """Write the trainer's lists and configurations from the rows.
+
+        Args:
+            unchanged: Whether the clips are the same as when ``dataset.toml`` was last written.
+            keep_listing: Leave the trainer's list of clips as it is, with any edits by the user.
+        """
+        clips = _list_clips(self._out, self._changes.parts)
+        self._followed.copies += write_all_lists(
+            self._out, self._target, self._record.lengths, clips, unchanged, keep_listing=keep_listing
+        )
+
+    def _discard_stale_parts(self) -> None:
+        """Remove the clips and the fragments of the stale parts."""
+        self._begin_change()
+        self._discard(self._changes.stale, lambda _: True)
+        if self._changes.scope == "takedowns" and self._should_erase:
+            remove_edited_backups(self._out)
+        _remove_fragments(self._out, self._changes.stale)
+
+    def _discard(self, parts: Sequence[int], should_discard: Callable[[str], bool]) -> None:
+        """Remove the files of clips that are about to lose their rows.
+
+        After a takedown the files are deleted, and otherwise they are moved to :data:`UNKNOWN`. In both cases, the
+        trainer's caches in which many clips share a file are emptied.
+
+        Args:
+            should_discard: Takes the id of a clip in ``parts``, and returns whether it is removed.
+        """
+        out = self._out
+        target = self._target
+        part_by_clip = {
+            row["clip_id"]: part for part, row in self._iter_rows_with_files(parts) if should_discard(row["clip_id"])
+        }
+        if part_by_clip and not self._should_erase:
+            move_unknown_clips(out, target, part_by_clip)
+            self._followed.unknown += len(part_by_clip)
+        remove_files(
+            out, target, self._changes.erased.union(part_by_clip) if self._should_erase else part_by_clip.keys()
+        )
+        self._followed.removed += len(part_by_clip)
+
+    def _iter_rows_with_files(self, parts: Sequence[int]) -> Iterator[tuple[int, _Row]]:
+        """Yield ``(part, row)`` for each clip in ``parts`` that is exported or set aside."""
+        for part, fragment in _read_fragments(self._out, parts):
+            yield from ((part, row) for row in fragment.to_pylist() if read_state(row) in STATES_WITH_FILES)
+
+    def _erase_traces(self) -> None:
+        """Delete whatever else may show or name something that was taken down.
+
+        This covers stills, entries of the stored selection, the folder :data:`UNKNOWN`, backups, temporary files, logs
+        and, in an incomplete export, files without a row.
+        """
+        out = self._out
+        old_record = self._before
+        remove_taken_down_stills(self._dataset, out, self._target, self._begin_change)
+        forget_taken_down(self._dataset, out)
+        if self._should_erase:
+            remove_folder(out / UNKNOWN)
+            if self._changes.erased or self._changes.bereft:
+                remove_edited_backups(out)
+
+        # In an incomplete export, nothing says whom the files without a row show, so they must go. A remote export is
+        # listed for this only if there is a new receipt, or none has been recorded.
+        was_complete = old_record.complete and len(self._changes.parts) == self._changes.base.manifest.blocks
+        if not was_complete and not (is_remote(out) and 0 < old_record.takedowns == self._record.takedowns):
+            sync_files_with_rows(out, self._target)
+
+        if self._has_changed:
+            for folder in (out, out / OUTCOMES):
+                remove_temporaries(folder)
+            if log_file := logs.default_file(out, "export"):
+                for path in log_file.parent.glob(f"{log_file.name}*"):
+                    path.unlink()
+
+    def _remove_stray_files(self) -> None:
+        """Compare all files with the rows, and remove the *strays*, which disagree with them.
+
+        A copy of an export that was refreshed by copying over it has the new rows, but still the old files. If there
+        were strays, the backups of edited captions and lists are deleted too, as are the caches in which many clips
+        share a file.
+        """
+        applied_changes = self._followed
+        applied_changes.strays, applied_changes.unexplained = remove_strays(
+            self._dataset, self._changes.base, self._out, self._target
+        )
+        if applied_changes.strays:
+            self._begin_change()
+            remove_edited_backups(self._out)
+            # Without any clip ids, this still deletes the caches in which many clips share a file.
+            remove_files(self._out, self._target, set())
+
+    def _apply_clip_actions(self) -> None:
+        """Apply the plan's actions to the rows, and then move or delete the files to match."""
+        out = self._out
+        target = self._target
+        changes = self._changes
+
+        # A killed update may have changed the rows without moving the files. In a remote export, `recover_dirty_files`
+        # has dealt with that.
+        if not changes.actions:
+            if not self._before.complete and not is_remote(out):
+                sync_files_with_rows(out, target, changes.is_unwanted)
+            return
+
+        # Back up the edited caption files that are about to be replaced.
+        if changes.scope != "takedowns":
+            self._followed.copies += back_up_recut_texts(
+                ReplacedRows(self._dataset, changes.base), out, target, changes.actions
+            )
+        parts = sorted(changes.actions)
+        if changes.scope != "takedowns":
+            prompts_to_rewrite = {
+                row["clip_id"]: row["caption"]
+                for part, row in self._iter_rows_with_files(parts)
+                if changes.actions[part].get(row["clip_id"]) in (ClipUpdateAction.CUT, ClipUpdateAction.MEND)
+            }
+            self._followed.copies += back_up_edited_texts(out, target, prompts_to_rewrite)
+
+        if changes.erased:
+            self._discard(parts, changes.erased.__contains__)
+
+        # The JSON files of bereft clips must no longer name the footage from which their references came.
+        forget_origins(out, target, changes.bereft)
+        with mark_files_dirty(out, target):
+            for part, fragment in _read_fragments(out, parts):
+                _store_fragment(out, part, self._change_rows(part, fragment))
+            sync_files_with_rows(
+                out, target, changes.is_unwanted, set().union(*changes.actions.values()) - changes.erased
+            )
+
+    def _change_rows(self, part: int, fragment: pa.Table) -> pa.Table:
+        """Return a part's fragment with the plan's actions applied. The paired videos of bereft clips are removed from
+        its metadata.
+        """
+        actions = self._changes.actions[part]
+        left_out = self._changes.left_out.get_part_reasons(part)
+        rows = (self._change_row(row, actions.get(row["clip_id"]), left_out) for row in fragment.to_pylist())
+        new_fragment = pa.Table.from_pylist([*filter(None, rows)], fragment.schema)
+
+        # The drivers are the paired videos by clip id. They are None for a fragment of a released version, which did
+        # not record them.
+        drivers = drivers_of(fragment)
+        if drivers is None and self._changes.scope != "takedowns":
+            return new_fragment
+        bereft_ids = self._changes.bereft
+        return with_drivers(
+            new_fragment, {clip_id: path for clip_id, path in (drivers or {}).items() if clip_id not in bereft_ids}
+        )
+
+    def _change_row(
+        self, row: _Row, action: ClipUpdateAction | None, left_out: Mapping[str, ExportExclusionReason]
+    ) -> _Row | None:
+        """Return a clip's row after an action, or None if the row is removed, and count the change.
+
+        Args:
+            left_out: The reason for each left-out sample of the clip's part, by id.
+        """
+        if action is None:
+            return row
+        if action is ClipUpdateAction.FORGET:
+            return None
+        if action is ClipUpdateAction.RESTORE:
+            self._followed.brought_back += 1
+            return row | {"outcome": "exported", "stage": None, "error": None, "message": None}
+        clip_id = row["clip_id"]
+        if action in (ClipUpdateAction.CUT, ClipUpdateAction.LEAVE_OUT):
+            reason = _WAITING_REASON if action is ClipUpdateAction.CUT else left_out[clip_id]
+            return without_files(row, reason.message) | {"stage": reason.state}
+
+        # The remaining actions, MEND and SET_ASIDE, both set the clip aside. A bereft clip also loses the columns
+        # (`FIELDS`) that say where its references came from.
+        if clip_id in self._changes.bereft:
+            row = row | {column.name: None for column in FIELDS} | {"stage": ClipExportState.BEREFT}
+        if action is ClipUpdateAction.MEND:
+            self._followed.mending += 1
+            message = LOST
+        else:
+            self._followed.set_aside += row["outcome"] == "exported"
+            message = (
+                left_out[clip_id].message
+                if clip_id in left_out and not self._changes.is_unchosen(clip_id)
+                else UNCHOSEN_MESSAGE
+            )
+        return row | {
+            "outcome": "left out",
+            "stage": row["stage"] or ClipExportState.ASIDE,
+            "error": None,
+            "message": message,
+        }
+
+    def _update_prompts_and_stills(self) -> None:
+        """Rewrite the outdated prompts of clips, and update the stills unless a run will do that."""
+        record = self._record
+        applied_changes = self._followed
+        if parts := sorted(self._changes.recaptioned):
+            applied_changes.prompts, applied_changes.edited = sync_prompts(
+                self._dataset, self._out, record, parts, self._begin_change
+            )
+        if record._gets_stills and self._changes.scope != "run":
+            applied_changes.stills = sync_stills(self._dataset, self._out, self._target, self._begin_change)
+            applied_changes.prompts += applied_changes.stills.prompts
+            applied_changes.edited += applied_changes.stills.edited

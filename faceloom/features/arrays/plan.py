@@ -1,0 +1,230 @@
+"""Plan adding users' own layers to a dataset, and find all problems that can be known before a worker starts.
+
+A *layer* is a group of sample fields with its own tars, one for each *part* (block of clips). Its *record* holds a
+fingerprint of the user's code, weights and settings, so that two versions are never mixed. The *base* is the dataset
+without its added layers. A user's layer runs like a *measure* (a plug-in that scores samples), in a pool of Ray workers
+that ``run.face`` configures.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, ClassVar
+
+from pydantic import ConfigDict
+
+from faceloom.config import _LAYERS_PART, Section, differences, load, values
+from faceloom.curation.config import CurationConfig, FacePoolConfig, _attach_measures, own_measures
+from faceloom.curation.measure.layer import Layer
+from faceloom.curation.measure.loading.own import DeclaredMeasure, configure_measure, get_measure_name
+from faceloom.curation.planning.worker_memory import estimate_worker_gib, size_face_pool
+from faceloom.errors import UserError
+from faceloom.features.arrays.values import check_declaration, count_bytes
+from faceloom.features.columns.plan import make_measuring_config
+from faceloom.features.layers.plan import _compute_pool_size
+from faceloom.fingerprint import fingerprint
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.derivation.layer_plan import LayerPlan, begun, finished_base, has_parts, resumed
+from faceloom.shards.format.own_arrays import OWN_PREFIX
+from faceloom.shards.index import DamageError, read_layer_file
+from faceloom.shards.layers import _OWN_LAYER_VERSION, LAYERS_FOLDER, LayerRecord, how_to_replace
+from faceloom.storage.whole_files import part_numbers
+
+LayerSpec = str | Layer | type[Layer]
+"""A user's layer, as ``FILE.py:CLASS`` or ``MODULE:CLASS``, an instance or a class."""
+
+_SETTINGS = (_LAYERS_PART, "run.face", "run.measure.gpus", "run.held_mib", "run.wait_s", "storage")
+"""The sections and settings that have an effect on a user's layer."""
+_FINGERPRINTED_FIELDS = ("revision", "code", "weights", "arrays")
+"""The fields of a layer's declaration that determine its arrays, apart from its settings."""
+_COPIES_IN_WORKER = 6
+"""How many times the size of a sample's arrays a worker may need to convert, encode and send them."""
+
+
+class _LayerSettings(Section):
+    """The settings of users' layers, by the name of the layer. Each class validates its own."""
+
+    model_config = ConfigDict(extra="allow")
+    part: ClassVar[str] = _LAYERS_PART
+
+
+@dataclass(frozen=True)
+class OwnLayerPlan(LayerPlan):
+    """A validated plan for adding one user's layer to a dataset.
+
+    Attributes:
+        config: The settings of the workers, with the layer attached as their only measure.
+        done: The numbers of the parts that are already committed.
+        discards: Whether what is stored under the layer's name must be deleted first.
+        has_samples: Whether the committed parts hold any sample.
+    """
+
+    config: CurationConfig
+    dataset: Path
+    base: DatasetRecord
+    record: LayerRecord
+    done: frozenset[int]
+    discards: bool = False
+    has_samples: bool = False
+
+    @property
+    def declared(self) -> DeclaredMeasure:
+        """The layer's declaration and code."""
+        return own_measures(self.config)[0]
+
+    @property
+    def name(self) -> str:
+        """The layer's name in settings and fields."""
+        return self.declared.declaration.name
+
+    @property
+    def sample_bytes(self) -> int:
+        """The uncompressed size of one sample's arrays."""
+        return count_bytes(self.declared.declaration.arrays.values())
+
+    @property
+    def pool(self) -> FacePoolConfig:
+        """The settings of the workers, with the extra memory and time that the layer declares."""
+        pool = size_face_pool(self.config)
+        return pool.model_copy(update={"deadline_s": pool.deadline_s + self.declared.window_s})
+
+    def count_workers(self, resources: Mapping[str, float]) -> int:
+        """Return how many workers fit into a cluster with these resources. Raise :class:`UserError` if none does."""
+        worker_gib, _ = estimate_worker_gib(self.config, False)
+        return _compute_pool_size(self.pool, "run.face", resources, 1, worker_gib)
+
+    def with_default_gpus(self, resources: Mapping[str, float]) -> "OwnLayerPlan":
+        """Return a plan with one GPU per worker if the layer uses GPUs, the cluster has some, and no setting decides."""
+        run = self.config.run
+        if not self.declared.uses_gpu or not resources.get("GPU") or "gpus" in run.face.model_fields_set:
+            return self
+        run = run.model_copy(update={"face": run.face.model_copy(update={"gpus": 1.0})})
+        return replace(self, config=self.config.model_copy(update={"run": run}))
+
+
+def plan_own_layers(
+    dataset: Path, specs: Sequence[LayerSpec], source: str | None, overrides: Sequence[str], *, may_replace: bool
+) -> list[OwnLayerPlan]:
+    """Load the layers and their settings, and return a plan for each. This runs the user's files.
+
+    Args:
+        source: The value of ``--config``.
+        overrides: The values of ``--set``.
+        may_replace: Discard a stored layer of the same name, unless it is an unfinished run of the same version.
+
+    Raises:
+        UserError: If the dataset is unfinished, a layer or a setting is invalid, or another version of a layer is stored.
+    """
+    base = finished_base(dataset)
+    config, settings = _load_settings(source, overrides)
+    layers = [configure_measure(spec, settings, Layer) for spec in specs]
+
+    names = [get_measure_name(layer) for layer in layers]
+    if repeated_names := [name for name in names if names.count(name) > 1]:
+        raise UserError(f'two layers are called {repeated_names[0]}; rename one by setting name = "…" in its class')
+
+    # A file may hold the settings of layers that other commands add, but an override would be lost silently.
+    for override in overrides:
+        section, _, key = override.partition("=")[0].partition(".")
+        if section == _LAYERS_PART and key.partition(".")[0] not in names:
+            raise UserError(f"--set {override} does not refer to any of the layers being added: {', '.join(names)}")
+
+    plans = []
+    for name, layer in zip(names, layers, strict=True):
+        assert isinstance(layer, Layer)
+        check_declaration(layer)
+        declared = DeclaredMeasure.from_measure(layer)
+        arrays_gib = _COPIES_IN_WORKER * count_bytes(layer.arrays.values()) / 2**30
+        declared = replace(declared, memory_gib=declared.memory_gib + arrays_gib)
+        layer_config = _attach_measures(config, {name: values(layer)}, [declared])
+        plans.append(_plan_layer(dataset, base, layer_config, may_replace=may_replace))
+    return plans
+
+
+def _load_settings(source: str | None, overrides: Sequence[str]) -> tuple[CurationConfig, dict[str, dict[str, Any]]]:
+    """Return the settings of the workers, and the unvalidated settings of each layer by its name."""
+    layer_overrides = []
+    other_overrides = []
+    for override in overrides:
+        key = override.partition("=")[0].strip()
+        if not any(f"{key}.".startswith(f"{setting}.") for setting in _SETTINGS):
+            raise UserError(
+                f"--set {override} has no effect on your own layer, which uses only these settings: "
+                f"{', '.join(_SETTINGS)}"
+            )
+        if override.startswith(f"{_LAYERS_PART}."):
+            layer_overrides.append(override.removeprefix(f"{_LAYERS_PART}."))
+        else:
+            other_overrides.append(override)
+
+    settings = {}
+    for name, tree in (load(_LayerSettings, source, layer_overrides).model_extra or {}).items():
+        if not isinstance(tree, dict | None):
+            raise UserError(
+                f"{_LAYERS_PART}.{name} must be a mapping of settings, as in {_LAYERS_PART}.{name}.SETTING=VALUE"
+            )
+        settings[name] = tree or {}
+
+    config = load(CurationConfig, source, other_overrides)
+    workers_config = make_measuring_config(config.model_copy(update={"measures": {}}))
+
+    # That has marked `run.face.gpus` as set, but only the user's own choice may prevent the default of one GPU.
+    if all("gpus" not in pool.model_fields_set and not pool.gpus for pool in (config.run.face, config.run.measure)):
+        workers_config.run.face.model_fields_set.discard("gpus")
+    return workers_config, settings
+
+
+def _plan_layer(dataset: Path, base: DatasetRecord, config: CurationConfig, *, may_replace: bool) -> OwnLayerPlan:
+    """Plan the layer that is attached to ``config``, and keep the parts that earlier runs of it have committed."""
+    declaration = own_measures(config)[0].declaration
+    layer = OWN_PREFIX + declaration.name
+    layer_config = declaration.model_dump(mode="json", include={*_FINGERPRINTED_FIELDS})
+    layer_config["settings"] = config.measures[declaration.name]
+    record = LayerRecord(
+        schema_version=_OWN_LAYER_VERSION,
+        layer=layer,
+        complete=False,
+        config=layer_config,
+        fingerprint=fingerprint(**layer_config),
+        base=base.checksum,
+    )
+    fresh_plan = OwnLayerPlan(config, dataset, base, record, frozenset(), discards=True)
+
+    try:
+        stored_record = begun(dataset, layer, base)
+        if stored_record is not None and stored_record.fingerprint != record.fingerprint:
+            # Nothing is lost if every sample has failed, which is usual while the code is being written.
+            if may_replace or not _has_samples(dataset, stored_record):
+                return fresh_plan
+            changes = _describe_changes(stored_record, record, declaration.name)
+            raise UserError(
+                f"{dataset} has another version of the layer {declaration.name} ({changes}); undo the change, or "
+                f"{how_to_replace(layer)}"
+            )
+        if may_replace and (stored_record.complete if stored_record else has_parts(dataset, layer)):
+            return fresh_plan
+        record, done_parts = resumed(dataset, base, stored_record, record, how_to_replace(layer))
+    except UserError:  # The stored layer may also be damaged, or belong to another dataset.
+        if may_replace:
+            return fresh_plan
+        raise
+    has_samples = _has_samples(dataset, stored_record or record)
+    return OwnLayerPlan(config, dataset, base, record, done_parts, has_samples=has_samples)
+
+
+def _has_samples(dataset: Path, record: LayerRecord) -> bool:
+    """Return whether a stored layer has any sample. An unfinished one lists no tars, so its indexes are read."""
+    if record.complete:
+        return any(file.samples for file in record.shards)
+    parts = part_numbers(dataset / LAYERS_FOLDER / record.layer)
+    try:
+        return any(read_layer_file(dataset, part, record.layer).samples for part in parts)
+    except DamageError:
+        return True
+
+
+def _describe_changes(stored: LayerRecord, new: LayerRecord, name: str) -> str:
+    """Return a phrase that says how two versions of the layer ``name`` differ."""
+    changes = [f"its {key} changed" for key in _FINGERPRINTED_FIELDS if stored.config[key] != new.config[key]]
+    changes += differences(stored.config["settings"], new.config["settings"], f"{_LAYERS_PART}.{name}")
+    return "; ".join(changes)

@@ -1,0 +1,71 @@
+"""Say what a run of a user's layer will do, and what became of the samples.
+
+A *layer* is a group of sample fields with its own tars, one for each *part* (block of clips). A part's *ledger fragment*
+is the table of its samples' outcomes.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+
+import pyarrow.compute as pc
+
+from faceloom.features.arrays.plan import OwnLayerPlan
+from faceloom.host.messages.plural import pluralize
+from faceloom.runtime.failures import _MAX_LISTED_FAILURES, failure_lines
+from faceloom.shards.derivation.layer_ledger import _read_fragment
+from faceloom.shards.format.own_arrays import COMPRESSED_EXTENSION
+from faceloom.shards.format.own_layers import list_arrays
+from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord
+
+
+def describe_plan(plan: OwnLayerPlan, num_workers: int) -> Iterator[str]:
+    """Yield lines that list the layer's arrays, the samples that are left, and the space that they will take."""
+    arrays = list_arrays(plan.record)
+    for array in arrays:
+        yield f"{array.name}: {array.dtype} {list(array.shape)}"
+    num_left = plan.samples - plan.samples_done
+    gpus = f", each with {plan.pool.gpus:g} GPU" if plan.pool.gpus else ""
+    yield f"  samples to compute: {num_left:,} of {plan.samples:,}; workers: {num_workers}{gpus}"
+
+    sample_mb = plan.sample_bytes / 1e6
+    compression = ", before compression" if any(array.field.endswith(COMPRESSED_EXTENSION) for array in arrays) else ""
+    yield f"  size: {sample_mb:,.3f} MB per sample, {sample_mb * num_left:,.1f} MB in total{compression}"
+    if plan.discards:
+        yield f"  the stored layer {plan.name} will be replaced"
+
+
+def describe_outcomes(plan: OwnLayerPlan, record: LayerRecord, new_parts: Sequence[int]) -> tuple[list[str], int]:
+    """Summarise a finished layer.
+
+    Args:
+        record: The layer's complete record.
+        new_parts: The parts whose ledger fragments are read, one at a time. The record gives the totals of the others.
+
+    Returns:
+        The lines to print, and the number of failed samples in ``new_parts``.
+    """
+    counts = Counter[str]()
+    first_failures: list[dict[str, object]] = []
+    for part in new_parts:
+        rows = _read_fragment(plan.dataset, record.layer, part)
+        counts.update(rows["outcome"].to_pylist())
+        first_failures += rows.filter(pc.equal(rows["outcome"], "failed")).to_pylist()
+        del first_failures[_MAX_LISTED_FAILURES:]
+
+    num_stored = sum(file.samples for file in record.shards)
+    size_mb = sum(file.bytes for file in record.shards) / 1e6
+    num_earlier = plan.samples - num_stored - counts["skipped"] - counts["failed"]
+    lacking = {"skipped": counts["skipped"], "failed": counts["failed"], "skipped or failed earlier": num_earlier}
+    summary = f"{plan.name}: stored for {num_stored:,} of {pluralize(plan.samples, 'sample', grouped=True)}"
+    summary += f", {size_mb:,.1f} MB" + "".join(f"; {count:,} {label}" for label, count in lacking.items() if count)
+
+    lines = [summary, *failure_lines(first_failures, "clip_id")]
+    if counts["failed"] > len(first_failures):
+        lines.append(f"and {counts['failed'] - len(first_failures):,} more")
+    if counts["failed"] and num_stored:
+        lines.append(
+            "to retry the failed samples, delete the files of their parts in "
+            f"{plan.dataset / LAYERS_FOLDER / record.layer} and run the same command again; if you have changed the "
+            "code, pass --replace"
+        )
+    return lines, counts["failed"]

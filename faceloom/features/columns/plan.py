@@ -1,0 +1,374 @@
+"""Plan running measures on a finished dataset: which columns they add, and which parts are left to measure.
+
+A *measure* is a plug-in that scores samples, and its *limits* are thresholds on its values. The values are stored in
+``measures/NAME``, in one file per *part* (block of clips). The measure's *record* declares its columns, and holds a
+fingerprint of everything that determines the values. Stored parts are reused only if that fingerprint is unchanged.
+
+The *ledger* is the dataset's table of per-clip results. The measure ``search`` stores a vector per sample, and its
+columns are saved search *phrases*. A *pool* is a group of Ray workers.
+
+A record without a ``declaration`` belongs to a table that the user has imported. A record *matches* a dataset if it was
+made for it, perhaps before clips were added or removed, but not if the dataset was curated afresh.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from dataclasses import replace as with_fields
+from pathlib import Path
+from typing import Any
+
+from faceloom.config import differences, leaves, load
+from faceloom.curation.audio.said import TRANSCRIPT_MEASURE
+from faceloom.curation.config import (
+    CurationConfig,
+    MeasurePoolConfig,
+    _keep_weight_versions,
+    _read_weight_versions,
+    own_measures,
+    with_measures,
+)
+from faceloom.curation.measure.base import Measure
+from faceloom.curation.measure.loading.own import DeclaredMeasure
+from faceloom.curation.planning.worker_memory import estimate_worker_gib, size_face_pool
+from faceloom.errors import UserError
+from faceloom.features.columns.names import find_taken_columns
+from faceloom.features.layers.plan import _compute_pool_size
+from faceloom.fingerprint import fingerprint
+from faceloom.host.messages.progress_hook import iter_with_progress
+from faceloom.shards.catalogue.tables import VOLUME_BLOCKS
+from faceloom.shards.contents.table import SampleTable
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.side_tables.measures import (
+    MEASURES_FOLDER,
+    MeasureBound,
+    MeasureColumn,
+    MeasureRecord,
+    SearchPhrase,
+    _format_restart_advice,
+    find_measure,
+    read_blocks,
+)
+from faceloom.shards.side_tables.receipts import COLUMNS, kept_out, refuse_put_back
+from faceloom.storage.whole_files import file_names
+
+_SETTINGS = ("measures", "weights", "run.face", "run.measure.gpus", "run.wait_s", "storage")
+"""The sections and settings of curation's configuration that have an effect on measuring."""
+_FINGERPRINTED_FIELDS = ("revision", "code", "weights", "statistics", "text_columns")
+"""The fields of a measure's declaration that determine its values, apart from its settings."""
+_EXACT_AUDIO_KEY = "exact_audio"
+"""The key in a stored declaration which says that the measure got the audio that readers of the dataset get."""
+
+
+@dataclass(frozen=True)
+class MeasurePlan:
+    """The plan for running one measure on one dataset.
+
+    Attributes:
+        base: The dataset's record.
+        own: The measure to run, with its declaration.
+        replace: Whether the user has asked to discard earlier values.
+        record: The record that will be stored with the values.
+        left: The numbers of the parts that are still to be measured.
+        changed_phrases: The changes that were passed to :meth:`with_phrases`.
+    """
+
+    dataset: Path
+    base: DatasetRecord
+    config: CurationConfig
+    own: DeclaredMeasure
+    replace: bool
+    record: MeasureRecord
+    left: tuple[int, ...]
+    changed_phrases: Mapping[str, SearchPhrase | None] = field(default_factory=dict)
+
+    def with_phrases(self, changes: Mapping[str, SearchPhrase | None]) -> "MeasurePlan":
+        """Return a plan that also adds, replaces or removes the columns of some search phrases.
+
+        Args:
+            changes: Maps the name of a column to its new phrase, or to None to remove it.
+        """
+        return with_fields(self, record=self.record.with_phrases(changes), changed_phrases=changes)
+
+    @property
+    def samples(self) -> int:
+        """The number of samples in the dataset."""
+        return sum(file.samples for file in self.base.shards)
+
+    @property
+    def samples_left(self) -> int:
+        """The number of samples that are still to be measured."""
+        remaining_parts = set(self.left)
+        return sum(file.samples for file in self.base.shards if file.part in remaining_parts)
+
+    @property
+    def skips_other_voices(self) -> bool:
+        """Whether samples with somebody else's voice get no values. This applies to transcripts, in which those words
+        would be mistaken for the person's.
+        """
+        return self.record.name == TRANSCRIPT_MEASURE
+
+    @property
+    def has_former_audio(self) -> bool:
+        """Whether the samples' audio is decoded as in releases up to 0.6.0, to match the values that those have stored."""
+        return _EXACT_AUDIO_KEY not in (self.record.declaration or {})
+
+    def pool_size(self, resources: Mapping[str, float]) -> int:
+        """Return ``run.face.workers`` if it is set, and otherwise how many workers fit into a cluster with these
+        ``resources``.
+
+        Raise :class:`UserError` if none fits.
+        """
+        # Measures run in the face pool, so a worker needs one thread and a face worker's memory, the first of the two
+        # estimates.
+        return _compute_pool_size(
+            size_face_pool(self.config), "run.face", resources, 1, estimate_worker_gib(self.config, False)[0]
+        )
+
+
+def prepare_measure_plans(
+    dataset: Path,
+    measures: Sequence[str | Measure | type[Measure]],
+    source: str | None = None,
+    overrides: Sequence[str] = (),
+    *,
+    replace: bool = False,
+) -> list[MeasurePlan]:
+    """Load the settings, and return a plan for each of ``measures`` and for each measure that the settings name.
+
+    Args:
+        source: The value of ``--config``.
+        overrides: The values of ``--set``.
+        replace: Discard earlier values.
+
+    Raises:
+        UserError: If a setting is invalid, or if :func:`plan_measure` refuses a measure.
+    """
+    # ``keep_signs`` keeps a sign after a space, as in "50 %", with its word. It is off by default, but new builds turn
+    # it on.
+    stored_transcript = find_measure(dataset, "transcript") if "transcript" in measures else None
+    if (
+        stored_transcript
+        and stored_transcript.declaration
+        and stored_transcript.declaration["settings"].get("keep_signs")
+    ):
+        # A build has chosen this setting for the stored transcripts, so keep it unless the user overrides it.
+        overrides = ["measures.transcript.keep_signs=true", *overrides]
+    config = load_settings(dataset, source, overrides, "measure")
+    return plan_measures(dataset, make_measuring_config(config, measures), replace=replace)
+
+
+def load_settings(dataset: Path, source: str | None, overrides: Sequence[str], command: str) -> CurationConfig:
+    """Load the settings of ``--config`` and ``--set``, keeping the versions of model weights that the dataset was built
+    with.
+
+    Args:
+        source: The value of ``--config``.
+        command: The name of the command, for the error message.
+
+    Raises:
+        UserError: If the dataset is unfinished, or an override names a setting that measuring would ignore.
+    """
+    weight_versions = _read_weight_versions(DatasetRecord.load_complete(dataset).config)
+    config = _keep_weight_versions(load(CurationConfig, source, overrides), weight_versions)
+    for override in overrides:
+        if not any(f"{override.partition('=')[0].strip()}.".startswith(f"{setting}.") for setting in _SETTINGS):
+            raise UserError(
+                f"--set {override} has no effect on `faceloom {command}`, which uses only these settings: "
+                f"{', '.join(_SETTINGS)}"
+            )
+    return config
+
+
+def make_measuring_config(
+    config: CurationConfig, measures: Sequence[str | Measure | type[Measure]] = ()
+) -> CurationConfig:
+    """Return a configuration with only those settings of ``config`` that measuring uses, and with ``measures`` added to
+    its own.
+
+    Raise :class:`UserError` if a measure is not valid.
+    """
+    # Here the face pool does nothing but measure, so it takes the place of the measure pool, and its GPUs if it has
+    # none.
+    face_pool = config.run.face.model_copy(update={"gpus": config.run.face.gpus or config.run.measure.gpus})
+    run_config = config.run.model_copy(update={"face": face_pool, "measure": MeasurePoolConfig()})
+    # Copy only these sections, so that none of curation's models counts towards a worker's memory.
+    reduced_config = CurationConfig(
+        measures=config.measures, weights=config.weights, run=run_config, storage=config.storage
+    )
+    return with_measures(reduced_config, measures)
+
+
+def plan_measures(dataset: Path, config: CurationConfig, *, replace: bool = False) -> list[MeasurePlan]:
+    """Return a plan for each measure in ``config``, which comes from :func:`make_measuring_config`.
+
+    Raise :class:`UserError` if :func:`plan_measure` refuses one.
+    """
+    return [
+        plan_measure(dataset, config, declared_measure, replace=replace) for declared_measure in own_measures(config)
+    ]
+
+
+def plan_measure(
+    dataset: Path, config: CurationConfig, declared_measure: DeclaredMeasure, *, replace: bool
+) -> MeasurePlan:
+    """Plan one measure, reusing the parts that an earlier run of it has stored.
+
+    Args:
+        replace: Discard the earlier values, unless they come from an unfinished run of the same measure, which is
+            resumed.
+
+    Raises:
+        UserError: If the dataset is unfinished, has rows that were taken down, or already has a column of the same
+            name. Also if stored values that are not to be replaced were made differently, or cannot be read.
+    """
+    base = DatasetRecord.load_complete(dataset)
+
+    # If footage was ever *taken down* (removed for good), check that no restored backup has brought it back. The scope
+    # None reads all rows of the ledger.
+    if kept_out(dataset):
+        table = SampleTable(dataset, base)
+        refuse_put_back(dataset, table.read([name for name in COLUMNS if name in table.schema.names], None))
+
+    record = _make_record(declared_measure, config.measures[declared_measure.declaration.name], base)
+    owner_by_column = find_taken_columns(dataset, base, record.name)
+    for column in record.columns:
+        if column.name in owner_by_column:
+            raise UserError(
+                f"the measure {record.name} would add the column {column.name}, which {owner_by_column[column.name]} "
+                "has already; if the dataset was built with this measure, see `faceloom what-if`; otherwise rename "
+                'the measure by setting name = "…" in its class'
+            )
+        owner_by_column[column.name] = "the measure itself"
+
+    # Find the stored parts that can be reused.
+    stored_record = find_measure(dataset, record.name)
+    parts = range(base.manifest.blocks)
+    stored_files = file_names(dataset / MEASURES_FOLDER / record.name)
+    done_parts = (
+        set() if stored_record is None else {part for part in parts if record.path(dataset, part).name in stored_files}
+    )
+
+    # The same vectors keep their saved phrases. If they were made for another state of the dataset, they are computed
+    # again without asking.
+    if stored_record is not None and record.has_vectors and stored_record.fingerprint == record.fingerprint:
+        record = record.with_phrases(stored_record.phrases)
+        done_parts = done_parts if stored_record.matches_dataset(base) else set()
+
+    # With ``replace``, start afresh, unless this resumes an unfinished run of the same measure. Without it, refuse a
+    # difference.
+    if stored_record is not None and done_parts:
+        change = _describe_difference(stored_record, record, base)
+        if replace and (change or stored_record.complete):
+            done_parts = set()
+        elif change:
+            advice = _format_restart_advice(record.path(dataset, 0).parent) if record.has_vectors else "add --replace"
+            raise UserError(f"{dataset} has {change}; to measure all samples again, {advice}")
+        done_parts = _find_complete_parts(dataset, base, stored_record, sorted(done_parts))
+
+    # Stored values are continued as they began. A build from before this fix must also keep the bytes of the measures
+    # that come with Faceloom, which have no hashes of code.
+    if stored_record is not None and done_parts:
+        has_exact_audio = _EXACT_AUDIO_KEY in (stored_record.declaration or {})
+    else:
+        has_exact_audio = bool(declared_measure.declaration.code) or base.config.get("history", {}).get("fixes", 0) >= 2
+    if has_exact_audio and not record.has_vectors:
+        record = record.model_copy(update={"declaration": {**(record.declaration or {}), _EXACT_AUDIO_KEY: True}})
+    return MeasurePlan(
+        dataset,
+        base,
+        config,
+        declared_measure,
+        replace,
+        record,
+        tuple(part for part in parts if part not in done_parts),
+    )
+
+
+def _find_complete_parts(dataset: Path, base: DatasetRecord, record: MeasureRecord, parts: Sequence[int]) -> set[int]:
+    """Return those of ``parts`` that have a stored row for each sample. A repair may have added samples to the others.
+
+    Raise :class:`UserError` if one of the files cannot be read.
+    """
+    starts = range(0, len(parts), VOLUME_BLOCKS)
+    complete_parts = set[int]()
+    for start in iter_with_progress(starts, len(starts), "volume"):
+        batch_parts = parts[start : start + VOLUME_BLOCKS]
+        tables = zip(batch_parts, read_blocks(dataset, record, batch_parts), strict=True)
+        complete_parts.update(part for part, rows in tables if len(rows) >= base.shards[part].samples)
+    return complete_parts
+
+
+def _make_record(declared_measure: DeclaredMeasure, settings: Mapping[str, Any], base: DatasetRecord) -> MeasureRecord:
+    """Create the record of a measure, with its columns, its fingerprint, and the limits for which ``settings`` has a
+    value.
+    """
+    declared = declared_measure.declaration
+    setting_values = leaves(settings)
+    declaration = declared.model_dump(mode="json") | {"settings": settings}
+
+    columns = [
+        MeasureColumn(name=declared.column_name(name), kind="number", unit=unit, meaning=meaning)
+        for name, (unit, meaning) in sorted(declared.statistics.items())  # Sort, as the fingerprint ignores order.
+    ]
+    columns += [
+        MeasureColumn(name=name, kind="text", meaning=meaning)
+        for name, meaning in declared.text_column_meanings.items()
+    ]
+    columns.append(
+        MeasureColumn(name=declared.column_name("failure"), kind="text", meaning="why the sample could not be measured")
+    )
+
+    limits = [
+        MeasureBound(
+            rule=declared.column_name(limit.rule),
+            column=declared.column_name(limit.statistic),
+            at_most=limit.at_most is not None,
+            value=float(setting_values[limit.setting]),
+            absolute=limit.absolute,
+        )
+        for limit in declared.limits
+        if setting_values.get(limit.setting) is not None
+    ]
+    return MeasureRecord(
+        name=declared.name,
+        columns=tuple(columns),
+        base=base.checksum,
+        declaration=declaration,
+        fingerprint=fingerprint(**_select_fingerprinted_fields(declaration)),
+        limits=tuple(limits),
+    )
+
+
+def _select_fingerprinted_fields(declaration: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields of a measure's declaration on which its values depend. That excludes its limits and their
+    thresholds.
+    """
+    settings = {
+        key: value for key, value in leaves(declaration["settings"]).items() if key not in declaration["thresholds"]
+    }
+    return {name: declaration[name] for name in _FINGERPRINTED_FIELDS if name in declaration} | {"settings": settings}
+
+
+def _describe_difference(before: MeasureRecord, now: MeasureRecord, base: DatasetRecord) -> str | None:
+    """Return a phrase that says why stored values differ from those that a new run would give, or None if they do not.
+
+    Args:
+        before: The stored record of the measure.
+        now: The record that a new run would store.
+        base: The dataset's record.
+    """
+    if before.declaration is None or now.declaration is None:
+        return f"a table under the name {now.name}"
+    if before.fingerprint != now.fingerprint:
+        stored_fields = _select_fingerprinted_fields(before.declaration)
+        new_fields = _select_fingerprinted_fields(now.declaration)
+        changes = [
+            f"its {name} changed" for name in _FINGERPRINTED_FIELDS if stored_fields.get(name) != new_fields.get(name)
+        ]
+        changes += differences(stored_fields["settings"], new_fields["settings"], f"measures.{now.name}")
+        return f"values of another version of the measure {now.name} ({'; '.join(changes)})"
+    return (
+        None
+        if before.matches_dataset(base)
+        else f"values of {now.name} that were measured before the dataset was rebuilt"
+    )

@@ -1,0 +1,206 @@
+"""Present the stored samples of a dataset to measures, through the same interface as during curation.
+
+A *measure* is a plug-in that scores a *window*, which is a run of cropped frames with their landmarks and audio. The
+driver lists where each sample's fields lie in the tars of its *part* (block of clips), and a worker reads only the
+fields that the measure asks for.
+
+*Face tokens* are an image encoder's output for the sample's face. They may be in the base *layer* (a group of fields
+with its own tars), or in one that was added later.
+
+In a sample's ``meta.json``, ``n_valid`` is the number of frames before the padding, ``pts_s`` has each frame's time in
+the source, and ``valid_x0x1`` the columns that are not black bars. ``audio`` is ``kept`` if the sample has usable
+audio.
+"""
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from faceloom.curation.audio.roles import LISTENING_COLUMN, OVERLAP_COLUMN, SPEAKER_MEASURE
+from faceloom.curation.audio.speech import SOUND_RATE
+from faceloom.curation.measure.view import Window
+from faceloom.errors import UserError
+from faceloom.features.read_measures import read_measure_rows
+from faceloom.host.messages.commands import quote_path
+from faceloom.landmarks.record import dequantise, to_crop
+from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
+from faceloom.shards.derivation.layer_plan import _get_base_files, _read_base_samples, begun
+from faceloom.shards.derivation.layer_work import whole_video
+from faceloom.shards.index import DamageError, Entry, read_field, read_index
+from faceloom.shards.layers import layer_ledger_path
+from faceloom.shards.schema import _TOKENS_FROM_KEY, BASE_LAYER, FRAMES, HEIGHT, TOKENS_LAYER, WIDTH, decode_field
+from faceloom.shards.video import _decode_audio, _decode_selected_frames
+from faceloom.storage import transfers
+from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
+from faceloom.video.sample_video import read_sound
+
+_TOKENS_FIELD = "face_tokens.npy"
+_FIELDS = ("video.mp4", "landmarks.u16.npy", "meta.json", _TOKENS_FIELD)
+"""The fields of a base sample that a window may read."""
+
+
+@dataclass(frozen=True)
+class StoredSample:
+    """The locations of one sample's fields in the tars of its ``part``.
+
+    Attributes:
+        entries: The index entry of each field in the base layer, by the field's name.
+        tokens: The layer and the index entry of the sample's face tokens, by the fingerprint of their encoder.
+    """
+
+    part: int
+    clip_id: str
+    entries: Mapping[str, Entry]
+    tokens: Mapping[str, tuple[str, Entry]]
+    statistics: Mapping[str, float] = field(default_factory=dict)
+    """What is already known about who speaks in the sample, by column name."""
+
+
+def iter_stored_samples(
+    root: Path, base: DatasetRecord, parts: Collection[int]
+) -> Iterator[tuple[int, list[StoredSample]]]:
+    """Yield the number of each of ``parts`` with the list of its samples. Raise :class:`UserError` if an index is
+    damaged.
+    """
+    base_files = _get_base_files(base)
+
+    # The added layer may be unfinished. Its tokens are used for the parts whose ledger file has been written.
+    tokens_layer = begun(root, TOKENS_LAYER, base)
+    for part in parts:
+        added_token_entries: dict[str, Entry] = {}
+        if tokens_layer is not None and layer_ledger_path(root, TOKENS_LAYER, part).is_file():
+            try:
+                added_token_entries = {
+                    entry.key: entry for entry in read_index(index_path(root, part, TOKENS_LAYER)).entries
+                }
+            except DamageError as error:
+                raise UserError(
+                    f"{error}; to see what else is damaged, run: faceloom verify {quote_path(root)}"
+                ) from None
+
+        samples = []
+        for sample in _read_base_samples(root, base_files[part], _FIELDS):
+            entries = {entry.field: entry for entry in sample.entries}
+            tokens = {}
+            if _TOKENS_FIELD in entries and "face_tokens" in base.fingerprints:
+                tokens[base.fingerprints["face_tokens"]] = BASE_LAYER, entries[_TOKENS_FIELD]
+            if tokens_layer is not None and sample.clip_id in added_token_entries:
+                tokens[tokens_layer.config["encoder_fingerprint"]] = TOKENS_LAYER, added_token_entries[sample.clip_id]
+            samples.append(StoredSample(part, sample.clip_id, entries, tokens))
+        yield part, samples
+
+
+def add_speaker_statistics(root: Path, part: int, samples: Sequence[StoredSample]) -> list[StoredSample]:
+    """Return the samples of ``part`` with the stored results of the speaker measure as their ``statistics``.
+
+    These cannot be computed from a sample alone, whose crop does not show that a neighbour speaks too. Null and zero
+    values are left out.
+    """
+    speaker_rows = read_measure_rows(root, part, SPEAKER_MEASURE, [LISTENING_COLUMN, OVERLAP_COLUMN])
+    statistics_by_sample = {
+        row["clip_id"]: {column: value for column, value in row.items() if column != "clip_id" and value}
+        for row in speaker_rows
+    }
+    return [replace(sample, statistics=statistics_by_sample.get(sample.clip_id, {})) for sample in samples]
+
+
+class StoredWindow(Window):
+    """A stored sample as a window for measures, without the padding frames that only repeat the last one.
+
+    The metadata is read at once, and the other fields when they are used.
+
+    Args:
+        borrows: Also return face tokens that were computed from another sample of the same person and shot.
+        former_audio: Decode the audio as releases up to 0.6.0 did, whose first 20 ms or so may be silent by mistake. Work
+            that they have begun needs this to stay consistent.
+    """
+
+    def __init__(self, root: Path, sample: StoredSample, *, borrows: bool = False, former_audio: bool = False) -> None:
+        self._former_audio = former_audio
+        self._borrows = borrows
+        self._root = root
+        self._sample = sample
+        self._statistics = sample.statistics
+        self._meta = self._read_field(sample.entries["meta.json"])
+        self.fps = float(self._meta["fps"])
+        self.length = int(self._meta["n_valid"])
+
+    def audio(self) -> np.ndarray | None:
+        """Return the audio as float32 ``[N]``, mono at 16 kHz, or None if the sample has none or is silent.
+
+        It is what readers of the dataset get as the field ``audio``, up to the end of the last frame before any padding.
+        """
+        if self._meta["audio"] != "kept":
+            return None
+        if self._former_audio:
+            return self._read_former_audio()
+        waveform = _decode_audio(self._video, SOUND_RATE)
+        if self.length < FRAMES:
+            waveform = waveform[: round(self.length / self.fps * SOUND_RATE)]
+        return None if peak_amplitude(waveform[None]) <= SILENCE_AMPLITUDE else waveform
+
+    def _read_former_audio(self) -> np.ndarray | None:
+        """Read the audio with the decoder for footage, which seeks and so loses the start of the first packet."""
+        temporary_file = transfers.current().scratch.file(".mp4")
+        try:
+            temporary_file.write_bytes(self._video)
+
+            # Read the unpadded span in one channel. False says that the file is not made of several joined recordings.
+            waveform = read_sound(str(temporary_file), 0.0, self.length / self.fps, False, SOUND_RATE, 1)
+        finally:
+            temporary_file.unlink(missing_ok=True)
+        return (
+            None
+            if waveform is None or peak_amplitude(waveform) <= SILENCE_AMPLITUDE
+            else np.asarray(waveform[0], np.float32)
+        )
+
+    def face_tokens(self, fingerprint: str) -> np.ndarray | None:
+        """Return the face tokens that the encoder with this ``fingerprint`` has made for the sample, or None if there
+        are none.
+
+        Tokens that come from another sample are returned only if the window was created with ``borrows``.
+        """
+        if fingerprint not in self._sample.tokens:
+            return None
+        layer, entry = self._sample.tokens[fingerprint]
+        if layer == BASE_LAYER and _TOKENS_FROM_KEY in self._meta and not self._borrows:
+            return None
+        return np.array(self._read_field(entry, layer))
+
+    def decode_middle(self) -> np.ndarray:
+        """Decode the middle frame, and return it without its black side bars, as uint8 RGB ``[480, W, 3]``."""
+        middle_index = self.length // 2
+        (left, right) = self._meta["valid_x0x1"]
+        return _decode_selected_frames(self._video, [middle_index])[middle_index][:, left:right]
+
+    def _audio_start_s(self) -> float:
+        """Return the time in the source at which the sample's audio begins, allowing for a correction of its sync."""
+        return float(self._meta["pts_s"][0] - self._meta.get("audio_moved_ms", 0) / 1000)
+
+    def _frames(self, at: np.ndarray) -> Iterable[np.ndarray]:
+        """Return the frames at the indices ``at``. The first use decodes the whole video."""
+        return (self._decoded_frames[position] for position in at)
+
+    def _landmarks(self, at: np.ndarray) -> np.ndarray:
+        """Return the landmarks of the frames at the indices ``at``, in px of the crop."""
+        points = dequantise(self._read_field(self._sample.entries["landmarks.u16.npy"])[at])
+        return to_crop(points, self._meta["source_wh"], self._meta["crop_xywh"], (WIDTH, HEIGHT))
+
+    @cached_property
+    def _video(self) -> bytes:
+        """The bytes of the sample's MP4 file."""
+        return bytes(self._read_field(self._sample.entries["video.mp4"]))
+
+    @cached_property
+    def _decoded_frames(self) -> np.ndarray:
+        """All frames of the sample's video, including any padding."""
+        return whole_video(self._video)
+
+    def _read_field(self, entry: Entry, layer: str = BASE_LAYER) -> Any:
+        """Read and decode one field of the sample from the tar of ``layer``."""
+        return decode_field(entry.field, read_field(tar_path(self._root, self._sample.part, layer), entry))

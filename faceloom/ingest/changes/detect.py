@@ -1,0 +1,91 @@
+"""Find the sources whose files have changed since they were curated.
+
+A *stamp* is a cheap hash of a file's name and storage metadata. A *checksum* covers its contents, and has the form
+``VIDEO`` or ``VIDEO+AUDIO``. Stamps decide which files are suspect, and checksums confirm a change. A *revision* is a
+numbered occasion on which sources are curated again. A *source* is one video or photo, and the column ``source`` is the
+hash of its name. A negative ``size`` means that the file is missing or its size is unknown.
+
+Of a curated source, ``failed`` says that all its clips failed, ``part`` is the first block of clips that has it, and
+``duplicate_of`` names an earlier file with the same bytes. ``stale`` says that it changed while it was curated, or that
+the file which it duplicates has changed since.
+"""
+
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.curation.pipeline.contents import SourceChecksumReader
+from faceloom.ingest.changes.tables import Flags, hash_originals, is_in_array, parse_sizes, to_bool_mask
+from faceloom.shards.format.commits import is_newer_than_block
+from faceloom.shards.side_tables.sources import strip_audio_checksums
+
+
+def find_changed(
+    dataset: Path, listed: pa.Table, curated: pa.Table, last_seen: pa.Table, checksum_reader: SourceChecksumReader
+) -> tuple[Flags, Flags]:
+    """Find out which sources have changed, reading as few files as possible.
+
+    A file is read only if its stamp or revision differs from the last listing's, and its size does not already prove a
+    change. The three tables are aligned: row ``i`` of each describes the same source, or is null if that table lacks
+    it.
+
+    Args:
+        listed: The sources in the current listing, with their ``revision``. Those with a null stamp are skipped.
+        curated: The sources as they were curated, from :func:`read_curated_sources`.
+        last_seen: The sources in the last listing, from ``sources.parquet``.
+
+    Returns:
+        Two bool masks: the sources that have changed, and those that could not be read to find out.
+    """
+    was_seen = to_bool_mask(last_seen["source"].is_valid())
+    has_checksum = to_bool_mask(curated["checksum"].is_valid())
+    has_stamp = to_bool_mask(listed["stamp"].is_valid())
+    # The process may have been killed after it stored a stamp, but before it stored the revision that the stamp belongs
+    # to.
+    was_interrupted = to_bool_mask(pc.not_equal(listed["revision"], last_seen["revision"]))
+    is_suspect = has_stamp & (was_interrupted | ~to_bool_mask(pc.equal(listed["stamp"], last_seen["stamp"])))
+
+    old_sizes = pc.coalesce(parse_sizes(curated["checksum"]), last_seen["size"])
+    is_resized = to_bool_mask(pc.not_equal(listed["size"], old_sizes)) & to_bool_mask(
+        pc.greater_equal(pc.min_element_wise(listed["size"], old_sizes), 0)
+    )
+
+    # A source that failed without a checksum is retried if its stamp changes. If the last listing lacks it, the file's
+    # time is compared with that of its block instead.
+    is_failed_without_checksum = ~has_checksum & to_bool_mask(curated["failed"])
+    is_unseen_failure = is_failed_without_checksum & has_stamp & ~was_seen
+    files = zip(
+        listed["path"].filter(is_unseen_failure).to_pylist(),
+        curated["part"].filter(is_unseen_failure).to_pylist(),
+        strict=True,
+    )
+    is_failed_without_checksum[is_unseen_failure] = [is_newer_than_block(path, dataset, part) for path, part in files]
+
+    # Settle the cases that need no reading. Then compare the checksums of the remaining suspects.
+    is_changed = (is_suspect & (is_resized | is_failed_without_checksum | (was_interrupted & ~has_checksum))) | (
+        has_stamp & to_bool_mask(curated["stale"])
+    )
+
+    must_read = is_suspect & has_checksum & ~is_changed
+    is_unreadable = np.zeros(len(listed), bool)
+    new_checksums = checksum_reader.read(listed.filter(must_read))
+    old_checksums = curated["checksum"].filter(must_read)
+    # Deleting an audio file is no change. Older datasets have no checksum for audio that they did not use.
+    compares_audio = _has_audio(new_checksums) & (_has_audio(old_checksums) | was_seen[must_read])
+    compares_audio &= to_bool_mask(curated["duplicate_of"].is_null())[must_read]
+    is_changed[must_read] = to_bool_mask(
+        pc.not_equal(strip_audio_checksums(new_checksums), strip_audio_checksums(old_checksums))
+    ) | (compares_audio & to_bool_mask(pc.not_equal(new_checksums, old_checksums)))
+    is_unreadable[must_read] = to_bool_mask(new_checksums.is_null())
+
+    # A duplicate was rejected without analysis, in favour of its original. So it counts as changed if the original has.
+    return is_changed | (
+        has_stamp & is_in_array(hash_originals(curated), listed["source"].filter(is_changed))
+    ), is_unreadable
+
+
+def _has_audio(checksums: pa.Array | pa.ChunkedArray) -> Flags:
+    """Return a mask of the checksums that include a separate audio file."""
+    return to_bool_mask(pc.match_substring(checksums, "+"))

@@ -1,0 +1,172 @@
+"""Provide the footage of ``faceloom demo``, and present its results.
+
+The footage consists of real clips, a split screen of two of them, and one truncated file, which is needed because no
+real clip fails. The *ledger* is the table of results. It has one row per input clip, and one for each additional sample
+of a clip, whose ``of_clip`` names that clip. A *lane* is one face tracked through one shot.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Literal
+
+from PIL import Image
+
+from faceloom.curation.landmark_videos import render_clip, retarget
+from faceloom.curation.ledger import manifest_rows
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.planning.notes import why_not_kept
+from faceloom.errors import UserError
+from faceloom.host.messages.plural import pluralize
+from faceloom.ingest.corpora.demo_split_screen import make_split_screen
+from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.dataset import RECORD_NAME
+from faceloom.storage.location import AnyPath, location
+from faceloom.storage.whole_files import make_folder, write_atomic
+from faceloom.video.files.given_files import read_image
+from faceloom.weights import models
+from faceloom.weights.node_models import bring_to_node
+
+PORTRAIT = "demo/astronaut.png"
+"""The name in ``models.toml`` of the portrait that the demo animates."""
+_HEAD_CROP = (slice(0, 288), slice(80, 368))
+"""The rows and columns of the portrait around the astronaut's head, which fills only a quarter of the image's height."""
+
+
+@dataclass(frozen=True)
+class DemoClip:
+    """A clip of the demo, with the outcome that it has in ``faceloom demo``.
+
+    Attributes:
+        name: The name of the file to write, which is also the clip's source key.
+        footage: The name of the original file in ``models.toml``.
+        because: The rule that rejects the clip, or the class of the error that it fails with. It is empty for a kept
+            clip.
+        share: The fraction of the file's bytes to write, counted from the beginning.
+    """
+
+    name: str
+    footage: str
+    outcome: Literal["kept", "rejected", "failed"]
+    because: str = ""
+    share: float = 1.0
+    beside: str = ""
+    """For a split screen, the name in ``models.toml`` of the footage in the right half."""
+
+
+DEMO = (
+    DemoClip("woman.mp4", "demo/woman.mp4", "kept"),
+    DemoClip("man.mp4", "demo/man.mp4", "rejected", "too_short"),
+    DemoClip("man_then_cartoon.mov", "demo/man_then_cartoon.mov", "rejected", "no_face"),
+    DemoClip("man_in_car.mp4", "demo/carphone_pristine.mp4", "kept"),
+    DemoClip("split_screen.mp4", "demo/woman.mp4", "kept", beside="demo/carphone_pristine.mp4"),
+    # Among the bicycles, someone's face shows for a moment.
+    DemoClip("bicycles.mp4", "demo/bikes.mp4", "rejected", "no_face"),
+    # The index of this MP4 file is at its end, so nothing can be read once it is truncated.
+    DemoClip("cut_short.mp4", "demo/man.mp4", "failed", "TruncatedVideoError", share=0.6),
+)
+"""The clips of the demo."""
+
+
+def demo_clips(folder: AnyPath) -> list[Clip]:
+    """Write the demo's videos into ``folder``, and return their clips in the order of :data:`DEMO`.
+
+    On one machine, the files have the same bytes every time.
+
+    Raises:
+        UserError: If the footage is not available, or the folder cannot be written to.
+    """
+    folder = location(folder)
+    files = bring_to_node(dict.fromkeys((clip.footage for clip in DEMO), "the demo"))
+    folder = folder.absolute()
+    try:
+        make_folder(folder)
+        for clip in DEMO:
+            footage_file = files[clip.footage]
+            full_video = (
+                make_split_screen(footage_file, files[clip.beside]) if clip.beside else footage_file.read_bytes()
+            )
+            path = folder / clip.name
+            video = full_video[: round(len(full_video) * clip.share)]
+            # Leave an identical file alone, because a build reads a file again if its date changes.
+            if not path.is_file() or path.read_bytes() != video:
+                write_atomic(path, video)
+    except OSError as error:
+        raise UserError(
+            f"cannot write the demo's videos to {folder}: {error.strerror}; choose another --root"
+        ) from None
+
+    licences = {name: row.licence for name, row in models.files().items()}
+    clip_licences = {
+        clip.name: " and ".join(licences[footage] for footage in (clip.footage, clip.beside) if footage)
+        for clip in DEMO
+    }
+    return [Clip("demo", name, str(folder / name), licence=licence) for name, licence in clip_licences.items()]
+
+
+def landmark_videos(dataset: AnyPath, videos: AnyPath, folder: AnyPath) -> tuple[Path, Path]:
+    """Write two videos: the woman's landmarks beside her frames, and her motion transferred to an astronaut's landmarks.
+
+    A file that is newer than its inputs is left as it is.
+
+    Args:
+        dataset: The dataset that was curated from the demo's clips.
+        videos: The folder that :func:`demo_clips` wrote to. The cropped portrait is written there too.
+        folder: The folder for the two videos.
+
+    Returns:
+        The paths of the two videos, in the order above.
+
+    Raises:
+        UserError: If the footage or the woman's sample is not available, or a video cannot be written.
+    """
+    dataset = location(dataset)
+    videos = location(videos)
+    folder = location(folder)
+    make_folder(folder.absolute())
+    full_portrait, woman_video = bring_to_node(dict.fromkeys((PORTRAIT, DEMO[0].footage), "the demo")).values()
+    portrait = videos / full_portrait.name
+    if _is_outdated(portrait, full_portrait):
+        Image.fromarray(read_image(full_portrait)[_HEAD_CROP]).save(portrait)
+
+    landmarks_path = folder / DEMO[0].name
+    retargeted_path = folder / f"{portrait.stem}.mp4"
+
+    # `DEMO[0]` is the woman's clip. The dataset's record is rewritten by each run, so its date stands for the
+    # dataset's.
+    if _is_outdated(landmarks_path, dataset / RECORD_NAME):
+        clips = manifest_rows(ClipTable(dataset).read(["source_key", "of_clip"])).to_pylist()
+        render_clip(
+            dataset, next(clip["clip_id"] for clip in clips if clip["source_key"] == DEMO[0].name), landmarks_path
+        )
+    if _is_outdated(retargeted_path, portrait, woman_video):
+        retarget(portrait, woman_video, retargeted_path)
+    return landmarks_path, retargeted_path
+
+
+def _is_outdated(output: Path, *sources: Path) -> bool:
+    """Return whether ``output`` is missing, or older than one of the files that it is made from."""
+    output_mtime_ns = output.stat().st_mtime_ns if output.is_file() else 0
+    return any(source.stat().st_mtime_ns > output_mtime_ns for source in sources)
+
+
+def outcome_lines(rows: Iterable[Mapping[str, object]]) -> list[str]:
+    """Return one line per input clip that describes its outcome, given all rows of the ledger."""
+    rows = list(rows)
+    samples = [row for row in rows if row["outcome"] == "kept"]
+    clips = [row for row in rows if row["of_clip"] is None]
+    width = max(len(str(row["source_key"])) for row in clips)
+    return [f"{row['source_key']:{width}}  {_describe_outcome(row, samples)}" for row in clips]
+
+
+def _describe_outcome(row: Mapping[str, object], samples: Sequence[Mapping[str, object]]) -> str:
+    """Describe the outcome of a clip's ledger row: its number of samples, or why it was not kept.
+
+    Args:
+        samples: The kept rows of the whole ledger.
+    """
+    if row["outcome"] == "kept":
+        lanes = [sample.get("lane") for sample in samples if row["clip_id"] in (sample["clip_id"], sample["of_clip"])]
+        people_text = f" of {len({*lanes})} different people" if len({*lanes}) > 1 else ""
+        return f"kept      {pluralize(len(lanes), 'sample')}{people_text}"
+    return f"{row['outcome']:10}{why_not_kept(row)}"

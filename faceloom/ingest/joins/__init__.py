@@ -1,0 +1,1 @@
+"""The steps by which ``matching.py`` finds the footage that each row of a user's table describes."""

@@ -1,0 +1,191 @@
+"""Find and read the columns of a user's table that say which footage a row means, besides its name.
+
+These are the video's dataset, folder or person, and a time span. Times have the headings and notations of a list of
+clips. A *heading* is the name of a column, and :func:`plain` folds its case and removes its punctuation.
+"""
+
+import math
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import chain, islice
+
+from faceloom.ingest.joins.entries import GroupCell, GroupKind, RowContext
+from faceloom.ingest.joins.video_index import VideoIndex
+from faceloom.ingest.lists.headings import (
+    UNITS_PER_SECOND,
+    TimeColumn,
+    has_only_time_words,
+    parse_span_part,
+    parse_time_heading,
+    parse_time_unit,
+)
+from faceloom.ingest.lists.notation import (
+    BARE_NUMBER_PATTERN,
+    TIMECODE_PATTERN,
+    parse_time_ranges,
+    parse_time_s,
+)
+from faceloom.ingest.lists.sample import ColumnPreview, get_cell_text, is_mostly_true
+from faceloom.tables.cell_values import number
+from faceloom.tables.tables import Row
+from faceloom.text.cells import plain, unguarded
+
+_GROUP_WORDS: dict[GroupKind, tuple[str, ...]] = {
+    "dataset": ("dataset", "corpus", "collection", "sourcedataset"),
+    "folder": (
+        "folder",
+        "subfolder",
+        "directory",
+        "subdirectory",
+        "dir",
+        "subdir",
+        "videodir",
+        "videofolder",
+        "parent",
+    ),
+    "person": ("person", "speaker", "actor", "subject", "identity", "participant"),
+}
+_KIND_BY_HEADING = {
+    word + ending: kind
+    for kind, words in _GROUP_WORDS.items()
+    for word in words
+    for ending in ("", "id", "name", "path")
+}
+_SUBDIVISION_WORDS = ("shot", "scene", "segment", "chunk", "part", "track", "lane", "face", "camera", "take", "session")
+_SUBDIVISION_HEADINGS = {
+    word + ending for word in _SUBDIVISION_WORDS for ending in ("", "id", "index", "idx", "number")
+}
+"""The normalised headings that may pick out some of the footage with one name, but mean nothing to a dataset."""
+_FPS_HEADINGS = ("fps", "framerate")
+_PART_BY_LEDGER_HEADING = {"t0": "start", "t0s": "start", "t1": "end", "t1s": "end"}
+_NO_CONTEXT = RowContext()
+_NUM_INSPECTED_ROWS = 1000
+"""How many rows at the start of a table are inspected to decide what its columns hold."""
+
+
+class ContextColumns:
+    """The columns of one table that narrow what its names mean.
+
+    Args:
+        headings: The headings of the table, except those of captions.
+
+    Attributes:
+        rows: An iterator over all rows. Use it instead of the one that was passed, whose first rows have been read.
+        time_headings: The headings of the columns that give the time span.
+    """
+
+    def __init__(self, headings: Sequence[str], rows: Iterable[Row]) -> None:
+        rows = iter(rows)
+        first_rows = list(islice(rows, _NUM_INSPECTED_ROWS))
+        self.rows: Iterator[Row] = chain(first_rows, rows)
+        self._kind_by_heading = {
+            heading: kind for heading in headings if (kind := _KIND_BY_HEADING.get(plain(heading)))
+        }
+        self._fps_heading = next((heading for heading in headings if plain(heading) in _FPS_HEADINGS), None)
+        self._preview = ColumnPreview(headings, first_rows)
+        self._times = self._choose_times(headings)
+        self.time_headings = [column.heading for column in self._times.values()]
+        self._other_headings = [
+            heading for heading in headings if heading not in (*self._kind_by_heading, *self.time_headings)
+        ]
+
+    def read(self, row: Row) -> RowContext:
+        """Return what a row says in these columns. Raise :class:`BadCell` if its time span is invalid."""
+        if not self._kind_by_heading and not self._times:
+            return _NO_CONTEXT
+        groups = tuple(
+            GroupCell(kind, heading, unguarded(text))
+            for heading, kind in self._kind_by_heading.items()
+            if not isinstance(row.cells.get(heading), list | dict) and (text := get_cell_text(row, heading))
+        )
+        return RowContext(groups, self._read_span(row) if self._times else None)
+
+    def list_unused(self, matched_headings: Collection[str], index: VideoIndex) -> list[str]:
+        """Return the headings of the other columns that might say which footage a row means.
+
+        Args:
+            matched_headings: The headings of the columns whose names were matched.
+        """
+        return [
+            heading
+            for heading in self._other_headings
+            if heading not in matched_headings
+            and (
+                plain(heading) in _SUBDIVISION_HEADINGS
+                or (not self._times and self._may_be_time(heading))
+                or is_mostly_true(text.casefold() in index.group_names for text in self._preview.texts(heading))
+            )
+        ]
+
+    def _may_be_time(self, heading: str) -> bool:
+        """Return whether a column may give a position in a video. A duration alone gives none."""
+        part = column.part if (column := parse_time_heading(heading)) else parse_span_part(heading)
+        return part in ("start", "end", "span") or (not part and has_only_time_words(heading))
+
+    def _choose_times(self, headings: Sequence[str]) -> dict[str, TimeColumn]:
+        """Return the columns that give a whole time span, by their part of it, or nothing if there are none."""
+        columns = []
+        for heading in headings:
+            part = _PART_BY_LEDGER_HEADING.get(plain(heading))
+            column = TimeColumn(heading, part) if part else parse_time_heading(heading)
+            if (column or has_only_time_words(heading)) and self._preview.has_ranges(heading):
+                cells = (row.cells[heading] for row in self._preview.get_filled_rows(heading))
+                if all(len(parse_time_ranges(cell)) <= 1 for cell in cells):
+                    columns.append(TimeColumn(heading, "span", parse_time_unit(heading)))
+            elif column and column.part != "span" and self._has_readable_times(column):
+                columns.append(column)
+
+        # Of several columns for one part, prefer one with values, then a clear heading, then one that needs no frame rate.
+        columns = [column for column in columns if column.unit != "frame" or self._fps_heading]
+        columns.sort(key=lambda column: (not self._preview.texts(column.heading), column.vague, column.unit == "frame"))
+        column_by_part = {column.part: column for column in reversed(columns)}
+        for parts in (("start", "end"), ("start", "duration"), ("span",)):
+            # A vague heading such as `offset` may be that of the audio, beside the duration of the whole file.
+            if column_by_part.keys() >= set(parts) and not ("duration" in parts and column_by_part["start"].vague):
+                return {part: column_by_part[part] for part in parts}
+        return {}
+
+    def _has_readable_times(self, column: TimeColumn) -> bool:
+        """Return whether a column holds times, and not dates or timecodes. If it is empty, its heading decides."""
+        if not (texts := self._preview.texts(column.heading)):
+            return not column.vague
+        return self._preview.has_times(column.heading) and not any(map(TIMECODE_PATTERN.fullmatch, texts))
+
+    def _read_span(self, row: Row) -> tuple[float, float] | None:
+        """Return the start and the end of a row in seconds, or None if it is about the whole video."""
+        texts = {part: get_cell_text(row, column.heading) for part, column in self._times.items()}
+        columns = self._times
+        if texts.pop("span", ""):
+            column = self._times["span"]
+            if len(ranges := parse_time_ranges(row.cells[column.heading])) != 1:
+                raise row.bad(column.heading, "is not a single time range; write it like 0:05-0:42")
+            texts = dict(zip(("start", "end"), ranges[0], strict=True))
+            columns = dict.fromkeys(texts, column)
+
+        times_s = {part: self._parse_time_s(row, columns[part], text) for part, text in texts.items() if text}
+        start_s = times_s.get("start", 0.0)
+        end_s = times_s.get("end", start_s + times_s.get("duration", math.inf))
+        if end_s < start_s:
+            raise row.bad(columns["end"].heading, "is before the row's start time; correct the start or the end")
+
+        # Some tools write 0 for both times if there are none.
+        return None if start_s == 0 and end_s in (0, math.inf) else (start_s, end_s)
+
+    def _parse_time_s(self, row: Row, column: TimeColumn, text: str) -> float:
+        """Convert the text of a time to seconds. The column's unit applies to numbers that have none of their own."""
+        comma_is_decimal = row.table.comma_is_decimal
+        if column.part == "end" and text in ("-1", "-1.0", "inf"):
+            return math.inf
+        is_plain_number = text.replace(".", "", 1).isdecimal()  # This usual case is much quicker to parse.
+        try:
+            time = float(text) if is_plain_number else parse_time_s(text, comma_is_decimal=comma_is_decimal)
+        except ValueError as error:
+            raise row.bad(column.heading, f"{error}; if the column is not a time in the video, rename it") from None
+        if not is_plain_number and not BARE_NUMBER_PATTERN.fullmatch(text):
+            return time
+        if column.unit != "frame":
+            return time / UNITS_PER_SECOND[column.unit]
+        assert self._fps_heading is not None
+        fps = row.read(self._fps_heading, lambda cell: number(cell, comma_is_decimal=comma_is_decimal))
+        if fps is None or fps <= 0:
+            raise row.bad(self._fps_heading, "must be a frame rate, because the row's times are frame numbers")
+        return (time + column.inclusive) / fps

@@ -1,0 +1,384 @@
+"""Look up the sample, clip or video that each row of a user's table names.
+
+A row of the user's table is called an *entry*. The *ledger* is the dataset's table of per-clip results, and a video is
+identified by the index of its first ledger row. A *source key* is the video's name in the ledger.
+
+Headings are compared after :func:`plain` has folded their case and removed punctuation, so ``of_clip`` becomes ``ofclip``.
+"""
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from enum import IntEnum
+from functools import cache, cached_property
+from itertools import islice
+from pathlib import Path
+from typing import NamedTuple
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from numpy.typing import NDArray
+
+from faceloom.ingest.joins.entries import GroupCell, UnmatchedRow, UserTableRow
+from faceloom.ingest.joins.groups import Candidates, GroupFilter
+from faceloom.ingest.joins.labels import ABSOLUTE_PATH_PATTERN, fold_label
+from faceloom.ingest.joins.roots import PathChecker, strip_key_folders
+from faceloom.ingest.joins.video_index import NUMBER_PATTERN, VideoIndex, loosen_name
+from faceloom.shards.format.source_identity import qualify_keys
+from faceloom.tables.caption_tables import crosses_splits, normalise_source_path
+from faceloom.text.cells import plain
+
+_CLIP_ID_PATTERN = re.compile(r"""(?:.*[/\\]|'|=")?([0-9a-f]{16})(?:\.[a-z]\w*(?:\.\w+)*|")?""")
+"""Matches a clip id. The id may be part of a file's path, or be quoted to keep a spreadsheet from changing it."""
+_ID_HEADINGS = ("clipid", "clip", "id")
+"""The normalised headings of columns with clip ids, in order of preference."""
+_SOURCE_KEY_HEADINGS = ("source", "sourcekey", "video", "file")
+"""The normalised headings of columns with source keys, in order of preference."""
+_FOREIGN_PATH_PATTERN = re.compile(r"/|\w+:/|videos/")
+"""Matches the start of a name whose leading folders may be those of another machine, and so may be dropped. Other names
+keep their folders: ``test/a.mp4`` does not mean ``a.mp4``.
+"""
+
+
+class MatchLevel(IntEnum):
+    """The kind of thing that an entry names, from the most to the least specific."""
+
+    SAMPLE = 0
+    CLIP = 1
+    VIDEO = 2
+
+
+class EntryMatch(NamedTuple):
+    """The sample, clip or video that an entry names.
+
+    Attributes:
+        number: The index of its ledger row. For a video, this is the video's first row.
+        heading: The heading of the column whose name matched.
+        looseness: 0 for an exact match, 1 if the end of a path matches as it is spelt, 2 if it matches only when letter
+            case and video extensions are ignored, and 3 if it is a number that matches only with leading zeros.
+        unconfirmed: The entry's groups that neither fit the video nor exclude it. An absolute path counts as a folder.
+    """
+
+    level: MatchLevel
+    number: int
+    heading: str
+    looseness: int = 0
+    unconfirmed: tuple[GroupCell, ...] = ()
+
+
+class _VideoMatches(NamedTuple):
+    """The videos that a name and its groups may mean.
+
+    Attributes:
+        excluded: If there are no videos, one that has the name, and the cell that excludes it.
+    """
+
+    videos: Sequence[int] = ()
+    looseness: int = 0
+    unconfirmed: tuple[GroupCell, ...] = ()
+    excluded: tuple[int, GroupCell] | None = None
+
+
+def parse_clip_id(text: str) -> str | None:
+    """Return the clip id in ``text``, which may be quoted or part of a file's path. Return None if there is none."""
+    return match[1] if (match := _CLIP_ID_PATTERN.fullmatch(text.lower())) else None
+
+
+class LedgerLookup:
+    """Looks up the names of a table's entries in a ledger.
+
+    Args:
+        path: The path of the table. Relative names are resolved against its folder.
+
+    Attributes:
+        video: The video of each ledger row.
+    """
+
+    def __init__(self, path: Path, entries: Sequence[UserTableRow], ledger: pa.Table) -> None:
+        self.ledger = ledger
+        self._entries = entries
+        self._table_folder = normalise_source_path(str(path.absolute().parent))
+        self._table_name = f"{self._table_folder.rpartition('/')[2]}/{path.name}"
+        """The table's file name, preceded by the name of its folder."""
+        self._sources = qualify_keys(ledger)
+        self.video = np.asarray(pc.index_in(self._sources, self._sources), np.int64)
+        clip_ids = list(
+            {clip_id for entry in entries for name in entry.names.values() if (clip_id := parse_clip_id(name))}
+        )
+        rows = pc.index_in(pa.array(clip_ids, pa.string()), self.read("clip_id")).to_pylist()
+        self._row_by_clip_id = {clip_id: row for clip_id, row in zip(clip_ids, rows, strict=True) if row is not None}
+        self._plain_headings = {
+            heading: plain(heading) for heading in {entry_heading for entry in entries for entry_heading in entry.names}
+        }
+
+        # Cache the searches, because a name such as 001.mp4 may match a large part of a corpus.
+        self._find_candidates_cached = cache(self._find_candidates)
+        self._prefer_full_paths_cached = cache(self._prefer_full_paths)
+        self._is_key = cache(self._has_key)
+
+    def read(self, column: str) -> pa.Array:
+        """Return a ledger column as strings, or nulls if the version that wrote the ledger did not have it."""
+        if column not in self.ledger.column_names:
+            return pa.nulls(len(self.ledger), pa.string())
+        return self.ledger[column].cast(pa.string()).combine_chunks()
+
+    @cached_property
+    def original(self) -> NDArray[np.int32]:
+        """For each ledger row, the earlier video with the same bytes, or -1."""
+        return np.asarray(pc.index_in(qualify_keys(self.ledger, "duplicate_of"), self._sources).fill_null(-1))
+
+    @cached_property
+    def people(self) -> NDArray[np.object_]:
+        """For each ledger row, the label of the person that the user's list of clips has named, or an empty string."""
+        names = pc.coalesce(self.read("person_id"), self.read("may_show")).fill_null("").dictionary_encode()
+        labels = np.array([*map(fold_label, names.dictionary.to_pylist())], np.object_)
+        return np.asarray(labels[np.asarray(names.indices)], np.object_)
+
+    @cached_property
+    def people_by_video(self) -> dict[int, set[str]]:
+        """The labels of the people of each video that has any."""
+        people_by_video = defaultdict[int, set[str]](set)
+        is_named = self.people != ""
+        for video, person in zip(self.video[is_named].tolist(), self.people[is_named], strict=True):
+            people_by_video[video].add(person)
+        return dict(people_by_video)
+
+    def show(self, video: int, *, with_dataset: bool = False) -> str:
+        """Return the quoted key of an indexed video for a message. It includes the dataset if the key alone is ambiguous."""
+        key, qualified_key, _ = self.index.names[video]
+        return repr(qualified_key if with_dataset or len(self.index.by_key[loosen_name(key)]) > 1 else key)
+
+    def find(self, entry: UserTableRow) -> EntryMatch | UnmatchedRow:
+        """Return what the most specific name of an entry refers to, or the reason why it cannot be matched.
+
+        If that name matches nothing, the entry's vaguer names are not tried. An id needs no groups to narrow it.
+        """
+        heading, is_key = self._choose_heading(entry)
+        name = entry.names[heading]
+        if (row := self._row_by_clip_id.get(parse_clip_id(name) or "")) is not None:
+            level = MatchLevel.CLIP if self._plain_headings[heading] == "ofclip" else MatchLevel.SAMPLE
+            return EntryMatch(level, row, heading)
+
+        path = normalise_source_path(name)
+        matches = self._find_videos(path, heading, entry.context.groups, is_key=is_key)
+        if len(videos := matches.videos) == 1:
+            return EntryMatch(MatchLevel.VIDEO, videos[0], heading, matches.looseness, matches.unconfirmed)
+        if videos:
+            examples = " and ".join(map(self.show, videos[:2])) + f" and {len(videos) - 2:,} more" * (len(videos) > 2)
+            doubt = f"matches {examples}; use one of these names"
+            return UnmatchedRow(entry.line, heading, name, doubt, is_ambiguous=True)
+        if matches.excluded:
+            doubt = self._describe_exclusion(heading, *matches.excluded)
+            return UnmatchedRow(entry.line, heading, name, doubt, is_excluded=True)
+        return UnmatchedRow(entry.line, heading, name, self._describe_near_miss(path))
+
+    def _choose_heading(self, entry: UserTableRow) -> tuple[str, bool]:
+        """Return the heading of the name that decides what an entry means, and whether that is exactly a source key."""
+        # A "kind" is a normalised heading. The order is reversed so that the first of two such headings wins.
+        heading_by_kind = {self._plain_headings[heading]: heading for heading in reversed([*entry.names])}
+        id_headings = [heading_by_kind[kind] for kind in _ID_HEADINGS if kind in heading_by_kind]
+        key_headings = [heading_by_kind[kind] for kind in _SOURCE_KEY_HEADINGS if kind in heading_by_kind]
+        known_id_headings = (
+            column_heading
+            for kind, column_heading in heading_by_kind.items()
+            if kind != "ofclip" and parse_clip_id(entry.names[column_heading]) in self._row_by_clip_id
+        )
+
+        # Choose the column that decides. The first choice is an id column with a well-formed id, followed by any column
+        # other than ``of_clip`` with an id that the ledger has, by ``of_clip``, by an exact source key, and last by the
+        # entry's first name.
+        if not (
+            exact_headings := [heading for heading in id_headings if parse_clip_id(entry.names[heading])]
+            or [*known_id_headings]
+        ):
+            if "ofclip" in heading_by_kind:
+                exact_headings = [heading_by_kind["ofclip"]]
+            elif key_headings := [heading for heading in key_headings if self._is_key(entry.names[heading])]:
+                # If the entry has both a source and a clip, the clip's id is mistyped. It must not stand for the whole
+                # source.
+                has_source_column = any(kind.startswith("source") for kind in heading_by_kind)
+                exact_headings = [
+                    column_heading
+                    for column_heading in id_headings
+                    if has_source_column and self._plain_headings[column_heading] != "id"
+                ] or key_headings
+        heading = (*exact_headings, *entry.names)[0]
+        return heading, heading in key_headings and self._is_key(entry.names[heading])
+
+    def _describe_exclusion(self, heading: str, video: int, cell: GroupCell) -> str:
+        """Return a clause that says why a row does not reach a video with its name, and how to match by the name alone.
+
+        Args:
+            heading: The heading of the name's column.
+            cell: The cell that excludes the video. For an absolute path, it holds the path's folder.
+        """
+        video_name = self.show(video, with_dataset=True)
+        if cell.heading != heading:
+            return (
+                f"has the {cell.heading} {cell.text!r}, unlike {video_name}; if it refers to that video, correct the "
+                f"cell, or rename the column {cell.heading!r} so that it is ignored"
+            )
+        root = strip_key_folders(cell.text, self.index.get_place(video).key_folder)
+        return (
+            f"is in a different folder from {video_name}; if the files have moved, remove {f'{root}/'!r} from the "
+            "paths to match by name alone"
+        )
+
+    def _describe_near_miss(self, name: str) -> str:
+        """Return a clause that helps the user to correct a normalised name that matches nothing, or an empty string."""
+        if name.rstrip("/").rpartition("/")[2].casefold() in self.index.key_folders:
+            return "is a folder; list its videos instead"
+        file_name = loosen_name(name.rpartition("/")[2])
+        if len(namesakes := self.index.by_end.get(file_name, [])) == 1:
+            return f"is in a different folder from {self.show(namesakes[0])}; if it refers to that video, use that name"
+        number_match = NUMBER_PATTERN.fullmatch(file_name)
+        if not namesakes and number_match and (near_videos := self.index.by_number.get(number_match[2])):
+            return (
+                f"differs from {self.show(near_videos[0])} in its leading zeros; if it refers to that video, use "
+                "that name"
+            )
+        return ""
+
+    def _has_key(self, name: str) -> bool:
+        """Return whether ``name``, after normalisation, is exactly the source key of a video."""
+        name = normalise_source_path(name)
+        return any(self.index.names[video][0] == name for video in self.index.by_key.get(loosen_name(name), ()))
+
+    def _find_videos(self, name: str, heading: str, groups: Sequence[GroupCell], *, is_key: bool) -> _VideoMatches:
+        """Return the videos that a normalised name may mean, given the groups that its entry states.
+
+        Args:
+            heading: The heading of the name's column.
+            is_key: The name is known to be a source key, so it is not resolved against the table's folder.
+        """
+        excluded = None
+        attempt = 0
+
+        # If the groups exclude all the best candidates, go on to those that fit the name less well.
+        while found := self._find_candidates_cached(name, is_key, attempt):
+            attempt += 1
+            candidates, looseness = found
+            unconfirmed = []
+            for cell, remaining, is_confirmed in self._iter_filters(candidates, name, heading, groups):
+                if not remaining.videos:
+                    excluded = excluded or (candidates.videos[0], cell)
+                    break
+                candidates = remaining
+                unconfirmed += [cell] * (not is_confirmed)
+            else:
+                # For a single video, the cache would cost more than it saves.
+                prefer = self._prefer_full_paths_cached if len(candidates.videos) > 1 else self._prefer_full_paths
+                videos, is_exact = prefer(name, candidates)
+                return _VideoMatches(videos, 0 if is_exact else looseness, tuple(unconfirmed))
+        return _VideoMatches(excluded=excluded)
+
+    def _iter_filters(
+        self, candidates: Candidates, name: str, heading: str, groups: Sequence[GroupCell]
+    ) -> Iterator[tuple[GroupCell, Candidates, bool]]:
+        """Narrow candidates by each group in turn, and last by the folders of a name that is an absolute path.
+
+        Yields:
+            The cell, the candidates that remain, and whether the cell is confirmed for them.
+        """
+        is_absolute = bool(ABSOLUTE_PATH_PATTERN.match(name))
+        for cell in groups:
+            # A name with all its folders needs no others. And a person may be a guest in the folder of somebody else,
+            # which is the likelier reading if the name is enough to identify a video.
+            is_located = is_absolute or ("/" in name and self._is_key(name))
+            trusts_folders = cell.kind == "dataset" or not is_located
+            if cell.kind == "person" and trusts_folders:
+                trusts_folders = self._names_repeat or loosen_name(name).isdigit()
+            candidates, is_confirmed = self._groups.filter_by_cell(candidates, cell, trusts_folders=trusts_folders)
+            yield cell, candidates, is_confirmed
+        if is_absolute:
+            folder = name.rpartition("/")[0]
+            verdicts = {video: self._paths.check(folder, video) for video in candidates.videos}
+            confirmed = [video for video, verdict in verdicts.items() if verdict]
+            remaining = confirmed or [video for video, verdict in verdicts.items() if verdict is None]
+            yield GroupCell("folder", heading, folder), Candidates(remaining), bool(confirmed)
+
+    def _prefer_full_paths(self, name: str, candidates: Candidates) -> tuple[list[int], bool]:
+        """Return the candidates whose full path is the name, or else all, and whether it is a full path or a key."""
+        names = self.index.names
+        paths = name, f"{self._table_folder}/{name}"
+        path_matches = [video for video in candidates.videos if names[video][2] in paths]
+        return path_matches or candidates.videos, bool(path_matches) or name in names[candidates.videos[0]]
+
+    def _find_candidates(self, name: str, is_key: bool, attempt: int) -> tuple[Candidates, int] | None:
+        """Return the result of :meth:`_iter_candidates` at the position ``attempt``, or None if it has no more."""
+        return next(islice(self._iter_candidates(name, is_key=is_key), attempt, None), None)
+
+    def _iter_candidates(self, name: str, *, is_key: bool) -> Iterator[tuple[Candidates, int]]:
+        """Yield the videos that a normalised name may refer to, the best first, with the looseness of each match.
+
+        The name is first resolved against the table's folder, and then compared with the ends of keys and paths. Both
+        are tried with the name as it is spelt, before letter case and video extensions are ignored.
+        """
+        index = self.index
+
+        # Keys are relative to an unknown folder, so try each tail of ``TABLE_FOLDER/name`` as a key, longest first. The
+        # shortest tail is the whole name, unless the name's leading folders may be those of another machine.
+        tails = [name]
+        if not is_key:
+            segments = f"{self._table_folder}/{name}".split("/")
+            stop = len(segments) if _FOREIGN_PATH_PATTERN.match(name) else self._table_folder.count("/") + 2
+            tails = [
+                "/".join(segments[start:]) for start in range(max(0, len(segments) - index.max_key_segments), stop)
+            ]
+        key_matches = [videos for tail in tails if (videos := index.by_key.get(loosen_name(tail)))]
+
+        def drop_other_splits(videos: Sequence[int]) -> list[int]:
+            # The folders of a corpus's splits, such as train and test, may each have a ``0.mp4``. So skip the videos
+            # that lie in another split than the table or the name.
+            return [video for video in videos if not crosses_splits(self._table_name, name, index.names[video][0])]
+
+        def iter_video_lists() -> Iterator[list[int]]:
+            yield from key_matches
+            yield drop_other_splits(index.by_end.get(loosen_name(name), ()))
+
+        def matches_spelling(video: int) -> bool:
+            forms = (form for video_name in index.names[video] for form in (video_name, video_name.rpartition(".")[0]))
+            return any(f"/{form}".endswith(f"/{name}") or name.endswith(f"/{form}") for form in forms)
+
+        for looseness in (1, 2):
+            for video_list in iter_video_lists():
+                if videos := [video for video in video_list if looseness == 2 or matches_spelling(video)]:
+                    yield Candidates(videos), looseness
+
+        # Spreadsheets and pandas read 00001 as the number 1. They leave a name with an extension or a folder alone.
+        number_match = NUMBER_PATTERN.fullmatch(name)
+        if (
+            number_match
+            and not number_match[1]
+            and (videos := drop_other_splits(index.by_number.get(number_match[2], ())))
+        ):
+            yield Candidates(videos), 3
+
+    @cached_property
+    def _groups(self) -> GroupFilter:
+        """The filter for the groups that the entries state."""
+        has_people = any(cell.kind == "person" for entry in self._entries for cell in entry.context.groups)
+        return GroupFilter(self._entries, self.index, self._paths, self.people_by_video if has_people else {})
+
+    @cached_property
+    def _paths(self) -> PathChecker:
+        """The checker for the entries' absolute paths."""
+        return PathChecker(self._entries, self.index)
+
+    @cached_property
+    def _names_repeat(self) -> bool:
+        """Whether any name in the table fits several videos, or occurs with different groups."""
+        groups_by_name = {tuple(entry.names.values()): entry.context.groups for entry in self._entries}
+        return any(len(videos) > 1 for videos in self.index.by_end.values()) or any(
+            groups_by_name[tuple(entry.names.values())] != entry.context.groups for entry in self._entries
+        )
+
+    @cached_property
+    def index(self) -> VideoIndex:
+        """The index of the videos that the entries may name."""
+        videos = np.flatnonzero(self.video == np.arange(len(self.video)))
+        sources = pa.table(
+            {name: self.read(name).take(videos).fill_null("") for name in ("dataset", "source_key", "path")}
+        )
+        return VideoIndex(videos, sources, (name for entry in self._entries for name in entry.names.values()))

@@ -1,0 +1,380 @@
+"""Find and read the columns of a clip list (a user's table of clips) that hold a bounding box around the person.
+
+A box is either four columns, or one column with four numbers in each cell. Its *order*, such as ``xyxy`` or ``xywh``,
+says what the four numbers mean. Columns that are not clearly such a box remain plain *labels* (metadata that is only
+passed on), and the user gets a note. They are not refused, because earlier releases treated every box as a label.
+"""
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from itertools import islice
+
+from faceloom.curation.manifest.box_values import Box, parse_box_numbers, validate_box
+from faceloom.errors import UserError
+from faceloom.ingest.lists.headings import format_column_option
+from faceloom.ingest.lists.sample import ColumnPreview, get_cell_text, is_mostly_true
+from faceloom.ingest.lists.videos import RowVideoFinder
+from faceloom.tables.cell_values import number
+from faceloom.tables.tables import BadCell, Row
+from faceloom.text.cells import plain
+
+_ORDERS = {
+    "xyxy": ("left", "top", "right", "bottom"),
+    "xywh": ("left", "top", "width", "height"),
+    "xwyh": ("left", "width", "top", "height"),
+    "xxyy": ("left", "right", "top", "bottom"),
+    "yxyx": ("top", "left", "bottom", "right"),
+    "yyxx": ("top", "bottom", "left", "right"),
+    "cxcywh": ("cx", "cy", "width", "height"),
+}
+"""Maps the name of each order to the meanings of its four numbers."""
+_ORDER_ALIASES = {name: name for name in _ORDERS} | {"ltrb": "xyxy", "ltwh": "xywh", "tlwh": "xywh", "tblr": "yyxx"}
+"""Maps each way in which a heading can spell an order to its name in :data:`_ORDERS`."""
+BOX_MEANINGS = ("box", *(f"box_{name}" for name in (*_ORDERS, *_ORDERS["xyxy"], *_ORDERS["cxcywh"])))
+"""The meanings that ``--column HEADING=MEANING`` accepts for a box, or for one of its coordinates."""
+
+_SIZE_NAMES = (("w", "h"), ("width", "height"))
+_CORNER_NAMES = (("x", "y"), ("left", "top"), ("x0", "y0"), ("x1", "y1"), ("xmin", "ymin"))
+_CENTRE_NAMES = (("cx", "cy"), ("xc", "yc"), ("xcenter", "ycenter"), ("centerx", "centery"), ("centrex", "centrey"))
+_COORDINATE_NAMES = {
+    "xyxy": [
+        ("left", "top", "right", "bottom"),
+        ("x0", "y0", "x1", "y1"),
+        ("x1", "y1", "x2", "y2"),
+        ("xmin", "ymin", "xmax", "ymax"),
+        ("minx", "miny", "maxx", "maxy"),
+    ],
+    "xywh": [(*corner, *size) for corner in _CORNER_NAMES for size in _SIZE_NAMES],
+    "cxcywh": [(*centre, *size) for centre in _CENTRE_NAMES for size in _SIZE_NAMES],
+}
+"""For each order, the sets of four column names or keys that imply it."""
+_BOX_WORDS = "box|bbox|bb|rect|rectangle|roi|crop|region|face"
+"""The words that mean a box, as a regular expression."""
+_QUALIFIER_WORDS = (
+    f"{_BOX_WORDS}|bounding|head|person|speaker|info|meta|metadata|px|pixels|norm|normalized|normalised|rel"
+)
+"""The words that may accompany a coordinate or a box in a heading, as a regular expression."""
+_PERSON_QUALIFIER_PATTERN = re.compile(f"({_QUALIFIER_WORDS})*")
+"""Matches the rest of a coordinate's heading if the box selects a person. A ``logo_x`` or a ``mouth_box`` does not."""
+_BOX_HEADING_PATTERN = re.compile(
+    f"(?:{_QUALIFIER_WORDS})*(?:{_BOX_WORDS})(?:{_QUALIFIER_WORDS})*"
+    f"({'|'.join(_ORDER_ALIASES)})?(?:px)?|({'|'.join(_ORDER_ALIASES)})"
+)
+"""Matches the normalised heading of a column that holds a whole box. Group 1 or 2 is the order, if the heading states
+one.
+"""
+_KEY_VALUE_PATTERN = re.compile(r"(\w+)['\"]?\s*[:=]\s*['\"]?([^\s,;'\"})]+)")
+"""Matches one named coordinate in a cell, such as ``"x": 10`` or ``x=10``."""
+_MAX_CHECKED_BOXES = 32
+"""How many boxes are compared with the frame size of their videos."""
+_MAX_OVERHANG = 1.1
+"""A box may extend to this multiple of the frame's size, because detectors draw boxes that reach a little beyond it."""
+
+
+@dataclass(frozen=True)
+class BoxColumns:
+    """The columns that hold a box.
+
+    Attributes:
+        headings: Four columns with one number each, or one column with four numbers.
+        order: A key of :data:`_ORDERS`, or "" if the order is unknown or each cell names its coordinates.
+    """
+
+    headings: tuple[str, ...]
+    order: str
+
+    def __str__(self) -> str:
+        order = f" ({', '.join(_ORDERS[self.order])})" if self.order else ""
+        return f"{', '.join(map(repr, self.headings))}{order}"
+
+    def read_box(self, row: Row) -> Box | None:
+        """Return a row's validated box as ``(left, top, right, bottom)``, or None if its cells are empty.
+
+        Raises:
+            BadCell: If the values do not form a usable box.
+        """
+        try:
+            corners = self.read_corners(row)
+            return corners and validate_box(corners)
+        except ValueError as error:
+            cell_texts = ", ".join(get_cell_text(row, heading) for heading in self.headings)
+            raise BadCell(row.table.path, row.line, ", ".join(self.headings), cell_texts, str(error)) from None
+
+    def read_corners(self, row: Row) -> Box | None:
+        """Return a row's ``(left, top, right, bottom)`` without checking that they form a box, or None if its cells are
+        empty.
+
+        Raises:
+            ValueError: If there are not four numbers in a known order, or if a position in fractions has a size in
+                pixels.
+        """
+        texts = [get_cell_text(row, heading) for heading in self.headings]
+        if not any(texts):
+            return None
+
+        # Read the numbers from four cells, from one cell whose keys give the order, or from one cell of bare numbers.
+        order = self.order
+        values = []
+        if len(texts) > 1:
+            with suppress(ValueError):
+                values = [number(text, comma_is_decimal=row.table.comma_is_decimal) for text in texts]
+        elif text_by_key := dict(_KEY_VALUE_PATTERN.findall(texts[0])):
+            if len(key_sets := list(_find_four_column_boxes(list(text_by_key)))) == 1:
+                order = key_sets[0].order
+                values = parse_box_numbers(" ".join(text_by_key[key] for key in key_sets[0].headings))
+        else:
+            values = parse_box_numbers(texts[0])
+        if len(values) != 4 or not order:
+            raise ValueError("is not a box of four numbers")
+
+        coordinates = dict(zip(_ORDERS[order], values, strict=True))
+        if "width" not in coordinates:
+            return coordinates["left"], coordinates["top"], coordinates["right"], coordinates["bottom"]
+        w = coordinates["width"]
+        h = coordinates["height"]
+        x, y = (
+            (coordinates["cx"] - w / 2, coordinates["cy"] - h / 2)
+            if "cx" in coordinates
+            else (coordinates["left"], coordinates["top"])
+        )
+
+        # A position between 0 and 1 is in fractions of the frame, but a size above 2 can only be in pixels.
+        if min(w, h) > 2 and all(0 < value < 1 for value in values[:2]):
+            raise ValueError("mixes fractions of the frame with pixels")
+
+        # Round away the floating-point error of the sums.
+        return round(x, 9), round(y, 9), round(x + w, 9), round(y + h, 9)
+
+
+class BoxColumnFinder:
+    """Decides which columns of a clip list hold the person's box.
+
+    Args:
+        explicit_meanings: Maps headings to the meanings that ``--column`` gave them.
+        free_headings: The headings without such a meaning.
+        preview: Some rows of the list.
+        videos: Provides the frame size of a row's video.
+        of_manifest: Whether the list is a manifest that was saved as a table. Its column ``box`` is then used unchecked.
+
+    Attributes:
+        columns: The box columns, or None if no box is read.
+        note: A message for the user about anything doubtful, or None.
+
+    Raises:
+        UserError: If the meanings from ``--column`` do not describe one box in a known order.
+    """
+
+    def __init__(
+        self,
+        explicit_meanings: Mapping[str, str],
+        free_headings: Sequence[str],
+        preview: ColumnPreview,
+        videos: RowVideoFinder,
+        *,
+        of_manifest: bool,
+    ) -> None:
+        self._sample = preview
+        """The previewed rows of the list."""
+        self._videos = videos
+        self.columns: BoxColumns | None = None
+        self.note: str | None = None
+        if box_meanings := {
+            heading: meaning for heading, meaning in explicit_meanings.items() if meaning in BOX_MEANINGS
+        }:
+            columns = _build_explicit_columns(box_meanings)
+            if (ordered_columns := self._infer_order(columns)) is None:
+                raise UserError(f"--column: {self._describe_unknown_order(columns)}")
+            self.columns = ordered_columns
+            self.note = self._describe_overhang(ordered_columns)
+        elif of_manifest and "box" in free_headings:
+            self.columns = BoxColumns(("box",), "xyxy")
+        elif candidates := [
+            candidate
+            for candidate in (*_find_four_column_boxes(free_headings), *self._find_single_column_boxes(free_headings))
+            if preview.get_filled_rows(candidate.headings[0])
+        ]:
+            self._accept_if_clear(candidates)
+
+    def _find_single_column_boxes(self, headings: Sequence[str]) -> Iterator[BoxColumns]:
+        """Yield the columns whose heading names a box, and whose cells mostly hold at least four numbers."""
+        for heading in headings:
+            heading_match = _BOX_HEADING_PATTERN.fullmatch(plain(heading))
+            if heading_match and is_mostly_true(
+                len(re.findall(r"[\d.]+", text)) >= 4 for text in self._sample.texts(heading)
+            ):
+                yield BoxColumns((heading,), _ORDER_ALIASES.get(heading_match[1] or heading_match[2], ""))
+
+    def _accept_if_clear(self, candidates: Sequence[BoxColumns]) -> None:
+        """Set ``columns`` if there is exactly one candidate and its values are plausible. Otherwise say why not in
+        ``note``.
+        """
+        first_candidate = candidates[0]
+        columns = self._infer_order(first_candidate)
+        if len(candidates) > 1:
+            doubt = (
+                f"{' and '.join(map(str, candidates))} could each be the box; "
+                f"choose one, as in {_format_box_options(first_candidate)}"
+            )
+        elif columns is None:
+            doubt = self._describe_unknown_order(first_candidate)
+        elif not is_mostly_true(self._try_read_box(columns, row) for row in self._get_filled_rows(columns)):
+            doubt = (
+                f"the values of {columns} are not valid boxes; fix them, or specify the meaning of each column, as in "
+                f"{_format_box_options(columns)}"
+            )
+        elif self._may_be_percent(columns):
+            doubt = (
+                f"{columns} may be percentages; divide them by 100 or, if they are pixels, add "
+                f"{_format_box_options(columns)}"
+            )
+        elif not is_mostly_true(self._check_boxes_fit(columns, _MAX_OVERHANG)):
+            doubt = f"{self._describe_overhang(columns)}, or add {_format_box_options(columns)}"
+        else:
+            self.columns = columns
+            self.note = self._describe_overhang(columns)
+            return
+        self.note = f"no box is read, and the columns are kept only as labels: {doubt}"
+
+    def _infer_order(self, columns: BoxColumns) -> BoxColumns | None:
+        """Return ``columns`` with the order inferred from the values, or None if that is ambiguous.
+
+        An order is possible if all readable values then form boxes within their videos. It is chosen if it is ``xyxy``
+        or ``xywh``, and no other possible order gives different boxes. Columns whose order is known, or whose cells
+        name their coordinates, are returned unchanged.
+        """
+        if columns.order or is_mostly_true(map(_KEY_VALUE_PATTERN.search, self._sample.texts(columns.headings[0]))):
+            return columns
+        variants = [replace(columns, order=order) for order in _ORDERS]
+        rows = [
+            row
+            for row in self._get_filled_rows(columns)
+            if any(self._try_read_box(variant, row) for variant in variants)
+        ]
+
+        # Orders that give the same boxes share a key. The last one written wins, so reversing prefers the first in
+        # `_ORDERS`.
+        variant_by_boxes = {
+            tuple(self._try_read_box(variant, row) for row in rows): variant
+            for variant in reversed(variants)
+            if all(self._try_read_box(variant, row) and min(variant.read_corners(row) or ()) >= 0 for row in rows)
+            and all(self._check_boxes_fit(variant, 1))
+        }
+        # The rarer orders can only make the choice ambiguous. A box that overhangs the frame must not be mistaken for
+        # one of them.
+        variants = list(variant_by_boxes.values())
+        return variants[0] if rows and len(variants) == 1 and variants[0].order in ("xyxy", "xywh") else None
+
+    def _describe_unknown_order(self, columns: BoxColumns) -> str:
+        """Return a message that asks the user to state the order of a single-column box."""
+        (heading,) = columns.headings
+        return (
+            f"the order of the numbers in {heading!r} is ambiguous; add {format_column_option(heading, 'box_xyxy')} "
+            f"for left, top, right, bottom, or {format_column_option(heading, 'box_xywh')} for left, top, width, "
+            "height"
+        )
+
+    def _get_filled_rows(self, columns: BoxColumns) -> list[Row]:
+        """Return the previewed rows that have a value in the first of the box's columns."""
+        return self._sample.get_filled_rows(columns.headings[0])
+
+    @staticmethod
+    def _try_read_box(columns: BoxColumns, row: Row) -> Box | None:
+        """Return a row's box, or None if it is missing or invalid."""
+        try:
+            return columns.read_box(row)
+        except BadCell:
+            return None
+
+    def _iter_boxes_with_frame_size(self, columns: BoxColumns) -> Iterator[tuple[Row, Box, tuple[float, float] | None]]:
+        """Yield ``(row, unclamped corners, frame size)`` for the valid boxes in the first rows.
+
+        The frame size is ``(width, height)`` in the box's unit: ``(1, 1)`` for fractions, and None if it is unknown.
+        """
+        for row in islice(self._get_filled_rows(columns), _MAX_CHECKED_BOXES):
+            if (box := self._try_read_box(columns, row)) and (corners := columns.read_corners(row)):
+                yield row, corners, (1, 1) if max(box) <= 1 else self._videos.size(row)
+
+    def _check_boxes_fit(self, columns: BoxColumns, overhang: float) -> list[bool]:
+        """Return, for each of the first boxes, whether it ends within ``overhang`` times the frame size or that is
+        unknown.
+        """
+        return [
+            size is None or (box[2] <= overhang * size[0] and box[3] <= overhang * size[1])
+            for _, box, size in self._iter_boxes_with_frame_size(columns)
+        ]
+
+    def _may_be_percent(self, columns: BoxColumns) -> bool:
+        """Return whether the first boxes may be percentages: all values are at most 100, and all frames exceed 200 px a
+        side.
+        """
+        return all(
+            size and min(size) > 200 and max(box) <= 100 for _, box, size in self._iter_boxes_with_frame_size(columns)
+        )
+
+    def _describe_overhang(self, columns: BoxColumns) -> str | None:
+        """Return a warning about the first checked box that reaches too far beyond its frame, or None if there is none."""
+        for (row, _, size), fits in zip(
+            self._iter_boxes_with_frame_size(columns), self._check_boxes_fit(columns, _MAX_OVERHANG), strict=True
+        ):
+            if size and not fits:
+                frame_text = "frame" if size == (1, 1) else f"video of {size[0]:.0f}×{size[1]:.0f} px"
+                return (
+                    f"the box in line {row.line} extends beyond its {frame_text}; if the boxes were drawn at another "
+                    "resolution, write them as fractions of the frame"
+                )
+        return None
+
+
+def _find_four_column_boxes(headings: Sequence[str]) -> Iterator[BoxColumns]:
+    """Yield the sets of four headings that differ only in the name of a coordinate, such as ``face_x0`` to ``face_y1``."""
+    heading_by_plain_name = {plain(heading): heading for heading in headings}
+    used_headings: set[str] = set()
+    for order, spellings in _COORDINATE_NAMES.items():
+        for names in spellings:
+            for plain_name, heading in heading_by_plain_name.items():
+                for name_match in re.finditer(names[0], plain_name):
+                    prefix = plain_name[: name_match.start()]
+                    suffix = plain_name[name_match.end() :]
+                    box_headings = tuple(heading_by_plain_name.get(f"{prefix}{name}{suffix}", "") for name in names)
+                    # Use each first heading only once. Beside four sides, a width and a height are either those of the
+                    # video or redundant.
+                    if (
+                        all(box_headings)
+                        and heading not in used_headings
+                        and _PERSON_QUALIFIER_PATTERN.fullmatch(prefix + suffix)
+                    ):
+                        used_headings.add(heading)
+                        yield BoxColumns(box_headings, order)
+
+
+def _build_explicit_columns(box_meanings: Mapping[str, str]) -> BoxColumns:
+    """Return the box columns that a mapping of headings to ``--column`` meanings describes.
+
+    Raises:
+        UserError: If the meanings are neither one whole box nor the four coordinates of one.
+    """
+    heading_by_part = {meaning.removeprefix("box").lstrip("_"): heading for heading, meaning in box_meanings.items()}
+    if len(box_meanings) == 1 and (order := next(iter(heading_by_part))) in ("", *_ORDERS):
+        heading_match = _BOX_HEADING_PATTERN.fullmatch(plain(heading_by_part[order]))
+        return BoxColumns(
+            (heading_by_part[order],),
+            order or _ORDER_ALIASES.get(heading_match[1] or heading_match[2] if heading_match else "", ""),
+        )
+    for order, sides in _ORDERS.items():
+        if len(box_meanings) == 4 and heading_by_part.keys() == set(sides):
+            return BoxColumns(tuple(heading_by_part[side] for side in sides), order)
+    raise UserError(
+        f"{' '.join(format_column_option(*option) for option in box_meanings.items())}: these options do not describe "
+        "one box; declare one column as box_xyxy or box_xywh, or four as box_left, box_top, and box_right, "
+        "box_bottom or box_width, box_height"
+    )
+
+
+def _format_box_options(columns: BoxColumns) -> str:
+    """Return the ``--column`` options that would select these columns as the box. An unknown order is shown as ``xyxy``."""
+    if len(columns.headings) == 1:
+        return format_column_option(columns.headings[0], f"box_{columns.order or 'xyxy'}")
+    sides = zip(columns.headings, _ORDERS[columns.order], strict=True)
+    return " ".join(format_column_option(heading, f"box_{side}") for heading, side in sides)

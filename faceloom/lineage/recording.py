@@ -1,0 +1,129 @@
+"""Register training runs with every dataset that they derive from, so that a takedown can find them.
+
+A *takedown* removes somebody's footage from a dataset and from all that was made from it. A run may train on a *repack*
+(a copy of a dataset's samples), or start from another run's checkpoint. It is registered directly with the original
+build as well, so that it is still found after a folder in between has been deleted. A run's *lineage* is the list of
+the datasets and samples that it and its earlier runs have used.
+
+Each entry of the lineage is a *use* of one dataset. Its ``states`` are checksum prefixes that identify the dataset and
+its originals, ``places`` are the folders in which they may be, and ``parent`` is the earlier run that used them, if
+any. A dataset's checksum changes when it grows or has a takedown, but its ``_id`` stays. A registration is a
+:class:`Derivative`, a small file in the dataset's folder that points to the run or repack.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from logging import getLogger
+from pathlib import Path
+
+from faceloom.lineage.originals import (
+    UNREADABLE,
+    DatasetsByPath,
+    find_linked_datasets,
+    link_repack,
+    read_derivatives_by_kind,
+)
+from faceloom.lineage.uses import LINEAGE_FILE, RUN_RECORD_FILE, read_stored_uses, read_uses, write_uses
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.side_tables.derivatives import Derivative, register_derivative
+from faceloom.storage.whole_files import file_names, remove_files, resolve
+
+logger = getLogger(__name__)
+
+
+def record_run(run: Path, search_paths: Sequence[Path], *, is_new: bool) -> None:
+    """Write the lineage file of a training run, and register the run with every dataset in it.
+
+    If a file cannot be read or written, this only logs a warning.
+
+    Args:
+        run: The run's folder.
+        search_paths: Further folders in which its datasets may be, in case they have moved.
+        is_new: Whether the run starts afresh. A lineage file that is already in the folder is then discarded.
+    """
+    try:
+        if is_new and any(read_stored_uses(run)):  # The file belongs to an earlier run in this folder.
+            remove_files([run / LINEAGE_FILE])
+        _record_run(run, search_paths, is_training=True)
+    except UNREADABLE as error:
+        logger.warning(
+            "cannot record which data the run %s uses, so pass the run to any later takedown yourself: %s", run, error
+        )
+
+
+def adopt_derivatives(root: Path) -> None:
+    """Add the missing links between the dataset ``root``, its repacks and the training runs on any of them.
+
+    Links are missing for what an earlier release has made, and for what was made while ``root`` could not be found.
+    """
+    # Link each repack back to the dataset that lists it, and register the repacks of repacks with ``root`` too.
+    for dataset in (family := [resolve(root), *find_repacks(root)]):
+        for repack, record in find_linked_datasets(dataset, "repack").items():
+            with suppress(*UNREADABLE):
+                # If the repack is already linked to a dataset with this id, keep that link, so that a backup cannot
+                # take it over.
+                if DatasetRecord.load(dataset)._id not in {
+                    original._id for original in find_linked_datasets(repack, "original").values()
+                }:
+                    link_repack(repack, dataset)
+                if dataset != family[0]:
+                    register_derivative(root, Derivative.from_output(root, "repack", repack, record._id))
+
+    # Record each run that only a repack knows of, or that has no lineage file.
+    registered_runs = _find_runs(root)
+    for run in set().union(*map(_find_runs, family)):
+        with suppress(*UNREADABLE):
+            if run not in registered_runs or LINEAGE_FILE not in file_names(run):
+                _record_run(run, family, is_training=False)
+
+
+def find_repacks(root: Path) -> list[Path]:
+    """Return the folders of the existing repacks of the dataset ``root``, followed by their repacks, and so on."""
+    family = [resolve(root)]
+    for dataset in family:
+        family.extend(path for path in find_linked_datasets(dataset, "repack") if path not in family)
+    return family[1:]
+
+
+def _find_runs(root: Path) -> set[Path]:
+    """Return the folders of the training runs that are registered with a dataset and still exist."""
+    runs = set()
+    for entry in read_derivatives_by_kind(root, "run"):
+        with suppress(*UNREADABLE):
+            runs.update(
+                [place for place in entry.list_candidate_paths(root) if RUN_RECORD_FILE in file_names(place)][:1]
+            )
+    return runs
+
+
+def _record_run(run: Path, search_paths: Sequence[Path], *, is_training: bool) -> None:
+    """Update a run's lineage file with the present locations of its datasets, and register the run with each of them.
+
+    Args:
+        search_paths: Further folders in which the datasets may be.
+        is_training: Whether the run itself is calling. Its first such call overwrites existing registrations, and warns
+            if the data of an earlier run cannot be found.
+    """
+    is_first = is_training and LINEAGE_FILE not in file_names(run)
+    uses = []
+    datasets: DatasetsByPath = {}
+    for use in read_uses(run, search_paths):
+        located_datasets = use.locate([*search_paths, *datasets])
+        datasets |= located_datasets
+        if use.parent and is_first and not located_datasets:
+            logger.warning(
+                "the training data of %s was not found, so pass %s to any later takedown from that data yourself",
+                use.parent,
+                run,
+            )
+        # Store each dataset's lasting id too, because that also matches a backup from before the run.
+        states = dict.fromkeys([*use.states, *(record._id for record in located_datasets.values())])
+        uses.append(replace(use, states=tuple(states), places=tuple(dict.fromkeys([*located_datasets, *use.places]))))
+
+    for root, record in datasets.items():
+        register_derivative(
+            root, Derivative.from_output(root, "run", run, blocks=record.manifest.blocks), replaces=is_first
+        )
+    if uses:
+        write_uses(run, uses)

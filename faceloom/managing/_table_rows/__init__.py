@@ -1,1 +1,0 @@
-"""The steps by which ``_matching.py`` finds the footage that each row of a user's table describes."""

@@ -1,0 +1,141 @@
+"""Collect what tells people apart besides their faces: names, being seen at the same time, and how well a face is seen.
+
+A *lane* is one face tracked through one shot. It is *good* if it shows the face well enough to decide on identity. The
+*limit* is the largest distance between face embeddings within one person. A *double* is a pair of very similar faces
+that are seen at the same time.
+
+A lane's row names its source (a video or photo) by ``dataset``, the corpus that it comes from, and ``source_key``.
+``face`` is its box as x0, y0, x1, y1, and ``lane`` its number within the shot. The lane of a photo lasts from 0 to
+:data:`PHOTO_DURATION_S`. The column ``replaced_in`` exists only if clips were processed again or removed. It has the
+number of the revision that replaced the lane's clip, or 0, and so tells the versions of a source apart.
+"""
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from numpy.typing import NDArray
+
+from faceloom.arrow.codes import factorize
+from faceloom.people.clustering.grouping import ClusterConstraints
+from faceloom.people.clustering.index import Ints
+from faceloom.people.lanes import REPLACED_IN_COLUMN, LaneEmbeddings
+from faceloom.shards.format.photos import PHOTO_DURATION_S
+
+_MIN_FRAMES = 2
+"""The minimum number of embedded frames in a good lane, unless it is a photo."""
+_MIN_FACE_HEIGHT_PX = 48
+"""The minimum face height in a good lane."""
+_MAX_TURN_DEG = 45
+"""The maximum angle by which the face in a good lane is turned away from the camera."""
+_MIN_OVERLAP_S = 1.0
+"""How long two lanes must overlap to count as simultaneous. A lane extends a little beyond its face, so the two lanes
+of somebody who has moved may overlap briefly.
+"""
+_DOUBLE_LIMIT_FRACTION = 0.6
+"""Simultaneous faces within this fraction of the limit are probably a person and their image on a screen."""
+_CHUNK_PAIRS = 65_536
+
+
+def collect_identity_evidence(lanes: LaneEmbeddings, limit: float) -> tuple[NDArray[np.bool_], ClusterConstraints]:
+    """Return a mask of the good lanes, and the constraints on which lanes must or must not be the same person.
+
+    The constraints are the pairs of lanes that are one person, the pairs that are not, and the corpus of each named
+    lane (or -1). Named lanes of one corpus are different people, unless the first pairs join them.
+    """
+    rows = lanes.rows
+    num_frames, height, turn, is_poster_or_mirror = (
+        rows[name].to_numpy() for name in ("frames", "face_height_px", "turn_deg", "aside")
+    )
+    is_long_enough = (num_frames >= _MIN_FRAMES) | (rows["t1_s"].to_numpy() == PHOTO_DURATION_S)
+    is_good = is_long_enough & (height >= _MIN_FACE_HEIGHT_PX) & (np.abs(turn) <= _MAX_TURN_DEG) & ~is_poster_or_mirror
+
+    # Lanes that are seen at the same time show different people, unless one is an image of the other.
+    apart_pairs = seen_at_once(rows)
+    is_double = np.zeros(len(apart_pairs), bool)
+    for start in range(0, len(apart_pairs), _CHUNK_PAIRS):
+        a, b = lanes.embeddings[apart_pairs[start : start + _CHUNK_PAIRS].T].astype(np.float32)
+        is_double[start : start + _CHUNK_PAIRS] = np.linalg.norm(a - b, axis=1) <= _DOUBLE_LIMIT_FRACTION * limit
+    # Somebody who sits still may be mistaken for a poster, so the faces must also agree.
+    is_own_image = is_double & is_poster_or_mirror[apart_pairs].any(axis=1)
+    # Any other double remains a separate person. Its smaller face must not be good, or it would attract half of the
+    # person's lanes.
+    a, b = apart_pairs[is_double & ~is_own_image].T
+    is_good[np.where(height[a] < height[b], a, b)] = False
+    apart_pairs = apart_pairs[~is_own_image]
+
+    # Lanes with the same name are one person, and different names within one corpus are different people.
+    names = factorize(get_listed_names(rows))
+    named_lanes = np.flatnonzero(names >= 0)
+    first_lane_by_name = named_lanes[np.unique(names[named_lanes], return_index=True)[1]]
+    corpus = np.full(len(rows), -1)
+    corpus[named_lanes] = factorize(rows["dataset"].take(named_lanes))
+    same_pairs = np.concatenate(
+        [np.column_stack([first_lane_by_name[names[named_lanes]], named_lanes]), _find_reprocessed_pairs(lanes)]
+    )
+    return is_good, ClusterConstraints(same_pairs, apart_pairs, corpus)
+
+
+def _find_reprocessed_pairs(lanes: LaneEmbeddings) -> Ints:
+    """Return the pairs, ``[P, 2]``, that are the same lane before and after its clip was processed again, as for a
+    reviewer's cut.
+    """
+    rows = lanes.rows
+    first_lane_by_key = dict[tuple[object, ...], int]()
+    pairs = []
+    if REPLACED_IN_COLUMN in rows.column_names:
+        revised_keys = rows["source_key"].filter(pc.greater(rows[REPLACED_IN_COLUMN], 0))
+        lane_indices = np.flatnonzero(is_revised := pc.is_in(rows["source_key"], revised_keys))
+        places = rows.select(["dataset", "source_key", "lane", "t0_s"]).filter(is_revised).to_pylist()
+
+        # Two lanes are the same if they agree in source, lane number and start, and their embeddings are identical.
+        for lane_index, place in zip(lane_indices.tolist(), places, strict=True):
+            if (
+                twin := first_lane_by_key.setdefault(
+                    (*place.values(), lanes.embeddings[lane_index].tobytes()), lane_index
+                )
+            ) != lane_index:
+                pairs.append((twin, lane_index))
+    return np.array(pairs, np.int64).reshape(-1, 2)
+
+
+def get_listed_names(rows: pa.Table) -> pa.ChunkedArray:
+    """Return the name that the user's list of clips gives each lane, as ``dataset/person_id``, or null if it gives none."""
+    return pc.binary_join_element_wise(rows["dataset"], rows["person_id"], "/")
+
+
+def factorize_files(rows: pa.Table) -> Ints:
+    """Return a number for each lane that is equal for the lanes of the same version of a source."""
+    names = (name for name in ("dataset", "source_key", REPLACED_IN_COLUMN) if name in rows.column_names)
+    return factorize(pc.binary_join_element_wise(*(rows[name].cast(pa.string()) for name in names), "\0"))
+
+
+def seen_at_once(rows: pa.Table) -> Ints:
+    """Return the pairs of lanes, ``[P, 2]``, that a source shows at the same time in different positions."""
+    lanes_with_box = np.flatnonzero(pc.is_valid(rows["face"]))
+    source = factorize_files(rows)[lanes_with_box]
+    rows = rows.select(["t0_s", "t1_s", "face"]).take(lanes_with_box)
+    t0_s = rows["t0_s"].to_numpy()
+    t1_s = rows["t1_s"].to_numpy()
+
+    # Lengthen the lanes of a photo, so that its faces overlap for long enough to count as simultaneous.
+    t1_s = np.where(t1_s == PHOTO_DURATION_S, _MIN_OVERLAP_S, t1_s)
+    boxes = pc.list_flatten(rows["face"]).to_numpy().reshape(-1, 2, 2)
+    centres = boxes.mean(axis=1)
+    half_sizes = (boxes[:, 1] - boxes[:, 0]) / 2
+
+    # In the order of their starts, compare each lane with the one `step` places later, for as long as the two can
+    # overlap.
+    order = np.lexsort((t0_s, source))
+    pairs = [np.zeros((0, 2), np.int64)]
+    positions = np.arange(len(order))
+    step = 1
+    while len(positions := positions[positions + step < len(order)]):
+        a = order[positions]
+        b = order[positions + step]
+        is_still_running = (source[a] == source[b]) & (t0_s[b] + _MIN_OVERLAP_S <= t1_s[a])
+        # The positions must differ, because the clips of a list may overlap, and then have the same face twice.
+        is_elsewhere = (np.abs(centres[a] - centres[b]) > np.minimum(half_sizes[a], half_sizes[b])).any(axis=1)
+        pairs.append(np.column_stack([a, b])[is_still_running & is_elsewhere & (t0_s[b] + _MIN_OVERLAP_S <= t1_s[b])])
+        positions = positions[is_still_running]
+        step = step + 1
+    return lanes_with_box[np.concatenate(pairs)]

@@ -1,0 +1,198 @@
+"""Replay reviewers' decisions to name, merge and split people, one after the other.
+
+A *lane* is one face tracked through one shot. A decision identifies people by *places*, the time spans and positions of
+their faces in the sources, which are also called *anchors*. A person is *chosen* if their samples may reach exports and
+training. Everybody is, until the user makes a *choice* with ``--person``.
+
+The action ``name`` gives the person at the decision's ``places`` its ``text`` as a name, or takes the name back if the
+text is empty. ``merge`` joins the person at ``others`` to the one at ``places``. ``split`` moves the lanes at
+``places`` to a new person.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.people.ids import make_person_id
+from faceloom.people.names import normalise_person_name
+from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
+from faceloom.shards.decisions.places import FaceSpanIndex, RowIndices
+from faceloom.shards.side_tables.people import get_chosen_split_ids, has_person_choice
+
+_NO_LANES: RowIndices = np.zeros(0, np.intp)
+
+
+@dataclass
+class PersonMark:
+    """A reference to a person that follows them through later merges and splits.
+
+    After a split, it stays with the person who keeps the id, unless none of the marked lanes has stayed.
+
+    Attributes:
+        person: The person whom the mark refers to now.
+        lanes: The lanes that the person had when the mark was made.
+    """
+
+    person: int
+    lanes: RowIndices
+
+
+class PeopleEditor:
+    """The people of a dataset while decisions are applied to them. A person is a number, which indexes ``ids``.
+
+    Args:
+        unreviewed: ``people.parquet`` as the automatic clustering has made it.
+
+    Attributes:
+        ids: The id of each person. A split appends one.
+        found_person: The person of each lane before any decision.
+        person: The present person of each lane.
+        reviewed: A mask of the lanes whose person a decision concerns.
+        split_off: A mask of the lanes that a split has moved to a new person.
+    """
+
+    def __init__(self, unreviewed: pa.Table) -> None:
+        self._unreviewed = unreviewed
+        self._places = FaceSpanIndex(unreviewed)
+        encoded = pc.dictionary_encode(unreviewed["person"].combine_chunks())
+        self.ids: list[str] = encoded.dictionary.to_pylist()
+        self.found_person = np.asarray(encoded.indices, np.intp)
+        self.person = self.found_person.copy()
+        self.reviewed, self.split_off = np.zeros((2, len(unreviewed)), bool)
+        first_rows = unreviewed.select(["person_name", "chosen"]).take(np.unique(self.person, return_index=True)[1])
+        self.listed: list[str | None] = first_rows["person_name"].to_pylist()
+        """The name that each person has in the user's list of clips, or None."""
+        self.parted: list[tuple[int, int]] = []
+        """For each split, the person who lost lanes and the new person."""
+        self._given: dict[int, str] = {}
+        """The names that reviewers have given, by person."""
+        self._chosen: list[bool] = first_rows["chosen"].to_pylist()
+        self._has_choice = has_person_choice(unreviewed)
+        self._chosen_splits = get_chosen_split_ids(unreviewed)
+        """The ids of the people who exist only through a split, and whom the user has chosen. The unreviewed rows
+        cannot say so, so the table's metadata does.
+        """
+        self._merged_choices: list[PersonMark] = []
+        """Marks of the chosen people who were merged into another person, who then counts as chosen too."""
+        self._marks: defaultdict[int, list[PersonMark]] = defaultdict(list)
+        self._lanes: dict[int, RowIndices] = {}
+        """A cache for :meth:`get_person_lanes`."""
+        self._taken_ids = set(self.ids)
+
+    def list_names(self) -> list[str | None]:
+        """Return the name of each person: a reviewer's, or else the one from the user's list, or None."""
+        return [self._given.get(person, listed_name) for person, listed_name in enumerate(self.listed)]
+
+    def list_chosen_flags(self) -> list[bool]:
+        """Return for each person whether they are chosen, or have been merged with somebody who is."""
+        merged_people = {mark.person for mark in self._merged_choices}
+        return [is_chosen or person in merged_people for person, is_chosen in enumerate(self._chosen)]
+
+    def get_person_lanes(self, person: int | None) -> RowIndices:
+        """Return the indices of the lanes that ``person`` has now. None has no lanes."""
+        if person is None:
+            return _NO_LANES
+        if person not in self._lanes:
+            self._lanes[person] = np.flatnonzero(self.person == person)
+        return self._lanes[person]
+
+    def find_lanes_at(self, place: FaceSpan) -> RowIndices:
+        """Return the indices of the lanes that equal ``place`` or, failing that, lie mostly within it."""
+        return self._places.match_lanes(place)
+
+    def find_person_at(self, anchors: Iterable[FaceSpan]) -> int | None:
+        """Return the person who appears at most of the ``anchors``, or None if this dataset has none of them. The first
+        one wins a tie.
+        """
+        votes = Counter(
+            person for place in anchors for person in np.unique(self.person[self._find_anchor_lanes(place)]).tolist()
+        )
+        return max(votes, key=votes.__getitem__, default=None)
+
+    def mark(self, person: int) -> PersonMark:
+        """Return a mark that follows ``person`` through the later decisions."""
+        self._marks[person].append(mark := PersonMark(person, self.get_person_lanes(person)))
+        return mark
+
+    def apply(self, decision: ReviewDecision) -> None:
+        """Apply a decision to name, merge or split, as far as this dataset has its lanes."""
+        if decision.action == "split":
+            self._split(self.find_all_lanes_at(decision.places), decision.id)
+        elif (person := self.find_person_at(decision.places)) is None:
+            return
+        elif decision.action == "name":
+            self.reviewed[self.get_person_lanes(person)] = True
+            self._given.pop(person, None)
+            if name := normalise_person_name(decision.text or ""):
+                self._given[person] = name
+        elif (other := self.find_person_at(decision.others)) is not None:
+            self._merge(person, other)
+
+    def find_all_lanes_at(self, places: Sequence[FaceSpan]) -> RowIndices:
+        """Return the sorted indices of the lanes at any of ``places``."""
+        return np.unique(np.concatenate([_NO_LANES, *map(self.find_lanes_at, places)]))
+
+    def _find_anchor_lanes(self, anchor: FaceSpan) -> RowIndices:
+        """Return the lanes at ``anchor`` or, failing that, those that cover its middle.
+
+        Another analysis may have made one longer lane of the anchor and its neighbours.
+        """
+        if len(rows := self.find_lanes_at(anchor)) or anchor.t0_s is None or anchor.t1_s is None:
+            return rows
+        rows = self._places.find_overlapping(anchor)
+        middle_s = (anchor.t0_s + anchor.t1_s) / 2
+        return rows[(self._places.t0_s[rows] <= middle_s) & (middle_s < self._places.t1_s[rows])]
+
+    def _merge(self, person: int, other: int) -> None:
+        """Move all lanes and marks of ``other`` to ``person``, who also takes over the name if they have none."""
+        self.reviewed[self.get_person_lanes(person)] = self.reviewed[self.get_person_lanes(other)] = True
+        if other == person:
+            return
+        if self._chosen[other] and self._has_choice:
+            self._merged_choices.append(self.mark(other))
+        if person not in self._given and self.listed[person] is None:
+            self.listed[person] = self.listed[other]
+            if other in self._given:
+                self._given[person] = self._given[other]
+        self.person[self.get_person_lanes(other)] = person
+        del self._lanes[person], self._lanes[other]
+        for mark in self._marks.pop(other, ()):
+            mark.person = person
+            self._marks[person].append(mark)
+
+    def _split(self, lanes: RowIndices, decision_id: str) -> None:
+        """Move ``lanes`` to a new person, whose id is derived from ``decision_id``."""
+        if not len(lanes):
+            return
+        new_person = len(self.ids)
+        former_people = np.unique(self.person[lanes]).tolist()
+        self.ids.append(make_person_id(decision_id, self._taken_ids))
+        self._taken_ids.add(self.ids[new_person])
+        self._chosen.append(not self._has_choice or self.ids[new_person] in self._chosen_splits)
+        self.person[lanes] = new_person
+        self.split_off[lanes] = True
+        self.reviewed[lanes] = True
+        # A name from the user's list comes along only if it belongs to these lanes alone, as after a wrong merge.
+        names = self._collect_listed_names(lanes)
+        for person in former_people:
+            self._lanes.pop(person, None)
+            self.reviewed[self.get_person_lanes(person)] = True
+            self.parted.append((person, new_person))
+            if names:
+                names -= {self.listed[person], *self._collect_listed_names(self.get_person_lanes(person))}
+
+            # A mark moves to the new person only if none of its lanes has stayed, and some have gone there.
+            for mark in self._marks.pop(person, ()):
+                current_people = self.person[mark.lanes]
+                if not (current_people == person).any() and (current_people == new_person).any():
+                    mark.person = new_person
+                self._marks[mark.person].append(mark)
+        self.listed.append(min(names, default=None))
+
+    def _collect_listed_names(self, lanes: RowIndices) -> set[str]:
+        """Return the names that ``lanes`` had before any decision, which come from the user's list."""
+        return set(self._unreviewed["person_name"].take(lanes).unique().drop_null().to_pylist())

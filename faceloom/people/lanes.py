@@ -1,0 +1,328 @@
+"""Read the face embeddings of a dataset's lanes from its stored analysis, together with what the ledger says about each
+lane.
+
+Terms:
+
+- A *lane* is one face tracked through one shot.
+- The *analysis* holds the intermediate results of curation.
+- The *ledger* is the table of per-clip results. It divides each lane into *stretches*, which are time spans with one
+  outcome.
+- A *block* is a run of clips that are committed together. Its number is called ``part``.
+- A block's *fragment* is its file of the ledger. It has a row for each clip, and one for each further sample of a clip.
+  A stretch names its ``lane``, and the ``sample`` that it became or the ``rule`` that rejected it.
+- A *takedown* removes footage from the dataset, and marks its stretches with :data:`TAKEN_DOWN_RULE`.
+- The *catalogue* caches small tables of all blocks in a few files.
+- A *replaced* row belongs to a clip that was processed again or removed from its list. A *restored* one counts again.
+"""
+
+import hashlib
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import cache, partial
+from itertools import islice
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+from numpy.typing import NDArray
+
+from faceloom.arrow.changed_columns import with_columns
+from faceloom.arrow.nulls import null_where
+from faceloom.errors import UserError
+from faceloom.host.messages.progress_hook import iter_with_progress
+from faceloom.shards.catalogue.tables import VOLUME_BLOCKS, Catalogue, CatalogueTable
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.replaced import ReplacedRows
+from faceloom.shards.format.tracks import TAKEN_DOWN_RULE, get_track_ids
+from faceloom.shards.side_tables.analysis import (
+    AnalysisError,
+    list_analysed_parts,
+    list_versions,
+    read_columns,
+    read_with_fragment,
+)
+from faceloom.shards.side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE, SCHEMA
+from faceloom.storage.whole_files import map_parts
+
+_PEOPLE_COLUMNS = ("lane_id", "clip_id", "part", "dataset", "source_key", "lane", "t0_s", "t1_s", "face", "track")
+"""The columns that a lane shares with ``people.parquet``."""
+_ANALYSIS_COLUMNS = ("frames", "face_height_px", "turn_deg", "best_s", "best_box")
+LANES_SCHEMA = pa.schema(
+    [
+        *map(SCHEMA.field, _PEOPLE_COLUMNS),
+        *((name, EMBEDDING_COLUMNS[name]) for name in _ANALYSIS_COLUMNS),
+        ("person_id", pa.string()),
+        ("aside", pa.bool_()),
+    ]
+)
+"""The row of a lane. ``person_id`` is null unless the user's list of clips names this very face. ``aside`` marks a
+poster or a mirror image. ``track`` is the id that the lane's samples share, or null if it has none. ``frames`` is the
+number of embedded frames that show the lane's usual face, and ``best_s`` and ``best_box`` are the time and the face box
+of the best one.
+"""
+REPLACED_IN_COLUMN = "replaced_in"
+"""A further column that exists if any row was replaced. It has the number of the revision (a run that processed clips
+again, or removed them) that replaced the lane's clip, counted from 1, or 0 if none did.
+"""
+
+_CATALOGUE_SCHEMA = pa.schema(
+    [*LANES_SCHEMA, ("network", pa.string()), ("embedding", pa.binary()), ("stranger", pa.binary())]
+)
+"""The row of a lane in the catalogue. ``embedding`` and ``stranger`` are the bytes of float16 vectors. ``stranger`` is
+null unless some frames seem to show somebody else. ``network`` names the recognition model.
+"""
+_LEDGER_COLUMNS = ["clip_id", "of_clip", "track", "dataset", "source_key", "person_id", "outcome", "stretches"]
+_ASIDE_RULES = ("poster", "mirror")
+"""The rules that reject a face because it is only an image of a person."""
+_SLICE = 1 << 20
+"""The number of rows in a slice. It equals the size of a Parquet row group, so that slicing does not change a written
+file.
+"""
+
+Row = dict[str, Any]
+
+
+@dataclass(frozen=True)
+class LaneEmbeddings:
+    """``N`` lanes with their face embeddings, sorted by ``lane_id``.
+
+    Attributes:
+        rows: The lanes, with the columns of :data:`LANES_SCHEMA`.
+        embeddings: The embedding of each lane, ``[N, D]``.
+        mixed: The indices of the lanes that seem to show somebody else in some frames, ``[M]``.
+        strangers: The embeddings of those other faces, ``[M, D]``.
+    """
+
+    rows: pa.Table
+    embeddings: NDArray[np.float16]
+    mixed: NDArray[np.int64]
+    strangers: NDArray[np.float16]
+
+
+def have_same_embedder(*configs: Mapping[str, Any]) -> bool:
+    """Return whether datasets with these stored configurations have the same recognition model, so that their
+    embeddings are comparable.
+    """
+    return len({config.get("people", {}).get("model", "dlib") for config in configs}) == 1
+
+
+def compute_lane_id(clip_id: str, lane: int, t0_s: float, face: Sequence[float] | None) -> str:
+    """Return a lane's id, which has 16 hexadecimal digits.
+
+    Besides the clip's id, it depends only on the census (the sparse face detection). So it stays the same when the
+    footage is cut into samples again, unless the census is repeated.
+    """
+    box = [round(coordinate * 1000) for coordinate in face or ()]
+    return hashlib.blake2b(f"{clip_id} {lane} {round(t0_s * 1000)} {box}".encode(), digest_size=8).hexdigest()
+
+
+def read_lanes(
+    root: Path, parts: Collection[int] | None = None, *, skip_damaged: bool = False, skip_replaced: bool = False
+) -> LaneEmbeddings:
+    """Read all lanes that have an embedding, from the blocks ``parts`` or from the whole dataset, which must then be
+    complete.
+
+    Args:
+        skip_damaged: Treat a block that is damaged or not committed as having no lanes, unless the catalogue still has
+            them.
+        skip_replaced: Leave out the lanes of replaced clips.
+
+    Raises:
+        UserError: If the dataset is damaged, or has embeddings from several models.
+    """
+    record = DatasetRecord.load_complete(root) if parts is None else DatasetRecord.load(root)
+    parts = range(record.manifest.blocks) if parts is None else sorted(parts)
+    get_analysed_parts = cache(lambda: set(list_analysed_parts(root)))
+
+    # If an unfinished run is adding clips, `in_work` returns that run's record, so that its replacements count too.
+    replaced = ReplacedRows(root, record.in_work(root))
+
+    def read_directly(batch: Sequence[int]) -> list[pa.Table]:
+        return map_parts(
+            root, partial(_read_block, root, skip_damaged=skip_damaged), sorted(get_analysed_parts() & set(batch))
+        )
+
+    # Take the blocks from the catalogue. `read_directly` reads those that it does not supply from the analysis.
+    blocks = iter_with_progress(
+        Catalogue(root, record).read_blocks(LANES_CATALOGUE_TABLE, parts, None, read_directly), len(parts), "block"
+    )
+    tables = [_CATALOGUE_SCHEMA.empty_table().select([*LANES_SCHEMA.names, "stranger"])]
+    vectors = []
+    model_names = set()
+    while batch := list(islice(blocks, VOLUME_BLOCKS)):
+        stored_lanes = pa.concat_tables(batch)
+        stored_lanes = replaced.drop_replaced(stored_lanes) if skip_replaced else stored_lanes
+        model_names.update(stored_lanes["network"].unique().to_pylist())
+        if len(model_names) > 1:
+            raise UserError(
+                f"{root} has face embeddings from several models ({', '.join(sorted(model_names))}), which cannot be "
+                "compared; build into a new folder with --reuse"
+            )
+        if len(stored_lanes):
+            tables.append(stored_lanes.select(tables[0].column_names))
+            vectors.append(_decode_vectors(stored_lanes["embedding"]))
+    lanes = pa.concat_tables(tables).combine_chunks()
+    del tables
+
+    # Sort by lane id. The source keys are sorted in encoded form and decoded in slices, because their text may be too
+    # large for one array.
+    order = pc.sort_indices(lanes["lane_id"]).to_numpy()
+    keys = pc.dictionary_encode(lanes["source_key"]).combine_chunks().take(order)
+    keys = pa.chunked_array([chunk.dictionary_decode() for chunk in slice_rows(keys)])
+    lanes = lanes.drop_columns("source_key").take(order).append_column(LANES_SCHEMA.field("source_key"), keys)
+    sorted_positions = np.argsort(order)
+    pa.default_memory_pool().release_unused()
+    embeddings = np.empty((len(order), vectors[0].shape[1] if vectors else 0), np.float16)
+    start = 0
+    for chunk in vectors:  # Copy chunk by chunk, because concatenating them first would need a third copy.
+        embeddings[sorted_positions[start : start + len(chunk)]] = chunk
+        start += len(chunk)
+    mixed = np.flatnonzero(lanes["stranger"].is_valid())
+    rows = lanes.select(LANES_SCHEMA.names)
+
+    # `replaced` is true if any row is replaced now.
+    if replaced or replaced.restored:
+        # Forget the name of a replaced lane, because its file may have been replaced for showing somebody other than
+        # the list says.
+        rows = with_columns(rows, person_id=null_where(replaced.is_replaced(rows), rows["person_id"]))
+        # Count restored lanes as replaced here, because they too come from another file than the other lanes of their
+        # source.
+        ever_replaced = (
+            ReplacedRows(root, record.model_copy(update={"restored": ()})) if replaced.restored else replaced
+        )
+        rows = rows.append_column(REPLACED_IN_COLUMN, [ever_replaced.find_revisions(rows)])
+    return LaneEmbeddings(rows, embeddings, mixed, _decode_vectors(lanes["stranger"].drop_null()))
+
+
+def slice_rows(rows: pa.Array | pa.Table) -> list[Any]:
+    """Split ``rows`` into one or more slices. An Arrow array holds only 2 GiB of text, which the lanes of a dataset may
+    exceed.
+    """
+    return [rows[start : start + _SLICE] for start in range(0, max(1, len(rows)), _SLICE)]
+
+
+def _extract_block_lanes(root: Path, part: int, version: str) -> pa.Table:
+    """Return a block's lanes for the catalogue. An empty ``version`` means that the block has no analysis."""
+    return _read_block(root, part) if version else _CATALOGUE_SCHEMA.empty_table()
+
+
+LANES_CATALOGUE_TABLE = CatalogueTable("lanes", 1, _extract_block_lanes, partial(list_versions, EMBEDDINGS_TABLE))
+"""How the catalogue makes and caches a block's lanes. The number is a revision, to be raised when the rows change in
+meaning. The last argument lists a version for each block, which changes with its ledger fragment or the size of its
+embeddings' file.
+"""
+
+
+def _read_block(root: Path, part: int, *, skip_damaged: bool = False) -> pa.Table:
+    """Read the lanes of one block as rows of :data:`_CATALOGUE_SCHEMA`. Lanes without a finite embedding are skipped.
+
+    Raises:
+        AnalysisError: If the block's analysis is missing or damaged, unless ``skip_damaged`` is set.
+    """
+    try:
+        record, fragment = read_with_fragment(root, part)
+        if EMBEDDINGS_TABLE not in record.tables:
+            return _CATALOGUE_SCHEMA.empty_table()
+        embedding_rows = read_columns(root, EMBEDDINGS_TABLE, part, record, ["clip_id", *EMBEDDING_COLUMNS])
+    except AnalysisError:
+        if skip_damaged:
+            return _CATALOGUE_SCHEMA.empty_table()
+        raise
+    ledger = pq.ParquetFile(pa.BufferReader(fragment)).read(_LEDGER_COLUMNS, use_threads=False)
+    ledger = ledger.set_column(ledger.schema.get_field_index("track"), "track", get_track_ids(ledger))
+    embedding_rows = embedding_rows.filter(pc.greater(pc.list_value_length(embedding_rows["embedding"]), 0))
+    vectors = embedding_rows["embedding"].to_numpy()
+    rows = [
+        row
+        | {
+            "embedding": _encode_vector(vectors[index]),
+            "stranger": _encode_vector(row["stranger"]) if row["stranger"] else None,
+        }
+        for index, row in _join_with_ledger(embedding_rows.drop_columns("embedding").to_pylist(), ledger, part)
+        if np.isfinite(vectors[index]).all()
+    ]
+    return pa.Table.from_pylist(rows, _CATALOGUE_SCHEMA)
+
+
+def _encode_vector(vector: Sequence[float]) -> bytes:
+    """Return a vector as little-endian float16 bytes."""
+    return np.asarray(vector, "<f2").tobytes()
+
+
+def _decode_vectors(vectors: pa.ChunkedArray) -> NDArray[np.float16]:
+    """Convert a column of encoded vectors into a float16 array, ``[N, D]``."""
+    if not len(vectors):
+        return np.zeros((0, 0), np.float16)
+    num_bytes = len(vectors[0].as_py())
+    # Use Arrow's memory, which it can release. The cast checks that all vectors have the same size.
+    data = pa.concat_arrays(vectors.cast(pa.binary(num_bytes)).chunks).buffers()[1]
+    return np.frombuffer(data, "<f2", len(vectors) * num_bytes // 2).reshape(len(vectors), -1)
+
+
+def _join_with_ledger(embedding_rows: Sequence[Row], fragment: pa.Table, part: int) -> Iterator[tuple[int, Row]]:
+    """Yield the index of each embedding row that the ledger knows, and that row with the columns of
+    :data:`LANES_SCHEMA` added in place.
+
+    Lanes that were taken down are skipped.
+
+    Args:
+        fragment: The ledger rows of the block ``part``.
+    """
+    ledger = {row["clip_id"]: row for row in fragment.to_pylist()}
+    lanes_by_clip: dict[str, dict[str, int]] = defaultdict(dict)
+    for index, row in enumerate(embedding_rows):
+        row["lane"] = row["lane"] or 0
+        lanes_by_clip[row["clip_id"]][compute_lane_id(row["clip_id"], row["lane"], row["t0_s"], row["face"])] = index
+    for clip_id, lanes in lanes_by_clip.items():
+        if (clip := ledger.get(clip_id)) is None:
+            continue
+        stretches_by_lane = defaultdict(list)
+        for stretch in clip["stretches"] or ():
+            stretches_by_lane[stretch["lane"]].append(stretch)
+        for lane_id, index in lanes.items():
+            row = embedding_rows[index]
+
+            # Lane numbers restart with each shot, so the stretches must also match in time.
+            lane_stretches = [
+                lane_stretch for lane_stretch in stretches_by_lane[row["lane"]] if _is_within_lane(lane_stretch, row)
+            ]
+            if clip["stretches"] is None:  # Without stretches, the whole clip is one lane.
+                samples = [clip]
+            elif lane_stretches and all(lane_stretch["rule"] != TAKEN_DOWN_RULE for lane_stretch in lane_stretches):
+                samples = [
+                    ledger[lane_stretch["sample"]]
+                    for lane_stretch in lane_stretches
+                    if lane_stretch["sample"] in ledger
+                ]
+            else:
+                continue
+            # The row of a clip without samples keeps its name however many people it shows, so use that name only if
+            # this lane is alone.
+            naming_row = (
+                samples[0] if samples else clip if len(lanes) == 1 and _is_only_lane(clip, lane_stretches) else {}
+            )
+            row |= {
+                "lane_id": lane_id,
+                "part": part,
+                "dataset": clip["dataset"],
+                "source_key": clip["source_key"],
+                "track": next((sample["track"] for sample in samples if sample["outcome"] == "kept"), None),
+                "person_id": naming_row.get("person_id") or None,
+                "aside": bool(lane_stretches)
+                and all(lane_stretch["rule"] in _ASIDE_RULES for lane_stretch in lane_stretches),
+            }
+            yield index, row
+
+
+def _is_within_lane(stretch: Mapping[str, Any], lane: Row) -> bool:
+    """Return whether the middle of a stretch lies within the time span of a lane."""
+    return bool(lane["t0_s"] <= (stretch["t0_s"] + stretch["t1_s"]) / 2 < lane["t1_s"])
+
+
+def _is_only_lane(clip: Row, lane_stretches: Sequence[Row]) -> bool:
+    """Return whether ``lane_stretches`` are all the stretches of ``clip`` that belong to any lane."""
+    return sum(stretch["lane"] is not None for stretch in clip["stretches"]) == len(lane_stretches)

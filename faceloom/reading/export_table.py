@@ -1,0 +1,157 @@
+"""The table of the samples in an export's shards, which backs ``samples()`` and ``where=``.
+
+An *export* holds clips that were cut from a dataset for another trainer. Its folder ``contents/`` lists them, in one
+Parquet file per *volume* (group of clips). If the export lies inside a *build*, the output folder of
+``faceloom build``, the columns of the build's dataset are available too.
+"""
+
+import json
+from collections.abc import Iterator, Sequence
+from functools import cached_property, partial
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from faceloom.errors import UserError
+from faceloom.reading.packages import explain_missing_package
+from faceloom.shards.contents.columns import _look_up_rows
+from faceloom.shards.contents.table import SampleTable
+from faceloom.shards.format.build_folder import DATASET_FOLDER
+from faceloom.shards.format.clip_shards import ClipShape, ClipShard, ClipShardList
+from faceloom.shards.format.finding import is_build
+from faceloom.shards.index import read_field, read_index
+from faceloom.shards.side_tables.measures import list_sql_words, mentions_columns
+from faceloom.storage.threads import map_ahead
+from faceloom.storage.whole_files import read_bytes
+
+_SHAPE_COLUMNS = ("frames", "height", "width")
+_SORT_COLUMNS = (*_SHAPE_COLUMNS, "shard", "clip_id")
+"""The columns by which samples are sorted."""
+_CONTENTS_SCHEMA = pa.schema(
+    (name, pa.int64() if name in _SHAPE_COLUMNS else pa.string())
+    for name in ("clip_id", "prompt", "person", "person_name", *_SHAPE_COLUMNS, "shard")
+)
+"""The columns that are read from ``contents/``."""
+
+
+class ExportTable:
+    """The metadata of an export's samples, one row per sample.
+
+    By default, it has the columns of ``contents/``. The keys of ``meta.json`` and the columns of the enclosing build's
+    dataset are joined if a query names them. Methods raise :class:`UserError` for an invalid query or an unreadable
+    table, and :class:`DamageError` for a damaged shard.
+    """
+
+    def __init__(self, root: Path, shard_list: ClipShardList) -> None:
+        self._root = root
+        self._shards = {Path(shard.file).stem: shard for shard in shard_list.shards}
+
+    @cached_property
+    def meta_keys(self) -> list[str]:
+        """The keys of the first sample's ``meta.json``, which stand for those of all samples."""
+        return next((list(meta) for shard in self._shards.values() for meta in self._read_metas(shard)), [])
+
+    def read(self, columns: Sequence[str] | None, where: str | None) -> pa.Table:
+        """Return the samples that satisfy the SQL condition ``where``, sorted by shape, shard and clip id."""
+        columns = list(dict.fromkeys(_CONTENTS_SCHEMA.names if columns is None else columns))
+        dataset = SampleTable(self._root.parent / DATASET_FOLDER) if is_build(self._root.parent) else None
+        export_columns = dict.fromkeys([*_CONTENTS_SCHEMA.names, *self.meta_keys])
+        known_columns = export_columns | dict.fromkeys(dataset.schema.names if dataset else ())
+        if dataset:
+            dataset.require_complete_measures({*columns, *list_sql_words(where or "")} - known_columns.keys())
+        hint = (
+            f"{self._root} has the columns {', '.join(export_columns)}, and also the dataset's columns if it is "
+            "inside its build folder"
+        )
+        if unknown_columns := [name for name in columns if name not in known_columns]:
+            raise UserError(f"there is no column {unknown_columns[0]!r}; {hint}")
+
+        # Read only the columns that are requested, sorted by, or mentioned in the condition.
+        needed_columns = [
+            name
+            for name in known_columns
+            if name in (*columns, *_SORT_COLUMNS) or mentions_columns(where or "", [name])
+        ]
+        rows = self._read_contents([name for name in needed_columns if name in _CONTENTS_SCHEMA.names])
+        if meta_columns := [
+            name for name in needed_columns if name in self.meta_keys and name not in rows.column_names
+        ]:
+            tables = map_ahead(partial(self._read_meta_columns, ["clip_id", *meta_columns]), self._shards.values())
+            rows = _join_by_clip_id(rows, pa.concat_tables(tables, promote_options="permissive"))
+
+        # The scope "stored" covers all samples in the dataset's tars, so a clip finds its row even if a reviewer has
+        # dropped it since the export was made.
+        if dataset and (dataset_columns := [name for name in needed_columns if name not in rows.column_names]):
+            rows = _join_by_clip_id(rows, dataset.read(["clip_id", *dataset_columns], "stored"))
+
+        # The condition is the user's own SQL. `closed_database` is a DuckDB connection that offers these rows as
+        # `clips`.
+        if where is not None:
+            with explain_missing_package("where="):
+                import duckdb
+
+                from faceloom.shards.query.closed_sql import closed_database
+            try:
+                with closed_database({"clips": rows}) as connection:
+                    rows = connection.sql(f"SELECT * FROM clips WHERE (\n{where}\n)").to_arrow_table()  # noqa: S608
+            except duckdb.Error as error:
+                raise UserError(f"where {where}: {str(error).splitlines()[0]}; {hint}") from None
+        return rows.sort_by([(name, "ascending") for name in _SORT_COLUMNS]).select(columns)
+
+    def iter_shard_runs(self, where: str) -> Iterator[tuple[ClipShape, str, str, int, str]]:
+        """Group the samples that satisfy a SQL condition by shape and tar, and yield the fields of a ``ShardRun`` for
+        each group.
+
+        Yields:
+            The shape, the tar's file name, its SHA-256, the number of samples, and their space-separated clip ids.
+        """
+        # Group by all sort columns but the last, `clip_id`. With one thread, the ids within each group stay sorted.
+        groups = (
+            self.read(_SORT_COLUMNS, where)
+            .group_by(_SORT_COLUMNS[:-1], use_threads=False)
+            .aggregate([("clip_id", "list")])
+        )
+        joined_ids = pc.binary_join(groups["clip_id_list"], " ").to_pylist()
+        for row, ids in zip(groups.select(_SORT_COLUMNS[:-1]).to_pylist(), joined_ids, strict=True):
+            shard = self._shards[row["shard"]]
+            yield (row["frames"], row["height"], row["width"]), shard.file, shard.sha256, ids.count(" ") + 1, ids
+
+    def _read_contents(self, columns: list[str]) -> pa.Table:
+        """Read columns of the exported clips from ``contents/``, and check that it lists as many clips as the shards
+        hold.
+        """
+
+        # A listed clip is in its tar only if its `state` is "exported".
+        def read_volume(number: str) -> pa.Table:
+            data = read_bytes(self._root / f"contents/volume-{number}.parquet")
+            rows = pq.ParquetFile(pa.BufferReader(data), page_checksum_verification=True).read([*columns, "state"])
+            return rows.filter(pc.equal(rows["state"], "exported")).select(columns)
+
+        remedy = "copy it with the shards, or run the export command again"
+
+        # The name of a shard has the form KIND-VOLUME-NUMBER, so its second piece is the number of its volume.
+        try:
+            volumes = list(map_ahead(read_volume, {name.split("-")[1] for name in self._shards}))
+        except (OSError, pa.ArrowException) as error:
+            raise UserError(f"cannot read {self._root / 'contents'} ({error}); {remedy}") from None
+        if sum(map(len, volumes)) != sum(shard.samples for shard in self._shards.values()):
+            raise UserError(f"{self._root / 'contents'} does not list the same clips as the shards; {remedy}")
+        return pa.concat_tables([_CONTENTS_SCHEMA.empty_table().select(columns), *volumes])
+
+    def _read_meta_columns(self, keys: list[str], shard: ClipShard) -> pa.Table:
+        """Return a table with the given ``meta.json`` keys for each sample of a shard. A missing key becomes null."""
+        return pa.Table.from_pylist([{key: meta.get(key) for key in keys} for meta in self._read_metas(shard)])
+
+    def _read_metas(self, shard: ClipShard) -> Iterator[dict[str, Any]]:
+        """Return an iterator over the parsed ``meta.json`` of each sample in a shard."""
+        entries = (entry for entry in read_index(self._root / shard.index_file).entries if entry.field == "meta.json")
+        return (json.loads(read_field(self._root / shard.file, entry)) for entry in entries)
+
+
+def _join_by_clip_id(rows: pa.Table, extra_columns: pa.Table) -> pa.Table:
+    """Left-join a table whose first column is ``clip_id`` to ``rows``."""
+    matches = _look_up_rows(rows["clip_id"], extra_columns)
+    return pa.table([*rows.columns, *matches.columns[1:]], [*rows.column_names, *matches.column_names[1:]])

@@ -1,0 +1,132 @@
+"""The map-style PyTorch dataset that ``torch()`` returns for a *mix* (several datasets read as one).
+
+A *layer* is a group of fields with its own tars, such as latents. A *takedown* removes samples for good, possibly while
+they are being read.
+
+Each member of the mix is a :class:`ClipDataset`, whose ``_reader`` reads a sample's stored fields, and whose
+``_decoder`` turns them into the requested ones. A :class:`MixLayout` (``_groups``) numbers the samples dataset after
+dataset, and creates their shuffled order. A *plan* is the endless sample order of the resumable loader.
+"""
+
+import operator
+import warnings
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from itertools import chain
+from typing import Any
+
+from faceloom.reading.clips import ClipDataset
+from faceloom.reading.mix.blend import MixLayout, MixPlan
+from faceloom.reading.mix.encoders import describe_encoders, refuse_differences
+from faceloom.reading.mix.keys import DATASET_INDEX_KEY, MixKeys
+from faceloom.reading.shapes import ShapeSampler
+from faceloom.shards.plan import DatasetShape, Plan
+from faceloom.shards.reader import _make_all_taken_down_error
+from faceloom.shards.reading.gaps import TakenDown
+from faceloom.shards.schema import TOKENS_LAYER
+
+
+class MixedClipDataset(ClipDataset):
+    """The decoded samples of several datasets, concatenated. ``__dataset__`` in each sample is its dataset's index in
+    the list.
+
+    Args:
+        listed: The opened datasets, with None for each that has no samples.
+        quotas: The datasets' weights as numbers of draws per period of the plan, or None if there are no weights.
+        keys: Gives each sample its ``__key__``.
+
+    Raises:
+        UserError: If the datasets' fields are incompatible, so that they cannot share a batch.
+    """
+
+    _groups: MixLayout
+
+    def __init__(self, listed: Sequence[ClipDataset | None], quotas: Sequence[int] | None, keys: MixKeys) -> None:
+        self._keys = keys
+        self._listed = listed
+        self._has_sampler = False
+        self._places = [list_index for list_index, dataset in enumerate(listed) if dataset is not None]
+        """For each dataset that has samples, its index in the user's list."""
+        self._parts = [dataset for dataset in listed if dataset is not None]
+        refuse_differences((dataset._reader.root, _describe_fields(dataset)) for dataset in self._parts)
+        sizes = [dataset._sizes for dataset in self._parts]
+        self._groups = MixLayout(sizes, quotas)
+        self.shapes = dict(sum((Counter(dataset.shapes) for dataset in self._parts), Counter()))
+
+    @property
+    def _members(self) -> Sequence[ClipDataset]:
+        """The datasets of the mix that have samples."""
+        return self._parts
+
+    def __len__(self) -> int:
+        return self._groups.starts[-1]
+
+    def __getitem__(self, index: int) -> dict[str, Any]:
+        """Return a decoded sample. One that was taken down is replaced by another, from a different dataset if necessary."""
+        if not -len(self) <= (index := operator.index(index)) < len(self):
+            raise IndexError(f"sample {index} of {len(self)}")
+        mix_index = index % len(self)
+        layout = self._groups
+
+        # Try the sample itself, and then the others of any dataset (None), in an order that the last two arguments
+        # seed.
+        for dataset, sample in chain(
+            [layout.locate(mix_index)], layout.draw_replacements(mix_index, None, "stand-in", mix_index)
+        ):
+            member = self._parts[dataset]
+
+            # The reader must raise instead of choosing a replacement itself, because it knows only its own dataset.
+            with suppress(TakenDown):
+                clip = member._decoder(member._reader._read_without_fallback(sample, member._reader._read_sample))
+                clip[DATASET_INDEX_KEY] = self._places[dataset]
+                clip["__key__"] = self._keys.get_key(self._places[dataset], clip["__key__"])
+                return clip
+        raise _make_all_taken_down_error([nonempty_dataset._reader for nonempty_dataset in self._parts])
+
+    def __getitems__(self, indexes: Sequence[int]) -> list[dict[str, Any]]:
+        """Return the samples of a ``DataLoader``'s batch. Warn if the mix has weights but :meth:`sampler` was never
+        called.
+        """
+        if self._groups.quotas and not self._has_sampler:
+            warnings.warn(
+                "the weights are ignored unless you use DataLoader(samples, batch_sampler=samples.sampler(n))",
+                stacklevel=2,
+            )
+        return [self[index] for index in indexes]
+
+    def sampler(self, *arguments: Any, **options: Any) -> ShapeSampler:
+        """Return a batch sampler that applies the mix's weights; see :meth:`ClipDataset.sampler` for the arguments."""
+        self._has_sampler = True
+        return super().sampler(*arguments, **options)
+
+    def _make_plan(self, seed: int, batch: int) -> Plan:
+        """Create the plan, or endless sample order, that a loader follows. ``batch`` is the global batch size."""
+        datasets = [DatasetShape(member._reader.digest, member._reader.shard_sizes) for member in self._parts]
+        return MixPlan(datasets, self._groups, seed, batch)
+
+    def __repr__(self) -> str:
+        return f"<mix of {', '.join(map(repr, self._parts))}>"
+
+
+def _describe_fields(clips: ClipDataset) -> Mapping[str, object]:
+    """Return the properties of a dataset's fields that must match across a mix, by their names for error messages.
+
+    Besides types and shapes, they identify the encoders, because latents and tokens of different models can have the
+    same shape.
+    """
+    reader = clips._reader
+    facts = dict[str, object]()
+
+    # These are the requested metadata columns. The value that replaces null reveals the type, unless it is None.
+    for key, null_value in clips._decoder.keys.items():
+        if null_value is not None:
+            facts[key] = "a text" if isinstance(null_value, str) else "a number"
+
+    # The reader knows the arrays of only one sample, which is representative only if all have one shape. That shape is
+    # part of the name, so datasets of different shapes are not compared.
+    if len(clips.shapes) == 1:
+        for field, (dtype, shape) in reader.arrays.items():
+            facts[f"{field} of samples {list(*clips.shapes)}"] = f"{dtype} {list(shape)}"
+
+    return facts | describe_encoders(reader.root, reader.fields, has_tokens_layer=TOKENS_LAYER in reader._join.layers)

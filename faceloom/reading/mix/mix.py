@@ -1,0 +1,330 @@
+"""The object that :func:`faceloom.open` returns for a list of datasets, which is called a *mix*.
+
+A *scope* selects samples by their review status; see :class:`Dataset`. A *copy* is a near-duplicate of other footage. A
+member of a mix can also be an *export*, which holds clips that were cut for another trainer.
+
+The inherited ``torch``, ``loader`` and ``webdataset`` get their samples from ``_open_clips`` and ``_select_samples``,
+which the mix overrides to combine the results of its members.
+"""
+
+import copy
+import logging
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext, suppress
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+
+import pyarrow as pa
+
+from faceloom.errors import UserError
+from faceloom.host.messages.plural import pluralize
+from faceloom.reading.dataset import Dataset, NothingFound
+from faceloom.reading.export import ExportDataset
+from faceloom.reading.mix.copies import find_cross_dataset_copies
+from faceloom.reading.mix.keys import DATASET_INDEX_KEY, DATASET_STATES_KEY, ID_COLUMNS, MixKeys, parse_key
+from faceloom.reading.mix.poses import warn_of_mixed_poses
+from faceloom.reading.mix.selection import MixedSelection
+from faceloom.reading.notebook import NotebookSample, render_html_table
+from faceloom.reading.packages import explain_missing_package
+from faceloom.reading.selection import SelectedSamples
+from faceloom.shards.contents.table import SampleTable, Scope
+from faceloom.shards.format.build_folder import DATASET_FOLDER
+from faceloom.shards.format.finding import is_build
+from faceloom.shards.plan import DatasetShape, _compute_quotas
+
+if TYPE_CHECKING:
+    from faceloom.reading.clips import ClipDataset
+    from faceloom.shards.cache import ShardCache
+
+logger = logging.getLogger(__name__)
+_T = TypeVar("_T")
+
+
+class DatasetMix(Dataset):
+    """Several datasets behind the interface of one.
+
+    ``scope`` and ``where`` apply to each dataset, and ``__dataset__`` in a sample is the index of its dataset. The
+    scope ``"training"`` also excludes the duplicates that ``faceloom copies`` has found between the datasets. If
+    an earlier dataset uses a sample's clip id for another video, the sample's ``__key__`` is ``ID@INDEX``.
+
+    Attributes:
+        datasets: The members of the mix.
+        weights: One weight per dataset, or None. They apply only where samples are drawn: in :meth:`loader`, and in the
+            sampler of :meth:`torch`.
+    """
+
+    def __init__(self, datasets: Sequence[Dataset], weights: Sequence[float] | None) -> None:
+        self.datasets = tuple(datasets)
+        self._cached_keys: tuple[dict[int, str], MixKeys] | None = None
+        self.weights = None if weights is None else _check_weights(weights, len(datasets))
+
+        # Convert the weights to quotas: each dataset's whole number of draws out of every 4096. Only the weight and a
+        # name for errors are needed, so the shard sizes are empty.
+        weighted_datasets = zip(datasets, self.weights or (), strict=False)
+        self._quotas = (
+            _compute_quotas([DatasetShape(str(dataset.path), (), weight) for dataset, weight in weighted_datasets])
+            if self.weights
+            else None
+        )
+
+        # Reject a dataset that is listed twice. The checksum of its list of tars reveals it even under another path.
+        datasets_by_checksum: dict[str, Dataset] = {}
+        for dataset in datasets:
+            if (first := datasets_by_checksum.setdefault(dataset._read_checksum(), dataset)) is not dataset:
+                raise UserError(
+                    f"{first.path} and {dataset.path} are the same dataset; list it once, and give it a larger weight"
+                )
+
+    @property
+    def path(self) -> NoReturn:  # type: ignore[override]
+        """Unavailable for a mix, which has several paths. Reading it raises :class:`UserError`."""
+        raise UserError("a mix has no path; each of its `datasets` has one")
+
+    def count(self, scope: Scope = "training") -> int:
+        """Return the total number of samples in ``scope``, regardless of the weights."""
+        return sum(dataset.count(scope) for dataset in self._exclude_duplicates())
+
+    def batches(
+        self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
+    ) -> pa.RecordBatchReader:
+        """Stream the rows of one dataset after another.
+
+        If all columns are read, those that a dataset lacks are null in its rows.
+        """
+        requested_columns = [columns] if isinstance(columns, str) else columns
+
+        # The members do not have the column `__dataset__`. If only that is requested, read the clip ids to get the
+        # rows.
+        member_columns = (
+            None
+            if requested_columns is None
+            else [name for name in requested_columns if name != DATASET_INDEX_KEY] or ["clip_id"]
+        )
+        readers = []
+        for dataset in self._exclude_duplicates():
+            with _name_dataset_in_errors(dataset):
+                readers.append(dataset.batches(member_columns, where=where, scope=scope))
+        try:
+            schema = pa.unify_schemas([reader.schema for reader in readers], promote_options="permissive")
+        except pa.ArrowException as error:
+            raise UserError(f"the tables of {self} have incompatible columns ({error}); select other columns") from None
+
+        # A member omits the columns of an outdated table. If another member has them, they must not appear as nulls.
+        for dataset in self._exclude_duplicates() if member_columns is None else ():
+            with _name_dataset_in_errors(dataset):
+                dataset._read_table().require_complete_measures(schema.names)
+        schema = schema.append(pa.field(DATASET_INDEX_KEY, pa.int64()))
+        schema = schema if requested_columns is None else pa.schema(map(schema.field, dict.fromkeys(requested_columns)))
+        batches = (_conform_to_schema(batch, index, schema) for index, reader in enumerate(readers) for batch in reader)
+        return pa.RecordBatchReader.from_batches(schema, batches)
+
+    def sample(self, which: int | str = 0, *, scope: Scope = "training") -> NotebookSample:
+        """Read one sample, by its row number in :meth:`samples`, by a clip id that exactly one of the datasets has,
+        or by ``ID@INDEX``, which is a clip id with the index of its dataset.
+        """
+        datasets = self._exclude_duplicates()
+        matches = {}
+        if isinstance(which, str):
+            clip_id, dataset_indices = parse_key(which, len(datasets))
+            for index in dataset_indices:
+                with suppress(NothingFound):
+                    matches[index] = datasets[index].sample(clip_id)
+            if len(matches) != 1:
+                dataset_names = " and ".join(f"datasets[{index}]" for index in matches)
+                remedy = (
+                    f"specify one of {dataset_names}, for example with '{which}@{min(matches)}'"
+                    if matches
+                    else "samples(['clip_id']) lists all ids"
+                )
+                raise UserError(f"{self} has {len(matches) or 'no'} samples with the id {which!r}; {remedy}")
+            index, sample = matches.popitem()
+        else:
+            counts = [dataset.count(scope) for dataset in datasets]
+            if not -sum(counts) <= which < sum(counts):
+                raise IndexError(f"sample {which} of {sum(counts)}")
+            index = 0
+            row = which % sum(counts)
+            while row >= counts[index]:
+                row -= counts[index]
+                index += 1
+            sample = datasets[index].sample(row, scope=scope)
+        key = self._read_keys().get_key(index, sample["__key__"])
+        return NotebookSample(sample | {"__key__": key, DATASET_INDEX_KEY: index})
+
+    def search(self, *_: Any, **__: Any) -> NoReturn:
+        """Raise :class:`UserError`, because the vectors for searching belong to the individual datasets."""
+        raise UserError("a mix cannot be searched; call search() on each of its `datasets`")
+
+    def sql(self, query: str) -> NoReturn:  # noqa: ARG002
+        """Raise :class:`UserError`, because the SQL views belong to the individual datasets."""
+        raise UserError("a mix has no SQL views; use samples(where=…), or call sql() on each of its `datasets`")
+
+    def _select_samples(self, fields: Sequence[str] | None, where: str | None, scope: Scope) -> SelectedSamples:
+        """Select the samples of all datasets for :meth:`webdataset`. Raises :class:`UserError` if the mix has weights."""
+        if self.weights:
+            raise UserError(
+                "webdataset() yields each sample once, and does not support weights; use loader(), or torch() with "
+                "its sampler"
+            )
+        warn_of_mixed_poses(self.datasets, fields)
+        selections = self._map_datasets(lambda dataset: dataset._select_samples(fields, where, scope))
+        return MixedSelection(
+            {index: selection for index, selection in enumerate(selections) if selection is not None}, self._read_keys()
+        )
+
+    def _open_clips(
+        self,
+        fields: Sequence[str],
+        where: str | None,
+        scope: Scope,
+        audio_rate: int,
+        cache: "ShardCache | None",
+        state: Mapping[str, Any] | None,
+    ) -> "ClipDataset":
+        """Open the decoded samples of all datasets for :meth:`torch` and :meth:`loader`.
+
+        Raises:
+            UserError: If ``state``, the state of a loader to resume, does not have an entry for each dataset.
+        """
+        with explain_missing_package("torch()"):
+            from faceloom.reading.mix.clips import MixedClipDataset
+
+        warn_of_mixed_poses(self.datasets, fields)
+
+        def open_clips(dataset: Dataset, dataset_state: Mapping[str, Any] | None = None) -> "ClipDataset":
+            return dataset._open_clips(fields, where, scope, audio_rate, cache, dataset_state)
+
+        if not state:
+            return MixedClipDataset(self._map_datasets(open_clips), self._quotas, self._read_keys())
+
+        # A mix stores one state per dataset, with None for one that had no samples, which is impossible with weights.
+        # The state of a run on a single dataset counts as a list of one.
+        states = state.get(DATASET_STATES_KEY, [state])
+        if len(states) != len(self.datasets) or (self.weights and not all(states)):
+            raise UserError(
+                f"the state belongs to a run on {pluralize(sum(map(bool, states)), 'dataset')}, not on {self}; open the "
+                "datasets of that run, or start a new one"
+            )
+        clip_datasets = [
+            open_clips(member, dataset_state) if dataset_state else None
+            for member, dataset_state in zip(self.datasets, states, strict=True)
+        ]
+        return MixedClipDataset(clip_datasets, self._quotas, self._read_keys())
+
+    def _map_datasets(self, function: Callable[[Dataset], _T]) -> list[_T | None]:
+        """Call a function on each dataset and return the results, with None and a warning for a dataset without samples.
+
+        Raises:
+            UserError: If no dataset has samples. With weights, a single empty dataset is an error too, because it
+                cannot supply its proportion.
+        """
+        results: list[_T | None] = []
+        empty_reasons = []
+        for dataset in self._exclude_duplicates():
+            try:
+                with _name_dataset_in_errors(dataset):
+                    results.append(function(dataset))
+            except NothingFound as error:
+                if self.weights:
+                    raise UserError(f"{error}; remove it and its weight from the mix") from None
+                results.append(None)
+                empty_reasons.append(str(error))
+        if len(empty_reasons) == len(results):
+            raise UserError("; ".join(empty_reasons))
+        for reason in empty_reasons:
+            logger.warning("%s; the mix continues without it", reason)
+        return results
+
+    def _exclude_duplicates(self) -> list[Dataset]:
+        """Return shallow copies of the datasets whose training scope excludes the duplicates of other datasets' footage."""
+        datasets = [copy.copy(dataset) for dataset in self.datasets]
+
+        # Exports are not compared, because they lack the tables that record copies.
+        tables = {
+            index: dataset._read_table()
+            for index, dataset in enumerate(datasets)
+            if not isinstance(dataset, ExportDataset)
+        }
+
+        # A dataset treats the rows in its `_copies` as left out of training.
+        for index, rows in find_cross_dataset_copies(tables).items():
+            datasets[index]._copies = rows
+        return datasets
+
+    def _read_keys(self) -> MixKeys:
+        """Find the clip ids that the datasets use for different videos.
+
+        An export has no checksums, so it takes part only if it lies in its build, whose dataset has them.
+
+        The ids are read again only if a dataset has changed since the previous call.
+        """
+        tables = {}
+        for index, dataset in enumerate(self.datasets):
+            if not isinstance(dataset, ExportDataset):
+                tables[index] = SampleTable(dataset.path)
+            elif is_build(dataset.path.parent):
+                with suppress(UserError):  # An export can be read without its dataset.
+                    tables[index] = SampleTable(dataset.path.parent / DATASET_FOLDER)
+
+        # The checksum of a complete dataset covers its ledger. That of an unfinished one stays the same while it grows.
+        checksums = {index: table.record.checksum for index, table in tables.items() if table.record.complete}
+        if self._cached_keys and self._cached_keys[0] == checksums and len(checksums) == len(tables):
+            return self._cached_keys[1]
+        samples = {}
+        for index, table in tables.items():
+            with suppress(UserError) if isinstance(self.datasets[index], ExportDataset) else nullcontext():
+                samples[index] = table.read(ID_COLUMNS, "stored")
+        keys = MixKeys(samples)
+        self._cached_keys = (checksums, keys) if samples.keys() == checksums.keys() else None
+        return keys
+
+    def __repr__(self) -> str:
+        weights = f", weights={list(self.weights)}" if self.weights else ""
+        return f"faceloom.open({[str(dataset.path) for dataset in self.datasets]}{weights})"
+
+    def _repr_html_(self) -> str:
+        """Render the size and weight of each dataset for notebooks."""
+        weights = [f", weight {weight:g}" for weight in self.weights] if self.weights else [""] * len(self.datasets)
+        pairs = zip(self._exclude_duplicates(), weights, strict=True)
+        return render_html_table(
+            {str(dataset.path): pluralize(len(dataset), "sample", grouped=True) + weight for dataset, weight in pairs}
+        )
+
+
+def _check_weights(weights: Any, num_datasets: int) -> tuple[float, ...]:
+    """Return the weights as floats. Raises :class:`UserError` unless there is one positive, finite number per dataset."""
+    numbers: tuple[float, ...] = ()
+    if not isinstance(weights, str | bytes | Mapping | set):
+        with suppress(TypeError, ValueError):
+            numbers = tuple(map(float, weights))
+    if len(numbers) != num_datasets or not all(0 < number < math.inf for number in numbers):
+        raise UserError(
+            f"weights={weights!r}: pass a list of {pluralize(num_datasets, 'number')} above 0, one for each dataset"
+        )
+    return numbers
+
+
+@contextmanager
+def _name_dataset_in_errors(dataset: Dataset) -> Iterator[None]:
+    """Prefix a :class:`UserError` from the ``with`` block with the dataset's path, unless it already mentions the path.
+
+    This shows, for example, which dataset lacks a column that ``where`` uses.
+    """
+    try:
+        yield
+    except UserError as error:
+        if str(dataset.path) not in str(error):
+            error.args = (f"{dataset.path}: {error}",)
+        raise
+
+
+def _conform_to_schema(batch: pa.RecordBatch, dataset_index: int, schema: pa.Schema) -> pa.RecordBatch:
+    """Cast a dataset's record batch to the mix's schema, supplying the dataset's index, and nulls for missing columns."""
+    columns = dict(zip(batch.schema.names, batch.columns, strict=True)) | {
+        DATASET_INDEX_KEY: pa.repeat(dataset_index, len(batch))
+    }
+    arrays = [
+        columns[field.name].cast(field.type) if field.name in columns else pa.nulls(len(batch), field.type)
+        for field in schema
+    ]
+    return pa.RecordBatch.from_arrays(arrays, schema=schema)

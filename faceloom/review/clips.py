@@ -1,0 +1,82 @@
+"""The table of a dataset's samples, which the review page shows as clips.
+
+The other parts of the review identify a sample by its row number in this table. It may have fewer rows than the dataset
+stores: a sample is omitted if it was *replaced* (its footage was processed again) or *taken down* (removed on request).
+"""
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.builder.overview.doubt import LimitProximity
+from faceloom.builder.overview.ranking import PROXIMITY_COLUMNS
+from faceloom.builder.overview.run import ReviewOverview
+from faceloom.curation.config import recorded_config
+from faceloom.errors import UserError
+from faceloom.review.texts import SampleTexts
+
+
+class ReviewClips:
+    """The samples that curation kept and that were neither replaced nor taken down, with their order and their texts.
+
+    Creating it raises :class:`UserError` if the dataset is damaged.
+
+    Args:
+        overview: Reads the tables about all samples, from a cache if the dataset is large.
+        default_caption: The export's caption for samples that have none.
+
+    Attributes:
+        samples: The id and the place in the footage of each sample, in ``SAMPLE_SPANS_SCHEMA``.
+        order: The row numbers of the samples, starting with the one that is closest to a filter's threshold.
+        doubts: For each sample, the filter whose threshold it comes closest to.
+        texts: The captions and transcripts of the samples.
+        config: The settings with which the dataset was curated.
+        replaced: The dataset's record of the rows that were replaced when their footage was processed again.
+    """
+
+    def __init__(self, overview: ReviewOverview, default_caption: str) -> None:
+        self.overview = overview
+        table = overview.table
+        self.config = recorded_config(table.record.config)
+        self.replaced = table.sources.replaced
+
+        # The ranking has one row for each sample to show. Its column ``row`` is that sample's index among the stored
+        # ones.
+        stored_samples = overview.read_samples()
+        ranking = overview.read_ranking(lambda: stored_samples)
+        self._stored_indices = ranking["row"]
+        self.order = np.asarray(ranking["order"], np.intp)
+        self.samples = self.select(stored_samples)
+        self.doubts = LimitProximity(self.config, *(np.asarray(ranking[name]) for name in PROXIMITY_COLUMNS))
+        self.texts = SampleTexts(table, self.samples, default_caption)
+
+        # In a large dataset, texts are read only when they are needed.
+        if not overview.is_large:
+            self.texts.read_all()
+
+    def select(self, stored_rows: pa.Table) -> pa.Table:
+        """Reduce a table that has one row per stored sample to the rows that correspond to :attr:`samples`."""
+        return (
+            stored_rows
+            if len(stored_rows) == len(self._stored_indices)
+            else stored_rows.take(self._stored_indices).combine_chunks()
+        )
+
+    def find_row(self, clip_id: str) -> int:
+        """Return the row number of the sample with this id. Raise :class:`UserError` if there is no such sample."""
+        row: int = pc.index(self.samples["clip_id"], clip_id).as_py()
+        if row < 0:
+            raise UserError("this sample is no longer in the dataset; reload the page")
+        return row
+
+    def align_columns(self, rows: pa.Table) -> list[pa.Array]:
+        """Reorder the columns of a table so that they have one value per row of :attr:`samples`.
+
+        Args:
+            rows: A table whose first column is ``clip_id``.
+
+        Returns:
+            The other columns, with null for the samples that the table lacks.
+        """
+        indices = pc.index_in(self.samples["clip_id"], rows["clip_id"]).combine_chunks()
+        return [column.combine_chunks().take(indices) for column in rows.columns[1:]]

@@ -1,0 +1,86 @@
+"""Match the reviewers' cuts to the clips and stretches on which the review page shows them.
+
+A *cut* is a reviewer's decision to make a clip from a chosen time span. It starts from an existing clip, or from a
+*stretch*, which here is a time span of footage that gave no sample. A cut *waits* until the next update of the dataset,
+which either makes its clip or refuses it. It is *active* unless a reviewer has undone it. A *place* is a time span of
+one face in a source, and a cut has its chosen span in ``places``.
+"""
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from faceloom.curation.accounting.words import format_video_time
+from faceloom.shards.decisions.cuts import list_cuts, read_cuts
+from faceloom.shards.decisions.decisions import ReviewDecision
+from faceloom.shards.decisions.places import get_face_span, is_same_face
+
+
+class ReviewerCuts:
+    """The state of the reviewers' cuts in a dataset.
+
+    Creating it raises :class:`UserError` if the ledger (the table of per-clip results) is damaged.
+
+    Attributes:
+        in_force: The active cuts, oldest first.
+        waiting: The active cuts that have not been tried yet.
+        behind: The number of cuts that wait to be made, or that were undone but are still in the dataset.
+    """
+
+    def __init__(self, dataset: Path, decisions: Sequence[ReviewDecision]) -> None:
+        self.in_force = list_cuts(decisions)
+        self._cut_states = read_cuts(dataset, decisions)
+        self.behind = len(self._cut_states.waiting) + len(self._cut_states.undone)
+        self.waiting = [cut for cut in self.in_force if cut.id in self._cut_states.waiting]
+        self._pending_cuts = [
+            cut for cut in self.in_force if cut.id in self._cut_states.waiting or cut.id in self._cut_states.refused
+        ]
+
+    def find_pending_cut(self, kind: str, row: Mapping[str, Any]) -> ReviewDecision | None:
+        """Return the newest cut of a clip or stretch that is waiting or was refused, or None.
+
+        Args:
+            kind: ``"clip"`` or ``"stretch"``.
+            row: Its row in the table of samples or of stretches.
+        """
+        row_place = get_face_span(row, row["clip_id"])
+        for cut in reversed(self._pending_cuts):
+            # Match by time, because ids change when a neighbour is cut. The cut of a clip names that clip in `others`.
+            for place in (cut.others or cut.places) if cut.of == kind else ():
+                start_s, end_s = place.span_s
+                t0_s, t1_s = row_place.span_s
+
+                # Two spans match if either contains the middle of the other.
+                is_same_time = t0_s <= (start_s + end_s) / 2 < t1_s or start_s <= (t0_s + t1_s) / 2 < end_s
+                is_same_source = (place.dataset, place.source) == (row_place.dataset, row_place.source)
+                if is_same_time and is_same_source and is_same_face(place.face, row_place.face):
+                    return cut
+        return None
+
+    def describe(self, kind: str, row: Mapping[str, Any]) -> dict[str, str] | None:
+        """Describe the pending cut of a clip or stretch, or else the cut that made the clip. Return None if there is
+        neither.
+
+        Args:
+            kind: ``"clip"`` or ``"stretch"``.
+            row: Its row in the table of samples or of stretches.
+
+        Returns:
+            The cut's ``id``, its ``state`` (``refused``, ``waiting``, ``undone`` or ``made``), and a ``note``. The note
+            has the reason for a refusal or the time span of a waiting cut, and is otherwise empty.
+        """
+        pending_cut = self.find_pending_cut(kind, row)
+
+        # ``samples`` maps the id of each sample that a cut has made to the id of that cut.
+        made_cut_id = self._cut_states.samples.get(row["clip_id"]) if kind == "clip" else None
+        if (cut_id := pending_cut.id if pending_cut else made_cut_id) is None:
+            return None
+        if cut_id in self._cut_states.refused:
+            return {"id": cut_id, "state": "refused", "note": self._cut_states.refused[cut_id]}
+        if pending_cut:
+            return {
+                "id": cut_id,
+                "state": "waiting",
+                "note": " to ".join(map(format_video_time, pending_cut.places[0].span_s)),
+            }
+        return {"id": cut_id, "state": "undone" if cut_id in self._cut_states.undone else "made", "note": ""}

@@ -1,0 +1,139 @@
+"""List the nodes of the cluster, tell Ray which one an actor or task prefers, and ask the autoscaler for more.
+
+Ray makes the final decision. A node's *check* verifies that it has the command's code and can see its files. A *barred*
+node is one that is excluded from work, for example because it failed its check.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any
+
+import ray
+from ray._private.worker import global_worker
+from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+
+from faceloom.runtime.nodes.roster import Resources, check_nodes, list_barred_nodes
+
+_MAX_REQUESTED_WORKERS = 1024
+"""The maximum number of workers of one kind that are requested at a time. The request is renewed whenever a node joins."""
+_preferred_node: ContextVar[tuple[str | None, bool]] = ContextVar("preferred node", default=(None, False))
+"""The node that :func:`apply_placement` prefers, and whether to wait for room there."""
+
+
+def list_nodes() -> dict[str, Resources]:
+    """Return the resources of each live node, by node id."""
+    return {node["NodeID"]: node["Resources"] for node in ray.nodes() if node["Alive"]}
+
+
+def list_checked_nodes(*pools: Resources, wait_s: float | None = None) -> dict[str, Resources]:
+    """Run the node checks that are due, and return the resources of each node that may work, by node id.
+
+    Args:
+        pools: The resources that one worker of each pool needs.
+        wait_s: How long to wait while all nodes are barred. By default, the running command's setting applies.
+
+    Raises:
+        UserError: If only barred nodes could do some of the work and the set-up has never worked, or if all nodes stay
+            barred for ``wait_s``.
+    """
+    nodes = list_nodes()
+    unfit_nodes = check_nodes(*pools, wait_s=wait_s)
+    return {node: resources for node, resources in nodes.items() if node not in unfit_nodes}
+
+
+def has_own_cluster() -> bool:
+    """Return whether this process has started the cluster to which it is connected."""
+    node = global_worker.node
+    return bool(ray.is_initialized() and node is not None and node.head)
+
+
+def can_grow() -> bool:
+    """Return whether this process has joined an existing cluster. One that it has started itself has no autoscaler."""
+    return ray.is_initialized() and not has_own_cluster()
+
+
+@contextmanager
+def prefer_node(node: str | None, *, insist: bool = False) -> Iterator[None]:
+    """Make :func:`apply_placement` prefer ``node`` during the block.
+
+    Args:
+        node: The node's id, or None for no preference.
+        insist: Wait for room on that node instead of using another one when it is full.
+    """
+    token = _preferred_node.set((node, insist))
+    try:
+        yield
+    finally:
+        _preferred_node.reset(token)
+
+
+def apply_placement(remote: Any, **options: Any) -> Any:
+    """Return ``remote.options(**options)``, with options added that avoid barred nodes and choose the preferred node.
+
+    If the preferred node is gone, Ray takes another. It also does so if the node is full, unless :func:`prefer_node`
+    insists.
+    """
+    if barred_nodes := list_barred_nodes():
+        options["label_selector"] = make_exclusion_selector(barred_nodes)
+    node, insist = _preferred_node.get()
+    if node is not None:
+        # Ray Serve places its replicas with the same private argument.
+        options["scheduling_strategy"] = NodeAffinitySchedulingStrategy(
+            node, soft=True, _spill_on_unavailable=not insist
+        )
+    return remote.options(**options) if options else remote
+
+
+def make_exclusion_selector(nodes: Iterable[str]) -> dict[str, str]:
+    """Return a Ray label selector that matches every node except ``nodes``."""
+    return {"ray.io/node-id": f"!in({','.join(sorted(nodes))})"}
+
+
+class AutoscalerDemand:
+    """A request to the autoscaler for more nodes, made with empty tasks that none of the present nodes may run.
+
+    The tasks end with this process. A call of ``request_resources`` would replace the requests of other jobs, and would
+    keep rented nodes running after this process was killed.
+    """
+
+    def __init__(self) -> None:
+        self._last_request: object = None
+        self._tasks: list[ray.ObjectRef] = []
+
+    def request_nodes(self, missing_workers: Sequence[tuple[Resources, int]], nodes: Mapping[str, Resources]) -> None:
+        """Ask for room on new nodes, replacing the previous request. Do nothing if the cluster cannot grow.
+
+        Args:
+            missing_workers: Pairs of the resources that one worker needs and the number of such workers.
+            nodes: The present nodes, which may not satisfy the request.
+        """
+        if (request := (missing_workers, sorted(nodes))) == self._last_request or not can_grow():
+            return
+        self.withdraw()
+        exclusion_selector = make_exclusion_selector({*nodes, *list_barred_nodes()})
+        self._last_request = request
+        for needs, count in missing_workers:
+            custom_resources = dict(needs)
+            amounts = {
+                "num_cpus": custom_resources.pop("CPU", 0),
+                "num_gpus": custom_resources.pop("GPU", 0),
+                "resources": custom_resources,
+            }
+            task = _EMPTY_TASK.options(**amounts, label_selector=exclusion_selector)
+            self._tasks += [task.remote() for _ in range(min(count, _MAX_REQUESTED_WORKERS))]
+
+    def withdraw(self) -> None:
+        """Cancel the current request."""
+        for task in self._tasks if ray.is_initialized() else ():
+            ray.cancel(task)
+        self._last_request = None
+        self._tasks = []
+
+
+def _ask_for_room() -> None:
+    """Do nothing. The autoscaler sees this task, and ``ray status`` lists it, while it is pending."""
+
+
+# By default, Ray would start a new process after each task that has had a GPU.
+_EMPTY_TASK: Any = ray.remote(max_retries=0, max_calls=0)(_ask_for_room)

@@ -1,0 +1,80 @@
+"""Cache the source files that workers download on their node, so that a later step of the same command can reuse them.
+
+A *keeper* is a Ray actor that runs the :class:`DownloadCache` of one node. Nothing depends on the keepers: a node
+without one downloads the source again. The cache holds hard links to the workers' downloads, as far as it has room.
+
+Before a node of a cluster gets work, it must pass a *check* that it has the command's code and can see its files.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import Any
+
+import ray
+from ray.exceptions import RayError
+from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+
+from faceloom.runtime.nodes.placing import list_checked_nodes
+from faceloom.storage.kept_copies import DownloadCache
+from faceloom.storage.transfers import StorageConfig
+
+_REPLY_TIMEOUT_S = 30.0
+_keepers: dict[str, Any] = {}
+"""The keeper actors that this process has started, by node id."""
+
+
+@contextmanager
+def cache_sources_on_nodes(config: StorageConfig) -> Iterator[None]:
+    """Run a keeper until the block ends on each present node that has CPUs and has passed its check."""
+    keeper_class: Any = ray.remote(DownloadCache)
+    try:
+        for node in (node_id for node_id, resources in list_checked_nodes().items() if resources.get("CPU")):
+            placement = NodeAffinitySchedulingStrategy(node, soft=False)
+            options = {
+                "name": _make_keeper_name(node),
+                "get_if_exists": True,
+                "num_cpus": 0,
+                "scheduling_strategy": placement,
+            }
+            _keepers[node] = keeper_class.options(**options).remote(config)
+        yield
+    finally:
+        if ray.is_initialized():  # Without a connection, a call would start another cluster.
+            _call_all_keepers("close")
+            for actor in _keepers.values():
+                ray.kill(actor)
+        _keepers.clear()
+
+
+def offer_to_node_cache(url: str, local_copy: Path) -> None:
+    """Offer a worker's downloaded copy of ``url`` to the keeper of its node, if there is one."""
+    if "://" in url:  # A local archive is as quick to read as a cached copy.
+        # `ray.get_actor` raises ValueError if this node has no keeper.
+        with suppress(ValueError, RayError):
+            keeper: Any = ray.get_actor(_make_keeper_name(ray.get_runtime_context().get_node_id()))
+            ray.get(keeper.keep.remote(url, str(local_copy)), timeout=_REPLY_TIMEOUT_S)
+
+
+def find_cached_sources() -> dict[str, str]:
+    """Map each cached URL to a node that has it. Call this in the process that started the keepers."""
+    return {url: node for node, urls in _call_all_keepers("list_urls").items() for url in urls}
+
+
+def _call_all_keepers(method: str) -> dict[str, Any]:
+    """Call ``method`` on every keeper and return the results by node id, omitting keepers that fail or time out."""
+    nodes_by_call = {getattr(actor, method).remote(): node for node, actor in _keepers.items()}
+    answers = {}
+    for call in (
+        ray.wait(list(nodes_by_call), num_returns=len(nodes_by_call), timeout=_REPLY_TIMEOUT_S)[0]
+        if nodes_by_call
+        else ()
+    ):
+        with suppress(RayError):
+            answers[nodes_by_call[call]] = ray.get(call)
+    return answers
+
+
+def _make_keeper_name(node: str) -> str:
+    """Return the actor name of the keeper on ``node``, which is specific to the current Ray job."""
+    return f"faceloom-keeper-{ray.get_runtime_context().get_job_id()}-{node}"

@@ -1,0 +1,203 @@
+"""The base class for commands that do the same work on every item with a single pool of workers.
+
+It is used for encoding, adding layers, measures, captions, exports and batches. An *item* is one unit of work, such as
+a sample, and a *block* is a group of items that are committed together. For each item, a worker returns a small
+*result*, and a *payload* with the bulk data, which stays in Ray's object store.
+
+The *engine* is the scheduler that gives items to workers and retries them. It calls the runner's public methods to
+interpret results and to write blocks, and *gives up* an item on which workers keep being lost. The runner's
+:class:`Watch` holds the *lease* (the lock on the output), and reports progress, failures and metrics.
+"""
+
+import math
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any, Generic, Protocol, TypeVar
+
+import ray
+
+from faceloom.errors import UserError
+from faceloom.runtime.blocks import ItemT
+from faceloom.runtime.engine import Engine
+from faceloom.runtime.failures import Failure, Loss
+from faceloom.runtime.jobs.lease import Lease
+from faceloom.runtime.jobs.supervision import Watch
+from faceloom.runtime.pools.pool import PoolSpec, Verdict
+from faceloom.runtime.pools.workers import PoolConfig
+from faceloom.runtime.progress import Progress
+from faceloom.runtime.scheduler.crew import DelegableProcedure
+from faceloom.runtime.scheduler.dealer import BlockScheduler
+
+
+class _Result(Protocol):
+    """The result of one item, as far as the runner needs to know it."""
+
+    @property
+    def failure(self) -> Failure | None:
+        """Why the item failed, or None if it succeeded."""
+        ...
+
+
+ResultT = TypeVar("ResultT", bound=_Result)
+
+
+class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
+    """The engine's ``Procedure`` for a run with one worker pool. Subclasses do their work inside ``with self._watch``.
+
+    Args:
+        command: The name of the command, for the lease, logs and metrics.
+        lease: The lease that keeps other runs away from the output, or the path of its file.
+        output: Where the run writes.
+        report: Called to display the progress.
+    """
+
+    _noun = "sample"
+    """The word that messages use for an item."""
+    _label: str
+    """The outcome under which successful items are counted."""
+    _remedies: Mapping[str, str]
+    """Advice for the user, keyed by the error for which an item was given up. The key ``""`` covers all other errors."""
+
+    def __init__(
+        self, command: str, lease: Path | Lease, output: Path, report: Callable[[Progress], None], progress: Progress
+    ) -> None:
+        self._watch = Watch(command, lease, output, report)
+        self._output = output
+        self.progress = progress
+        self.progress._noun = self._noun
+
+    @abstractmethod
+    def identity(self, item: ItemT, /) -> str:
+        """Return the id by which logs name the item."""
+
+    @abstractmethod
+    def _make_failed_result(self, item: ItemT, failure: Failure, /) -> ResultT:
+        """Create the result of an item that failed."""
+
+    @abstractmethod
+    def _commit(self, block: int, results: list[ResultT], payloads: list[ray.ObjectRef], /) -> ray.ObjectRef | None:
+        """Commit a block and return None, or return a task that commits it and whose result is the number of bytes
+        written.
+        """
+
+    def name(self, item: ItemT, /) -> str:
+        """Return the item's name for messages, which is its id by default."""
+        return self.identity(item)
+
+    def verdict(self, result: ResultT, /) -> Verdict:
+        """Return how a result is counted, and whether its worker should be replaced."""
+        if result.failure is not None:
+            return Verdict.failed(result.failure)
+
+        # `passed` keeps the payload for the block. Some result types have a field `worn`, which says that the worker
+        # uses so much memory that it should be replaced.
+        return Verdict(self._label, passed=True, worn=getattr(result, "worn", False))
+
+    def given_up(self, item: ItemT, _result: ResultT | None, loss: Loss, /) -> ResultT:
+        """Return a failed result for an item that the engine has given up because of ``loss``."""
+        return self._make_failed_result(item, Failure(loss.pool, loss.error, loss.message(self._noun, self._remedies)))
+
+    def decided(self, item: ItemT, result: ResultT, /) -> None:
+        """Log the item if it has failed."""
+        if result.failure is not None:
+            self._watch.failed(self.identity(item), self.name(item), result.failure)
+
+    def write(self, block: int, results: list[ResultT], payloads: list[ray.ObjectRef], /) -> ray.ObjectRef | None:
+        """Commit a block, or start the task that does so and return its reference.
+
+        Raises:
+            UserError: If another run has taken over the output, or if the output cannot be written.
+        """
+        # Verify that this run still holds the lease before anything is written.
+        self._watch.check()
+        try:
+            return self._commit(block, results, payloads)
+        except OSError as error:
+            raise make_write_error(self._output, error) from None
+
+    def committed(self, _block: int, write_result: Any, /) -> None:
+        """Add the size of a committed block to the metrics, if its write task returned a number of bytes."""
+        if isinstance(write_result, int):
+            self._watch.metrics.committed(write_result)
+
+    def _reopen(self, _block: int, /) -> None:
+        """Do nothing when a block is redone, because a commit replaces the files of an earlier attempt."""
+
+    def _make_single_pool_engine(
+        self,
+        name: str,
+        blocks: Iterator[tuple[int, list[ItemT]]],
+        start: Callable[[], Any],
+        method: str,
+        pool: PoolConfig,
+        size: Callable[[Mapping[str, float]], int],
+        *,
+        wait_s: float,
+        workers: int | None = None,
+        recycle_after: int | None = None,
+        item_mib: int = 0,
+        held_mib: float = math.inf,
+        close: Callable[[Any], ray.ObjectRef] | None = None,
+        source: Callable[[ItemT], str | None] | None = None,
+        files: Callable[[ItemT], Sequence[str]] | None = None,
+        deputy: Callable[[], DelegableProcedure] | None = None,
+    ) -> Engine[ItemT, ResultT]:
+        """Create the engine that runs this procedure on one pool of workers.
+
+        Args:
+            name: The name of the pool.
+            blocks: Yields the number and the items of each block.
+            start: Creates one worker actor.
+            method: The name of the actor's method that takes an item and returns its result and payload.
+            pool: The deadline and the resources of each worker.
+            size: Returns the number of workers for a cluster's total resources.
+            wait_s: How long the pool may have work but no worker before the run ends.
+            workers: The initial number of workers. By default, it is computed with ``size``.
+            recycle_after: The number of items after which a worker is replaced.
+            item_mib: The size of one payload.
+            held_mib: The memory budget for payloads that are not written yet.
+            close: Called on an idle actor before it is stopped, so that it can remove its files.
+            source: Returns the URL that must be downloaded for an item, or None. Items with the same URL prefer the
+                same node.
+            files: Returns the files that a worker opens for an item.
+            deputy: Creates the copy of this procedure that is sent to the nodes. If it is passed, the blocks may be
+                distributed to an engine on each node of a cluster.
+        """
+        # The lambda submits one item. It ignores the result and payload of a previous pool, because there is none, and
+        # asks for two references so that the engine can read the result without fetching the payload.
+        spec: PoolSpec[ItemT, ResultT] = PoolSpec(
+            name,
+            size(ray.cluster_resources()) if workers is None else workers,
+            start,
+            lambda worker, item, _result, _payload: getattr(worker, method).options(num_returns=2).remote(item),
+            deadline_s=pool.deadline_s,
+            recycle_after=recycle_after,
+            needs=pool.needs,
+            close=close,
+            source=source,
+            _files=files,
+        )
+
+        # `BlockScheduler` is the subclass of `Engine` that can hand whole blocks to the nodes.
+        make_engine: Callable[..., Engine[ItemT, ResultT]] = (
+            partial(BlockScheduler, deputy=deputy) if deputy else Engine
+        )
+        return make_engine(
+            self,
+            (spec,),
+            blocks,
+            item_mib=item_mib,
+            held_mib=held_mib,
+            where=str(self._output),
+            progress=self.progress,
+            report=self._watch.report,
+            sizes=lambda resources: [size(resources)],
+            wait_s=wait_s,
+        )
+
+
+def make_write_error(output: Path, error: OSError) -> UserError:
+    """Create the error that tells the user that ``output`` cannot be written."""
+    return UserError(f"cannot write to {output}: {error.strerror}; fix its permissions or free some space")

@@ -1,0 +1,173 @@
+"""Present a Parquet file with videos in its cells, as Hugging Face stores them, as an archive.
+
+Each row becomes a video, such as ``NAME.mp4``, and a file ``NAME.txt`` if it has a caption. A *heading* is the name of
+a column.
+
+An *archive* is a file that is read as a folder. Its files, or *members*, are described by :class:`ArchiveEntry` rows.
+An entry with a ``problem`` is a message to the user in place of a readable file, and one with ``content`` holds the
+file's bytes itself.
+"""
+
+import re
+import zlib
+from collections.abc import Iterator
+from functools import lru_cache
+from itertools import chain, islice
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from faceloom.storage.archives.entries import ArchiveEntry, FormatError
+from faceloom.storage.archives.pages import ArrowFile, scan_column, translate_parse_errors
+from faceloom.storage.archives.parts import ArchiveCursor, ArchiveFiles
+from faceloom.storage.file_kinds import VIDEO_HEADER_PATTERN, is_video
+from faceloom.text.captions import choose_headings, find_captions, flatten_nested_cells
+
+_NAME_COLUMNS = ("file_name", "filename", "video_path", "path", "__key__", "key", "clip_id", "video_id", "id", "name")
+"""The columns from which a video may take its file name, best first."""
+_VIDEO_COLUMN_PATTERN = re.compile(
+    r"(?:.*_)?(?:video|clip|mp4|webm|mov|mkv|avi)s?(?:\..*|_bytes|_data)?", re.IGNORECASE
+)
+"""Matches column names that suggest videos. It is used for a column whose values cannot be read."""
+_NUM_PROBED_VALUES = 8
+"""How many values of a binary column are checked for a video header."""
+_NUM_SAMPLE_ROWS = 256
+"""How many rows are examined to choose the caption columns."""
+
+
+@lru_cache(64)
+@translate_parse_errors()
+def find_video_columns(parts: ArchiveFiles) -> list[int]:
+    """Return the indices of the binary columns that have a video among their first values.
+
+    A column that cannot be read is included if its name suggests videos.
+
+    Raises:
+        FormatError: If the file is not valid Parquet.
+        OSError: If the storage fails.
+    """
+    metadata = _open_parquet(parts).metadata
+    video_columns = []
+    for column_index, column in enumerate(metadata.schema):
+        # Byte arrays without a logical type are binary data, as opposed to strings or JSON.
+        if column.physical_type == "BYTE_ARRAY" and column.logical_type.type == "NONE":
+            heads = (head for _, head in _scan_row_groups(parts, metadata, column_index) if head)
+            try:
+                video_columns += [column_index] * any(
+                    map(VIDEO_HEADER_PATTERN.match, islice(heads, _NUM_PROBED_VALUES))
+                )
+            except FormatError:  # Listing the column's members will report the cause.
+                video_columns += [column_index] * bool(_VIDEO_COLUMN_PATTERN.fullmatch(column.path))
+    return video_columns
+
+
+def scan_parquet(parts: ArchiveFiles) -> Iterator[ArchiveEntry]:
+    """Yield an entry for each video and its caption. If there are several video columns, each gets a folder.
+
+    Entries with a ``problem`` report rows without a video, possible caption columns that are not used, and videos with
+    several captions.
+
+    Raises:
+        FormatError: If the file is damaged, or stores its videos in an unsupported way.
+    """
+    parquet_file = _open_parquet(parts)
+    video_columns = find_video_columns(parts)
+    binary_columns = [
+        column.path
+        for column in parquet_file.schema
+        if column.logical_type.type == "NONE" and "BYTE" in column.physical_type
+    ]
+    text_columns = [
+        column.path
+        for column in parquet_file.schema
+        if column.logical_type.type in ("STRING", "JSON") or column.path in _NAME_COLUMNS
+    ]
+
+    # Text may be stored as binary too. Include the binary columns that are named like captions, and ``json``, which may
+    # hold a caption among other metadata.
+    text_columns += [name for name in binary_columns if choose_headings([name], [])[0] or name == "json"]
+    with translate_parse_errors():
+        for column_index in video_columns:
+            # A video column may be a field of a struct, as in ``video.bytes``. The heading is then the struct's name.
+            heading = parquet_file.schema[column_index].path.partition(".")[0]
+            used_stems = set[str]()
+
+            # PyArrow reads the text columns. Their first rows decide which of them hold the captions.
+            batches = parquet_file.iter_batches(_NUM_SAMPLE_ROWS, columns=text_columns, use_threads=False)
+            rows = chain.from_iterable(map(pa.RecordBatch.to_pylist, batches))
+            sample = list(islice(rows, _NUM_SAMPLE_ROWS))
+            rows = chain(sample, rows)
+
+            # Expose the fields of metadata cells, such as ``meta``, as columns. ``choose_headings`` then returns the
+            # headings to take captions from, best first, and other headings that may also hold captions.
+            flat_sample = [*map(flatten_nested_cells, sample)]
+            caption_headings, unused_headings = choose_headings(
+                [*dict.fromkeys(chain.from_iterable(flat_sample))], flat_sample
+            )
+            has_several_captions = False
+            for unused_heading in unused_headings:
+                yield ArchiveEntry(
+                    unused_heading,
+                    problem="is a column that is not used for captions; if it contains them, rename it to 'caption'",
+                )
+
+            # Walk through the videos and the text rows in step. Stems are made unique by appending the row number.
+            for row_number, entry in enumerate(
+                row_entry for row_entry, _ in _scan_row_groups(parts, parquet_file.metadata, column_index) if row_entry
+            ):
+                row: dict[str, Any] = next(rows, {})
+                stem, suffix = _name_row(row, heading, row_number)
+                while stem in used_stems:
+                    stem += f"-{row_number:06}"
+                used_stems.add(stem)
+                stem = f"{heading}/{stem}" if len(video_columns) > 1 else stem
+                yield entry._replace(name=stem + suffix, problem=None if entry.size else "is a row without a video")
+                row_captions = find_captions(flatten_nested_cells(row), caption_headings) if entry.size else []
+                has_several_captions |= len(row_captions) > 1
+                for text in map(str.encode, row_captions[:1]):
+                    yield ArchiveEntry(f"{stem}.txt", len(text), crc=zlib.crc32(text), content=text)
+            if has_several_captions:
+                yield ArchiveEntry(
+                    caption_headings[0], problem="has several captions for a video, of which only the first is used"
+                )
+
+
+def _open_parquet(parts: ArchiveFiles) -> pq.ParquetFile:
+    """Open the archive with PyArrow, or raise :class:`FormatError` if its footer cannot be parsed."""
+    file = ArrowFile(parts, ArchiveCursor(parts, 0, 0), parts.size)
+    with translate_parse_errors("is truncated or damaged; download it again"):
+        return pq.ParquetFile(pa.PythonFile(file, "r"), pre_buffer=False)
+
+
+def _scan_row_groups(
+    parts: ArchiveFiles, metadata: pq.FileMetaData, column_index: int
+) -> Iterator[tuple[ArchiveEntry | None, bytes | None]]:
+    """Yield the results of :func:`scan_column` for one column in all row groups.
+
+    Yields:
+        ``(entry, None)`` for each row, where a null has an entry of size 0. Between them comes ``(None, first bytes)``
+        for each stored value.
+
+    Raises:
+        FormatError: If the column holds lists, or cannot be scanned.
+    """
+    if (column := metadata.schema[column_index]).max_repetition_level:
+        raise FormatError(f"has lists of videos in {column.path}; store one video per row")
+    for group in map(metadata.row_group, range(metadata.num_row_groups)):
+        yield from scan_column(parts, group.column(column_index), column.max_definition_level) if group.num_rows else ()
+
+
+def _name_row(row: dict[str, Any], heading: str, row_number: int) -> tuple[str, str]:
+    """Return the stem and the suffix of the file name for a row's video.
+
+    The name comes from the ``path`` field of the video column ``heading``, or else from one of :data:`_NAME_COLUMNS`,
+    or else from the row number. Folders are dropped from it, because they are those of the uploader's machine.
+    """
+    cells = ((row.get(heading) or {}).get("path"), *map(row.get, _NAME_COLUMNS))
+
+    # In a chained URL such as ``zip://a.mp4::https://…``, the video's own name comes before the ``::``.
+    names = (re.split(r"[/\\]", str(cell).partition("::")[0])[-1] for cell in cells if isinstance(cell, str | int))
+    name = next(filter(None, names), f"{row_number:06}")
+    stem, dot, suffix = name.rpartition(".")
+    return (stem, dot + suffix) if is_video(name) else (name, ".mp4")

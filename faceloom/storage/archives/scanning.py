@@ -1,0 +1,229 @@
+"""Detect the format of an archive, scan its members (files), and write its index as an SQLite file.
+
+The index has these tables:
+
+- ``archive``: one row with the format, and the problem that cut the scan short, if any.
+- ``entries``: one :class:`ArchiveEntry` per member.
+- ``formers``: the garbled names that earlier releases gave to a zip's members.
+- ``points``: the :class:`GzipAccessPoint` values of a .tgz, from which decompression can begin.
+- ``unnamed`` (temporary): a zip's members whose names wait for the code page (legacy text encoding) to be guessed.
+
+An archive may be split into several files, its *parts*. In an entry, ``start`` is the offset of the member's header,
+``size`` is its uncompressed size, and in a zip, ``packed`` is its stored size. ``problem`` says why it cannot be read.
+"""
+
+import sqlite3
+import sys
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from pathlib import Path
+from tarfile import BLOCKSIZE
+
+from faceloom.storage.archives.code_pages import decode_zip_name, guess_code_page
+from faceloom.storage.archives.entries import EXPANSION_MESSAGE, MAX_MEMBERS, ArchiveEntry, FormatError
+from faceloom.storage.archives.gzips import GzipAccessPoint, Inflater
+from faceloom.storage.archives.names import clean_name, get_part_name, is_archive, is_parquet
+from faceloom.storage.archives.parts import ArchiveCursor, ArchiveFiles
+from faceloom.storage.archives.scouting import ParallelMap, PrefetchingCursor
+from faceloom.storage.archives.tars import parse_header, scan_tar
+from faceloom.storage.archives.zips import SPANNED_ZIP_MESSAGE, ZIP_LOCAL_HEADER, UndecodedZipEntry, scan_zip
+from faceloom.storage.file_kinds import explain_placeholder_file
+
+INDEX_FORMAT_VERSION = 4
+"""Part of each index's key. Increase it whenever the same archive would get a different index."""
+NESTED_ARCHIVE_MESSAGE = "is an archive inside an archive; unpack the outer one first"
+_UNVERIFIED_GZIP_MESSAGE = (
+    "is damaged, and gzip cannot identify the affected file; download it again, or unpack it and check the files"
+)
+_MAX_NAME_LENGTH = 4096
+_MAX_INDEX_DATA_BYTES = 512 << 20
+"""The limit on the total size of the names and the inlined contents in one index."""
+_SCHEMA = f"""
+    PRAGMA journal_mode = OFF;
+    PRAGMA synchronous = OFF;
+    CREATE TABLE archive (kind, problem);
+    CREATE TABLE entries ({", ".join(ArchiveEntry._fields)}, PRIMARY KEY (name));
+    CREATE TABLE formers (name PRIMARY KEY, former UNIQUE);
+    CREATE TEMP TABLE unnamed (raw, {", ".join(ArchiveEntry._fields)});
+    CREATE TABLE points (position INTEGER PRIMARY KEY, packed, bits, history);
+"""
+_ENTRY_PLACEHOLDERS = ", ".join("?" * len(ArchiveEntry._fields))
+_OVERLAP_QUERY = """
+    SELECT 1 FROM (
+        SELECT start + packed + ? AS stop, lead(start) OVER (ORDER BY start) AS next FROM entries WHERE problem IS NULL
+    ) WHERE stop > next
+"""
+"""Returns a row if a zip's member reaches into the next one. Its parameter is the smallest size of a header."""
+_COMPRESSED_MESSAGE = "is compressed with {0}, which cannot be read in place; convert it to a plain .tar with: {0} -d"
+_UNSUPPORTED_FORMATS = {
+    b"Rar!": "is a RAR archive, which is not supported; unpack it first",
+    b"7z\xbc\xaf": "is a 7z archive, which is not supported; unpack it first",
+    b"BZh": _COMPRESSED_MESSAGE.format("bzip2"),
+    b"\xfd7zXZ": _COMPRESSED_MESSAGE.format("xz"),
+    b"\x5d\0\0": _COMPRESSED_MESSAGE.format("lzma"),
+    b"\x28\xb5\x2f\xfd": _COMPRESSED_MESSAGE.format("zstd"),
+    b"\x04\x22\x4d\x18": _COMPRESSED_MESSAGE.format("lz4"),
+}
+"""Maps the magic bytes of each unsupported format to the error message."""
+
+
+def write_index(parts: ArchiveFiles, file: Path, spread: ParallelMap) -> None:
+    """Scan an archive and write a new index to ``file``.
+
+    Faults of the archive are recorded in the index, while errors of the storage are raised.
+
+    Args:
+        spread: Runs the parallel search for the headers of a remote tar.
+    """
+    parts.require_range_requests()
+    with closing(sqlite3.connect(file)) as connection, connection:
+        connection.executescript(_SCHEMA)
+        kind = problem = None
+        try:
+            kind = _find_kind(parts)
+            _scan_members(parts, kind, connection, spread)
+        except FormatError as error:
+            problem = str(error)
+        _decode_zip_names(connection)
+        if kind == "zip" and connection.execute(_OVERLAP_QUERY, [ZIP_LOCAL_HEADER.size]).fetchone():
+            connection.execute("DELETE FROM entries")
+            problem = "has members that overlap, so it is damaged or is a zip bomb; download it again"
+        connection.execute("INSERT INTO archive VALUES (?, ?)", (kind, problem))
+
+
+def _find_kind(parts: ArchiveFiles) -> str:
+    """Return "tar", "tgz", "parquet" or "zip", or raise :class:`FormatError` if the archive is none of these.
+
+    The content decides where possible, because the parts of a split archive do not end in its suffix, and browsers
+    often decompress a .tar.gz without renaming it.
+    """
+    head = parts.read(0, BLOCKSIZE)
+    name = parts.files[0].path.name
+    if parse_header(head):
+        return "tar"
+    if head.startswith(b"\x1f\x8b\x08"):
+        return "tgz"
+
+    # The suffixes ``.z01``, ``.z02``, … are those of a zip that spans several files.
+    if name[-4:-2].lower() == ".z" and name[-2:].isdigit():
+        raise FormatError(SPANNED_ZIP_MESSAGE)
+    for magic, problem in _UNSUPPORTED_FORMATS.items():
+        if head.startswith(magic):
+            raise FormatError(problem)
+
+    # A failed download may have left an error page or a Git LFS pointer in place of the archive.
+    if placeholder_message := explain_placeholder_file(head):
+        raise FormatError(placeholder_message)
+    if is_parquet(name):
+        return "parquet"
+    if head.startswith(b"PK"):
+        return "zip"
+
+    # A zip without a comment ends in a 22-byte end record.
+    tail = parts.read(parts.size - 22, parts.size)
+    if name[-4:].lower() == ".zip" and tail.startswith(b"PK\5\6"):  # A spanned zip's last file can begin anywhere.
+        return "zip"
+
+    # 7-Zip numbers its parts from 001, so no part is missing before that one.
+    if (previous_part := get_part_name(name, -1)) and not name.endswith(".001"):
+        raise FormatError(
+            f"is not the beginning of an archive; its part {previous_part} is missing, or you must pass that part instead"
+        )
+    raise FormatError(
+        f"is {'not a zip or tar archive' if any(head) else 'empty or begins with zeros'}; download it again"
+    )
+
+
+def _scan_members(parts: ArchiveFiles, kind: str, connection: sqlite3.Connection, spread: ParallelMap) -> None:
+    """Insert the members of an archive of the format ``kind`` into the index.
+
+    Raises:
+        FormatError: If the archive is faulty. The members found so far stay, except those of a damaged .tgz that no
+            checksum has verified.
+    """
+
+    def find_entry(name: str) -> ArchiveEntry | None:
+        row = connection.execute("SELECT * FROM entries WHERE name = ?", [name]).fetchone()
+        return ArchiveEntry(*row) if row else None
+
+    if kind == "parquet":
+        from faceloom.storage.archives.parquets import scan_parquet  # This loads PyArrow.
+
+        _insert_records(connection, scan_parquet(parts))
+        return
+    if kind != "tgz":
+        # Each header of a remote tar costs a request, so they are prefetched in parallel. A zip does not use this
+        # cursor.
+        cursor = PrefetchingCursor(parts, spread) if parts.are_remote else ArchiveCursor(parts)
+        _insert_records(connection, scan_zip(parts) if kind == "zip" else scan_tar(parts, cursor, find_entry))
+        return
+    stream = Inflater(parts)
+    try:
+        _insert_records(connection, scan_tar(parts, stream, find_entry))
+    except FormatError as error:
+        # Truncation and the expansion limit say nothing against the members that came before.
+        if str(error) not in (EXPANSION_MESSAGE, str(parts.make_truncation_error())):
+            # Damage may show long after the bytes that it spoils, so keep only the members that a gzip checksum has
+            # verified. Read on as far as possible to reach the next checksum.
+            with suppress(FormatError):
+                stream.skip(sys.maxsize)
+
+            # ``checked`` is the uncompressed offset up to which the checksums were right. A member's content ends one
+            # header block beyond ``start + size``.
+            if connection.execute("DELETE FROM entries WHERE start + size > ?", [stream.checked - BLOCKSIZE]).rowcount:
+                raise FormatError(_UNVERIFIED_GZIP_MESSAGE) from None
+        raise
+
+
+def _insert_records(
+    connection: sqlite3.Connection, records: Iterator[ArchiveEntry | GzipAccessPoint | UndecodedZipEntry]
+) -> None:
+    """Insert each entry, access point or undecoded zip entry into its table. Entries without a name are dropped.
+
+    Raises:
+        FormatError: If there are too many members for one index.
+    """
+    num_members = total_bytes = 0
+    for record in records:
+        if isinstance(record, GzipAccessPoint):
+            connection.execute("REPLACE INTO points VALUES (?, ?, ?, ?)", record)
+            continue
+        num_members += 1
+        total_bytes += (
+            len(record.raw) if isinstance(record, UndecodedZipEntry) else len(record.name) + len(record.content or b"")
+        )
+        if num_members > MAX_MEMBERS or total_bytes > _MAX_INDEX_DATA_BYTES:
+            raise FormatError("has too many members for one index; pack them into several archives")
+        if isinstance(record, UndecodedZipEntry):
+            connection.execute(f"INSERT INTO unnamed VALUES (?, {_ENTRY_PLACEHOLDERS})", (record.raw, *record.entry))  # noqa: S608
+        elif record.name:  # Of two members with one name, the later one wins, as it does when unpacking.
+            connection.execute(f"REPLACE INTO entries VALUES ({_ENTRY_PLACEHOLDERS})", _check_name(record))  # noqa: S608
+
+
+def _decode_zip_names(connection: sqlite3.Connection) -> None:
+    """Guess the code page of the names in the table ``unnamed``, and insert those members under their decoded names.
+
+    A name that differs from the one that earlier releases gave the member is recorded in ``formers``.
+    """
+    code_page = guess_code_page(raw for (raw,) in connection.execute("SELECT raw FROM unnamed LIMIT 10000"))
+
+    # Each waiting entry carries the name that earlier releases gave it. A name that ends in a slash is a folder.
+    for raw, former_name, *other_fields in connection.execute("SELECT * FROM unnamed"):
+        if not (decoded_name := decode_zip_name(raw, code_page)).endswith(("/", "\\")):
+            _insert_records(connection, iter([ArchiveEntry(name := clean_name(decoded_name), *other_fields)]))
+            if name != former_name:
+                # If several members had the same garbled name, it stands for the last one, which had replaced the
+                # others.
+                connection.execute("UPDATE formers SET former = NULL WHERE former = ?", [former_name])
+                connection.execute("REPLACE INTO formers VALUES (?, ?)", (name, former_name or None))
+
+
+def _check_name(entry: ArchiveEntry) -> ArchiveEntry:
+    """Return the entry, with a ``problem`` if its name is too long, contains a ``..`` component or is that of an archive."""
+    if len(entry.name) > _MAX_NAME_LENGTH:
+        return ArchiveEntry(
+            f"{entry.name[:100]}…", problem=f"has a name of more than {_MAX_NAME_LENGTH} characters; rename it"
+        )
+    if "/../" in f"/{entry.name}/":
+        return ArchiveEntry(entry.name, problem="has a path that points outside the archive; pack it without '..'")
+    return entry._replace(problem=NESTED_ARCHIVE_MESSAGE) if is_archive(entry.name) else entry

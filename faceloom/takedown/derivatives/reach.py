@@ -1,0 +1,227 @@
+"""Decide which datasets, exports and training runs a takedown cleans, and which it leaves alone.
+
+A *takedown* removes footage or a person, and leaves a *receipt* in each dataset. A dataset has an *entry* for each of
+its *derivatives*, such as exports (clips for another trainer), training runs and *repacks* (datasets made of its
+samples). Starting from the folders that the user has named, these entries are followed recursively.
+
+A backup of a dataset has the same id and entries as the dataset itself, so several datasets may claim one export. The
+export must follow only one of them, or it could lose clips that an older backup lacks.
+
+A located derivative has these attributes:
+
+- ``origin`` is the dataset that has its entry.
+- ``problem`` says why a takedown cannot clean it, and is otherwise empty. ``is_gone`` says that it was not found.
+- ``is_ahead`` marks an export with blocks of clips that this dataset lacks. Cleaning it would remove all these clips.
+- ``is_upstream`` marks an earlier build that the dataset has reused, and whatever was made from that build. The latter
+  has the name of the build's entry in ``entry.through``.
+
+An *evaluation* is a derivative that holds copies of samples. A repack's *held-out half* is the validation dataset that
+was split off when it was made.
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import cache
+from pathlib import Path
+
+from faceloom.errors import UserError
+from faceloom.exports.record import read_record
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.side_tables.derivatives import DERIVATIVES_FOLDER, Derivative, register_derivative
+from faceloom.shards.side_tables.receipts import KeptOut, kept_out, read_receipts
+from faceloom.storage.whole_files import remove_files, resolve
+from faceloom.takedown.derivatives.finding import (
+    LocatedDerivative,
+    find_derivatives,
+    find_folder_kind,
+    find_held_out,
+    find_own_export,
+    locate_derivative,
+)
+
+_AHEAD_PROBLEM = (
+    "it contains clips that are unknown to {}; add the newer dataset to the command, or add this export, which "
+    "removes all of those clips"
+)
+_OTHER_OWNER_PROBLEM = (
+    "it belongs to {}, which is missing some takedowns of its copy {}; add the first dataset to the command too"
+)
+
+
+class TakedownReach:
+    """The datasets and derivatives that a takedown reaches.
+
+    Args:
+        named: The datasets, exports and runs that the user has named. A repack includes its held-out half, and a
+            build's dataset includes the export beside it.
+        everywhere: Also reach the datasets, exports and runs that were made from these datasets. Evaluations,
+            upstream datasets, and derivatives with a ``problem`` are still not reached.
+
+    Raises:
+        UserError: If a named dataset cannot be read, or if an export or run is named without its dataset.
+    """
+
+    def __init__(self, named: Sequence[Path], *, everywhere: bool) -> None:
+        # The kind is ``export`` or ``run``, or None for any other folder, which is taken for a dataset.
+        kinds = {folder: find_folder_kind(folder) for folder in named}
+        self.datasets = [folder for folder in named if kinds[folder] is None]
+        """The datasets to search, starting with the named ones."""
+        self.made: list[LocatedDerivative] = []
+        """All derivatives, and their derivatives in turn, whether the takedown reaches them or not."""
+        self._everywhere = everywhere
+        self._named_paths = set(map(resolve, named))
+        """The resolved paths of the named folders, their held-out halves, and the exports beside the searched datasets."""
+        self._new_locations: list[tuple[LocatedDerivative, LocatedDerivative | None]] = []
+        """Each derivative whose path must be recorded, with the derivative as it was recorded before, or None if it was
+        not.
+        """
+        self._load_record = cache(DatasetRecord.load)  # A record lists every block, so load each only once.
+        self._collect_derivatives()
+        for folder, kind in kinds.items():
+            if kind is not None:
+                self._add_named_folder(
+                    folder,
+                    [
+                        locate_derivative(root, self._load_record(root), Derivative.from_output(root, kind, folder))
+                        for root in self.datasets
+                    ],
+                )
+
+    def covers(self, derivative: LocatedDerivative) -> bool:
+        """Return whether the takedown cleans ``derivative``."""
+        if derivative.is_dataset:
+            return not derivative.problem and resolve(derivative.path) in map(resolve, self.datasets)
+        is_searched = derivative.origin in self.datasets and derivative.entry.kind != "evaluation"
+        return (
+            not derivative.problem
+            and is_searched
+            and (self._everywhere or resolve(derivative.path) in self._named_paths)
+        )
+
+    def spare_exports(self, digest: str) -> None:
+        """Exclude the unnamed exports that would lose more than was requested, by giving them a ``problem``.
+
+        That applies if an export is reached through a copy of its dataset, and the copy has had other takedowns that
+        the export's own dataset has not.
+
+        Args:
+            digest: The hash of the present request.
+        """
+        for index, derivative in enumerate(self.made):
+            if (
+                self.covers(derivative)
+                and resolve(derivative.path) not in self._named_paths
+                and (owner := derivative.find_owner())
+            ):
+                other_keys = KeptOut.of(
+                    receipt for receipt in read_receipts(derivative.origin) if receipt.request != digest
+                )
+                if kept_out(owner).find_lacking(other_keys.keys):
+                    self.made[index] = replace(
+                        derivative, problem=_OTHER_OWNER_PROBLEM.format(owner, derivative.origin)
+                    )
+
+    def rank(self, derivative: LocatedDerivative) -> tuple[int, ...]:
+        """Return a sort key by which an export chooses among the copies of its dataset that know it. It follows the
+        lowest.
+
+        In this order, it prefers a dataset that has all its blocks, its own dataset to a copy, one with the checksum
+        that it has recorded, and one with fewer receipts.
+        """
+        has_other_checksum = read_record(derivative.path).dataset != self._load_record(derivative.origin).checksum
+        return (
+            derivative.is_ahead,
+            derivative.find_owner() is not None,
+            has_other_checksum,
+            len(read_receipts(derivative.origin)),
+        )
+
+    def record_new_locations(self) -> None:
+        """Record the paths of the named derivatives that have moved or were unknown, and delete the entries of their
+        old paths.
+        """
+        for derivative, previous in self._new_locations:
+            register_derivative(derivative.origin, derivative.entry)
+            if previous is not None and previous.entry.name != derivative.entry.name:
+                remove_files([derivative.origin / DERIVATIVES_FOLDER / previous.entry.name])
+
+    def _collect_derivatives(self) -> None:
+        """Follow the entries of the named datasets recursively, and fill in ``made`` and ``datasets``."""
+        held_out_paths = [
+            held_out_path
+            for root in self.datasets
+            for held_out_path in find_held_out(root, self._load_record(root))
+            if held_out_path not in self._named_paths
+        ]
+        self.datasets += held_out_paths
+        self._named_paths.update(held_out_paths)
+
+        named_datasets = list(self.datasets)
+        pending_datasets = list(self.datasets)
+        visited_paths = set()
+        while pending_datasets:
+            # Visit the datasets that are searched before those that are not.
+            pending_datasets.remove(root := min(pending_datasets, key=lambda dataset: dataset not in self.datasets))
+            if resolve(root) in visited_paths:
+                continue
+            visited_paths.add(resolve(root))
+
+            # The export beside a searched dataset counts as named. An export that is ahead is cleaned only if it is
+            # named.
+            own_exports = list(find_own_export(root, self._load_record(root)))
+            self._named_paths.update(resolve(derivative.path) for derivative in own_exports if root in self.datasets)
+            for derivative in (*own_exports, *find_derivatives(root, self._load_record(root), named_datasets)):
+                is_spared = derivative.is_ahead and resolve(derivative.path) not in self._named_paths
+                self.made.append(replace(derivative, problem=_AHEAD_PROBLEM.format(root)) if is_spared else derivative)
+                if not derivative.is_dataset or derivative.problem:
+                    continue
+
+                # A derived dataset that is not at a recorded path has moved, and was found among the named ones.
+                if resolve(derivative.path) not in derivative.entry.list_candidate_paths(root):
+                    moved_entry = Derivative.from_output(
+                        root, derivative.entry.kind, derivative.path, derivative.entry.dataset_id
+                    )
+                    self._new_locations.append(
+                        (
+                            replace(
+                                derivative, entry=moved_entry.model_copy(update={"through": derivative.entry.through})
+                            ),
+                            derivative,
+                        )
+                    )
+
+                # Always follow a derived dataset's entries, so that its derivatives can be reported. It is searched
+                # only with ``everywhere``, and only if the dataset that it was made from is searched too.
+                pending_datasets.append(derivative.path)
+                if (
+                    self._everywhere
+                    and root in self.datasets
+                    and not derivative.is_upstream
+                    and not self.covers(derivative)
+                ):
+                    self.datasets.append(derivative.path)
+
+    def _add_named_folder(self, folder: Path, candidates: Sequence[LocatedDerivative]) -> None:
+        """Add an export or run that the user has named as a derivative of the datasets that it was made from, unless it
+        is known.
+
+        Args:
+            candidates: The result of locating the folder as a derivative of each searched dataset.
+
+        Raises:
+            UserError: If it cannot be read, or was made from none of these datasets.
+        """
+        if not (matches := [derivative for derivative in candidates if not derivative.problem]):
+            problems = (derivative.problem for derivative in candidates if not derivative.is_gone)
+            raise UserError(f"{folder}: {next(problems, 'add the dataset that it was made from to the command')}")
+        known_origins = {
+            derivative.origin
+            for derivative in self.made
+            if not derivative.problem and resolve(derivative.path) == resolve(folder)
+        }
+        if matches[0].entry.kind == "export":  # An export follows one dataset, although a backup has the same id.
+            matches = [] if known_origins.intersection(self.datasets) else [min(matches, key=self.rank)]
+        for derivative in matches:
+            if derivative.origin not in known_origins:
+                self.made.append(derivative)
+                self._new_locations.append((derivative, None))

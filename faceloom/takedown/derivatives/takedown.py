@@ -1,0 +1,452 @@
+"""Plan and carry out a whole takedown: clean the datasets and their derivatives, and record whether anything is left.
+
+A *takedown* removes footage or a person. It leaves a *receipt* in each dataset, whose *keys* are hashes that keep the
+footage out. *Derivatives* are what was made from a dataset: exports for other trainers, training runs, evaluations, and
+further datasets. An *origin* is an earlier build that a dataset has reused.
+
+A receipt is marked as complete if none of the following is left:
+
+- Derivatives that were not reached, and may hold the footage.
+- Folders with *unexplained* files, which no row accounts for.
+- *Gaps*: footage that could not be searched for the person, and that the user has not checked by hand.
+- *Doubtful* tracks: samples of one face in one shot that stay, but may show the person.
+
+The *reach* says which ``datasets`` are searched, lists all their derivatives in ``made``, and tells with ``covers``
+whether one is cleaned. A derivative's attribute ``origin`` is the dataset that has recorded it, which is not the same
+as the kind "origin". Its ``problem`` says why it cannot be cleaned, and is otherwise empty. It ``is_upstream`` if it is
+an earlier build that was reused, or was made from one.
+
+A dataset's findings have ``changes`` if it loses rows or faces, or has doubtful tracks to withhold. ``findings.done``
+holds the receipts of earlier runs of the same request, and a request's ``digest`` is the hash by which these are
+recognised. An empty request is false, and stands for everything that was ever taken down from the named datasets.
+"""
+
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import ExitStack
+from dataclasses import replace
+from functools import cache
+from pathlib import Path
+
+from faceloom.errors import UserError
+from faceloom.exports.record import read_record
+from faceloom.host.messages.plural import pluralize
+from faceloom.lineage.recording import adopt_derivatives
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.layers import layer_command
+from faceloom.shards.side_tables.receipts import KeptOut, Receipt, kept_out, key_of, read_receipts
+from faceloom.storage.archives.index import remove_indexes
+from faceloom.storage.replacing import RECEIPTS_FOLDER
+from faceloom.storage.whole_files import remove_files, resolve
+from faceloom.takedown.derivatives.checking import describe_unexplained_tars
+from faceloom.takedown.derivatives.finding import LocatedDerivative
+from faceloom.takedown.derivatives.reach import TakedownReach
+from faceloom.takedown.derivatives.runs import TrainingRunSamples, find_run_samples, list_removed_sample_files
+from faceloom.takedown.erasure.beside import BuildOutputs
+from faceloom.takedown.findings import Found, Request
+from faceloom.takedown.takedown import find, surely_lacks, take_down
+
+_EVALUATION_PROBLEM = (
+    "an evaluation has copied some of the samples here; delete those files, their results and the evaluation's page"
+)
+_WHERE_PROBLEM = (
+    "its record contains the person's name in its --where condition; delete it, and create it again without that name"
+)
+
+
+class TakedownPlan:
+    """The plan of a takedown across datasets and their derivatives. Only :meth:`carry_out` writes.
+
+    Both planning and carrying out raise :class:`UserError` for problems that the user can fix.
+
+    Args:
+        named: The folders that the user has named.
+        checked: Whether the user has looked through all footage that could not be searched, and through the unexplained
+            files of exports.
+
+    Attributes:
+        findings: What is to be removed from each dataset, without the gaps that the user has checked.
+    """
+
+    def __init__(self, reach: TakedownReach, named: Sequence[Path], request: Request, *, checked: bool = False) -> None:
+        self._reach = reach
+        self._request = request
+        # This cache is only for the plan. The reach's cache is not shared, as it was filled before any lease was held.
+        self._load_record = cache(DatasetRecord.load)
+        self._samples_by_run = {
+            derivative: self._find_run_samples(derivative)
+            for derivative in reach.made
+            if derivative.entry.kind == "run"
+        }
+        if request:
+            reach.spare_exports(request.digest)
+        self._is_checked = checked
+        self.unexplained: dict[Path, str] = {}
+        """The reached folders whose files do not agree with their rows, each with the remedy. It is filled by
+        :meth:`carry_out`.
+        """
+        self.outputs = self._list_outputs()
+        """The files to clean after the datasets: the outputs of each dataset's build, and its other reached exports."""
+        self.findings = find(reach.datasets, request, _derived=set(reach.datasets).difference(named))
+
+        # With ``checked``, the keys of all present gaps count as checked, and are recorded as such in the receipts.
+        self._checked_keys = {
+            dataset_findings.root: {key for gap in dataset_findings._gaps for key in gap.keys if checked}
+            for dataset_findings in self.findings.found
+        }
+        self._found_by_dataset = {
+            dataset_findings.root: self._drop_checked_gaps(dataset_findings) for dataset_findings in self.findings.found
+        }
+        self.findings = replace(self.findings, found=tuple(self._found_by_dataset.values()))
+
+        self.runs = [
+            derivative
+            for derivative in reach.made
+            if derivative.entry.kind == "run" and self._has_used_samples(derivative)
+        ]
+        """The training runs that have used any of the removed samples, or may have."""
+        self.videos = [
+            *dict.fromkeys(
+                file for derivative in filter(reach.covers, self.runs) for file in self._list_removed_videos(derivative)
+            )
+        ]
+        """The validation videos to delete from the reached runs."""
+        reached_exports = {
+            resolve(derivative.path)
+            for derivative in filter(reach.covers, reach.made)
+            if derivative.entry.kind == "export"
+        }
+        unreached = (
+            derivative
+            for derivative in reach.made
+            if not reach.covers(derivative) and resolve(derivative.path) not in reached_exports
+        )
+        unreached_by_path: dict[Path, LocatedDerivative] = {}
+        for derivative in filter(self._may_hold_footage, unreached):
+            # Of several entries for a folder that is gone, keep the first. That is the build's, whose command to forget
+            # a run also serves its repacks.
+            if not (derivative.is_gone and resolve(derivative.path) in unreached_by_path):
+                unreached_by_path[resolve(derivative.path)] = derivative
+        self.left = [
+            replace(derivative, problem=derivative.problem or _EVALUATION_PROBLEM)
+            if derivative.entry.kind == "evaluation"
+            else derivative
+            for derivative in unreached_by_path.values()
+        ]
+        """The derivatives that the user must deal with: unreached ones that may hold the footage, and reached ones
+        whose ``--where`` names the person.
+        """
+        self.left += [
+            replace(derivative, problem=_WHERE_PROBLEM)
+            for derivative in filter(reach.covers, reach.made)
+            if self._names_removed_person(derivative)
+        ]
+
+    def count_unresolved(self) -> dict[str, int]:
+        """Count what keeps the takedown from being complete, as in ``Receipt.left``. The result is empty if nothing does."""
+        counts = {
+            "derivatives": len(self.left),
+            "unexplained": len(self.unexplained),
+            "unsearched": sum(
+                len(gap.sources) or 1 for dataset_findings in self.findings.found for gap in dataset_findings._gaps
+            ),
+            "doubtful": len(
+                {doubt.track.name for dataset_findings in self.findings.found for doubt in dataset_findings.doubts}
+            ),
+        }
+        return {name: count for name, count in counts.items() if count}
+
+    def carry_out(self, reason: str) -> tuple[dict[Path, str], list[str]]:
+        """Remove the footage from the datasets and the reached derivatives, and record in the receipts what is left.
+
+        A reached training run loses only the validation videos of removed samples. This machine's indexes of footage
+        archives are deleted too. The caller must hold the datasets with ``reserved``.
+
+        Args:
+            reason: The user's reason, which is stored in the receipts.
+
+        Returns:
+            The relative path of the new or changed receipt of each dataset that has one, and lines for the user about
+            the other changes.
+        """
+        found_with_runs = tuple(
+            replace(
+                dataset_findings,
+                _runs=tuple(run.entry.name for run in self.runs if run.origin == dataset_findings.root),
+            )
+            for dataset_findings in self.findings.found
+        )
+
+        with ExitStack() as leases:
+            for outputs in self.outputs:
+                leases.enter_context(outputs.lease_export())
+            self._reach.record_new_locations()
+
+            # Add the missing links between each dataset, its repacks and the training runs on them.
+            for root in self._found_by_dataset:
+                adopt_derivatives(root)
+            try:
+                receipts = take_down(replace(self.findings, found=found_with_runs), reason)
+            except UserError as error:
+                # One damaged dataset must not keep the footage in the exports of the others.
+                if not (
+                    cleaned_datasets := [
+                        root for root in self._found_by_dataset if not kept_out(root).find_lacking(self.findings.keys)
+                    ]
+                ):
+                    raise
+                self._clear_outputs(cleaned_datasets)
+                raise UserError(
+                    f"{error}\nthe takedown is incomplete: it was recorded only in "
+                    f"{', '.join(map(str, cleaned_datasets))}"
+                ) from None
+            lines = [*self._describe_deleted_parts(), *self._clear_outputs(self._found_by_dataset)]
+        try:
+            for file in self.videos:
+                remove_files([file])
+        except OSError as error:
+            raise UserError(
+                f"cannot delete a validation video ({error}); fix that, then run the same command again"
+            ) from None
+        lines += [f"deleted {pluralize(len(self.videos), 'validation video')}"] if self.videos else []
+
+        _remove_archive_indexes()
+        self.unexplained = dict(self._find_unexplained())
+        return dict(self._finalise_receipts()) | receipts, lines
+
+    def _describe_deleted_parts(self) -> Iterator[str]:
+        """Yield a line for each layer (group of sample fields) that has lost whole parts, with the command that makes
+        them again.
+        """
+        for root, dataset_findings in self._found_by_dataset.items():
+            for layer, parts in dataset_findings._stray_parts.items():
+                yield (
+                    f"{root}: {pluralize(len(parts), 'shard')} of the layer {layer} deleted; to recompute the layer "
+                    f"for the remaining samples, run the same `{layer_command(root, layer)}` command again"
+                )
+
+    def _list_outputs(self) -> list[BuildOutputs]:
+        """Return the outputs of each dataset's build, followed by each other reached export with the dataset that it
+        follows.
+        """
+        outputs = [BuildOutputs.from_dataset(root) for root in self._reach.datasets]
+        exports = (export for export in filter(self._reach.covers, self._reach.made) if export.entry.kind == "export")
+
+        # Several copies of a dataset may have recorded one export. It follows the one with the lowest rank.
+        for export in sorted(exports, key=self._reach.rank):
+            listed_exports = (resolve(output.export) for output in outputs if output.export is not None)
+            if resolve(export.path) not in listed_exports:
+                outputs.append(BuildOutputs(export.origin, export=export.path))
+        return outputs
+
+    def _clear_outputs(self, roots: Collection[Path]) -> list[str]:
+        """Remove what was taken down from the outputs of the datasets ``roots``, and return lines that report the
+        changes.
+        """
+        outputs = (output for output in self.outputs if output.dataset in roots)
+        return [
+            line
+            for output in outputs
+            for line in output.remove_taken_down(changed=self._found_by_dataset[output.dataset].changes)
+        ]
+
+    def _find_unexplained(self) -> Iterator[tuple[Path, str]]:
+        """Yield each dataset with an unexplained tar and each export with unexplained files, together with a message.
+
+        Exports are skipped if the user has passed ``--checked``.
+        """
+        for root in self._found_by_dataset:
+            if message := next(describe_unexplained_tars(root), None):
+                yield root, message
+        for output in self.outputs:
+            if output.export and output.unexplained and not self._is_checked:
+                files = (
+                    f"files of {pluralize(len(output.unexplained), 'clip')} that it has no record of, such as "
+                    f"{output.unexplained[0]}"
+                )
+                yield output.export, f"it contains {files}; delete them, or check them yourself and pass --checked"
+
+    def _finalise_receipts(self) -> Iterator[tuple[Path, str]]:
+        """Record in the takedown's receipts what was checked and what is left. Yield the dataset and path of each
+        changed one.
+
+        The receipts of released versions, which have no such fields, do not change.
+        """
+        unresolved_counts = self.count_unresolved()
+        unreached_paths = {resolve(derivative.path) for derivative in self.left}
+        origins = tuple(
+            sorted(
+                {
+                    str(derivative.path)
+                    for derivative in self._reach.made
+                    if derivative.is_upstream and resolve(derivative.path) in unreached_paths
+                }
+            )
+        )
+        for root in self._found_by_dataset:
+            for receipt in self._list_receipts(root):
+                update: dict[str, object] = {"checked": tuple(sorted(self._checked_keys[root].union(receipt.checked)))}
+                # Record leftovers only in a receipt of this very request, because those of a wider request may not
+                # concern it.
+                if receipt.request == self._request.digest or not unresolved_counts:
+                    update |= {"complete": not unresolved_counts, "left": unresolved_counts, "origins": origins}
+                if receipt.complete is not None and (updated_receipt := receipt.model_copy(update=update)) != receipt:
+                    updated_receipt.write(root / RECEIPTS_FOLDER / receipt.name)
+                    yield root, f"{RECEIPTS_FOLDER}/{receipt.name}"
+
+    def _list_receipts(self, root: Path) -> list[Receipt]:
+        """Return the receipts of the dataset ``root`` that this takedown continues.
+
+        These are the receipts of the same request, or of a request for its persons alone, since users add tracks and
+        sources to such a request. An empty request continues the receipts whose keys it all includes.
+        """
+        request = self._request
+        takedown_keys = KeptOut(self.findings.keys)
+        if not request:
+            return [receipt for receipt in read_receipts(root) if not takedown_keys.find_lacking(receipt.keys)]
+        digests = {request.digest, (Request(persons=request.persons) or request).digest}
+        return [receipt for receipt in read_receipts(root) if receipt.request in digests]
+
+    def _drop_checked_gaps(self, dataset_findings: Found) -> Found:
+        """Return a dataset's findings without the gaps that the user has checked, now or according to the continued
+        receipts.
+        """
+        receipts = self._list_receipts(dataset_findings.root) if dataset_findings._gaps else []
+
+        # An earlier check counts only if no continued receipt has the same gap unchecked.
+        unchecked_keys = {key for receipt in receipts for key in set(receipt.unsearched).difference(receipt.checked)}
+        checked_keys = {key for receipt in receipts for key in receipt.checked} - unchecked_keys | self._checked_keys[
+            dataset_findings.root
+        ]
+        return dataset_findings._with_gaps([gap for gap in dataset_findings._gaps if not gap.keys <= checked_keys])
+
+    def _names_removed_person(self, derivative: LocatedDerivative) -> bool:
+        """Return whether the ``--where`` condition that chose the samples of a derivative names a person who is taken
+        down.
+        """
+        where = read_record(derivative.path).where if derivative.entry.kind == "export" else None
+        if derivative.is_dataset:
+            where = self._load_record(derivative.path).config.get("repacked_from", {}).get("where")
+
+        # Every second piece between single quotes is an SQL string literal.
+        return any(key_of("person", text) in self.findings.keys for text in (where or "").split("'")[1::2])
+
+    def _may_hold_footage(self, derivative: LocatedDerivative) -> bool:
+        """Return whether a derivative that the takedown does not reach may still hold the removed footage."""
+        # There are no findings if the derivative's dataset is not searched now. The derivative is then judged by
+        # whether that dataset still needs the takedown.
+        dataset_findings = self._found_by_dataset.get(derivative.origin)
+        if derivative.entry.kind == "run":
+            if dataset_findings is None:
+                return not self._is_clean(derivative.origin)
+            # Only validation videos count. A run's weights are reported in `runs`, but are not treated as footage.
+            return derivative in self.runs and bool(derivative.problem or self._list_removed_videos(derivative))
+        if derivative.problem:
+            return True
+        if derivative.entry.kind == "evaluation":
+            base = self._load_record(derivative.origin)
+            return (
+                bool(list_removed_sample_files(derivative.path, base, dataset_findings.rows))
+                if dataset_findings
+                else not self._is_clean(derivative.origin)
+            )
+        if derivative.is_dataset:
+            return not self._is_clean(derivative.path)
+
+        # This is an export. It may hold the footage if its dataset does or did until now, or if it has missed a
+        # takedown.
+        if not self._is_clean(derivative.origin) if dataset_findings is None else dataset_findings.changes:
+            return True
+
+        # The export records the checksum that its dataset had, and the number of the dataset's receipts that it has
+        # applied.
+        record = read_record(derivative.path)
+        is_current = record.dataset == self._load_record(derivative.origin).checksum
+        return not is_current and record.takedowns < len(read_receipts(derivative.origin))
+
+    def _is_clean(self, root: Path) -> bool:
+        """Return whether a dataset that is not searched now needs nothing from this takedown.
+
+        It must have had the takedown with nothing left but derivatives, or be an origin that lacks the requested
+        sources. Return False if it cannot be read.
+        """
+        try:
+            receipts = self._list_receipts(root)
+            if any(receipt.left.keys() - {"derivatives"} for receipt in receipts):
+                return False
+
+            # A receipt of the same request is enough if the request finds nothing new to remove. Otherwise the dataset
+            # must have all the keys.
+            has_same_request = bool(self._request) and any(
+                receipt.request == self._request.digest for receipt in receipts
+            )
+            removes_more = any(dataset_findings.changes for dataset_findings in self.findings.found)
+            has_had_takedown = (has_same_request and not removes_more) or not kept_out(root).find_lacking(
+                self.findings.keys
+            )
+            return has_had_takedown or self._is_unaffected_origin(root)
+        except UserError:
+            return False
+
+    def _is_unaffected_origin(self, root: Path) -> bool:
+        """Return whether the request names only sources, and ``root`` is an origin that certainly lacks them.
+
+        For a person, only a search could tell that.
+        """
+        request = self._request
+        is_origin = any(
+            derivative.entry.kind == "origin" and resolve(derivative.path) == resolve(root)
+            for derivative in self._reach.made
+        )
+        if not (is_origin and request.sources and request == Request(request.sources)):
+            return False
+        return surely_lacks(root, KeptOut(self.findings.keys))
+
+    def _has_used_samples(self, run: LocatedDerivative) -> bool:
+        """Return whether a training run has used, or may have used, samples that this request removes now or has
+        removed before.
+        """
+        if any(run.entry.name in receipt.runs for receipt in self.findings.done):
+            return True
+        if run.origin not in self._found_by_dataset:
+            return False
+        run_samples = self._samples_by_run[run]
+        earlier_receipts = self.findings.done
+        if run_samples.has_any(self._found_by_dataset[run.origin].rows, run.entry.blocks):
+            return True
+        # An earlier receipt may not list the run, because the run was unknown at the time or has branched off later.
+        return bool(
+            earlier_receipts
+            and (
+                run_samples.had_removed(self._load_record(run.origin), earlier_receipts)
+                or self._list_removed_videos(run)
+            )
+        )
+
+    def _list_removed_videos(self, run: LocatedDerivative) -> list[Path]:
+        """Return the run's validation videos that show a removed sample. The list is empty if the run has a ``problem``."""
+        if run.problem or not self._samples_by_run[run].validates:
+            return []
+        return list_removed_sample_files(
+            run.path / "validation", self._load_record(run.origin), self._found_by_dataset[run.origin].rows
+        )
+
+    def _find_run_samples(self, run: LocatedDerivative) -> TrainingRunSamples:
+        """Return the samples of its dataset that a run has used, or an object that marks them as unknown."""
+        return (
+            None if run.problem else find_run_samples(run.path, run.origin, self._load_record(run.origin))
+        ) or TrainingRunSamples()
+
+
+def _remove_archive_indexes() -> None:
+    """Delete this machine's indexes of footage archives, except those being written. Raise :class:`UserError` if that
+    fails.
+
+    Indexes of unrelated archives cannot be spared: indexes hold names and content, also of an archive's earlier
+    versions and of archives with captions.
+    """
+    try:
+        remove_indexes()
+    except OSError as error:
+        raise UserError(
+            f"cannot delete the archive indexes ({error}); fix that, then run the same command again"
+        ) from None

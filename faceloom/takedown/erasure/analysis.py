@@ -1,0 +1,230 @@
+"""Remove clips from a dataset's stored analysis during a takedown (a removal of footage or of a person).
+
+The *analysis* holds the shots, faces and landmarks that curation has found. Its rows cannot be separated by person: the
+*census* (sparse face detection) has everybody in the frame, and a track also stores the faces beside it. So a source
+video that loses anything loses its whole analysis. Only the face embeddings of the remaining *lanes* (one face tracked
+through one shot) are kept, so that these lanes are still assigned to the same people.
+
+A *block* is a group of clips that were committed together, and ``part`` is its number. Each block has one *fragment* of
+the *ledger* (the table of per-clip results). Its analysis consists of several tables and a *record*, which lists the
+hashes of these tables and of the fragment.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from functools import partial
+from logging import getLogger
+from pathlib import Path
+
+import pyarrow as pa
+
+from faceloom.shards.catalogue.files import erase_blocks
+from faceloom.shards.catalogue.parallel_map import count_shard_bytes, map_large_parts
+from faceloom.shards.dataset import LEDGER_FOLDER, ledger_path
+from faceloom.shards.side_tables.analysis import (
+    ANALYSIS_FOLDER,
+    EXPORT_TABLE,
+    AnalysisError,
+    BlockAnalysis,
+    check_export_table,
+    read_columns,
+    read_record,
+    read_table,
+    record_path,
+    table_path,
+)
+from faceloom.shards.side_tables.people import EMBEDDINGS_TABLE
+from faceloom.storage.whole_files import part_numbers, read_bytes, remove_files, remove_temporaries
+from faceloom.takedown.erasure.lanes import LostLanes
+from faceloom.takedown.survey import TakedownSurvey
+
+logger = getLogger(__name__)
+
+ClipIdsByBlock = Mapping[int, Collection[str]]
+"""Maps the number of a block to the ids of some of its clips."""
+
+
+def group_clips_by_block(rows: pa.Table) -> dict[int, set[str]]:
+    """Return the ids of the clips that some ledger rows belong to, grouped by the rows' ``part``.
+
+    The row of a clip's further sample counts for the clip that it names in ``of_clip``.
+    """
+    clips_by_block: dict[int, set[str]] = {}
+    for row in rows.select(["part", "clip_id", "of_clip"]).to_pylist():
+        clips_by_block.setdefault(row["part"], set()).add(row["of_clip"] or row["clip_id"])
+    return clips_by_block
+
+
+def find_analysed_clips(survey: TakedownSurvey, clips: ClipIdsByBlock) -> ClipIdsByBlock:
+    """Return those of ``clips`` for which the analysis holds more than face embeddings.
+
+    If a block's analysis turns out to be damaged, all requested clips of that block are returned, because it may hold
+    any of them.
+
+    Args:
+        survey: The state of the dataset's files. Its ``records`` has a key for each block with an analysis record.
+    """
+    root = survey.root
+    parts = sorted(clips.keys() & survey.records.keys())
+    blocks = ((part, set(clips[part])) for part in parts)
+    stored_by_block = map_large_parts(
+        [root], partial(_find_stored_clips, root), blocks, len(parts), count_shard_bytes(survey.record, parts)
+    )
+    return {part: stored_clips for part, stored_clips in zip(parts, stored_by_block, strict=True) if stored_clips}
+
+
+def _find_stored_clips(root: Path, block: tuple[int, set[str]]) -> set[str]:
+    """Return the clips that have rows in an analysis table other than the embeddings, or all of them if reading fails.
+
+    Args:
+        block: The number of the block, and the ids of the clips to look for.
+    """
+    part, clips = block
+    stored_clips: set[str] = set()
+    try:
+        record = read_record(root, part)
+        for name in sorted(record.tables):
+            clip_ids = read_columns(root, name, part, record, ["clip_id"])["clip_id"]
+            if name != EMBEDDINGS_TABLE:
+                stored_clips |= clips.intersection(clip_ids.unique().to_pylist())
+            if stored_clips == clips:
+                break
+    except AnalysisError:
+        return clips
+    return stored_clips
+
+
+def remove_untrusted_analysis(survey: TakedownSurvey) -> None:
+    """Check the analysis of the survey's suspect blocks, and delete the files that no intact record vouches for.
+
+    Such a file may show anybody. It was left by a killed run or by an older version's takedown, is damaged, or comes
+    from another dataset. A block whose record or one of whose listed tables fails the check loses its whole analysis,
+    and is erased from the catalogue (the cache of small tables). An intact table of export checksums, which no record
+    lists, stays if its block is intact. Temporary files are deleted too.
+
+    Args:
+        survey: The state of the dataset's files. A block is ``suspect`` if the times at which its files changed do not
+            prove that its analysis is sound. ``tables`` maps the name of each analysis table to the blocks that have a
+            file of it, and ``committed`` holds the blocks that have a ledger fragment.
+    """
+    root = survey.root
+    parts = sorted(survey.suspect)
+    for folder in (root / ANALYSIS_FOLDER, *(root / ANALYSIS_FOLDER / name for name in survey.tables)):
+        remove_temporaries(folder)
+
+    # Check each block. ``map_large_parts`` is an ordered ``map`` that may use a cluster. Its other arguments are the
+    # folders that the work uses, the number of items, their estimated size in bytes, and the folder that is written to.
+    blocks = ((part, {name for name, table_parts in survey.tables.items() if part in table_parts}) for part in parts)
+    intact_flags = map_large_parts(
+        [root], partial(_check_and_clean_block, root), blocks, len(parts), count_shard_bytes(survey.record, parts), root
+    )
+    damaged_parts = [part for part, is_intact in zip(parts, intact_flags, strict=True) if not is_intact]
+    erase_blocks(root, survey.committed.intersection(damaged_parts))
+    _remove_damaged_blocks(survey, damaged_parts)
+
+
+def _check_and_clean_block(root: Path, block: tuple[int, set[str]]) -> bool:
+    """Return whether the analysis of a block is intact, and if so, delete the tables that its record does not list.
+
+    The table of export checksums is never listed, and stays if it is intact.
+
+    Args:
+        block: The number of the block, and the names of the tables for which it has a file.
+    """
+    part, table_names = block
+    try:
+        record = read_record(root, part)
+        for name in record.tables:
+            read_table(root, name, part, record)
+    except AnalysisError:
+        return False
+    unlisted_names = table_names - record.tables.keys()
+    if EXPORT_TABLE in unlisted_names and _has_intact_export_table(root, part):
+        unlisted_names.remove(EXPORT_TABLE)
+    remove_files([table_path(root, name, part) for name in unlisted_names])
+    return True
+
+
+def _remove_damaged_blocks(survey: TakedownSurvey, parts: Iterable[int]) -> None:
+    """Delete the whole analysis of ``parts``, drop them from ``survey.records``, and log a warning for each committed
+    one.
+    """
+    for part in parts:
+        remove_files([record_path(survey.root, part)])
+        remove_files(
+            [table_path(survey.root, name, part) for name, table_parts in survey.tables.items() if part in table_parts]
+        )
+        survey.records.pop(part, None)
+        if part in survey.committed:
+            logger.warning(
+                "deleted the analysis of block %d of %s, which was damaged or out of date", part, survey.root
+            )
+
+
+def _has_intact_export_table(root: Path, part: int) -> bool:
+    """Return whether the block's table of export checksums passes :func:`check_export_table`."""
+    try:
+        check_export_table(root, part)
+    except AnalysisError:
+        return False
+    return True
+
+
+def prepare_analysis_without(
+    survey: TakedownSurvey, prepared: Path, clips: ClipIdsByBlock, lost: LostLanes | None = None
+) -> None:
+    """Write the analysis without ``clips`` into a staging folder, from which it later replaces the dataset's files.
+
+    Each analysed block whose ledger fragment is already staged also gets a new record. Two things are deleted from the
+    dataset right away: the analysis of a block that turns out to be damaged, and the export checksums of the rewritten
+    blocks. Without these checksums, a later build only has to encode its videos again.
+
+    Args:
+        prepared: The staging folder.
+        lost: The lanes that lose their face embeddings. All other embeddings stay, even those of the removed clips.
+    """
+    root = survey.root
+    rewritten_parts = set(part_numbers(prepared / LEDGER_FOLDER))
+
+    # ``doubtful_parts`` are the blocks with a lane that stays, but loses the embedding of a second face in it, which
+    # may be the removed person's.
+    parts = sorted(rewritten_parts.union(clips, lost.doubtful_parts if lost else ()).intersection(survey.records))
+    blocks = ((part, clips.get(part, ()), part in rewritten_parts) for part in parts)
+    prepare_block = partial(_prepare_block, root, prepared, set(survey.tables), lost)
+    intact_flags = map_large_parts(
+        [prepared], prepare_block, blocks, len(parts), count_shard_bytes(survey.record, parts), prepared
+    )
+    _remove_damaged_blocks(survey, [part for part, is_intact in zip(parts, intact_flags, strict=True) if not is_intact])
+
+
+def _prepare_block(
+    root: Path,
+    staging_folder: Path,
+    table_names: set[str],
+    lost_lanes: LostLanes | None,
+    job: tuple[int, Collection[str], bool],
+) -> bool:
+    """Stage the analysis of one block without some clips. Return False, and write nothing, if it is damaged.
+
+    The block's tables that its record does not list are deleted from the dataset right away.
+
+    Args:
+        table_names: The names of all analysis tables of the dataset.
+        job: The number of the block, the ids of the clips to remove, and whether a new ledger fragment is staged.
+    """
+    part, clips, has_new_fragment = job
+    try:
+        block = BlockAnalysis(root, part)
+    except AnalysisError:
+        return False
+    remove_files([table_path(root, name, part) for name in table_names - block.record.tables.keys()])
+
+    # A table with a filter is exempt from the removal of ``clips``: the filter alone decides which rows stay. So even
+    # the filter that changes nothing is needed, to keep the embeddings.
+    filter_by_table = {EMBEDDINGS_TABLE: lost_lanes.filter_embeddings if lost_lanes else lambda rows: rows}
+    block.write_without(
+        clips,
+        staging_folder,
+        read_bytes(ledger_path(staging_folder, part)) if has_new_fragment else None,
+        filter_by_table,
+    )
+    return True

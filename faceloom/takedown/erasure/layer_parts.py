@@ -1,0 +1,143 @@
+"""Find the parts of a dataset's layers that a takedown must delete, because it cannot rewrite them.
+
+A *takedown* removes footage or a person. A *layer* is a group of sample fields, such as latents. For each *part* (a
+block of clips), it has a tar, an index and a *fragment* that lists the samples' outcomes. Its *record* has the
+checksums of these files. The dataset's *ledger* has a row for every clip and sample that the dataset still has.
+
+A takedown rewrites a part without the rows that it removes, and checks what it copies against the record. That leaves
+two kinds of *stray* parts:
+
+- A part of a layer whose record is missing or unusable, unless its files show that it holds only samples that stay.
+- A part with a sample that the ledger no longer has. A backup may have brought it back, or an earlier version of
+  Faceloom may have missed it while the layer had no record.
+
+Deleting a part loses no more than computing time, because the command that made the layer computes it again.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Mapping
+from functools import partial
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from faceloom.errors import UserError
+from faceloom.shards.catalogue.parallel_map import map_small_files
+from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, index_path, tar_path
+from faceloom.shards.decisions.places import iter_ledger_fragments
+from faceloom.shards.format.layer_files import list_stored_layers, parse_shard_name
+from faceloom.shards.index import DamageError, read_index
+from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_ledger_path, layer_names
+from faceloom.storage.whole_files import file_sizes, parquet_source, part_numbers
+from faceloom.takedown.survey import TakedownSurvey
+
+
+def load_usable_layers(root: Path, base: DatasetRecord) -> list[LayerRecord]:
+    """Return the records of the layers that belong to the dataset ``base`` or to an earlier state of it.
+
+    A record that cannot be read or belongs to another dataset is skipped, so that it keeps nobody in the dataset.
+    """
+    records = []
+    for name in layer_names(root):
+        try:
+            records.append(LayerRecord.load(root, name, base, may_lag=True))
+        except UserError:
+            continue
+    return records
+
+
+def find_stray_parts(survey: TakedownSurvey, removed_rows: pa.Table) -> dict[str, list[int]]:
+    """Return the numbers of the stray parts of each layer that has any. Nothing is changed.
+
+    Args:
+        removed_rows: The ledger rows that are about to be removed, with their ``clip_id``.
+    """
+    root = survey.root
+    shard_sizes = file_sizes(root / SHARD_FOLDER)
+    parts_by_layer = defaultdict[str, set[int]](set)
+    for layer, part in filter(None, map(parse_shard_name, shard_sizes)):
+        parts_by_layer[layer].add(part)
+    records = {record.layer: record for record in load_usable_layers(root, survey.record)}
+
+    stray_parts = {}
+    for layer in list_stored_layers(root, shard_sizes):
+        fragment_parts = set(part_numbers(root / LAYERS_FOLDER / layer))
+        if layer in records:
+            # A tar without a fragment is left by an interrupted run, and is deleted with the other leftovers.
+            parts = fragment_parts if survey.thorough else fragment_parts & _find_suspect_parts(survey, records[layer])
+            found_parts = _find_parts_with_other_ids(survey, parts, partial(_read_recorded_ids, root, layer), set())
+        else:
+            read_ids = partial(_read_unrecorded_ids, root, layer, shard_sizes)
+            removed_ids = set(removed_rows["clip_id"].to_pylist())
+            found_parts = _find_parts_with_other_ids(
+                survey, fragment_parts | parts_by_layer[layer], read_ids, removed_ids
+            )
+        stray_parts[layer] = sorted(found_parts)
+    return {layer: parts for layer, parts in stray_parts.items() if parts}
+
+
+def _find_suspect_parts(survey: TakedownSurvey, layer: LayerRecord) -> set[int]:
+    """Return the parts of a recorded layer that are worth reading in a large dataset, judging by the records alone.
+
+    These are the parts that the ledger lacks, and those in which the layer has more samples than the base. An
+    unfinished layer lists no tars, so there it is the parts that have lost rows to earlier takedowns.
+    """
+    uncommitted_parts = set(range(len(survey.record.ledger))) - survey.committed
+    if not layer.complete:
+        return uncommitted_parts | survey.rewritten
+    num_base_samples = {tar.part: tar.samples for tar in survey.record.shards}
+    return uncommitted_parts | {tar.part for tar in layer.shards if tar.samples > num_base_samples.get(tar.part, 0)}
+
+
+def _find_parts_with_other_ids(
+    survey: TakedownSurvey, parts: set[int], read_ids: Callable[[int], set[str] | None], removed_ids: Collection[str]
+) -> Iterator[int]:
+    """Yield those of ``parts`` that may hold a sample which the same part of the ledger lacks, or is about to lose.
+
+    Args:
+        read_ids: Returns the ids in the layer's files of one part, or None if these may hold anybody.
+    """
+    yield from parts - survey.committed
+    if committed_parts := sorted(parts & survey.committed):
+        fragments = iter_ledger_fragments(survey.root, ["clip_id"], committed_parts)
+        for (part, rows), ids in zip(fragments, map_small_files(survey.root, read_ids, committed_parts), strict=True):
+            if ids is None or not ids.issubset(rows["clip_id"].to_pylist()) or not ids.isdisjoint(removed_ids):
+                yield part
+
+
+def _read_recorded_ids(root: Path, layer: str, part: int) -> set[str]:
+    """Return the ids in the fragment of one part of a recorded layer.
+
+    A damaged fragment gives no ids. The record's checksum reveals the damage if the part has to be rewritten.
+    """
+    return _read_fragment_ids(root, layer, part) or set()
+
+
+def _read_unrecorded_ids(root: Path, layer: str, shard_sizes: Mapping[str, int], part: int) -> set[str] | None:
+    """Return the ids in the index and the fragment of one part, or None if a file is unreadable or the tar does not
+    match the index.
+
+    Args:
+        shard_sizes: The size in bytes of each file in ``shards/``, by name.
+    """
+    try:
+        index = read_index(index_path(root, part, layer))
+    except DamageError:
+        return None
+    fragment_ids = _read_fragment_ids(root, layer, part)
+    if fragment_ids is None or shard_sizes.get(tar_path(root, part, layer).name) != index.tar_bytes:
+        return None
+    return fragment_ids.union(index.keys)
+
+
+def _read_fragment_ids(root: Path, layer: str, part: int) -> set[str] | None:
+    """Return the ids in a layer's fragment: none if the file is missing, and None if it cannot be read."""
+    try:
+        source = parquet_source(layer_ledger_path(root, layer, part))
+        with pq.ParquetFile(source, page_checksum_verification=True) as file:
+            return set(file.read(["clip_id"], use_threads=False)["clip_id"].to_pylist())
+    except FileNotFoundError:
+        return set()
+    except (pa.ArrowException, OSError, KeyError, ValueError):
+        return None

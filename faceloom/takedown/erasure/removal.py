@@ -1,0 +1,552 @@
+"""Remove clips from one dataset: from its ledger, its shards, all its layers, and the tables beside them.
+
+This is the writing half of a *takedown*, which removes footage or a person. Files that belong to no clip are deleted
+first. Then each file that changes is written into the staging folder ``next/``, with the new record and the takedown's
+*receipt*, and all of them replace the dataset's files at once. Data that readers can do without, such as the
+catalogue's rows and damaged analysis, is erased right away instead.
+
+Terms:
+
+- The *record* is ``dataset.json``, and the *inventory* lists the files that must exist.
+- The *manifest* lists the input clips, and the *ledger* holds their results, in one *fragment* per block of clips.
+  ``part`` is a block's number.
+- A *layer* is a group of fields with its own tars. The *catalogue* caches the blocks' small tables in files called
+  *volumes*.
+- The *analysis* holds the shots, faces and landmarks that curation has stored.
+- A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. A *still* is a single image
+  of a person for training.
+- A *repack* is a dataset made of another's samples.
+- A *replaced* row no longer counts, because its clip was processed again or left the manifest (it is *unlisted*). A
+  *restored* row was replaced, but counts again.
+- The *survey* says which blocks are ``committed`` (have a fragment), which were ``rewritten`` by earlier takedowns, and
+  which files can be trusted without reading them. A ``thorough`` one trusts none.
+
+Removing rows changes the record's checksum, by which layers, some tables and training runs identify their dataset. The
+record therefore keeps its earlier checksums in ``continues``, so that what was made from unchanged parts stays valid.
+"""
+
+import os
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from faceloom.duplicates.groups import find_relations
+from faceloom.errors import UserError
+from faceloom.host.messages.commands import quote_path
+from faceloom.shards.catalogue.files import erase_blocks, remove_stale_volumes
+from faceloom.shards.catalogue.parallel_map import count_shard_bytes, map_large_parts, map_small_files
+from faceloom.shards.contents.erasing import DatasetErasure, erase_rows, read_table_for_takedown
+from faceloom.shards.contents.kinds import find_file_kind
+from faceloom.shards.dataset import (
+    _PRECUT_FOLDER,
+    NEXT_RECORD_NAME,
+    TRIAL_FOLDER,
+    DatasetRecord,
+    LayerFile,
+    ManifestSummary,
+    _RewrittenPart,
+    _TakedownEntry,
+    ledger_path,
+)
+from faceloom.shards.decisions.decisions import DECISIONS_NAME, write_decisions
+from faceloom.shards.decisions.places import iter_ledger_fragments, read_sample_spans
+from faceloom.shards.decisions.stills import read_stills, remove_unlisted_images, write_stills
+from faceloom.shards.format.inventory import read_inventory, write_inventory
+from faceloom.shards.format.layer_files import remove_layer_parts
+from faceloom.shards.index import DamageError
+from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord
+from faceloom.shards.repair.discarding import _remove_unfinished_blocks
+from faceloom.shards.schema import BASE_LAYER
+from faceloom.shards.side_tables.captions import CAPTIONS_FOLDER, captions_file
+from faceloom.shards.side_tables.people import read_people, write_people
+from faceloom.shards.side_tables.receipts import Receipt, key_of, write_receipt
+from faceloom.shards.side_tables.relations import RELATIONS_NAME
+from faceloom.shards.side_tables.reviewed_people import revert_review
+from faceloom.shards.side_tables.worse_copies import get_base_checksum
+from faceloom.storage.replacing import NEXT_FOLDER
+from faceloom.storage.urls import is_remote
+from faceloom.storage.whole_files import (
+    file_names,
+    files_below,
+    make_folder,
+    parquet_source,
+    part_numbers,
+    remove_files,
+    remove_folder,
+    write_table,
+)
+from faceloom.takedown.erasure.analysis import (
+    ClipIdsByBlock,
+    group_clips_by_block,
+    prepare_analysis_without,
+    remove_untrusted_analysis,
+)
+from faceloom.takedown.erasure.decisions import RemainingDecisions
+from faceloom.takedown.erasure.lanes import LostLanes, StoredLane, group_lanes_by_clip
+from faceloom.takedown.erasure.layer_parts import find_stray_parts, load_usable_layers
+from faceloom.takedown.erasure.parts import PartWriter
+from faceloom.takedown.survey import TakedownSurvey
+
+
+def remove_clips(
+    root: Path,
+    rows: pa.Table,
+    receipt: Receipt,
+    analysed: ClipIdsByBlock | None = None,
+    lanes: Sequence[StoredLane] = (),
+    doubtful: Sequence[StoredLane] = (),
+    reviewed: RemainingDecisions | None = None,
+    survey: TakedownSurvey | None = None,
+    withheld: Sequence[StoredLane] = (),
+) -> Receipt:
+    """Remove ledger rows and their samples from the dataset ``root``, and return the receipt with the list of changed
+    files.
+
+    No run may be writing to the dataset. The rows stay until everything is staged, and then all files change at once.
+    Readers that have already started skip the removed samples.
+
+    Args:
+        rows: The rows of whole clips or tracks, with ``clip_id``, ``of_clip``, ``source_key``, ``path``, ``part`` and,
+            if the ledger has it, ``track``.
+        analysed: Further clips that lose their stored analysis.
+        lanes: Lanes to remove too. If one has samples, these must be among the rows.
+        doubtful: Lanes that stay, but lose the embedding of a second face in them. See :class:`LostLanes`.
+        reviewed: What stays of the reviewers' decisions.
+        survey: Says which files need not be searched. If it is passed, :func:`remove_strays` and
+            :func:`remove_stray_parts` must have run already. Otherwise they are called here, and no file is trusted.
+        withheld: Lanes that stay, but whose samples are also skipped by readers that have already started.
+
+    Raises:
+        UserError: If the dataset is damaged where it would be rewritten, or cannot be written.
+    """
+    if survey is None:
+        remove_strays(root, survey := TakedownSurvey(root, thorough=True))
+        remove_stray_parts(root, find_stray_parts(survey, rows))
+    with _convert_to_user_errors(root):
+        return _DatasetRemoval(survey, rows, lanes, doubtful).carry_out(receipt, analysed or {}, reviewed, withheld)
+
+
+def remove_analysed(
+    root: Path,
+    analysed: ClipIdsByBlock,
+    receipt: Receipt,
+    reviewed: RemainingDecisions | None = None,
+    survey: TakedownSurvey | None = None,
+) -> Receipt:
+    """Apply a takedown to a dataset that loses only stored analysis or decisions, and no ledger row.
+
+    The dataset's record stays as it is.
+
+    Args:
+        analysed: The clips that lose their stored analysis.
+        reviewed: What stays of the reviewers' decisions.
+
+    Returns:
+        The stored receipt, with the list of changed files.
+
+    Raises:
+        UserError: If the dataset is damaged where it would be rewritten, or cannot be written.
+    """
+    record = DatasetRecord.load(root)
+    with _convert_to_user_errors(root):
+        staging_folder = _make_staging_folder(root)
+        erase_blocks(root, set(analysed))
+        prepare_analysis_without(survey or TakedownSurvey(root, thorough=True), staging_folder, analysed)
+        if reviewed is not None and reviewed.count:
+            write_decisions(staging_folder, reviewed.decisions)
+            if not reviewed.people.equals(old_people := read_people(root), check_metadata=True):
+                write_people(staging_folder, reviewed.people, get_base_checksum(old_people) or "")
+        return _commit_staged_files(root, record, record, receipt)
+
+
+def _make_staging_folder(root: Path) -> Path:
+    """Create and return the staging folder. It starts with a copy of the inventory, to which the writers of new files
+    add.
+    """
+    make_folder(staging_folder := root / NEXT_FOLDER)
+    write_inventory(staging_folder, read_inventory(root))
+    return staging_folder
+
+
+def _commit_staged_files(root: Path, record: DatasetRecord, new_record: DatasetRecord, receipt: Receipt) -> Receipt:
+    """Put the staged files in place, with ``new_record`` and the receipt. Return the receipt, which now lists these
+    files.
+    """
+    staging_folder = root / NEXT_FOLDER
+    new_record.save(staging_folder)
+    staged_names = ("/".join(path.parts[len(staging_folder.parts) :]) for path in files_below(staging_folder))
+    receipt = receipt.model_copy(update={"files": tuple(sorted(staged_names))})
+    write_receipt(staging_folder, receipt)
+    record._commit_prepared_files(root)
+    return receipt
+
+
+@contextmanager
+def _convert_to_user_errors(root: Path) -> Iterator[None]:
+    """Turn a :class:`DamageError` or ``OSError`` in the ``with`` block into a :class:`UserError` that gives the remedy."""
+    try:
+        yield
+    except DamageError as error:
+        raise UserError(
+            f"{error}; nothing was changed; to see what else is damaged, run: faceloom verify {quote_path(root)}"
+        ) from None
+    except OSError as error:
+        raise UserError(
+            f"cannot write {root}: {error.strerror or error}; free some space or fix its permissions, then run the same "
+            "command again"
+        ) from None
+
+
+def remove_strays(root: Path, survey: TakedownSurvey | None = None) -> None:
+    """Delete the data that belongs to no ledger row, because it cannot be told apart from what is taken down.
+
+    Interrupted runs leave such files, and released versions also wrote captions for clips that were taken down
+    meanwhile. Stale catalogue volumes and any analysis that cannot be trusted are deleted too.
+
+    Args:
+        survey: Says which files need not be read. Without it, no file is trusted.
+    """
+    survey = survey or TakedownSurvey(root, thorough=True)
+    with _convert_to_user_errors(root):
+        _remove_uncommitted(root)
+        remove_stale_volumes(root, survey.record)
+        # Erase from the catalogue the blocks whose fragments were deleted by hand.
+        erase_blocks(root, set(range(len(survey.record.ledger))) - survey.committed)
+        if survey.thorough:  # A backup may have brought back a volume from before a takedown.
+            erase_blocks(root, survey.rewritten)
+        remove_untrusted_analysis(survey)
+
+        untrusted_parts = survey.committed - survey.find_trusted_parts(CAPTIONS_FOLDER)
+        parts = sorted(untrusted_parts.intersection(part_numbers(root / CAPTIONS_FOLDER)))
+        for part, remaining_captions in zip(
+            parts, map_small_files(root, partial(_filter_stray_captions, root), parts), strict=True
+        ):
+            if remaining_captions is not None:
+                erase_blocks(root, [part])
+                write_table(root / captions_file(part), remaining_captions)
+
+
+def remove_stray_parts(root: Path, parts_by_layer: Mapping[str, Collection[int]]) -> None:
+    """Delete the parts of layers that :func:`find_stray_parts` has found."""
+    with _convert_to_user_errors(root):
+        for layer, parts in parts_by_layer.items():
+            remove_layer_parts(root, layer, parts)
+
+
+def _filter_stray_captions(root: Path, part: int) -> pa.Table | None:
+    """Return the captions of ``part`` without those whose clip is not in its ledger fragment, or None if there are none
+    such.
+    """
+    clip_ids = pq.read_table(parquet_source(ledger_path(root, part)), columns=["clip_id"])["clip_id"]
+    captions = read_table_for_takedown(path := root / captions_file(part), parquet_source(path))
+    remaining_captions = captions.filter(pc.is_in(captions["clip_id"], clip_ids.combine_chunks()))
+    return remaining_captions if len(remaining_captions) < len(captions) else None
+
+
+def remove_stray_stills(root: Path) -> None:
+    """Delete the stills whose lanes were removed, and all images of stills that have no row.
+
+    This includes rows that a backup has brought back.
+    """
+    with _convert_to_user_errors(root):
+        if len(stills := read_stills(root)):
+            has_lane = pc.is_in(stills["lane_id"], read_people(root, ["lane_id"])["lane_id"])
+            if not pc.all(has_lane).as_py():
+                write_stills(root, stills := stills.filter(has_lane))
+        remove_unlisted_images(root, stills)
+
+
+def rename_groups(root: Path, gone: Collection[str]) -> None:
+    """Rename each ``person_group`` in ``relations.parquet`` that is named after a removed clip.
+
+    The new name is a hash of the old one, so the group gets the same name in every dataset.
+
+    Args:
+        gone: The ids of the removed clips and tracks.
+    """
+    table = find_relations(root)
+    if table is None:
+        return
+    old_names = table["person_group"].to_pylist()
+    new_names = [key_of("group", name)[-len(name) :] if name in gone else name for name in old_names]
+    if new_names != old_names:
+        column_index = table.schema.get_field_index("person_group")
+        write_table(
+            root / RELATIONS_NAME, table.set_column(column_index, table.schema.field(column_index), pa.array(new_names))
+        )
+
+
+@dataclass
+class _LayerChanges:
+    """The new files of the parts that were rewritten in one layer.
+
+    Attributes:
+        files: The new tars, by part.
+        ledger: The sha256 of each new ledger fragment, by part.
+    """
+
+    files: dict[int, LayerFile] = field(default_factory=dict)
+    ledger: dict[int, str] = field(default_factory=dict)
+
+    def get_record_updates(self, record: DatasetRecord | LayerRecord) -> dict[str, object]:
+        """Return the new ``shards`` and ``ledger`` of the layer's record, or no fields if it is unfinished and lists no
+        files yet.
+        """
+        if not record.complete:
+            return {}
+        return {
+            "shards": tuple(self.files.get(file.part, file) for file in record.shards),
+            "ledger": tuple(self.ledger.get(part, sha256) for part, sha256 in enumerate(record.ledger)),
+        }
+
+
+class _DatasetRemoval:
+    """The removal of some rows and lanes from one dataset. Creating it creates the staging folder.
+
+    :func:`remove_clips` describes the arguments.
+    """
+
+    def __init__(
+        self, survey: TakedownSurvey, rows: pa.Table, lanes: Sequence[StoredLane], doubtful: Sequence[StoredLane]
+    ) -> None:
+        self._survey = survey
+        self._root = survey.root
+        self._staging_folder = _make_staging_folder(survey.root)
+        self._rows = rows
+        self._lost_lanes = LostLanes(rows, lanes, doubtful)
+        self._affected_clips_by_part = group_clips_by_block(rows)
+        for lane in lanes:
+            self._affected_clips_by_part.setdefault(lane.part, set()).add(lane.clip_id)
+        self._lanes_by_clip = group_lanes_by_clip(lanes)
+        self._lane_tracks = [lane.track for lane in lanes if lane.track]
+        self._removed_ids_by_part: defaultdict[int, list[str]] = defaultdict(list)
+        for part, clip in zip(rows["part"].to_pylist(), rows["clip_id"].to_pylist(), strict=True):
+            self._removed_ids_by_part[part].append(clip)
+        self._num_successors: dict[int, int] = {}
+        """For each part, the number of clips that lose their own row but stay, because another of their samples takes
+        its place.
+        """
+        self._rewritten: list[_RewrittenPart] = []
+        self._record = survey.record
+        self._latest_record = self._record.in_work(self._root)
+        """The record of an unfinished run that is adding clips, or else the same object as ``_record``."""
+
+    def carry_out(
+        self,
+        receipt: Receipt,
+        analysed: ClipIdsByBlock,
+        reviewed: RemainingDecisions | None,
+        withheld: Sequence[StoredLane],
+    ) -> Receipt:
+        """Stage all changed files and records, put them in place, and return the stored receipt.
+
+        :func:`remove_clips` describes the arguments.
+        """
+        record = self._record
+
+        # The other layers have already lost the affected parts whole. A layer's ``base`` is the checksum of the version
+        # of the dataset that it was made from.
+        layers = load_usable_layers(self._root, record)
+        changes_by_layer = self._write_parts(layers)
+        update = {
+            **changes_by_layer[BASE_LAYER].get_record_updates(record),
+            "manifest": self._update_summary(record.manifest),
+            "licences": self._list_remaining_licences(record),
+            # Parts that keep their files, and the layers made of them, are still valid.
+            "continues": (*record.continues, record.checksum) if record.complete else record.continues,
+            **self._make_fields_without_rows(record),
+        }
+        new_record = record.model_copy(update=update)._with_history_from(record, "takedown")
+        if record.complete:
+            new_record = new_record.model_copy(update=self._make_fields_for_readers(withheld))
+
+        # A layer that was up to date with the dataset stays so.
+        for layer in layers:
+            base_checksum = new_record.checksum if layer.base == record.checksum else layer.base
+            layer.model_copy(
+                update=changes_by_layer[layer.layer].get_record_updates(layer) | {"base": base_checksum}
+            ).save(self._staging_folder)
+
+        # Update the record of an unfinished run too, so that the run can resume.
+        if self._latest_record is not record:
+            continues = (*self._latest_record.continues, new_record.checksum)
+            update = {
+                "manifest": self._update_summary(self._latest_record.manifest),
+                "continues": continues,
+                "grown_from": {**new_record.grown_from, new_record.checksum: new_record.manifest.blocks},
+                **self._make_fields_without_rows(self._latest_record),
+            }
+            self._latest_record.model_copy(update=update).save(self._staging_folder, NEXT_RECORD_NAME)
+        else:
+            # A finished run may have left its record behind, with the ids of the removed rows in it.
+            remove_files([self._root / NEXT_RECORD_NAME])
+
+        clips_by_part = {
+            part: {*analysed.get(part, ()), *self._affected_clips_by_part.get(part, ())}
+            for part in {*analysed, *self._affected_clips_by_part}
+        }
+        self._write_side_tables(new_record, reviewed, {*clips_by_part, *self._lost_lanes.doubtful_parts})
+        prepare_analysis_without(self._survey, self._staging_folder, clips_by_part, self._lost_lanes)
+        return _commit_staged_files(
+            self._root, record, new_record, receipt.model_copy(update={"base": record.checksum})
+        )
+
+    def _make_fields_for_readers(self, withheld: Sequence[StoredLane]) -> dict[str, object]:
+        """Return the fields of the new record by which a reader that started before the takedown, such as a training
+        run, continues.
+
+        ``grown_from`` maps the checksum that such a reader knows to the number of blocks that it may keep reading. The
+        new entry of ``removals`` tells it how the parts were rewritten, and which further samples to skip.
+
+        Args:
+            withheld: The lanes whose samples stay, but must be skipped by such a reader.
+        """
+        record = self._record
+        tracks = pa.array({lane.track for lane in withheld}, pa.string())
+        # A repack spreads the samples of a track over its parts.
+        parts = self._survey.committed if withheld and record.repacked else {lane.part for lane in withheld}
+        samples = read_sample_spans(self._root, sorted(self._survey.committed & parts))
+        withheld_ids = samples["clip_id"].filter(pc.is_in(samples["track"], tracks)).to_pylist()
+        withheld_hashes = tuple(sorted(map(_TakedownEntry.hash_id, withheld_ids)))
+        entry = _TakedownEntry(base=record.checksum, rewritten=tuple(self._rewritten), doubtful=withheld_hashes)
+        return {
+            "grown_from": {**record.grown_from, entry.base: record.manifest.blocks},
+            "removals": (*record.removals, entry),
+        }
+
+    def _make_fields_without_rows(self, record: DatasetRecord) -> dict[str, object]:
+        """Return the fields of ``record`` that list replaced, unlisted and restored rows, without the ids of the
+        removed rows.
+
+        A revision (a new processing of some clips) stays even if it is now empty, because its number is part of clip ids.
+        """
+        removed_ids = set(self._rows["clip_id"].to_pylist())
+        return {
+            "revisions": tuple(revision.without_rows(removed_ids) for revision in record.revisions),
+            "unlisted": record.unlisted and record.unlisted.without_rows(removed_ids),
+            "restored": tuple(clip for clip in record.restored if clip not in removed_ids),
+        }
+
+    def _write_parts(self, layers: Sequence[LayerRecord]) -> dict[str, _LayerChanges]:
+        """Stage the committed parts that lose anything, and return their new files by the name of the layer."""
+        parts = sorted(self._survey.committed.intersection(self._affected_clips_by_part))
+        layers_with_parts = [(layer, set(part_numbers(self._root / LAYERS_FOLDER / layer.layer))) for layer in layers]
+        writer = PartWriter(self._root, self._staging_folder, self._record, layers_with_parts, self._lanes_by_clip)
+        jobs = ((part, self._removed_ids_by_part[part]) for part in parts)
+        prepared_parts = map_large_parts(
+            [self._staging_folder],
+            writer.prepare,
+            jobs,
+            len(parts),
+            count_shard_bytes(self._record, parts),
+            self._staging_folder,
+        )
+        changes_by_layer: defaultdict[str, _LayerChanges] = defaultdict(_LayerChanges)
+        for part, prepared_part in zip(parts, prepared_parts, strict=True):
+            self._lost_lanes.record_fragment(prepared_part.stretches, prepared_part.heirs)
+            self._num_successors[part] = len(prepared_part.heirs)
+            self._rewritten += prepared_part.rewritten
+            for layer_name, file in prepared_part.files.items():
+                changes_by_layer[layer_name].files[part] = file
+            for layer_name, sha256 in prepared_part.ledger.items():
+                changes_by_layer[layer_name].ledger[part] = sha256
+        return changes_by_layer
+
+    def _update_summary(self, manifest: ManifestSummary) -> ManifestSummary:
+        """Return a summary of the manifest that has, for each committed block, the number of clips that stay."""
+        # The row of a further sample, which names its clip in ``of_clip``, is no clip of the manifest. In a repack,
+        # every row counts.
+        manifest_rows = self._rows
+        if not self._record.repacked:
+            manifest_rows = manifest_rows.filter(pc.is_null(manifest_rows["of_clip"]))
+        num_removed = np.bincount(manifest_rows["part"].to_numpy(), minlength=manifest.blocks)
+        committed_blocks = self._survey.committed.intersection(range(manifest.blocks))
+        num_remaining = [0] * (max(committed_blocks, default=-1) + 1)
+        for block in committed_blocks:
+            num_remaining[block] = (
+                manifest.block_rows(block) - int(num_removed[block]) + self._num_successors.get(block, 0)
+            )
+
+        # Pass all blocks as those of earlier manifests, for which the summary stores a size each. The 0 says that there
+        # are no other clips.
+        return ManifestSummary.of(manifest.sha256, 0, manifest.block_clips, tuple(num_remaining))
+
+    def _list_remaining_licences(self, record: DatasetRecord) -> tuple[str, ...]:
+        """Return the licences of the clips that stay.
+
+        All recorded licences are returned if the run has not yet seen all clips, or if the ledger has no column for them.
+        """
+        if not record.complete:
+            return record.licences
+        remaining_licences: set[str] = set()
+        for part, table in iter_ledger_fragments(self._root, ["clip_id", "licence"], sorted(self._survey.committed)):
+            if "licence" not in table.column_names:
+                return record.licences
+            is_remaining = pc.invert(pc.is_in(table["clip_id"], pa.array(self._removed_ids_by_part[part], pa.string())))
+            remaining_licences.update(table["licence"].filter(is_remaining).unique().to_pylist())
+        return tuple(licence for licence in record.licences if licence in remaining_licences)
+
+    def _write_side_tables(
+        self, new_record: DatasetRecord, reviewed: RemainingDecisions | None, parts: set[int]
+    ) -> None:
+        """Stage the files beside the ledger without the removed clips. Folders of the user's own tables lose these
+        clips too.
+
+        The catalogue and the error message in a job file are not staged, but changed right away.
+
+        Args:
+            parts: The blocks that lose rows, analysis or embeddings.
+        """
+        people = (
+            self._lost_lanes.filter_people(revert_review(read_people(self._root)))
+            if reviewed is None
+            else reviewed.people
+        )
+        decisions = None if reviewed is None else reviewed.decisions
+
+        find_trusted_parts = self._survey.find_trusted_parts
+        erasure = DatasetErasure(
+            self._root,
+            self._staging_folder,
+            self._rows,
+            self._record.checksum,
+            new_record.checksum,
+            people,
+            decisions,
+            parts,
+            find_trusted_parts,
+            self._lane_tracks,
+        )
+
+        # The file of decisions may not exist yet, as the drop of a doubtful track can be the first decision.
+        for name in sorted(file_names(self._root) | {DECISIONS_NAME}):
+            # Each kind of file that Faceloom knows says in `takedown` how it loses clips. If that is not a function,
+            # there is nothing to do here. Any other name is treated as a folder of the user's tables.
+            erase = erase_rows if (kind := find_file_kind(name)) is None else kind.takedown
+            if callable(erase):
+                erase(erasure, name)
+
+
+def _remove_uncommitted(root: Path) -> None:
+    """Delete what an interrupted run has written for blocks that it did not commit. The run would write these again
+    anyway.
+
+    That includes its trial dataset and the export clips that it cut in advance. Raise :class:`UserError` if one of
+    these two local folders cannot be deleted.
+    """
+    for folder in (root / TRIAL_FOLDER, root / _PRECUT_FOLDER):
+        remove_folder(folder)
+        if not is_remote(folder) and os.path.lexists(folder):  # It is a link, or has another user's files.
+            raise UserError(
+                f"{folder} may contain this footage, but cannot be deleted; delete it and its files yourself, then "
+                "run the same command again"
+            )
+    _remove_unfinished_blocks(root)

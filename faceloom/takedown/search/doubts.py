@@ -1,0 +1,145 @@
+"""Find the *doubtful* tracks, which stay in a dataset after a person is taken down although they may show that person.
+
+A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. A track is doubtful if its face
+may be the person's, or if it shows somebody else but its crop may include the person. The user must decide about each
+one. The *ledger* is the table of per-clip results, and ``part`` is the number of the block of clips that holds a row.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import groupby
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.shards.dataset import index_path, tar_path
+from faceloom.shards.decisions.decisions import ReviewDecision
+from faceloom.shards.format.tracks import get_track_ids
+from faceloom.shards.index import DamageError, read_field, read_index
+from faceloom.shards.schema import decode_field
+from faceloom.shards.side_tables.receipts import KeptOut
+from faceloom.takedown.erasure.lanes import StoredLane
+from faceloom.takedown.search.people_shown import TrackSummary, lane_to_track
+from faceloom.takedown.search.recognised import RecognisedLanes, to_stored_lanes
+
+MAY_BE_PERSON_REASON = "may be the person"
+"""The reason for doubting a track whose own face may be the person's."""
+IN_CROP_REASON = "the person may be in the crop"
+"""The reason for doubting a track whose crop may include the person."""
+_MIN_OVERLAP_S = 0.05
+"""Two lanes count as visible at the same time if they overlap by more than this many seconds."""
+
+
+@dataclass(frozen=True)
+class DoubtfulTrack:
+    """A track that may show the removed person, and about which the user must decide.
+
+    Attributes:
+        why: :data:`MAY_BE_PERSON_REASON` or :data:`IN_CROP_REASON`.
+        drop: A new review decision that keeps the track out of exports and training until then, if one is needed.
+    """
+
+    lane: StoredLane
+    why: str
+    drop: ReviewDecision | None = None
+
+    @property
+    def track(self) -> TrackSummary:
+        """The track's id, time and position in the frame, for showing it to the user."""
+        return lane_to_track(self.lane)
+
+
+def find_doubtful_tracks(
+    root: Path, recognised: RecognisedLanes, remaining_samples: pa.Table, earlier_keys: KeptOut
+) -> list[DoubtfulTrack]:
+    """Return the doubtful tracks of the dataset ``root``, sorted by source and time.
+
+    A track that is doubtful for both reasons gets :data:`MAY_BE_PERSON_REASON`.
+
+    Args:
+        recognised: The dataset's lanes that show the person (``theirs``), that may do so (``doubtful``), and the table
+            of all its lanes (``people``).
+        remaining_samples: The ledger rows of the samples that stay, with the column ``part``.
+        earlier_keys: The receipt keys of earlier takedowns of the same people, which remember the tracks that had them
+            in the crop.
+    """
+    remaining_lanes = recognised.people.filter(
+        pc.is_in(recognised.people["track"], get_track_ids(remaining_samples), skip_nulls=True)
+    )
+    remaining_tracks = set(remaining_lanes["track"].to_pylist())
+
+    # An earlier takedown has removed the person's lanes, so the overlap cannot be computed again. Its ``beside`` keys
+    # name the tracks that it found.
+    in_crop_lanes = [*to_stored_lanes(remaining_lanes.filter(earlier_keys.among("beside", remaining_lanes["track"])))]
+    in_crop_lanes += _iter_lanes_with_person_in_crop(root, recognised.theirs, remaining_lanes, remaining_samples)
+    doubt_by_track = {
+        lane.track: DoubtfulTrack(lane, why)
+        for why, lanes in ((IN_CROP_REASON, in_crop_lanes), (MAY_BE_PERSON_REASON, recognised.doubtful))
+        for lane in lanes
+        if lane.track in remaining_tracks
+    }
+    return sorted(doubt_by_track.values(), key=lambda doubt: (doubt.track.source, doubt.lane.t0_s, doubt.lane.lane))
+
+
+def _iter_lanes_with_person_in_crop(
+    root: Path, person_lanes: Sequence[StoredLane], other_lanes: pa.Table, samples: pa.Table
+) -> Iterator[StoredLane]:
+    """Yield the other lanes that have a crop which overlaps the person's usual face box, in a lane of the same time.
+
+    A lane may be yielded several times. If a part cannot be read, all its candidates are yielded.
+
+    Args:
+        person_lanes: The lanes of the removed person.
+        other_lanes: The rows of ``people.parquet`` for the tracks that stay.
+        samples: The ledger rows of the samples that stay.
+    """
+    person_lanes_by_source: defaultdict[tuple[str, str], list[StoredLane]] = defaultdict(list)
+    for lane in person_lanes:
+        person_lanes_by_source[lane.dataset, lane.source_key].append(lane)
+
+    # The candidates are the tracks that are visible at the same time as the person. Each comes with the person's face
+    # boxes.
+    candidate_by_track: dict[str | None, tuple[StoredLane, list[list[float]]]] = {}
+    source_keys = pa.array({key for _, key in person_lanes_by_source}, pa.string())
+    for other_lane in to_stored_lanes(other_lanes.filter(pc.is_in(other_lanes["source_key"], source_keys))):
+        source_lanes = person_lanes_by_source[other_lane.dataset, other_lane.source_key]
+        simultaneous_lanes = (
+            person_lane
+            for person_lane in source_lanes
+            if min(person_lane.t1_s, other_lane.t1_s) - max(person_lane.t0_s, other_lane.t0_s) > _MIN_OVERLAP_S
+        )
+        if faces := [person_lane.face for person_lane in simultaneous_lanes if person_lane.face]:
+            candidate_by_track[other_lane.track] = other_lane, faces
+
+    # Read the crops of the candidates' samples from the tars, one part at a time.
+    rows = pa.table({"part": samples["part"], "clip_id": samples["clip_id"], "track": get_track_ids(samples)})
+    rows = rows.filter(pc.is_in(rows["track"], pa.array(candidate_by_track.keys(), pa.string()))).sort_by("part")
+    for part, part_rows in groupby(rows.to_pylist(), lambda row: row["part"]):
+        candidate_by_sample = {row["clip_id"]: candidate_by_track[row["track"]] for row in part_rows}
+        try:
+            index = read_index(index_path(root, part))
+            for sample, (lane, faces) in candidate_by_sample.items():
+                meta = decode_field("meta.json", read_field(tar_path(root, part), index.entry(sample, "meta.json")))
+                if any(_crop_overlaps_face(meta, face) for face in faces):
+                    yield lane
+        except (DamageError, KeyError):  # Damage must neither stop a takedown nor hide anything from it.
+            yield from (lane for lane, _ in candidate_by_sample.values())
+
+
+def _crop_overlaps_face(meta: Mapping[str, Any], face: Sequence[float]) -> bool:
+    """Return whether any crop of a sample, or of the clips that are exported from it, overlaps a face box.
+
+    Args:
+        meta: The sample's ``meta.json``.
+        face: The box as x0, y0, x1, y1 in fractions of the source frame.
+    """
+    width, height = meta["source_wh"]
+    x0, y0, x1, y1 = (fraction * size for fraction, size in zip(face, (width, height) * 2, strict=True))
+
+    # `longer` is a longer time span around the sample, and `framed` holds the crop of an exported clip.
+    windows = meta, meta.get("longer", {})
+    crops = (framing["crop_xywh"] for window in windows for framing in (window, window.get("framed")) if framing)
+    return any(x < x1 and x0 < x + w and y < y1 and y0 < y + h for x, y, w, h in crops)

@@ -1,0 +1,116 @@
+"""Keep a takedown from confusing *namesakes*: different videos that have the same name in two builds.
+
+The builds of ``jan/videos`` and ``feb/videos`` may both have a source ``videos/001.mp4``, whose clips then have the
+same ids too. Only the checksums of the files tell them apart.
+
+A *takedown* removes footage from several datasets at once. The *ledger* (the table of per-clip results) here holds the
+rows of all of them, with each row's dataset in the column ``root``. A *track* is one face in one shot that has samples.
+The *relations* are the results of ``faceloom copies``: ``copy_of`` is the id of a better track with the same footage,
+and tracks that may show one person share a ``person_group``. ``mask_same_id(ids, mask)`` expands a mask to all rows
+that share an id with a row in it.
+"""
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from itertools import combinations
+from pathlib import Path
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.arrow.flags import Flags, to_numpy_mask
+from faceloom.arrow.nulls import null_where
+from faceloom.errors import UserError
+from faceloom.shards.format.source_identity import pair_with_checksums, qualify_keys
+from faceloom.shards.format.tracks import get_track_ids
+from faceloom.shards.side_tables.relations import concat_relations, read_relations_table
+from faceloom.takedown.rows import join_columns, mask_same_id
+from faceloom.takedown.search.identity import find_track_id_collisions
+
+
+def look_up_relations(ledger: pa.Table, relations: Sequence[pa.Table]) -> pa.Table:
+    """Return the relations of each ledger row's track, or a row of nulls where ``faceloom copies`` has not looked."""
+    all_relations = concat_relations(relations)
+    identities = pair_with_checksums(
+        pa.chunked_array([get_track_ids(ledger), *all_relations["clip_id"].chunks]),
+        pa.chunked_array([*ledger["file_checksum"].chunks, *all_relations["file_checksum"].chunks], pa.string()),
+    )
+    by_identity = pc.index_in(identities[: len(ledger)], identities[len(ledger) :])
+
+    # The relations of earlier versions have no checksums, so they apply to every track with their id.
+    unchecked_ids = null_where(all_relations["file_checksum"].is_valid(), all_relations["clip_id"])
+    return all_relations.take(pc.coalesce(by_identity, pc.index_in(get_track_ids(ledger), unchecked_ids)))
+
+
+def find_copies(ledger: pa.Table, rows: Flags, relations: Sequence[pa.Table]) -> Flags:
+    """Expand the mask ``rows`` to all rows that show the same footage according to the relations."""
+    best_copies = _find_best_copies(ledger, look_up_relations(ledger, relations))
+    has_same_best = mask_same_id(join_columns(best_copies, "track", "checksum"), rows)
+
+    # Where a checksum is unknown, the id alone must decide.
+    is_unknown = to_numpy_mask(best_copies["checksum"].is_null())
+    may_have_same_best = mask_same_id(best_copies["track"], rows & is_unknown) | (
+        is_unknown & mask_same_id(best_copies["track"], rows)
+    )
+
+    # Spare the rows that only share their id with a chosen track. A copy that has kept its original's name shares the
+    # id too, but is in another file that the relations link to the chosen one.
+    is_linked_file = has_same_best & ~is_unknown & ~mask_same_id(ledger["file_checksum"], rows)
+    return is_linked_file | ((has_same_best | may_have_same_best) & ~find_track_id_collisions(ledger, rows))
+
+
+def refuse_namesakes(ledger: pa.Table, reasons: npt.NDArray[np.object_], originals: Mapping[int, Path]) -> None:
+    """Raise :class:`UserError` if a source is about to be removed together with an unrelated namesake.
+
+    The namesake cannot simply be spared, because every dataset gets the same receipt, and a receipt bars names and ids.
+    Two sources are related if they have a version of the file or some footage in common, as a build and its backup do.
+    For ``--same-person-as``, it is enough that they may show the same person.
+
+    Args:
+        reasons: The reason for removing each row, or an empty string if the row stays.
+        originals: The datasets that the user has named and that are not repacks, by their value of ``root``.
+    """
+    is_named = np.isin(reasons, ("source", "same person")) & np.isin(ledger["root"], list(originals))
+    if len(originals) < 2 or not is_named.any():
+        return
+    named_rows = ledger.filter(is_named)
+    tables = [table for root in originals.values() if (table := read_relations_table(root)) is not None]
+    relations = look_up_relations(named_rows, tables)
+    columns = {
+        "name": qualify_keys(named_rows),
+        "root": named_rows["root"],
+        "file": named_rows["file_checksum"],
+        "footage": _find_best_copies(named_rows, relations)["checksum"],
+        "group": null_where(reasons[is_named] == "source", relations["person_group"]),
+    }
+
+    # Collect what identifies each name in each dataset. Nothing is known of a file that was never read.
+    marks_by_name = defaultdict[str, dict[int, set[str]]](dict)
+    for row in pa.table(columns).filter(pc.field("file").is_valid()).to_pylist():
+        marks = marks_by_name[row["name"]].setdefault(row["root"], set())
+        marks.update(filter(None, (row["file"], row["footage"], row["group"])))
+    for name, marks_by_root in marks_by_name.items():
+        for first, second in combinations(marks_by_root, 2):
+            if marks_by_root[first].isdisjoint(marks_by_root[second]):
+                raise UserError(
+                    f"{name} refers to different videos in {originals[first]} and in {originals[second]}; pass only "
+                    "the dataset that you mean, or run the command once for each"
+                )
+
+
+def _find_best_copies(ledger: pa.Table, relations: pa.Table) -> pa.Table:
+    """Return the ``track`` id and the file's ``checksum`` of the best version of each row's footage, which may be its own.
+
+    Args:
+        relations: The result of :func:`look_up_relations`.
+    """
+    return pa.table(
+        {
+            "track": pc.coalesce(relations["copy_of"], get_track_ids(ledger)),
+            "checksum": pc.if_else(
+                relations["copy_of"].is_valid(), relations["copy_of_checksum"], ledger["file_checksum"]
+            ),
+        }
+    )

@@ -1,0 +1,165 @@
+"""Report the footage that a takedown could not search, where what it removes may still be, or from where it may come
+back.
+
+A *takedown* removes footage or a person. A person is found by the face embeddings of *lanes* (one face tracked through
+one shot), so footage without embeddings is a *gap* in the search. The takedown's *receipt* stores *keys* (hashes) of
+the gaps, so that later takedowns report them again.
+
+A *source* is a video or photo, a *track* is a lane that has samples, and the *ledger* is the table of per-clip results.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.duplicates.groups import clip_of
+from faceloom.host.messages.plural import pluralize
+from faceloom.shards.format.tracks import TAKEN_DOWN_RULE, get_track_ids
+from faceloom.shards.side_tables.receipts import KeptOut, key_of
+from faceloom.shards.side_tables.sources import read_sources
+from faceloom.takedown.rows import mask_equal, mask_kept, qualify_names
+from faceloom.takedown.search.contents import find_aliased_rows
+
+_MAX_NAMED_SOURCES = 10
+"""The number of sources that a warning lists by name."""
+_UNFINISHED, _PHOTOS = (key_of("footage", name) for name in ("unfinished", "photos"))
+_RULES_WITHOUT_FACES = ("duplicate", "audio_only", "no_face", "photo", TAKEN_DOWN_RULE)
+"""If a clip was rejected by one of these rules and has no lane, there is nobody to find in it."""
+_LOOK_ADVICE = "look for the person with `faceloom people`"
+
+
+@dataclass(frozen=True)
+class SearchGap:
+    """Some footage that a takedown could not search.
+
+    Attributes:
+        warning: The message for the user.
+        keys: The keys by which a receipt remembers the gap.
+        sources: The source keys of the affected videos, if they are known.
+    """
+
+    warning: str
+    keys: frozenset[str] = frozenset()
+    sources: tuple[str, ...] = ()
+
+
+def find_search_gaps(root: Path, remaining_rows: pa.Table, people: pa.Table, *, finished: bool) -> Iterator[SearchGap]:
+    """Yield the footage of the dataset ``root`` in which no face was compared with the person's.
+
+    That is the rest of an unfinished run, tracks without an embedding, failed clips, clips that were rejected as
+    damaged or before their faces were compared, and unread photos.
+
+    Args:
+        remaining_rows: The ledger rows that stay. Their column ``replaced`` marks those that no longer count, because
+            the clip was processed again or left the input list.
+        people: All lanes of the dataset whose faces were compared, as rows of ``people.parquet``.
+        finished: Whether the dataset's latest run is complete.
+    """
+    if not finished:
+        yield SearchGap(
+            "the build is not finished, and the person will not be recognised in the footage that remains to be "
+            "processed; finish it first, or look for the person afterwards with `faceloom people`",
+            frozenset([_UNFINISHED]),
+        )
+
+    samples = remaining_rows.filter(mask_kept(remaining_rows))
+    if len(
+        unembedded_samples := samples.filter(
+            pc.invert(pc.is_in(get_track_ids(samples), people["track"].combine_chunks()))
+        )
+    ):
+        tracks_phrase = pluralize(len(get_track_ids(unembedded_samples).unique()), "track")
+        warning = f"the person was not searched for in {tracks_phrase} without a face embedding, in {{}}"
+        yield _make_gap(
+            f"{warning}; to list the tracks of a video, use --source NAME --plan", unembedded_samples, "track"
+        )
+
+    if len(
+        failed_rows := remaining_rows.filter(
+            mask_equal(remaining_rows["outcome"], "failed") & ~remaining_rows["replaced"].to_numpy()
+        )
+    ):
+        remedy = "fix the cause and build with --retry-failed first, or remove the video with --source NAME"
+        yield _make_gap(
+            f"the person was not searched for in the footage of {{}} that failed to process; {remedy}",
+            failed_rows,
+            "source",
+        )
+
+    rejected_rows = remaining_rows.filter(
+        mask_equal(remaining_rows["outcome"], "rejected") & ~remaining_rows["replaced"].to_numpy()
+    )
+    is_seen = pc.or_(
+        pc.is_in(clip_of(rejected_rows), people["clip_id"]),
+        pc.is_in(rejected_rows["rule"], pa.array(_RULES_WITHOUT_FACES)),
+    )
+    if len(unseen_rows := rejected_rows.filter(~is_seen.to_numpy() | mask_equal(rejected_rows["rule"], "damaged"))):
+        warning = "the person was not searched for in the footage of {} that was rejected before any face was compared"
+        yield _make_gap(warning, unseen_rows, "source")
+
+    # In ``sources.parquet``, a row with ``unread_photos`` names footage whose photos were not read because the build
+    # had no ``--stills``. Its ``size`` is their number.
+    for row in read_sources(root).filter(pc.field("unread_photos").is_valid()).to_pylist():
+        photos = f"{pluralize(row['size'], 'photo')} in {row['unread_photos']}"
+        yield SearchGap(
+            f"the person was not searched for in {photos}; build with --stills N first", frozenset([_PHOTOS])
+        )
+
+
+def recall_search_gaps(remaining_rows: pa.Table, earlier_gap_keys: KeptOut) -> Iterator[SearchGap]:
+    """Yield the gaps that earlier receipts remember, except for tracks and sources that have been removed since.
+
+    Args:
+        remaining_rows: The ledger rows that stay.
+    """
+    for kind in filter(earlier_gap_keys.knows, ("track", "source")):
+        if len(rows := remaining_rows.filter(earlier_gap_keys.among(kind, _get_row_names(remaining_rows, kind)))):
+            yield _make_gap(f"{{}} could not be searched when the person was taken down; {_LOOK_ADVICE}", rows, kind)
+    if keys := earlier_gap_keys.keys & {_UNFINISHED, _PHOTOS}:
+        yield SearchGap(
+            f"some footage or photos had not been read when the person was taken down; {_LOOK_ADVICE}", keys
+        )
+
+
+def find_alias_gaps(remaining_rows: pa.Table, new_keys: KeptOut, dataset_keys: KeptOut) -> Iterator[SearchGap]:
+    """Yield one gap for the remaining samples, if any, whose video loses a part in another dataset under another name.
+
+    Args:
+        remaining_rows: The ledger rows that stay in this dataset.
+        new_keys: The keys of this takedown.
+        dataset_keys: All keys that this dataset has or gets. If they know the video under its name here, it is no gap.
+    """
+    # A ``partial`` key holds the checksum of a video that loses only a part. The other keys say which part that is only
+    # under the names that the video had there.
+    if new_keys.knows("partial") and len(
+        rows := find_aliased_rows(
+            find_aliased_rows(remaining_rows.filter(mask_kept(remaining_rows)), new_keys), dataset_keys
+        )
+    ):
+        remedy = "pass the name that the person, track or video has in this dataset"
+        yield _make_gap(f"a part of {{}} was taken down under another name; {remedy}", rows, "alias")
+
+
+def _make_gap(warning: str, rows: pa.Table, kind: str) -> SearchGap:
+    """Create the gap for some ledger rows.
+
+    Args:
+        warning: The message, with ``{}`` in place of the list of sources.
+        kind: The kind of the gap's keys. They name tracks if it is ``track``, and otherwise sources.
+    """
+    sources = rows["source_key"].unique().to_pylist()
+    more_phrase = (
+        f" and {pluralize(len(sources) - _MAX_NAMED_SOURCES, 'other video')}, which --json lists"
+        if sources[_MAX_NAMED_SOURCES:]
+        else ""
+    )
+    keys = frozenset(key_of(kind, name) for name in _get_row_names(rows, kind).unique().to_pylist())
+    return SearchGap(warning.format(", ".join(sources[:_MAX_NAMED_SOURCES]) + more_phrase), keys, tuple(sources))
+
+
+def _get_row_names(rows: pa.Table, kind: str) -> pa.Array | pa.ChunkedArray:
+    """Return each row's track id if ``kind`` is ``track``, and otherwise its source as ``DATASET/KEY``."""
+    return get_track_ids(rows) if kind == "track" else qualify_names(rows, "source_key")

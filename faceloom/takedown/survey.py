@@ -1,0 +1,159 @@
+"""Tell from change times which files of a dataset a takedown can trust without reading them.
+
+A *takedown* removes footage or a person, and leaves a *receipt*. It can skip the files that hold only what the *ledger*
+(the table of per-clip results) says. A *block* is a group of clips that are committed together, and ``part`` is its
+number. A run writes each block's ledger *fragment* after the block's other files, and the dataset's *record* last of
+all. A file that has changed out of this order, as when a backup is restored, may hold anybody.
+
+A file's *change time* says when it was last written or put in place, by the storage's own clock. Unlike the
+modification time, it is not preserved by copying or restoring the file (see :func:`change_times`).
+
+The *analysis* holds the shots, faces and landmarks that curation has stored, as several tables and one record per
+block. The *catalogue* is a cache of the blocks' small tables.
+"""
+
+import re
+from functools import cached_property
+from pathlib import Path
+
+import pyarrow.compute as pc
+
+from faceloom.errors import UserError
+from faceloom.shards.catalogue.tables import MIN_CATALOGUE_BLOCKS, may_have_catalogue
+from faceloom.shards.dataset import _TELEMETRY_FOLDER, LEDGER_FOLDER, RECORD_NAME, DatasetRecord, part_name
+from faceloom.shards.decisions.places import iter_ledger_fragments
+from faceloom.shards.side_tables.analysis import ANALYSIS_FOLDER, EXPORT_TABLE, list_analysis_folders
+from faceloom.shards.side_tables.captions import CAPTIONS_FOLDER, StoredCaptions
+from faceloom.shards.side_tables.measures import MEASURES_FOLDER
+from faceloom.shards.side_tables.receipts import read_receipts
+from faceloom.shards.side_tables.signatures import SIGNATURE_FOLDER
+from faceloom.storage.replacing import RECEIPTS_FOLDER
+from faceloom.storage.whole_files import change_times
+
+_PART_PATTERN = re.compile(r"part-([0-9]+)\.")
+
+
+class TakedownSurvey:
+    """The state of a dataset's files before a takedown, and which of them can be trusted.
+
+    Args:
+        thorough: Trust no file. This also applies if the dataset is local, small and without a catalogue, or if its
+            record has no change time.
+
+    Attributes:
+        committed: The blocks that have a ledger fragment.
+        records: The change time of each block's analysis record, by part.
+        tables: The change times of the analysis tables, by the table's name and then by part.
+    """
+
+    def __init__(self, root: Path, *, thorough: bool) -> None:
+        self.root = root
+        self.record = DatasetRecord.load(root)
+        record_time = change_times(root).get(RECORD_NAME)
+        self._fragment_times = _read_part_times(root / LEDGER_FOLDER)
+        self.committed = set(self._fragment_times)
+        self.thorough = thorough or not record_time or not self._is_large()
+
+        # The record's ``ledger`` has one hash for each block that existed when the last run was completed.
+        num_listed_parts = len(self.record.ledger)
+        self.unchanged = {
+            part
+            for part, time in self._fragment_times.items()
+            if record_time and not self.thorough and (time <= record_time or part >= num_listed_parts)
+        }
+        """The blocks whose ledger fragment is trusted: it is no newer than the record, or a run has added the block
+        since.
+        """
+        receipts = read_receipts(root)
+        self.rewritten = {
+            int(match[1]) for receipt in receipts for file in receipt.files if (match := _PART_PATTERN.search(file))
+        }
+        """The blocks of which earlier takedowns have rewritten a file."""
+        self._cleaned_time = 0.0
+        """The time at which the last takedown ended, if it rewrote the analysis, and otherwise 0. Old versions did not
+        clean the analysis.
+        """
+        if receipts and any(file.startswith(f"{ANALYSIS_FOLDER}/") for file in receipts[-1].files):
+            self._cleaned_time = change_times(root / RECEIPTS_FOLDER).get(receipts[-1].name, 0.0)
+
+        # The first of the analysis folders holds the records, and each further one a table.
+        self.records = _read_part_times(root / ANALYSIS_FOLDER, ".json")
+        self.tables = {folder.name: _read_part_times(folder) for folder in list_analysis_folders(root)[1:]}
+
+        # Find the latest change to each block's analysis. The table of export checksums is ignored, because it is
+        # always written after the block's fragment.
+        newest_analysis_times = dict(self.records)
+        for part, time in (
+            part_and_time for name in self.tables.keys() - {EXPORT_TABLE} for part_and_time in self.tables[name].items()
+        ):
+            if part in newest_analysis_times:
+                newest_analysis_times[part] = max(newest_analysis_times[part], time)
+        self.suspect = set(newest_analysis_times).union(*self.tables.values()) - self._find_parts_written_in_order(
+            newest_analysis_times
+        )
+        """The blocks whose analysis is not trusted, and must be checked against its hashes."""
+        self.uncleaned = self.suspect | {
+            part for part, time in newest_analysis_times.items() if time > self._cleaned_time
+        }
+        """The blocks whose analysis may still hold a source that an earlier takedown has affected."""
+
+    def find_trusted_parts(self, folder: str) -> set[int]:
+        """Return the parts whose table in the dataset's ``folder`` is known to hold only clips of the part's own ledger
+        fragment.
+
+        The set is empty for a folder about which nothing is known.
+        """
+        # ``shards repack`` and ``faceloom apply`` (which sets ``redecided_from``) copy the signatures (fingerprints of
+        # the clips) file by file from the original dataset, so their part numbers need not match this dataset's
+        # fragments.
+        is_copied = self.record.repacked or "redecided_from" in self.record.config
+        if folder == _TELEMETRY_FOLDER or (folder == SIGNATURE_FOLDER and not is_copied):
+            return self._find_parts_written_in_order(_read_part_times(self.root / folder))
+        if folder == CAPTIONS_FOLDER:
+            return self._parts_without_stray_captions
+
+        # Measures are columns that are added to a finished dataset, so their files are newer than the fragments as a
+        # rule. Their change times are not checked.
+        return set(self.unchanged) if folder == MEASURES_FOLDER else set()
+
+    @cached_property
+    def _parts_without_stray_captions(self) -> set[int]:
+        """The unchanged parts whose captions all belong to clips of their own ledger fragment.
+
+        Captions may be written at any time, so their change times say nothing. They are read instead, which is
+        cheap because the catalogue follows their content.
+        """
+        parts = sorted(self.unchanged)
+        blocks = zip(
+            iter_ledger_fragments(self.root, ["clip_id"], parts), StoredCaptions(self.root).read(parts), strict=True
+        )
+        try:
+            return {
+                part
+                for (part, rows), captions in blocks
+                if captions is None or pc.all(pc.is_in(captions["clip_id"], rows["clip_id"]), min_count=0).as_py()
+            }
+        except UserError:  # Trust nothing. The search of these files will report the damage.
+            return set()
+
+    def _is_large(self) -> bool:
+        """Return whether the dataset has enough blocks for a catalogue, has a catalogue, or is remote."""
+        return len(self.committed) >= MIN_CATALOGUE_BLOCKS or may_have_catalogue(self.root)
+
+    def _find_parts_written_in_order(self, times: dict[int, float]) -> set[int]:
+        """Return the unchanged parts whose file is no newer than their ledger fragment, or than the last cleaning
+        takedown.
+
+        Parts that a takedown has rewritten are left out, unless the last takedown also cleaned the analysis.
+
+        Args:
+            times: The change time of each part's file.
+        """
+        parts = self.unchanged.intersection(times).difference(() if self._cleaned_time else self.rewritten)
+        return {part for part in parts if times[part] <= max(self._fragment_times[part], self._cleaned_time)}
+
+
+def _read_part_times(folder: Path, suffix: str = ".parquet") -> dict[int, float]:
+    """Return the change time of each part's file with this suffix in ``folder``, by the part's number."""
+    matches = ((_PART_PATTERN.match(name), name, time) for name, time in change_times(folder).items())
+    return {int(match[1]): time for match, name, time in matches if match and name == part_name(int(match[1])) + suffix}

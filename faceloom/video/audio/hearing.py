@@ -1,0 +1,157 @@
+"""Read the voice of a shot from a chosen file, track and channel, with a chosen gain.
+
+A :class:`VoiceSource` records this choice, so that the measures (plug-ins that score the footage), the samples and the
+exports all get the same audio.
+
+A :class:`Probe` holds the properties of a video file. Its ``_audio_file`` is a separate file with the video's audio, if
+there is one, and that file's ``first`` says whether it is preferred to the video's own tracks.
+"""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any, Literal
+
+import numpy as np
+
+from faceloom.video.audio.mixing import prevent_clipping
+from faceloom.video.audio.sound import iter_padded_blocks, list_audio_tracks
+from faceloom.video.containers import open_footage
+from faceloom.video.mp4 import AUDIO_RATE
+from faceloom.video.probe import Probe
+from faceloom.video.sample_video import sound_blocks
+
+Channel = Literal["left", "right", "both"]
+_CHANNEL_ROWS = {"left": slice(0, 1), "right": slice(-1, None), "both": slice(None)}
+
+
+@dataclass(frozen=True)
+class VoiceSource:
+    """Where the voice of a shot is stored, and how much it is amplified. By default, the video's audio is read unchanged."""
+
+    from_file: bool = False
+    """Whether the source's separate audio file is read instead of the video."""
+    track: int | None = None
+    """The index among that file's audio tracks, from 0. None selects the default track, unless that is very faint and
+    another one is louder.
+    """
+    channel: Channel | None = None
+    """The only channel that has a voice, or ``both`` to add two channels that each have their own voice.
+
+    The result is then mono. None keeps the channels.
+    """
+    gain_db: float = 0.0
+
+    def to_meta(self) -> dict[str, Any]:
+        """Return the entries for a sample's ``meta.json``, one for each field that differs from its default."""
+        return {f"audio_{name}": value for name, value in vars(self).items() if value != getattr(VoiceSource, name)}
+
+    @classmethod
+    def from_meta(cls, meta: Mapping[str, Any]) -> "VoiceSource":
+        """Restore the voice source from a sample's ``meta.json``."""
+        return cls(**{name: meta.get(f"audio_{name}", default) for name, default in vars(cls()).items()})
+
+
+def list_voice_sources(probed: Probe) -> list[VoiceSource]:
+    """Return one source for each audio track that may hold the voice, the most likely first.
+
+    Raises:
+        av.FFmpegError: If the video or its audio file cannot be opened.
+    """
+
+    def list_file_sources(path: str, from_file: bool) -> list[VoiceSource]:
+        with open_footage(path) as container:
+            stream_indices = [track.index for track in container.streams.audio]
+            track_indices = [stream_indices.index(track.index) for track in list_audio_tracks(container)]
+
+        # A file's only usable track is left as None, the default, so that nothing has to be recorded for it.
+        return [
+            VoiceSource(from_file, track_index if len(track_indices) > 1 else None) for track_index in track_indices
+        ]
+
+    video_sources = list_file_sources(probed.path, False)
+    audio_file = probed._audio_file
+    if audio_file is None:
+        return video_sources
+    return (
+        list_file_sources(audio_file.path, True) + video_sources
+        if audio_file.first
+        else video_sources + list_file_sources(audio_file.path, True)
+    )
+
+
+def read_voice_audio(
+    probed: Probe,
+    voice_source: VoiceSource,
+    start_s: float,
+    duration_s: float,
+    rate: int = AUDIO_RATE,
+    max_channels: Literal[1, 2] = 2,
+) -> np.ndarray | None:
+    """Return a time span of the voice as float32 ``[1 or 2, N]``, or None if there is no audio in that span.
+
+    This concatenates the blocks of :func:`iter_voice_blocks`, which describes the arguments. If a gain or a channel was
+    chosen, the result is turned down where necessary to avoid clipping.
+    """
+    blocks = list(iter_voice_blocks(probed, voice_source, start_s, duration_s, rate, max_channels))
+    if not blocks:
+        return None
+    sound = np.concatenate(blocks, axis=1)
+    # A clip may extend slightly beyond the shot for which its gain was chosen, and be louder there.
+    return prevent_clipping(sound) if voice_source.gain_db or voice_source.channel else sound
+
+
+def iter_voice_blocks(
+    probed: Probe,
+    voice_source: VoiceSource,
+    start_s: float,
+    duration_s: float,
+    rate: int = AUDIO_RATE,
+    max_channels: Literal[1, 2] = 2,
+) -> Iterator[np.ndarray]:
+    """Yield a time span of the voice in consecutive blocks, float32 ``[1 or 2, n]``.
+
+    Silence fills the gaps in the track. Nothing is yielded if there is no audio in the span.
+
+    Args:
+        probed: The properties of the video.
+        voice_source: The file, track, channel and gain to use.
+        start_s: The start of the span, on the video's clock even if a separate audio file is read.
+        duration_s: The length of the span.
+        rate: The sample rate of the result in Hz.
+        max_channels: The maximum number of channels. Further channels are mixed down.
+    """
+    # A ``joined`` file consists of several concatenated recordings with their own clocks. ``_packets`` is set if the
+    # video is being salvaged, which means that its damaged parts are read past.
+    path = probed.path
+    joined = probed.joined
+    salvage = probed._packets is not None
+    if voice_source.from_file:
+        assert probed._audio_file is not None
+        path = probed._audio_file.path
+        joined = False
+        start_s = start_s + probed._audio_file.ahead_s
+
+    # To pick or add channels, both must be decoded, even if the result is to be mono.
+    max_decoded_channels: Literal[1, 2] = 2 if voice_source.channel else max_channels
+
+    def iter_blocks_of_track(track_index: int) -> Iterator[np.ndarray]:
+        with open_footage(path, salvage=salvage) as container:
+            track = container.streams.audio[track_index]
+            yield from iter_padded_blocks(
+                container, track, start_s, round(duration_s * rate), joined, rate, max_decoded_channels
+            )
+
+    for block in (
+        sound_blocks(path, start_s, duration_s, joined, rate, max_decoded_channels, salvage=salvage)
+        if voice_source.track is None
+        else iter_blocks_of_track(voice_source.track)
+    ):
+        voice = on_channel(block, voice_source.channel)
+        yield voice * np.float32(10 ** (voice_source.gain_db / 20)) if voice_source.gain_db else voice
+
+
+def on_channel(sound: np.ndarray, channel: Channel | None) -> np.ndarray:
+    """Reduce audio, ``[1 or 2, N]``, to one channel or the sum of both, ``[1, N]``. If ``channel`` is None, return it
+    unchanged.
+    """
+    return sound if channel is None else np.asarray(sound[_CHANNEL_ROWS[channel]].sum(axis=0, keepdims=True))

@@ -1,0 +1,148 @@
+"""Map a function over the files or parts of a dataset: on a Ray cluster, in threads, or one item after the other.
+
+A *part* is the set of files of one block of clips. A cluster is used only within :func:`allow_cluster`. Otherwise,
+remote data is processed in threads, and local data sequentially.
+"""
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import chdir, contextmanager, nullcontext
+from contextvars import ContextVar, copy_context
+from functools import partial
+from importlib.util import find_spec
+from itertools import islice
+from pathlib import Path
+from typing import TypeVar
+
+from faceloom.errors import UserError
+from faceloom.host.messages.progress_hook import iter_with_progress, use_progress_display
+from faceloom.runtime.nodes.needs import NodeRequirement, requirement_scope
+from faceloom.runtime.tasks import map_tasks
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.index import DamageError
+from faceloom.storage.urls import is_remote
+
+_Item = TypeVar("_Item")
+_Result = TypeVar("_Result")
+_LARGE_BYTES = 8 << 30
+"""Work on less data than this is not worth the time that Ray takes to start."""
+_SMALL_FILE_THREADS = 16
+"""The number of small remote files that are processed at the same time."""
+_LARGE_PART_THREADS = 4
+"""The number of remote parts that are processed at the same time without a cluster."""
+_cluster_address: ContextVar[str | None] = ContextVar("address", default=None)
+"""The address of the cluster that may be used. It is empty for the default cluster, and None if none may be used."""
+
+
+@contextmanager
+def allow_cluster(address: str | None) -> Iterator[None]:
+    """Let :func:`map_large_parts` join or start a Ray cluster during the ``with`` block.
+
+    Args:
+        address: The cluster to use, even for little data. If None, the default cluster is used, and only for much data.
+    """
+    token = _cluster_address.set(address or "")
+    try:
+        yield
+    finally:
+        _cluster_address.reset(token)
+
+
+def count_shard_bytes(record: DatasetRecord, parts: Iterable[int]) -> int:
+    """Return the total size of the tars of ``parts``, as an estimate of the work on them."""
+    part_set = set(parts)
+    return sum(file.bytes for file in record.shards if file.part in part_set)
+
+
+def map_small_files(
+    root: Path, work: Callable[[_Item], _Result], items: Sequence[_Item], unit: str = "file"
+) -> Iterator[_Result]:
+    """Yield ``work(item)`` for each item, in order, and show the progress.
+
+    This is for work on small files below ``root``. It runs in this process, in threads if ``root`` is remote.
+
+    Args:
+        unit: What the progress display calls an item.
+    """
+    return iter_with_progress(_map_here(work, items, _SMALL_FILE_THREADS if is_remote(root) else 1), len(items), unit)
+
+
+def map_large_parts(
+    folders: Sequence[Path],
+    work: Callable[[_Item], _Result],
+    items: Iterable[_Item],
+    total: int,
+    nbytes: int,
+    out: Path | None = None,
+) -> Iterator[_Result]:
+    """Yield ``work(item)`` for each item, in order, and show the progress. Use a cluster if that is allowed and
+    worthwhile.
+
+    Args:
+        folders: The existing folders that ``work`` uses. The nodes of a cluster are checked for access to them.
+        total: The number of items.
+        nbytes: The approximate size of the data of all items together.
+        out: The one among ``folders`` that ``work`` writes to, if any.
+    """
+    address = _cluster_address.get()
+    local_folders = [folder for folder in folders if not is_remote(folder)]
+
+    # Use a cluster only for several items, and within `allow_cluster`. Unless the user has named the cluster, there
+    # must also be much data, and Ray must be installed.
+    if total < 2 or address is None or not (address or (nbytes >= _LARGE_BYTES and find_spec("ray"))):
+        threads = 1 if len(local_folders) == len(folders) else _LARGE_PART_THREADS
+        yield from iter_with_progress(_map_here(work, items, threads), total, "part")
+        return
+    from faceloom.runtime.cluster import connect
+
+    connect(address or None)
+
+    # A task has another working directory, so it must change to this one if a path is relative.
+    working_dir = None if all(folder.is_absolute() for folder in local_folders) else Path.cwd()
+    try:
+        with requirement_scope(
+            *(NodeRequirement.from_path("output" if folder == out else "folder", folder) for folder in folders)
+        ):
+            yield from map_tasks(partial(_run_in_task, work, working_dir), items, "part", total)
+    except _Damage as error:
+        raise DamageError(str(error)) from None
+
+
+class _Damage(UserError):
+    """Carries a :class:`DamageError` through Ray, which would otherwise put a traceback into its message."""
+
+
+def _run_in_task(work: Callable[[_Item], _Result], working_dir: Path | None, item: _Item) -> _Result:
+    """Return ``work(item)`` in a Ray task, and wrap a :class:`DamageError` for the way back.
+
+    Args:
+        working_dir: The caller's working directory if ``work`` uses relative paths, and otherwise None.
+    """
+    try:
+        with nullcontext() if working_dir is None else chdir(working_dir):
+            return work(item)
+    except DamageError as error:
+        raise _Damage(str(error)) from None
+
+
+def _map_here(work: Callable[[_Item], _Result], items: Iterable[_Item], threads: int) -> Iterator[_Result]:
+    """Yield ``work(item)`` for each item, in order, using ``threads`` threads of this process.
+
+    Progress displays within ``work`` are suppressed.
+    """
+
+    def work_without_progress(item: _Item) -> _Result:
+        with use_progress_display(None):
+            return work(item)
+
+    if threads == 1:
+        yield from map(work_without_progress, items)
+        return
+    with ThreadPoolExecutor(threads) as pool:
+        futures = (pool.submit(copy_context().run, work_without_progress, item) for item in items)
+        pending_futures = deque(islice(futures, threads))
+        while pending_futures:
+            result = pending_futures.popleft().result()
+            pending_futures.extend(islice(futures, 1))
+            yield result

@@ -1,0 +1,144 @@
+"""Carry a dataset's side tables over into a new dataset that is made from its samples, such as a *repack*.
+
+The *side tables* are the files beside the tars and the *ledger*, the table of per-clip results. Each function handles
+one kind of file, and is registered in ``kinds.py``.
+
+A *part* is a block of clips with its own tar. A *lane* is one face tracked through one shot, and a *track* is a lane
+that has samples. A *repack* copies selected samples into new tars. A *takedown* removes footage or a person, and leaves
+a *receipt* that keeps them out. A *worse copy* is a near-duplicate that training leaves out in favour of better
+samples.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.arrow.changed_columns import with_columns
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.decisions import read_decisions, write_decisions
+from faceloom.shards.side_tables.measures import read_measure_values, read_measures, read_vectors, write_parts
+from faceloom.shards.side_tables.people import read_people, write_people
+from faceloom.shards.side_tables.people_of_samples import has_people
+from faceloom.shards.side_tables.prompts import PromptsRecord, read_prompts, write_prompts
+from faceloom.shards.side_tables.receipts import read_receipts, write_receipt
+from faceloom.shards.side_tables.reviewed_people import drop_review_columns
+from faceloom.shards.side_tables.signatures import copy_signatures
+from faceloom.shards.side_tables.worse_copies import drop_copy_rows, read_copies, write_copies
+
+
+@dataclass(frozen=True)
+class DerivedDataset:
+    """A new dataset whose tars and ledger have been written, together with the dataset that it is made from.
+
+    Attributes:
+        source: The folder of the existing dataset.
+        record: The record of the existing dataset.
+        out: The folder into which the new dataset is written.
+        new: The record of the new dataset.
+        embeddings: Whether the new dataset may get face embeddings. A repack for training does not.
+    """
+
+    source: Path
+    record: DatasetRecord
+    out: Path
+    new: DatasetRecord
+    parts: Sequence[pa.Table]
+    """The rows of each new part, with ``clip_id``, ``track``, ``part``, ``kept``, and their number ``row`` in the source.
+    ``kept`` says whether a row has a sample.
+    """
+    whole: bool
+    """Whether the new dataset has the whole ledger. Only then can reviewers' decisions be applied again or undone."""
+    embeddings: bool
+
+    @cached_property
+    def samples(self) -> pa.Table:
+        """The kept rows of all new parts, in the order of the source."""
+        return pa.concat_tables(self.parts).filter(pc.field("kept")).sort_by("row")
+
+
+def carry_signatures(derived: DerivedDataset) -> None:
+    """Copy the signatures (fingerprints) of the new dataset's tracks, but only if it may get the face embeddings that
+    they may hold.
+    """
+    if derived.embeddings:
+        copy_signatures(derived.source, derived.out, derived.samples["track"].combine_chunks())
+
+
+def carry_copies(derived: DerivedDataset) -> None:
+    """Copy the rows of ``copies.parquet`` (the near-duplicates) for the new dataset's samples, with their new parts.
+
+    A worse copy whose better sample stays behind is no longer left out.
+    """
+    if not len(copies := read_copies(derived.source)):
+        return
+    copy_ids = copies["clip_id"].combine_chunks()
+    sample_ids = derived.samples["clip_id"].combine_chunks()
+    copies = drop_copy_rows(copies, copy_ids.filter(pc.invert(pc.is_in(copy_ids, sample_ids))))
+    write_copies(
+        derived.out, with_columns(copies, part=derived.samples["part"].take(pc.index_in(copies["clip_id"], sample_ids)))
+    )
+
+
+def carry_people(derived: DerivedDataset) -> None:
+    """Copy ``people.parquet``, and give each track the new part of one of its samples.
+
+    The table has one row per lane. Lanes without a sample in the new dataset are copied only with the whole ledger. So
+    are the columns that keep the automatic result from before a review.
+    """
+    if not has_people(derived.source):
+        return
+    people = read_people(derived.source)
+
+    # A lane without a sample in the new dataset gets a row of nulls here. It thereby loses its track, and keeps its old
+    # part.
+    track_samples = derived.samples.take(pc.index_in(people["track"], derived.samples["track"].combine_chunks()))
+    people = with_columns(people, track=track_samples["track"], part=pc.coalesce(track_samples["part"], people["part"]))
+    write_people(
+        derived.out, people if derived.whole else drop_review_columns(people).filter(people["track"].is_valid())
+    )
+
+
+def carry_decisions(derived: DerivedDataset) -> None:
+    """Copy the reviewers' decisions if the new dataset has the whole ledger.
+
+    A repack needs none, because it leaves the dropped samples behind and stores the reviewers' captions.
+    """
+    if derived.whole and (decisions := read_decisions(derived.source)):
+        write_decisions(derived.out, decisions)
+
+
+def carry_trigger(derived: DerivedDataset) -> None:
+    """Copy the trigger word of ``prompts.json``. The file's other options only tell a build how to caption new samples."""
+    if (record := read_prompts(derived.source)) is not None and record.trigger:
+        write_prompts(derived.out, PromptsRecord(trigger=record.trigger))
+
+
+def carry_receipts(derived: DerivedDataset) -> None:
+    """Copy the receipts of takedowns, so that removed footage and people stay out of the new dataset too."""
+    for receipt in read_receipts(derived.source):
+        write_receipt(derived.out, receipt)
+
+
+def carry_measures(derived: DerivedDataset) -> None:
+    """Copy the added columns that are complete and usable, split into the new parts.
+
+    A measure (a plug-in that scores samples) has values only for samples, but an imported table may describe any clip.
+    """
+    for measure in read_measures(derived.source):
+        # A measure is unusable if it is unfinished, or does not match the dataset's present samples. Only an imported
+        # table has no `declaration`.
+        if not measure.explain_unusable(derived.record):
+            parts = (rows if measure.declaration is None else rows.filter(rows["kept"]) for rows in derived.parts)
+            clips = [rows["clip_id"].combine_chunks() for rows in parts]
+
+            # The vectors for searching are not among a measure's ordinary columns, and have their own reader.
+            if measure.has_vectors:
+                tables = (rows.drop_columns("part") for rows in read_vectors(derived.source, measure))
+                values = pa.concat_tables([measure.file_schema.empty_table(), *tables])
+            else:
+                values = read_measure_values(derived.source, measure)
+            write_parts(derived.out, derived.new, measure, values, clips)

@@ -1,0 +1,157 @@
+"""Read a dataset's *ledger*, the table of per-clip results, including its rejected and failed clips.
+
+The ledger has one fragment per *block* of clips, whose number is called ``part``. A row is *replaced*, and no longer
+counts, if its clip was processed again or removed from its list. Unlike ``table.py``, this module reads none of the
+files beside the ledger. A row has a sample in its block's tar if its ``outcome`` is ``kept``. A *takedown* removes
+footage or a person from the dataset.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.errors import UserError
+from faceloom.shards.dataset import ledger_path
+from faceloom.shards.decisions.places import iter_ledger_fragments, list_committed_parts
+from faceloom.shards.decisions.replaced import ReplacedRows, read_replaced
+from faceloom.shards.format.source_identity import NAME_COLUMNS, format_sources
+from faceloom.shards.side_tables.receipts import COLUMNS, KeptOut
+
+BATCH_ROWS = 16_384
+"""A batch is finished once it has at least this many rows."""
+_MAX_BATCH_BLOCKS = 512
+"""A batch is also finished at this many blocks, because each column of each block takes memory, however few rows it has."""
+ROW_COLUMN = "#row"
+"""The added column of a batch with each row's position among the rows of all batches."""
+PART_COLUMN = "#part"
+"""The added column of a batch with the number of each row's block."""
+
+
+class ClipTable:
+    """Reads the ledger of the dataset ``root``. Its methods raise :class:`UserError` if the ledger is damaged.
+
+    A returned table lacks the columns that the version which wrote its rows did not know.
+
+    Args:
+        parts: The blocks to read. By default, all that are committed now.
+    """
+
+    def __init__(self, root: Path, parts: Iterable[int] | None = None) -> None:
+        self.root = root
+        self.parts = list_committed_parts(root) if parts is None else list(parts)
+        self._num_rows_by_part: dict[int, int] = {}
+
+    @cached_property
+    def replaced(self) -> ReplacedRows:
+        """The dataset's replaced rows, which do not count."""
+        return read_replaced(self.root)
+
+    def iter_blocks(self, columns: Iterable[str] | None = None) -> Iterator[tuple[int, pa.Table]]:
+        """Yield the number of each block with its rows that are not replaced.
+
+        Raises:
+            UserError: If a block has another number of rows than in an earlier call.
+        """
+        # Replaced rows are recognised by `clip_id`, so read it too if there are any. `self.replaced` is false
+        # otherwise.
+        column_names = None if columns is None else list(dict.fromkeys([*columns, *["clip_id"] * bool(self.replaced)]))
+        for part, fragment in iter_ledger_fragments(self.root, column_names, self.parts):
+            if self._num_rows_by_part.setdefault(part, len(fragment)) != len(fragment):
+                raise UserError(
+                    f"{ledger_path(self.root, part)} changed while it was being read; run the command again"
+                )
+            yield part, self.replaced.drop_replaced(fragment)
+
+    def iter_batches(self, columns: Iterable[str] | None = None) -> Iterator[pa.Table]:
+        """Yield the rows that are not replaced in batches of whole blocks, with :data:`ROW_COLUMN` and
+        :data:`PART_COLUMN` added.
+
+        Every call gives the same batches, and none is empty.
+        """
+        pending_blocks: dict[int, pa.Table] = {}
+        start = num_rows = 0
+        for part, block in self.iter_blocks(columns):
+            pending_blocks[part] = block
+            num_rows += len(block)
+            if num_rows and (
+                num_rows >= BATCH_ROWS or len(pending_blocks) >= _MAX_BATCH_BLOCKS or part == self.parts[-1]
+            ):
+                batch = concat_ledger_rows(pending_blocks.values()).append_column(
+                    ROW_COLUMN, [np.arange(start, start + num_rows)]
+                )
+                batch = batch.append_column(
+                    PART_COLUMN,
+                    [
+                        np.repeat(
+                            list(pending_blocks), [len(pending_block) for pending_block in pending_blocks.values()]
+                        )
+                    ],
+                )
+                pending_blocks = {}
+                start = start + num_rows
+                num_rows = 0
+                yield batch
+
+    def read(self, columns: Sequence[str] | None = None) -> pa.Table:
+        """Return all rows that are not replaced in one table, with ``clip_id`` and ``columns``, or with all columns."""
+        column_names = None if columns is None else ["clip_id", *columns]
+        empty_table = pa.schema(dict.fromkeys(column_names or ["clip_id", "outcome"], pa.string())).empty_table()
+        return pa.concat_tables(
+            [rows for _, rows in self.iter_blocks(column_names)] or [empty_table], promote_options="default"
+        )
+
+    def iter_samples(self, columns: Iterable[str] = (), taken_down: KeptOut | None = None) -> Iterator[pa.Table]:
+        """Yield, for each block, the rows of the samples in its tar, including replaced ones.
+
+        Args:
+            columns: The columns to read in addition to ``clip_id`` and ``outcome``.
+            taken_down: What takedowns have removed. Such rows are omitted, since a restored backup may still hold them.
+        """
+        # `COLUMNS` are those by which `taken_down` recognises a removed row. That object is false if nothing was taken
+        # down.
+        column_names = list(dict.fromkeys(["clip_id", *columns, "outcome", *(COLUMNS if taken_down else ())]))
+        for _, rows in iter_ledger_fragments(self.root, column_names, self.parts):
+            kept_rows = rows.filter(pc.equal(rows["outcome"], "kept"))
+            yield taken_down.without(kept_rows) if taken_down else kept_rows
+
+    def find(self, ids: Iterable[str], columns: Iterable[str] = ()) -> dict[str, dict[str, Any]]:
+        """Return the rows with the given ids, including replaced ones, by id. Each has ``clip_id``, ``columns`` and its
+        ``part``.
+        """
+        wanted_ids = set(ids)
+        column_names = list(dict.fromkeys(["clip_id", *columns]))
+        return {
+            row["clip_id"]: row | {"part": part}
+            for part, rows in iter_ledger_fragments(self.root, column_names, self.parts if wanted_ids else ())
+            for row in rows.filter(
+                np.array([clip_id in wanted_ids for clip_id in rows["clip_id"].to_pylist()], bool)
+            ).to_pylist()
+        }
+
+    def name_sources(self, rows: Iterable[Mapping[str, Any]]) -> list[str]:
+        """Return the name to print for the source of each row: its key, or ``dataset/key`` if the key is ambiguous.
+
+        The rows need ``dataset`` and ``source_key``. Each call with any rows reads these two columns of the ledger.
+        """
+        schema = pa.schema(dict.fromkeys(NAME_COLUMNS, pa.string()))
+        if not len(sources := pa.Table.from_pylist(list(rows), schema)):
+            return []
+        has_key = pc.field("source_key").isin(sources["source_key"].unique())
+        namesakes = [batch.filter(has_key).select(NAME_COLUMNS) for batch in self.iter_batches(NAME_COLUMNS)]
+        return list(format_sources(sources, concat_ledger_rows([sources, *namesakes])).to_pylist())
+
+    def list_columns(self) -> list[str]:
+        """Return the column names of the last block, or an empty list if there is no block."""
+        return [
+            name for _, rows in iter_ledger_fragments(self.root, None, self.parts[-1:]) for name in rows.column_names
+        ]
+
+
+def concat_ledger_rows(tables: Iterable[pa.Table]) -> pa.Table:
+    """Concatenate tables of ledger rows. A column that only a later version writes is null in the rows that lack it."""
+    return pa.concat_tables(tables, promote_options="permissive").combine_chunks()

@@ -1,0 +1,309 @@
+"""Compare the cuts that reviewers have asked for with those that a dataset contains.
+
+A *cut* is a decision that turns a chosen time span of one face into a sample. It is carried out by processing the
+surrounding *piece* (a clip, or a part of a long one) again. The piece's old rows in the *ledger*, the table of per-clip
+results, are then *replaced* by rows with new ids in a new block. So a cut also renames the other samples of its piece.
+
+Other terms:
+
+- A *place* is a time span of one face in a source video.
+- A *stretch* is a time span of one *lane* (a face tracked through one shot) with one outcome.
+- A *part* is the number of a block of clips in the ledger.
+- A *source* is a video or photo. The ledger names it by ``dataset`` (its collection) and ``source_key``.
+- A decision is *active* unless it has been undone.
+- A *takedown* removes footage or a person from the dataset.
+- A *restored* row belongs to a video that was overwritten, and counts again at the user's request. Its footage is gone,
+  so it cannot be cut.
+"""
+
+import json
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.errors import UserError
+from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, list_active_decisions
+from faceloom.shards.decisions.places import is_same_face, iter_ledger_fragments, list_committed_parts
+from faceloom.shards.decisions.replaced import ReplacedRows, read_replaced
+from faceloom.shards.decisions.sample_places import iter_sample_spans
+from faceloom.shards.format.ledger_columns import CUT_COLUMN, TRIED_CUTS_COLUMN
+from faceloom.shards.format.photos import PHOTO_DURATION_S
+from faceloom.shards.side_tables.receipts import kept_out
+
+Row = dict[str, Any]
+FACE_NOT_FOUND_MESSAGE = "this face was not found at that time"
+_TAKEN_DOWN_MESSAGE = "footage was taken down from this video, so no new samples can be cut from it"
+_UNSEARCHED_MESSAGE = (
+    "a person was taken down, and the faces in this segment were never compared with that person's face"
+)
+_PIECE_COLUMNS = ["clip_id", "dataset", "source_key", "path", "duplicate_of", "outcome", "message", "stretches"]
+_CUT_SAMPLES_SCHEMA = pa.schema([("clip_id", pa.string()), (CUT_COLUMN, pa.string())])
+
+
+class SourcePieceIndex:
+    """Finds the piece of footage in which a place lies.
+
+    Args:
+        places: The places whose sources are loaded.
+        parts: The parts of the ledger to search, or None for all.
+        replaced: The dataset's replaced rows, if they are already known.
+
+    Attributes:
+        rows: The current ledger rows of these sources, and all current rows that record a cut, each with its ``part``.
+            Restored rows (those that were replaced, but count again) are omitted.
+        taken_down: What takedowns keep out of the dataset.
+    """
+
+    def __init__(
+        self,
+        root: Path,
+        places: Iterable[FaceSpan],
+        parts: Iterable[int] | None = None,
+        replaced: ReplacedRows | None = None,
+    ) -> None:
+        source_keys = pa.array({place.source for place in places}, pa.string())
+        replaced_rows = read_replaced(root) if replaced is None else replaced
+
+        def select(rows: pa.Table) -> pa.Table:
+            is_relevant = pc.is_in(rows["source_key"], source_keys)
+            for name in {CUT_COLUMN, TRIED_CUTS_COLUMN}.intersection(rows.column_names):
+                is_relevant = pc.or_(is_relevant, rows[name].is_valid())
+            return replaced_rows.drop_replaced(rows.filter(is_relevant))
+
+        # Find the relevant blocks from a few columns first, and read the large columns of those blocks only.
+        key_fragments = iter_ledger_fragments(root, ["clip_id", "source_key", TRIED_CUTS_COLUMN], parts)
+        full_fragments = iter_ledger_fragments(
+            root,
+            [*_PIECE_COLUMNS, CUT_COLUMN, TRIED_CUTS_COLUMN],
+            [part for part, rows in key_fragments if len(select(rows))],
+        )
+        relevant_rows = (row | {"part": part} for part, rows in full_fragments for row in select(rows).to_pylist())
+        self.rows: list[Row] = [row for row in relevant_rows if row["clip_id"] not in replaced_rows.restored]
+        self.taken_down = kept_out(root)
+        self._restored = replaced_rows.restored
+
+    @cached_property
+    def _rows_by_source(self) -> dict[tuple[str, str], list[Row]]:
+        """The loaded rows, grouped by ``dataset`` and ``source_key``."""
+        rows_by_source = defaultdict(list)
+        for row in self.rows:
+            rows_by_source[row["dataset"], row["source_key"]].append(row)
+        return rows_by_source
+
+    def has_source(self, place: FaceSpan) -> bool:
+        """Return whether any loaded row belongs to the source of ``place``."""
+        return (place.dataset, place.source) in self._rows_by_source
+
+    def find(self, place: FaceSpan) -> tuple[Row, int]:
+        """Find the stretch that shows the face of ``place`` at the midpoint of its time span.
+
+        Returns:
+            The ledger row of the piece, and the index of the stretch in the row's ``stretches``.
+
+        Raises:
+            UserError: If there is no such stretch, or no clip may be cut there. The message gives the reason.
+        """
+        rows = self._rows_by_source.get((place.dataset, place.source), [])
+        if place.sample in self._restored:
+            raise UserError("the source video of this sample was overwritten")
+
+        # `may_show` says that the file may show somebody who was taken down. `duplicate_of` names an earlier, identical
+        # file. Both concern the whole source, so the first row is checked.
+        if rows and self.taken_down.may_show(rows[0]):
+            raise UserError(_TAKEN_DOWN_MESSAGE)
+        if rows and rows[0].get("duplicate_of"):
+            raise UserError(
+                f"this file is a duplicate of {rows[0]['duplicate_of']}; cut the sample from that file instead"
+            )
+        for row in rows:
+            for stretch_index, stretch in enumerate(row.get("stretches") or ()):
+                # Every stretch of a photo has this nominal end.
+                if stretch["t1_s"] == PHOTO_DURATION_S:
+                    raise UserError("a sample cannot be cut from a photo")
+                if stretch["t0_s"] <= sum(place.span_s) / 2 < stretch["t1_s"] and is_same_face(
+                    stretch["face"], place.face
+                ):
+                    # A stretch without a lane has no tracked face, so nothing was compared with a person who was taken
+                    # down. `knows` says whether a takedown has named any person.
+                    if stretch["lane"] is None and self.taken_down.knows("person"):
+                        raise UserError(_UNSEARCHED_MESSAGE)
+                    return row, stretch_index
+
+        # No stretch matches, so explain why.
+        if failed_rows := [row for row in rows if row["outcome"] == "failed"]:
+            raise UserError(
+                f"the video could not be processed ({failed_rows[0]['message']}); run `build` with --retry-failed"
+            )
+        if not any(row.get("stretches") for row in rows):
+            raise UserError(
+                "the dataset has no shot boundaries for this video; create a dataset with `faceloom build`, which stores them"
+            )
+        raise UserError(FACE_NOT_FOUND_MESSAGE)
+
+
+@dataclass(frozen=True)
+class Cuts:
+    """The state of the reviewers' cuts in a dataset. A cut is identified by the id of its decision."""
+
+    samples: dict[str, str] = field(default_factory=dict)
+    """Maps the id of each sample that a cut has made to that cut."""
+    waiting: set[str] = field(default_factory=set)
+    """The active cuts that have not been tried yet."""
+    undone: set[str] = field(default_factory=set)
+    """The cuts that are no longer active, but are still in the dataset."""
+    refused: dict[str, str] = field(default_factory=dict)
+    """Maps a cut to the reason why it could not be made, or could not be undone."""
+    outdated: dict[str, int] = field(default_factory=dict)
+    """Maps the id of each piece that must be processed again to its part."""
+    without_source: list[ReviewDecision] = field(default_factory=list)
+    """The active cuts whose source the dataset does not have under that name."""
+
+
+def list_cuts(decisions: Sequence[ReviewDecision]) -> list[ReviewDecision]:
+    """Return the active cuts, oldest first, without their places in videos that have been overwritten since.
+
+    A cut that has no other place is omitted.
+    """
+    cuts = (decision.without_overwritten() for decision in list_active_decisions(decisions) if decision.action == "cut")
+    return [cut for cut in cuts if cut.places]
+
+
+def read_cuts(root: Path, decisions: Sequence[ReviewDecision]) -> Cuts:
+    """Return the state of each cut, by comparing all ``decisions`` of the dataset ``root`` with its ledger.
+
+    The ledger is not read if no cut is active and none was ever made.
+    """
+    # `recut_parts` are the blocks with rows that were replaced for a cut.
+    if not (cuts := list_cuts(decisions)) and not read_replaced(root).recut_parts:
+        return Cuts()
+    pieces = SourcePieceIndex(root, (place for cut in cuts for place in cut.places))
+    state = Cuts()
+
+    # The ledger records each cut that was tried, with the reason if it was refused. Any other active cut is new.
+    tried_by_piece: Mapping[str, dict[str, str | None]] = {
+        row["clip_id"]: json.loads(row[TRIED_CUTS_COLUMN]) for row in pieces.rows if row.get(TRIED_CUTS_COLUMN)
+    }
+    recorded_cut_ids = {cut_id for piece_cuts in tried_by_piece.values() for cut_id in piece_cuts} | {
+        row.get(CUT_COLUMN) for row in pieces.rows
+    }
+    for cut in (active_cut for active_cut in cuts if active_cut.id not in recorded_cut_ids):
+        if not any(map(pieces.has_source, cut.places)):
+            state.without_source.append(cut)
+        for place in filter(pieces.has_source, cut.places):
+            try:
+                row, _ = pieces.find(place)
+            except UserError as error:
+                state.refused[cut.id] = str(error)
+            else:
+                state.waiting.add(cut.id)
+                state.outdated[row["clip_id"]] = row["part"]
+
+    # Go through the cuts that the ledger records. A source that has had a takedown cannot be processed again, so a cut
+    # in it cannot be undone.
+    active_cut_ids = {cut.id for cut in cuts}
+    for row in pieces.rows:
+        has_takedown = pieces.taken_down.may_show(row)
+        for cut_id, reason in tried_by_piece.get(row["clip_id"], {}).items():
+            if reason and cut_id in active_cut_ids:
+                state.refused[cut_id] = reason
+            elif not reason and cut_id not in active_cut_ids and not has_takedown:
+                state.undone.add(cut_id)
+                state.outdated[row["clip_id"]] = row["part"]
+
+        # A row with `CUT_COLUMN` is the result of that cut: either a sample, or a row whose `message` says why there is
+        # none.
+        if row.get(CUT_COLUMN) and row["outcome"] == "kept":
+            state.samples[row["clip_id"]] = row[CUT_COLUMN]
+            if has_takedown and row[CUT_COLUMN] not in active_cut_ids:
+                state.refused[row[CUT_COLUMN]] = f"{_TAKEN_DOWN_MESSAGE}; drop the sample instead"
+        elif row.get(CUT_COLUMN) in active_cut_ids:
+            state.refused[row[CUT_COLUMN]] = row["message"]
+
+    # A cut may have several places, one for each name of its video. It is not refused if one of them has worked or is
+    # waiting.
+    for cut_id in state.waiting | (active_cut_ids & set(state.samples.values())):
+        state.refused.pop(cut_id, None)
+    return state
+
+
+def read_cut_samples(root: Path, replaced: ReplacedRows, parts: Iterable[int] | None = None) -> pa.Table:
+    """Return the ``clip_id`` and the :data:`CUT_COLUMN` of the ledger rows that cuts have made, in ``parts`` or in all
+    parts.
+    """
+    tables = [_CUT_SAMPLES_SCHEMA.empty_table()]
+    if replaced.recut_parts:
+        # A cut's rows are written into a later block than the rows that they replace.
+        first_recut_part = min(replaced.recut_parts)
+        later_parts = [
+            part for part in (list_committed_parts(root) if parts is None else parts) if part > first_recut_part
+        ]
+        for _, rows in iter_ledger_fragments(root, ["clip_id", CUT_COLUMN], later_parts):
+            if CUT_COLUMN in rows.column_names:
+                tables.append(rows.select(_CUT_SAMPLES_SCHEMA.names).drop_null().cast(_CUT_SAMPLES_SCHEMA))
+    return pa.concat_tables(tables)
+
+
+def find_recut_sample_ids(root: Path, samples: Collection[str], *, of_lane: bool = False) -> list[str]:
+    """Return the present ids of those ``samples`` that were renamed because a cut was made in their piece.
+
+    Args:
+        of_lane: Return all present samples with the same source and face box, which identifies their lane, instead of
+            only those that also start at the same time.
+    """
+    pairs = _pair_recut_samples(root, read_replaced(root), samples, () if of_lane else ("t0_s",))
+    return list(dict.fromkeys(new_row["clip_id"] for _, new_row in pairs))
+
+
+def find_renamed_samples(root: Path, replaced: ReplacedRows) -> list[tuple[Row, Row]]:
+    """Return the pairs of a replaced sample and its present version, where a cut in its piece has changed nothing but
+    the id.
+
+    Both have the same time span, face and file checksum, and come from the same cut, if any. Each row has at least
+    ``clip_id`` and ``part``.
+    """
+    if not (pairs := _pair_recut_samples(root, replaced, replaced.recut_ids.to_pylist(), ("t0_s", "t1_s"))):
+        return []
+
+    # The pairs already agree in time and face. Read the two remaining columns from their blocks.
+    blocks = iter_ledger_fragments(
+        root, ["clip_id", "file_checksum", CUT_COLUMN], sorted({row["part"] for pair in pairs for row in pair})
+    )
+    origin_by_id = {
+        row["clip_id"]: (row.get("file_checksum"), row.get(CUT_COLUMN))
+        for _, rows in blocks
+        for row in rows.to_pylist()
+    }
+    return [
+        (old_row, new_row)
+        for old_row, new_row in pairs
+        if origin_by_id[old_row["clip_id"]] == origin_by_id[new_row["clip_id"]]
+    ]
+
+
+def _pair_recut_samples(
+    root: Path, replaced: ReplacedRows, samples: Collection[str], time_columns: Sequence[str]
+) -> list[tuple[Row, Row]]:
+    """Pair each of ``samples`` that was replaced for a cut with the present samples at the same place.
+
+    Args:
+        time_columns: The columns that must be equal, in addition to the source and the face box.
+    """
+    # `replaced.recut_ids` are the rows that were replaced for a cut, and not because their footage has changed.
+    if not (recut_ids := set(replaced.recut_ids.to_pylist()).intersection(samples)):
+        return []
+    rows = pa.concat_tables(iter_sample_spans(root, None))
+    current_by_place = defaultdict(list)
+    old_rows = rows.filter(pc.is_in(rows["clip_id"], pa.array(recut_ids)))
+
+    def locate(row: Row) -> tuple[object, ...]:
+        return row["dataset"], row["source_key"], tuple(row["face"] or ()), *map(row.get, time_columns)
+
+    for row in replaced.drop_replaced(rows.filter(pc.is_in(rows["source_key"], old_rows["source_key"]))).to_pylist():
+        current_by_place[locate(row)].append(row)
+    return [(row, new_row) for row in old_rows.to_pylist() for new_row in current_by_place[locate(row)]]

@@ -1,0 +1,142 @@
+"""Determine the caption of each sample: a reviewer's if there is one, else the stored one, else the label of its clip.
+
+Labels come from the user's list of clips, and are kept in the *ledger*, the table of per-clip results. A *part* is the
+number of a block of clips. Stored captions lie in one file per part, in ``captions/``. A reviewer's caption is a
+*decision* that names *places* (time spans of one face in a source video), which are matched against the samples.
+"""
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.shards.decisions.decisions import list_active_decisions, read_decisions
+from faceloom.shards.decisions.places import read_sample_spans
+from faceloom.shards.decisions.replaced import ReplacedRows, read_replaced
+from faceloom.shards.decisions.verdicts import DecisionResolver
+from faceloom.shards.format.inventory import LostFile, read_inventory
+from faceloom.shards.side_tables.captions import (
+    CAPTIONS_ADVICE,
+    CAPTIONS_REPAIR,
+    NO_CAPTIONS,
+    Caption,
+    StoredCaptions,
+    by_clip,
+    captions_file,
+)
+from faceloom.shards.side_tables.prompts import read_prompts
+
+CAPTION_FROM_LABEL = "label"
+CAPTION_FROM_REVIEW = "review"
+
+
+class SampleCaptions:
+    """Reads the captions of a dataset's samples. Creating and using it raises :class:`UserError` if a file is lost or
+    damaged.
+
+    Args:
+        reviewed: Whether the reviewers' captions count.
+
+    Attributes:
+        trigger: The word that calls up the trained person or style, if the dataset has one. It is not added to the
+            captions.
+    """
+
+    def __init__(self, root: Path, *, reviewed: bool = True) -> None:
+        self._root = root
+        self._required_files = read_inventory(root).files
+        self._stored = StoredCaptions(root)
+        prompts = read_prompts(root)
+        self.trigger = None if prompts is None else prompts.trigger
+        decisions = list_active_decisions(read_decisions(root)) if reviewed else []
+        self._decisions = [decision for decision in decisions if decision.action == "caption"]
+
+        # Samples are replaced when their clip is processed again, and restored if they count again after that. They
+        # tell whether a video has changed since a reviewer captioned it, so they are read only if there are such
+        # captions.
+        replaced = read_replaced(root) if self._decisions else ReplacedRows(root, None)
+        self._replaced = replaced.read_samples()
+        self._restored = replaced.restored
+
+    def read(self, part: int, rows: Iterable[Mapping[str, Any]] = ()) -> dict[str, Caption]:
+        """Return the captions of one part by clip id.
+
+        Args:
+            rows: The part's ledger rows whose ``labels`` may supply a caption. The labels of other rows are not read.
+        """
+        return by_clip(self.read_table([part], rows))
+
+    def read_table(self, parts: Sequence[int], rows: Iterable[Mapping[str, Any]] = ()) -> pa.Table:
+        """Return the non-empty captions of ``parts``, as a table with ``clip_id``, ``caption`` and ``caption_from``.
+
+        Args:
+            rows: The ledger rows whose ``labels`` may supply a caption. The labels of other rows are not read.
+        """
+        stored_tables = [NO_CAPTIONS]
+
+        # A part may have no captions file. That is an error only if the inventory, the list of files that the dataset
+        # must have, names it.
+        for part, table in zip(parts, self._stored.read(parts), strict=True):
+            if table is not None:
+                stored_tables.append(table)
+            elif captions_file(part) in self._required_files:
+                raise LostFile.of(self._root, captions_file(part), CAPTIONS_REPAIR, CAPTIONS_ADVICE)
+
+        # Start with the labels, override them with the stored captions, and those with the reviewers'.
+        labels = {row["clip_id"]: text for row in rows if (text := parse_label_caption(row.get("labels")))}
+        captions = _make_caption_table(labels, CAPTION_FROM_LABEL)
+        for overriding_captions in (
+            pa.concat_tables(stored_tables),
+            _make_caption_table(self._resolve_review_captions(parts), CAPTION_FROM_REVIEW),
+        ):
+            captions = pa.concat_tables(
+                [
+                    captions.filter(pc.invert(pc.is_in(captions["clip_id"], overriding_captions["clip_id"]))),
+                    overriding_captions,
+                ]
+            )
+        return captions.filter(pc.not_equal(captions["caption"], ""))
+
+    def _resolve_review_captions(self, parts: Sequence[int]) -> dict[str, str]:
+        """Return the reviewers' captions in ``parts`` by clip id. They are stored only as decisions, so that each can
+        be undone.
+        """
+        if not self._decisions:
+            return {}
+        samples = read_sample_spans(self._root, parts)
+        captioned_sources = pa.array(
+            {place.source for decision in self._decisions for place in decision.places}, pa.string()
+        )
+        samples = samples.filter(pc.is_in(samples["source_key"], captioned_sources))
+        sources = set(samples["source_key"].to_pylist())
+        relevant_decisions = [
+            decision for decision in self._decisions if any(place.source in sources for place in decision.places)
+        ]
+
+        # The two None arguments are the people and the cuts, on which captions do not depend. The result is keyed by
+        # the row in `samples`.
+        texts = (
+            DecisionResolver(samples, None, self._replaced, None, self._restored).resolve(relevant_decisions).captions
+            if relevant_decisions
+            else {}
+        )
+        return {samples["clip_id"][row].as_py(): text for row, text in texts.items()}
+
+
+def _make_caption_table(texts: Mapping[str, str], source: str) -> pa.Table:
+    """Convert texts by clip id into a table of captions, all of which have ``source`` as their ``caption_from``."""
+    return pa.table([list(texts), list(texts.values()), [source] * len(texts)], NO_CAPTIONS.schema)
+
+
+def parse_label_caption(labels: str | None) -> str | None:
+    """Return the ``caption`` in a clip's JSON ``labels`` with normalised whitespace, or None if it is absent, blank or
+    invalid.
+    """
+    try:
+        caption = json.loads(labels).get("caption") if labels else None
+    except (ValueError, AttributeError):  # the labels of an edited manifest may be any text
+        return None
+    return " ".join(caption.split()) or None if isinstance(caption, str) else None

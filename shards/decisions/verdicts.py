@@ -1,0 +1,485 @@
+"""Work out what the reviewers' decisions mean for each sample of a dataset in its present state.
+
+A decision names *places*, which are time spans of one face in a source video. Since it was made, the footage may have
+been split into other samples, and the faces clustered into other people. :class:`DecisionResolver` finds the samples at
+these places and replays the decisions in order. The result, the *verdicts*, says which samples are dropped, approved or
+captioned.
+
+Other terms:
+
+- A *lane* is one face tracked through one shot, and a *track* is a lane that has samples.
+- A *cut* is a decision that turns a chosen time span into a sample.
+- A sample is *replaced* if its clip was processed again under a new id, and *restored* if it counts again after that.
+- A *takedown* removes a person or footage. It also drops the samples that may show that person.
+- A *part* is the number of a block of clips.
+- A replaced sample is *recut* if its footage is unchanged, and *outdated* if its source may show something else now.
+- A decision is *active* unless it was undone. Its ``action`` says what is done, and ``of`` to what: a clip, a shot, a
+  person, a still image, or a *stretch* of rejected footage.
+- A place's ``sample`` is the id of the sample that the reviewer saw, if that is recorded. A place without a time
+  (``t0_s`` is None) is found by this id alone.
+"""
+
+import math
+from collections import Counter
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, field
+from functools import cached_property
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.shards.decisions.cuts import read_cut_samples
+from faceloom.shards.decisions.decisions import (
+    TAKEDOWN_DOUBT_RULE,
+    FaceSpan,
+    ReviewDecision,
+    list_active_decisions,
+    read_decisions,
+)
+from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S, SAMPLE_SPANS_SCHEMA, FaceSpanIndex, read_sample_spans
+from faceloom.shards.decisions.replaced import list_recut_ids, read_replaced, select_outdated
+from faceloom.shards.decisions.sample_places import SAMPLE_ID_COLUMNS, iter_sample_spans
+from faceloom.shards.format.ledger_columns import CUT_COLUMN
+from faceloom.shards.side_tables.people import read_people
+from faceloom.shards.side_tables.reviewed_people import get_decision_targets
+
+PEOPLE_SPAN_COLUMNS = ["dataset", "source_key", "t0_s", "t1_s", "face", "track", "person"]
+"""The columns of ``people.parquet`` that are needed to resolve decisions about people."""
+_MIN_CAPTION_OVERLAP = 0.5
+"""A caption applies to a sample if more than this fraction of the sample lies within the captioned place."""
+_Spans = tuple[tuple[float, float], ...]
+"""Time spans within one sample, as pairs of start and end in seconds. A sample without a time counts as lasting from 0
+to 1.
+"""
+
+
+@dataclass(frozen=True)
+class ReviewVerdicts:
+    """The effect of the reviewers' decisions on a table of samples. Samples are identified by their row index in that
+    table.
+
+    Attributes:
+        samples: The table, usually with the columns of :data:`SAMPLE_SPANS_SCHEMA`.
+        drops: For each dropped sample, the decisions that drop it, oldest first.
+        kept: The samples that a reviewer has approved, and that nothing has dropped since.
+        captions: The captions that reviewers have written.
+    """
+
+    samples: pa.Table
+    drops: dict[int, list[ReviewDecision]] = field(default_factory=dict)
+    kept: set[int] = field(default_factory=set)
+    captions: dict[int, str] = field(default_factory=dict)
+
+    @property
+    def withheld(self) -> set[int]:
+        """The row indices of the samples that a takedown has dropped, because they may show the removed person."""
+        return {row for row, drops in self.drops.items() if get_withheld_reason(drops)}
+
+
+def get_withheld_reason(drops: Iterable[ReviewDecision]) -> str | None:
+    """Return the reason to report if a takedown has made one of ``drops``, and otherwise None."""
+    return "may show somebody who was taken down" if any(drop.rule == TAKEDOWN_DOUBT_RULE for drop in drops) else None
+
+
+def list_withheld_samples(root: Path) -> set[str]:
+    """Return the ids of the samples that a takedown has dropped, because they may show the removed person."""
+    if not get_withheld_reason(read_decisions(root)):
+        return set()
+    verdicts = read_verdicts(root)
+    return {verdicts.samples["clip_id"][row].as_py() for row in verdicts.withheld}
+
+
+def read_verdicts(
+    root: Path, parts: Iterable[int] | None = None, replaced_in: Iterable[int] | None = None
+) -> ReviewVerdicts:
+    """Apply the active decisions of the dataset ``root`` to the samples of ``parts``, or of all parts.
+
+    If no decision concerns samples, the result's table of samples is empty too.
+
+    Args:
+        replaced_in: The parts that hold the replaced samples of the relevant sources, or None to search all parts.
+
+    Raises:
+        UserError: If a file cannot be read.
+    """
+    decisions = [decision for decision in list_active_decisions(read_decisions(root)) if _is_about_samples(decision)]
+    if not decisions:
+        return ReviewVerdicts(SAMPLE_SPANS_SCHEMA.empty_table())
+    people = read_people(root, PEOPLE_SPAN_COLUMNS) if any(decision.of == "person" for decision in decisions) else None
+    samples = read_sample_spans(root, parts)
+    replaced = read_replaced(root)
+    cuts = _read_made_cuts(root, samples, decisions)
+    return DecisionResolver(samples, people, replaced.read_samples(replaced_in), cuts, replaced.restored).resolve(
+        decisions
+    )
+
+
+def _read_made_cuts(root: Path, samples: pa.Table, decisions: Sequence[ReviewDecision]) -> pa.Table | None:
+    """Return the rows of :func:`read_cut_samples` for the parts with a source that a cut names, or None if there is no
+    cut.
+    """
+    if not (
+        sources := {place.source for decision in decisions if decision.action == "cut" for place in decision.places}
+    ):
+        return None
+    parts = samples["part"].filter(pc.is_in(samples["source_key"], pa.array(sources)))
+    return read_cut_samples(root, read_replaced(root), sorted(parts.unique().to_pylist()))
+
+
+def find_dropped_and_kept(
+    root: Path, parts: Sequence[int] | None, replaced: pa.Table | None = None, restored: Collection[str] = ()
+) -> tuple[pa.Table, pa.Table]:
+    """Find the samples that reviewers have dropped, and those that they have approved.
+
+    This is cheaper than :func:`read_verdicts`. Only the samples of sources that a decision names are resolved one by
+    one, and any other sample is dropped exactly if its person is.
+
+    Args:
+        parts: The parts to consider, or None for all.
+        replaced: The dataset's replaced samples.
+        restored: The ids of replaced rows that count again.
+
+    Returns:
+        The :data:`SAMPLE_ID_COLUMNS` of the dropped samples, and of the approved ones. Both tables are empty if no
+        active decision is a drop.
+    """
+    decisions = [
+        decision
+        for decision in list_active_decisions(read_decisions(root))
+        if _is_about_samples(decision) and decision.action != "caption"
+    ]
+    if not any(decision.action == "drop" for decision in decisions):
+        return SAMPLE_SPANS_SCHEMA.empty_table().select(SAMPLE_ID_COLUMNS), SAMPLE_SPANS_SCHEMA.empty_table().select(
+            SAMPLE_ID_COLUMNS
+        )
+
+    # Keep only the ids of all samples, and the full rows of those in a source that a decision names.
+    sources = pa.array({place.source for decision in decisions for place in decision.places}, pa.string())
+    id_tables = []
+    named_source_tables = []
+    for table in iter_sample_spans(root, parts):
+        is_named = pc.is_in(table["source_key"], sources)
+        id_tables.append(table.select(SAMPLE_ID_COLUMNS).append_column("is_named", is_named))
+        named_source_tables.append(table.filter(is_named))
+    samples = pa.concat_tables(id_tables)
+    named_source_samples = pa.concat_tables(named_source_tables).combine_chunks()
+
+    # Drop the samples of dropped people.
+    is_dropped = np.zeros(len(samples), bool)
+    lanes = None
+    person_decisions = [decision for decision in decisions if decision.of == "person"]
+    if person_decisions and len(people := read_people(root, PEOPLE_SPAN_COLUMNS)):
+        # The resolver needs only the lanes of the named sources, and those of their samples' tracks.
+        is_relevant = pc.or_(
+            pc.is_in(people["source_key"], sources), pc.is_in(people["track"], named_source_samples["track"])
+        )
+        # Pass at least one lane, because the resolver takes an empty table to mean that nobody has identified people.
+        lanes = people.filter(is_relevant).combine_chunks() if pc.any(is_relevant).as_py() else people[:1]
+        is_dropped |= np.asarray(pc.is_in(samples["track"], _find_dropped_tracks(person_decisions, lanes, people)))
+
+    # For the samples of the named sources, the full resolution overrides that result.
+    cuts = _read_made_cuts(root, named_source_samples, decisions)
+    verdicts = DecisionResolver(named_source_samples, lanes, replaced, cuts, restored).resolve(decisions)
+    is_dropped[np.asarray(samples["is_named"], bool)] = np.isin(
+        np.arange(len(named_source_samples)), list(verdicts.drops)
+    )
+    return samples.select(SAMPLE_ID_COLUMNS).filter(is_dropped), named_source_samples.select(SAMPLE_ID_COLUMNS).take(
+        pa.array(sorted(verdicts.kept), pa.int64())
+    )
+
+
+def _find_dropped_tracks(decisions: Sequence[ReviewDecision], lanes: pa.Table, people: pa.Table) -> pa.ChunkedArray:
+    """Return the tracks of the people whose last decision is a drop.
+
+    Args:
+        decisions: The active decisions about people, oldest first.
+        lanes: At least those rows of ``people`` that the decisions name.
+        people: All rows of ``people.parquet``.
+    """
+    lane_index = FaceSpanIndex(lanes)
+    last_action = {
+        person: decision.action for decision in decisions for person in people_of(decision, lane_index, lanes)
+    }
+    dropped_people = pa.array([person for person, action in last_action.items() if action == "drop"], pa.string())
+    return people["track"].filter(pc.is_in(people["person"], dropped_people))
+
+
+def people_of(decision: ReviewDecision, lanes: FaceSpanIndex, people: pa.Table) -> list[str]:
+    """Return the present ids of the people whom a decision to drop or keep a person concerns, even after merges and
+    splits.
+
+    Args:
+        lanes: An index of the table ``people``.
+    """
+    # The table's metadata names the person directly if a later split may have separated them from the lanes that the
+    # decision names.
+    person = get_decision_targets(people).get(decision.id)
+    return [person] if person else find_people_at_anchors(lanes, people["person"], decision.places)
+
+
+def find_people_at_anchors(
+    lanes: FaceSpanIndex, person: pa.ChunkedArray | pa.Array, anchors: Iterable[FaceSpan]
+) -> list[str]:
+    """Return the id of the person who is seen at more of the places ``anchors`` than anybody else, or several ids in a
+    tie.
+
+    The list is empty if no lane lies at any of them.
+
+    Args:
+        person: The person id of each row in the index ``lanes``.
+    """
+    votes = Counter[str]()
+    for place in anchors:
+        # Processing the footage again may have merged several lanes into a long one, so fall back on any overlap.
+        rows = lanes.match_lanes(place).tolist() or lanes.find_overlapping(place).tolist()
+        votes.update({person[row].as_py() for row in rows})
+    return sorted(person_id for person_id, count in votes.items() if count == max(votes.values()))
+
+
+class DecisionResolver:
+    """Applies reviewers' decisions to a table of samples, and caches which samples each decision concerns.
+
+    A source may have changed since a decision, and no build may have been able to tell whether a place still shows the
+    same. Drops then still hold at that place, but a caption or an approval holds only for the sample that the reviewer
+    saw.
+
+    Args:
+        samples: The samples, with the columns of :data:`SAMPLE_SPANS_SCHEMA`.
+        people: The :data:`PEOPLE_SPAN_COLUMNS` of ``people.parquet``. If it is None or empty, a decision about a person
+            applies only to its own places.
+        replaced: The dataset's replaced samples.
+        cuts: The result of :func:`read_cut_samples`, which says which cut has made which sample.
+        restored: The ids of the restored samples. They share only the name of their source with the other samples, not
+            its footage.
+    """
+
+    def __init__(
+        self,
+        samples: pa.Table,
+        people: pa.Table | None,
+        replaced: pa.Table | None = None,
+        cuts: pa.Table | None = None,
+        restored: Collection[str] = (),
+    ) -> None:
+        self._restored = restored
+        self._cut_by_sample = {} if cuts is None else {row["clip_id"]: row[CUT_COLUMN] for row in cuts.to_pylist()}
+        replaced = SAMPLE_SPANS_SCHEMA.empty_table() if replaced is None else replaced
+        outdated_samples = select_outdated(replaced)
+        self._outdated_ids = set(outdated_samples["clip_id"].to_pylist())
+        """The replaced samples whose source may show something else now."""
+        self._recut_ids = list_recut_ids(replaced)
+        """The replaced samples whose footage is unchanged."""
+        self._changed_sources = set(
+            zip(outdated_samples["dataset"].to_pylist(), outdated_samples["source_key"].to_pylist(), strict=True)
+        )
+        self._samples = samples
+        self._people = people
+        self._sample_index = FaceSpanIndex(samples)
+        self._rows_by_decision: dict[str, dict[int, _Spans]] = {}
+        """The cached results of :meth:`_find_affected_rows`, by the id of the decision."""
+        self._rows_by_person: dict[str, list[int]] = {}
+
+    def resolve(self, decisions: Sequence[ReviewDecision]) -> ReviewVerdicts:
+        """Replay the active ``decisions``, which must be oldest first, and return their effect on the samples.
+
+        The samples may have other borders than those that the reviewer saw:
+
+        - A drop applies to every sample that overlaps it, since the fault may lie anywhere in the dropped clip. It
+          holds until all of that overlap is kept again.
+        - A sample is approved once decisions to keep clips cover all of it.
+        - A caption applies to the samples that lie mostly within its clip.
+        - A cut frees the sample that it made from earlier drops. A cut that is waiting or was refused frees nothing.
+        """
+        self._index_decisions(
+            [
+                decision
+                for decision in decisions
+                if decision.id not in self._rows_by_decision and _is_about_samples(decision)
+            ]
+        )
+        verdicts = ReviewVerdicts(self._samples)
+
+        # For each sample, track its drops with the time spans in which they still hold, and the spans that are yet to
+        # be approved.
+        active_drops: dict[int, list[tuple[ReviewDecision, _Spans]]] = {}
+        unapproved_spans: dict[int, _Spans] = {}
+        for decision in filter(_is_about_samples, decisions):
+            for row, spans in self._find_affected_rows(decision).items():
+                if decision.action == "drop":
+                    active_drops.setdefault(row, []).append((decision, spans))
+                    unapproved_spans.pop(row, None)
+                elif decision.action == "cut":
+                    if self._cut_by_sample.get(self._samples["clip_id"][row].as_py()) == decision.id:
+                        active_drops.pop(row, None)
+                elif decision.action == "keep":
+                    remaining_drops = (
+                        (
+                            drop,
+                            _subtract_spans(dropped_spans, spans)
+                            if self._can_lift_drop(decision, drop)
+                            else dropped_spans,
+                        )
+                        for drop, dropped_spans in active_drops.get(row, ())
+                    )
+                    active_drops[row] = [
+                        (drop, dropped_spans) for drop, dropped_spans in remaining_drops if dropped_spans
+                    ]
+                    if decision.of == "clip" and self._was_seen(row, decision):
+                        unapproved_spans[row] = _subtract_spans(
+                            unapproved_spans.get(row, self._get_whole_span(row)), spans
+                        )
+                # The remaining action is a caption. An empty text takes the reviewer's caption back.
+                elif not self._was_seen(row, decision):
+                    continue
+                elif decision.text and decision.text.strip():
+                    verdicts.captions[row] = decision.text
+                else:
+                    verdicts.captions.pop(row, None)
+        verdicts.drops.update((row, [drop for drop, _ in drops]) for row, drops in active_drops.items() if drops)
+        verdicts.kept.update(
+            row
+            for row, remaining_spans in unapproved_spans.items()
+            if not remaining_spans and row not in verdicts.drops
+        )
+        return verdicts
+
+    def find_people(self, decision: ReviewDecision) -> list[str]:
+        """Return the present ids of the people whom a decision to drop or keep a person concerns. This requires a table
+        of people.
+        """
+        assert self._people is not None
+        return people_of(decision, self._lane_index, self._people)
+
+    def _can_lift_drop(self, keep: ReviewDecision, drop: ReviewDecision) -> bool:
+        """Return whether the decision ``keep`` lifts ``drop`` where they overlap.
+
+        Keeping a clip lifts any drop, and keeping a shot or a person only a drop of the same scope. A keep that has
+        only the id of an outdated sample says nothing about the other samples of its source, so it lifts only the drops
+        of that sample.
+        """
+        outdated_ids = {place.sample for place in keep.places if place.t0_s is None} & self._outdated_ids
+        return keep.of in ("clip", drop.of) and (
+            not outdated_ids or outdated_ids >= {place.sample for place in drop.places}
+        )
+
+    def _was_seen(self, row: int, decision: ReviewDecision) -> bool:
+        """Return whether the sample at ``row`` can be assumed to show the footage that the reviewer saw when making
+        ``decision``.
+
+        This is always so if the source is unchanged.
+        """
+        sample = self._samples["clip_id"][row].as_py()
+
+        # In a changed source, one of three things must hold: the place names no sample and this one is not outdated;
+        # the sample that was seen has only been recut; or it is this very sample.
+        return any(
+            (place.dataset, place.source) not in self._changed_sources
+            or (place.sample is None and sample not in self._outdated_ids)
+            or place.sample in self._recut_ids
+            or place.sample == sample
+            for place in decision.places
+        )
+
+    def _is_same_file(self, row: int, place: FaceSpan) -> bool:
+        """Return whether the sample at ``row`` and ``place`` can refer to the same file. A restored sample matches only
+        itself.
+        """
+        sample = self._samples["clip_id"][row].as_py()
+        return sample == place.sample or not (sample in self._restored or place.sample in self._restored)
+
+    def _find_affected_rows(self, decision: ReviewDecision) -> dict[int, _Spans]:
+        """Return a mapping from the row of each sample that ``decision`` concerns to the affected time spans within it."""
+        if (spans_by_row := self._rows_by_decision.get(decision.id)) is not None:
+            return spans_by_row
+        if decision.of == "person" and self._people is not None and len(self._people):
+            person_ids = self.find_people(decision)
+            spans_by_row = {
+                row: self._get_whole_span(row)
+                for person_id in person_ids
+                for row in self._rows_by_person.get(person_id, ())
+            }
+        else:  # If nobody has identified people, a person is known only by the decision's places.
+            spans_by_row = {}
+            for place in decision.places:
+                rows = self._sample_index.find_overlapping(
+                    place, _MIN_CAPTION_OVERLAP if decision.action == "caption" else 0.0
+                )
+                if place.t0_s is None and place.sample in self._outdated_ids:  # Any new sample may be the same footage.
+                    rows = self._sample_index.find_source_rows(place)
+                for row in rows.tolist():
+                    if not self._restored or self._is_same_file(row, place):
+                        spans_by_row[row] = (*spans_by_row.get(row, ()), *self._get_overlap_span(row, place))
+        self._rows_by_decision[decision.id] = spans_by_row
+        return spans_by_row
+
+    @cached_property
+    def _lane_index(self) -> FaceSpanIndex:
+        """The index that finds the lanes at a place, which is built on first use."""
+        assert self._people is not None
+        return FaceSpanIndex(self._people)
+
+    def _index_decisions(self, decisions: Sequence[ReviewDecision]) -> None:
+        """Find in advance the samples of the sources and people that ``decisions`` name, in one pass over all samples."""
+        self._sample_index.index_sources(place for decision in decisions for place in decision.places)
+        people = self._people
+        person_decisions = [decision for decision in decisions if decision.of == "person"]
+        if people is None or not len(people) or not person_decisions:
+            return
+        self._lane_index.index_sources(place for decision in person_decisions for place in decision.places)
+        rows_by_person: dict[str, list[int]] = {
+            person: [] for decision in person_decisions for person in self.find_people(decision)
+        }
+
+        # Go from the named people to their tracks, and from the tracks to the rows of the samples.
+        tracks = (
+            people["track"].filter(pc.is_in(people["person"], pa.array(list(rows_by_person), pa.string()))).drop_null()
+        )
+        lanes = people.select(["track", "person"]).filter(pc.is_in(people["track"], tracks))
+        person_by_track = dict(zip(lanes["track"].to_pylist(), lanes["person"].to_pylist(), strict=True))
+        rows = np.flatnonzero(pc.is_in(self._samples["track"], tracks))
+        for row, track in zip(rows.tolist(), self._samples["track"].take(rows).to_pylist(), strict=True):
+            if person_by_track[track] in rows_by_person:
+                rows_by_person[person_by_track[track]].append(row)
+        self._rows_by_person |= rows_by_person
+
+    def _get_whole_span(self, row: int) -> _Spans:
+        """Return the whole time span of the sample at ``row``, or the span from 0 to 1 if it has no time."""
+        t0_s = self._sample_index.t0_s.item(row)
+        t1_s = self._sample_index.t1_s.item(row)
+        return ((0.0, 1.0),) if math.isnan(t0_s) else ((t0_s, t1_s),)
+
+    def _get_overlap_span(self, row: int, place: FaceSpan) -> _Spans:
+        """Return the overlap of the sample at ``row`` with ``place``, or the whole sample if either has no time."""
+        t0_s = self._sample_index.t0_s.item(row)
+        t1_s = self._sample_index.t1_s.item(row)
+        if place.t0_s is None or place.t1_s is None or math.isnan(t0_s):
+            return self._get_whole_span(row)
+        return ((max(t0_s, place.t0_s), min(t1_s, place.t1_s)),)
+
+
+def _subtract_spans(spans: _Spans, others: _Spans) -> _Spans:
+    """Return the parts of ``spans`` that ``others`` do not cover.
+
+    A shortened span is discarded unless it is longer than :data:`OVERLAP_TOLERANCE_S`.
+    """
+    for start_s, end_s in others:
+        # Each span leaves a piece before and a piece after the other span. An empty piece has no positive length, and
+        # is discarded below.
+        remainders = (
+            remainder for t0_s, t1_s in spans for remainder in ((t0_s, min(t1_s, start_s)), (max(t0_s, end_s), t1_s))
+        )
+        spans = tuple(
+            remainder
+            for remainder in remainders
+            if remainder[1] - remainder[0] > OVERLAP_TOLERANCE_S or remainder in spans
+        )
+    return spans
+
+
+def _is_about_samples(decision: ReviewDecision) -> bool:
+    """Return whether a decision can drop, approve, caption or free a sample. A drop or keep of rejected footage cannot."""
+    if decision.action == "cut":
+        return True
+    return decision.action in ("drop", "keep", "caption") and decision.of != "stretch"

@@ -1,0 +1,127 @@
+"""Write and read the ledger of a derived layer, which says for each sample whether it was encoded, skipped or failed.
+
+A *layer* is a group of sample fields, such as latents, that is computed from the dataset's *base* layer. Its *ledger*
+has one Parquet *fragment* per *part* (a block of consecutive clips), with the samples in the order of the base.
+"""
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from faceloom.errors import UserError
+from faceloom.runtime.failures import failure_lines
+from faceloom.shards.contents.table import SampleTable
+from faceloom.shards.derivation.layer_work import Encoded
+from faceloom.shards.layers import LayerRecord, layer_ledger_path
+from faceloom.storage.whole_files import parquet_source, write_table
+
+SCHEMA = pa.schema(
+    [
+        pa.field("clip_id", pa.string(), nullable=False),
+        pa.field("outcome", pa.string(), nullable=False),  # encoded, skipped, failed
+        pa.field("stage", pa.string()),
+        pa.field("error", pa.string()),
+        pa.field("message", pa.string()),
+        pa.field("shard_sample", pa.int32()),  # position in the layer's tar
+    ]
+)
+"""One row per sample. ``stage``, ``error`` and ``message`` describe a failure, and are null otherwise."""
+
+
+def write_fragment(root: Path, layer: str, part: int, results: Sequence[Encoded], run: str) -> None:
+    """Write the ledger fragment of ``part`` atomically, which commits the part.
+
+    Args:
+        run: Identifies the settings of the run and the base that it read. A resumed run refuses fragments with another
+            value.
+    """
+    positions = iter(range(len(results)))
+    rows = []
+    for result in results:
+        failure = result.failure
+        rows.append(
+            {
+                "clip_id": result.clip_id,
+                "outcome": result._outcome,
+                "stage": failure.stage if failure else None,
+                "error": failure.error if failure else None,
+                "message": failure.message if failure else None,
+                "shard_sample": next(positions) if result._outcome == "encoded" else None,
+            }
+        )
+    table = pa.Table.from_pylist(rows, SCHEMA.with_metadata({"rows": str(len(rows)), "run": run}))
+    write_table(layer_ledger_path(root, layer, part), table)
+
+
+def fragment_run(root: Path, layer: str, part: int) -> str:
+    """Return the ``run`` id that the fragment of ``part`` records, or "" if it has none. See :func:`write_fragment`.
+
+    Raises:
+        UserError: If the fragment cannot be read.
+    """
+    path = layer_ledger_path(root, layer, part)
+    try:
+        metadata = pq.read_schema(parquet_source(path)).metadata or {}
+    except (pa.ArrowException, OSError) as error:
+        raise UserError(_describe_unreadable(path, error)) from None
+    return str(metadata.get(b"run", b"").decode())
+
+
+def read_outcomes(root: Path, layer: str, parts: int) -> pa.Table:
+    """Return the layer's whole ledger as one table.
+
+    Args:
+        parts: The number of parts.
+
+    Raises:
+        UserError: If a fragment is missing or cannot be read.
+    """
+    return pa.concat_tables([SCHEMA.empty_table(), *(_read_fragment(root, layer, part) for part in range(parts))])
+
+
+def _collect_outcomes(root: Path, layer: str) -> pa.Table:
+    """Return the clip id, the outcome and the failure of each sample of a complete layer, in the order of the base.
+
+    Only the fragments of parts that lack samples are read. The ids of the others come from the dataset's table of
+    samples, which needs no request per part.
+    """
+    table = SampleTable(root)
+    record = LayerRecord.load(root, layer, table.record)
+    partial_parts = [file.part for file in record.shards if file.samples < table.record.shards[file.part].samples]
+    fragments = pa.concat_tables([SCHEMA.empty_table(), *(_read_fragment(root, layer, part) for part in partial_parts)])
+
+    clip_ids = table.read(["clip_id"], "stored")["clip_id"]
+    rows = fragments.take(pc.index_in(clip_ids, fragments["clip_id"].combine_chunks()))
+    columns = {"clip_id": clip_ids, "outcome": rows["outcome"].fill_null("encoded")}
+    return pa.table(columns | {"error": rows["error"], "message": rows["message"]})
+
+
+def _read_fragment(root: Path, layer: str, part: int) -> pa.Table:
+    """Read the ledger fragment of ``part``. Raise :class:`UserError` if it is missing or cannot be read."""
+    path = layer_ledger_path(root, layer, part)
+    try:
+        return pq.read_table(parquet_source(path))
+    except (pa.ArrowException, OSError) as error:
+        raise UserError(_describe_unreadable(path, error)) from None
+
+
+def summary_lines(root: Path, layer: str, outcomes: pa.Table) -> Iterator[str]:
+    """Yield the lines of a report: the numbers of encoded and failed samples, the first failures, and how to retry them."""
+    failed_rows = outcomes.filter(pc.equal(outcomes["outcome"], "failed")).to_pylist()
+    yield f"layer {layer} of {root}: {len(outcomes) - len(failed_rows)} encoded, {len(failed_rows)} failed"
+    yield from failure_lines(failed_rows, "clip_id")
+    if failed_rows:
+        ledger_folder = layer_ledger_path(root, layer, 0).parent
+        yield (
+            f"to retry these samples, delete the part files that list them in {ledger_folder} and run the same "
+            "command again"
+        )
+
+
+def _describe_unreadable(path: Path, error: Exception) -> str:
+    """Return the message for a fragment that cannot be read."""
+    reason = (str(error).splitlines() or [type(error).__name__])[0]
+    return f"{path} cannot be read ({reason}); delete it and run the same command again to encode its part again"

@@ -1,0 +1,139 @@
+"""Record the jobs that work on a dataset, and warn readers of a build whose last steps are missing.
+
+A *job* is a whole command. Its state is in the file ``NAME.unfinished``, which stays unless the command finishes. A
+*build* is a run of ``faceloom build``, which marks its dataset as complete after curation. Its *last steps* then add
+captions, and find the people and the near-duplicates ("copies") that training leaves out. A dataset can be read before
+they have run, so readers get a warning.
+
+A dataset's *checksum* is that of its record, ``dataset.json``. It changes when a run that adds clips has finished its
+curation, and does not cover the results of the last steps.
+"""
+
+from collections.abc import Iterable, Mapping
+from contextlib import AbstractContextManager, nullcontext, suppress
+from functools import partial
+from logging import getLogger
+from pathlib import Path
+from typing import Any
+
+from faceloom.errors import UserError
+from faceloom.host.messages.commands import quote_path
+from faceloom.runtime.jobs.lease_file import _read_remote_file, parse, read
+from faceloom.runtime.jobs.state import JobLease, job_path
+from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
+from faceloom.shards.format.build_folder import AUDIT_NAME, DATASET_FOLDER
+from faceloom.shards.format.finding import _lacks_file
+from faceloom.shards.format.inventory import has_file, read_inventory
+from faceloom.storage.storage_errors import scrubbed
+from faceloom.storage.urls import file_system
+from faceloom.storage.versions import read_change_stamps
+
+logger = getLogger(__name__)
+
+BUILD_JOB_NAME = "build"
+_ANY_CHECKSUM = "any"
+"""The value of ``whole`` in a job's state once the last steps are done, whatever the dataset's checksum is."""
+_COPIES_FILE = "copies.parquet"
+"""Written by the step that looks for near-duplicates."""
+_SOURCES_FILE = "sources.parquet"
+"""Only a build creates this file, so it distinguishes a build's dataset from others."""
+
+
+class BuildJob(JobLease):
+    """The job of a build, or of an update that a review starts.
+
+    The key ``whole`` of its state holds the checksum that the dataset had when it last lacked no step. While clips are
+    being added, readers still see that version of the dataset, and need no warning. The value is None if there is no
+    such version or the last steps have begun, and :data:`_ANY_CHECKSUM` after them.
+
+    The base class writes ``update_state`` with the next renewal of the job file, and ``save_state`` at once. It calls
+    :meth:`_inherit` if it finds the file of an unfinished job.
+
+    Args:
+        doing: The name of the command.
+        watched: The files and folders of which the job's work changes at least one. If the command is refused before
+            any has changed, it leaves no job file, unless it resumed an earlier job.
+    """
+
+    def __init__(self, dataset: Path, doing: str, watched: Iterable[Path]) -> None:
+        super().__init__(job_path(dataset, BUILD_JOB_NAME), doing, partial(read_change_stamps, list(watched)))
+        self.update_state(whole=None)
+        with suppress(UserError):
+            if (record := DatasetRecord.load(dataset)).complete and not was_left_unfinished(dataset):
+                self.update_state(whole=record.checksum)
+
+    def begin_last_steps(self) -> None:
+        """Record that the last steps are pending, so that readers warn from now on."""
+        self.save_state(whole=None)
+
+    def end_last_steps(self) -> None:
+        """Record that readers need no longer warn, because the remaining steps change nothing that they read."""
+        self.update_state(whole=_ANY_CHECKSUM)
+
+    def _inherit(self, state: Mapping[str, Any]) -> None:
+        """Take over ``whole`` from the state of an unfinished earlier job, unless that job had completed its last steps."""
+        if state.get("whole") != _ANY_CHECKSUM:
+            self.update_state(whole=state.get("whole"))
+
+
+def make_layer_job(dataset: Path, command: str, name: str, record: Path) -> AbstractContextManager[object]:
+    """Return the job for a command that adds the layer or measure ``name`` to a dataset.
+
+    If the folder is not a dataset, the returned context does nothing.
+
+    Args:
+        record: The file that the command writes first. A change to it shows that the work has begun.
+    """
+    if _lacks_file(dataset, RECORD_NAME):  # The command itself will refuse this folder.
+        return nullcontext()
+    return JobLease(job_path(dataset, name), command, partial(read_change_stamps, [record]))
+
+
+def was_left_unfinished(dataset: Path) -> bool:
+    """Return whether an earlier release, which recorded no job, stopped the build of a complete dataset after curation.
+
+    This can be detected only for a first build with ``copies.keep=best``, which searches for near-duplicates before it
+    finishes. Such a build counts as stopped if it has no audit page, and the result of that search is neither stored
+    nor listed in the inventory (the list of files that the dataset must have).
+    """
+    # A build's dataset lies in `dataset/` and has a list of sources. The audit page, a report on the rejected footage,
+    # lies beside that folder.
+    with suppress(OSError, UserError):
+        if dataset.name != DATASET_FOLDER or has_file(dataset, _COPIES_FILE) or not has_file(dataset, _SOURCES_FILE):
+            return False
+        if DatasetRecord.load(dataset).config.get("copies", {}).get("keep") == "best":
+            return _lacks_file(dataset.parent, AUDIT_NAME) and not read_inventory(dataset).list_files_under(
+                _COPIES_FILE
+            )
+    return False
+
+
+def warn_of_missing_steps(dataset: Path | str, checksum: str) -> None:
+    """Log a warning if the build of ``dataset`` has not run its last steps.
+
+    Args:
+        dataset: A path, or a string with any fsspec URL. For a URL, this costs one request and raises nothing.
+        checksum: The dataset's current checksum.
+    """
+    data = None
+    with suppress(Exception):  # every fsspec backend has its own exceptions; S3 may answer "forbidden" for no file
+        if isinstance(dataset, str) and "://" in dataset:
+            system, root = file_system(dataset)
+            data = _read_remote_file(system, f"{root.rstrip('/')}/{job_path(Path(), BUILD_JOB_NAME)}")
+        else:
+            data = read(job_path(Path(dataset) if isinstance(dataset, str) else dataset, BUILD_JOB_NAME))
+
+    # `holder` is the parsed job file. It says that the job has ended as "complete" only if the finished command was not
+    # allowed to delete it.
+    if (holder := parse(data)) is not None:
+        is_missing = holder.ended != "complete" and holder.state.get("whole") not in (checksum, _ANY_CHECKSUM)
+    else:  # A power failure may leave the file empty, and some web servers send a page for any name.
+        is_missing = data == b"" or ("://" not in str(dataset) and was_left_unfinished(Path(dataset)))
+    if is_missing:
+        logger.warning(
+            "%s: the build has not finished its last steps, so the samples may include duplicates and people who "
+            "were not selected, and captions may be missing; wait for the build, or run it again (see: faceloom "
+            "status %s)",
+            scrubbed(str(dataset)),
+            scrubbed(quote_path(dataset)),
+        )

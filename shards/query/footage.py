@@ -1,0 +1,185 @@
+"""Implement the SQL function ``with_copies`` for ``--where``, and detect copies that a condition lets through.
+
+A *copy* is the same footage in another file, such as a re-upload. A condition that excludes a video by name would miss
+its copies, so ``with_copies(CONDITION)`` matches all samples that share footage with a row that meets the condition.
+
+The *ledger* is the table of per-clip results, and a *track* is one person in one shot. The names of the helper tables
+and columns begin with ``#``:
+
+- ``#clips`` is the whole ledger, including rejected clips, whereas ``ledger`` has only the samples.
+- ``#rows`` has the ledger's linking columns. ``of_clip`` names the clip of a further sample, and ``duplicate_of`` names
+  an earlier source with identical bytes. A row without a ``track`` counts its clip as its track.
+- ``#copies`` gives the same ``footage`` number to tracks that are connected by copies.
+- ``#relations`` names, in ``copy_of``, a better clip with the same footage as a track. That clip may be in another
+  dataset, and have the same id as an unrelated clip of this one, in which case their checksums differ.
+"""
+
+import json
+import re
+from collections.abc import Iterator
+from typing import Any
+
+import duckdb
+import pyarrow as pa
+
+from faceloom.host.messages.plural import pluralize
+from faceloom.shards.contents.table import SampleTable
+from faceloom.shards.format.source_identity import NAME_COLUMNS, format_sources
+from faceloom.shards.side_tables import relations
+from faceloom.shards.side_tables.measures import mentions_columns
+from faceloom.shards.side_tables.worse_copies import read_copies
+
+FUNCTION = "with_copies"
+"""The name of the SQL function."""
+_CALL_PATTERN = re.compile(rf"""('[^']*'|"[^"]*"|--.*)|\b{FUNCTION}\s*\(""", re.IGNORECASE)
+"""Matches the start of a call. It also matches strings, quoted names and comments, in group 1, so that they can be
+skipped.
+"""
+_IDENTIFYING_COLUMNS = ("clip_id", "of_clip", "track", "source_key", "path", "dataset", "labels", "person_id")
+_LINK_COLUMNS = ("clip_id", "of_clip", "track", "dataset", "source_key", "duplicate_of")
+"""The ledger columns from which rows with the same footage are linked."""
+_MAX_EXAMPLES = 3
+_QUOTE_ESCAPE = ("'", "''")
+"""The arguments of ``str.replace`` that escape a text for an SQL string."""
+FOOTAGE_VIEWS = {
+    '"#own"': """
+        SELECT clip_id, r.dataset, r.source_key, r.duplicate_of,
+            coalesce(own.footage::VARCHAR, better.footage::VARCHAR, related.copy_of, r.track) AS "#footage"
+        FROM (SELECT * REPLACE (coalesce(track, of_clip, clip_id) AS track) FROM "#rows") AS r
+        LEFT JOIN (
+            SELECT worse.clip_id AS track,
+                if(worse.copy_of_checksum <> namesake.file_checksum, worse.copy_of || worse.copy_of_checksum, worse.copy_of)
+                    AS copy_of
+            FROM "#relations" AS worse LEFT JOIN "#relations" AS namesake ON namesake.clip_id = worse.copy_of
+        ) AS related ON related.track = r.track
+        LEFT JOIN "#copies" AS own ON own.track = r.track
+        LEFT JOIN "#copies" AS better ON better.track = related.copy_of""",
+    # A file with the bytes of an earlier one has no samples, so it stands for that file's samples.
+    '"#links"': """
+        SELECT clip_id, "#footage", false AS "#same_bytes" FROM "#own" UNION ALL
+        SELECT DISTINCT a.clip_id, b."#footage", true FROM "#own" AS a
+        JOIN "#own" AS b ON a.dataset = b.dataset AND a.duplicate_of = b.source_key""",
+}
+"""The SQL views that give each ledger row a ``#footage`` id, which is equal within a track and for tracks that are
+connected by copies.
+"""
+SAMPLES_WITH_FOOTAGE_SQL = 'ledger JOIN (SELECT clip_id, "#footage" FROM "#own") USING (clip_id)'
+"""The ``FROM`` clause for the samples with their ``#footage`` id."""
+_CLIPS_SQL = '"#clips" AS ledger JOIN "#links" USING (clip_id)'
+"""The ``FROM`` clause for the whole ledger, including rejected rows, with the ``#footage`` ids that each row stands for."""
+
+
+def read_copy_links(table: SampleTable) -> dict[str, pa.Table]:
+    """Read the tables on which :data:`FOOTAGE_VIEWS` are defined, and return them by their SQL names."""
+    rows = table.read([name for name in _LINK_COLUMNS if name in table.schema.names], None)
+    for name in set(_LINK_COLUMNS).difference(rows.column_names):
+        rows = rows.append_column(name, pa.nulls(len(rows), pa.string()))
+    copies = read_copies(table.root).group_by(["track", "footage"]).aggregate([])
+    relation_rows = table.sources.relations
+    return {
+        "#rows": rows,
+        "#copies": copies,
+        "#relations": relations.concat_relations([] if relation_rows is None else [relation_rows]),
+    }
+
+
+def has_copies(links: dict[str, pa.Table]) -> bool:
+    """Return whether the tables from :func:`read_copy_links` record any copy or identical file."""
+    columns = links["#rows"]["duplicate_of"], links["#relations"]["copy_of"], links["#copies"]["track"]
+    return any(column.null_count < len(column) for column in columns)
+
+
+def expand_with_copies(where: str) -> str:
+    """Rewrite each ``with_copies(CONDITION)`` as a subquery, for use with :data:`SAMPLES_WITH_FOOTAGE_SQL`.
+
+    Only the start of the call is replaced, and the call's own bracket closes the subquery.
+    """
+    subquery_start = f'"#footage" IN (SELECT "#footage" FROM {_CLIPS_SQL} WHERE '  # noqa: S608
+    return _CALL_PATTERN.sub(lambda match: match[1] or subquery_start, where)
+
+
+def list_identifying_columns(table: SampleTable) -> list[str]:
+    """Return the columns by which a condition can name particular footage.
+
+    These are ids, paths and labels, and the non-numeric columns of tables that the user has added. Measured values and
+    the user's numeric columns are left out, because they judge a file and not what it shows.
+    """
+    # ``measures`` are the sets of added columns. One without a declaration is a table that the user has imported.
+    user_columns = (
+        column for measure in table.sources.measures if measure.declaration is None for column in measure.columns
+    )
+    return [*_IDENTIFYING_COLUMNS, *(column.name for column in user_columns if column.kind != "number")]
+
+
+def describe_leaks(
+    connection: duckdb.DuckDBPyConnection, where: str, identifying_columns: list[str], selected_ids: pa.Array
+) -> str | None:
+    """Return a warning if selected samples share footage with another video that the condition excludes by name, or
+    else None.
+
+    Args:
+        connection: A database with ``#clips``, the tables of :func:`read_copy_links` and :data:`FOOTAGE_VIEWS`.
+        identifying_columns: Only the terms of the condition that mention one of these columns count as excluding by name.
+        selected_ids: The clip ids of the samples that the condition selects.
+    """
+    terms = " AND ".join(
+        f"({term})" for term in _split_conjunction(connection, where) if mentions_columns(term, identifying_columns)
+    )
+    if not terms:
+        return None
+    connection.register("#taken", pa.table({"clip_id": selected_ids}))
+    # Pair each source of selected samples with another source that has the same footage, but fails the naming terms. A
+    # user's table of samples has no value for an identical file, which has no samples, and does not mean to exclude it.
+    # So null counts as true for such a file.
+    pairs = connection.sql(f"""
+        SELECT own.dataset, own.source_key,
+            first(other.dataset ORDER BY other.source_key, other.dataset), min(other.source_key)
+        FROM "#taken" JOIN "#own" AS own USING (clip_id) JOIN (
+            SELECT DISTINCT "#footage", dataset, source_key FROM (
+                SELECT clip_id, "#footage" FROM {_CLIPS_SQL} WHERE NOT coalesce({expand_with_copies(terms)}, "#same_bytes")
+            ) JOIN "#rows" USING (clip_id)
+        ) AS other USING ("#footage") WHERE own.source_key <> other.source_key OR own.dataset <> other.dataset
+        GROUP BY own.dataset, own.source_key ORDER BY 2, 1""").fetchall()  # noqa: S608
+    if not pairs:
+        return None
+
+    all_sources = connection.sql('SELECT DISTINCT dataset, source_key FROM "#rows"').to_arrow_table()
+    datasets, keys, other_datasets, other_keys = zip(*pairs[:_MAX_EXAMPLES], strict=True)
+    names = format_sources(pa.table([datasets, keys], NAME_COLUMNS), all_sources).to_pylist()
+    other_names = format_sources(pa.table([other_datasets, other_keys], NAME_COLUMNS), all_sources).to_pylist()
+    examples = "; ".join(
+        f"{copy!r} shares footage with {other!r}" for copy, other in zip(names, other_names, strict=True)
+    )
+    condition = f"source_key = '{other_keys[0].replace(*_QUOTE_ESCAPE)}'"
+    if other_names[0] != other_keys[0]:
+        condition = f"dataset = '{other_datasets[0].replace(*_QUOTE_ESCAPE)}' AND {condition}"
+    return (
+        f"the condition selects {pluralize(len(pairs), 'duplicate', grouped=True)} of footage that it excludes: {examples}"
+        f"{'; …' * (len(pairs) > _MAX_EXAMPLES)}; to exclude videos together with their duplicates, use {FUNCTION}, as in: "
+        f"NOT {FUNCTION}({condition})"
+    )
+
+
+def _split_conjunction(connection: duckdb.DuckDBPyConnection, where: str) -> Iterator[str]:
+    """Yield the terms that a condition joins by ``AND``, or the whole condition if DuckDB cannot serialise it.
+
+    This separates a limit on quality from a name beside it, so that the limit does not count as naming footage.
+    """
+
+    def call(function: str, text: str) -> str:
+        return str(connection.execute(f"SELECT {function}(?::VARCHAR)", [text]).fetchall()[0][0])
+
+    def list_terms(node: Any) -> list[Any]:
+        is_and = node["type"] == "CONJUNCTION_AND"
+        return [term for child in node["children"] for term in list_terms(child)] if is_and else [node]
+
+    query = json.loads(call("json_serialize_sql", f"SELECT (\n{where}\n)"))
+    if query["error"]:
+        yield f"\n{where}\n"
+        return
+
+    # Turn each term back into SQL by making it the only expression of the parsed query.
+    select_list = query["statements"][0]["node"]["select_list"]
+    for term in list_terms(select_list[0]):
+        select_list[:] = [term]
+        yield call("json_deserialize_sql", json.dumps(query)).removeprefix("SELECT ")

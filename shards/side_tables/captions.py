@@ -1,0 +1,198 @@
+"""Write and read the captions of a dataset's samples, which are stored in ``captions/part-NNNNN.parquet``.
+
+There is one file per *part*, a block of clips that are committed together. Its columns are joined by clip id to the
+*ledger*, the table of per-clip results. ``faceloom captions`` writes these files beside finished shards. When samples
+are copied into new shards, the captions also go into their ``meta.json``.
+
+The *catalogue* caches the small tables of many parts in a few files. It knows that its copy is current by a *version*
+string for each part. The *inventory* lists the files that a dataset must have, so that their loss is noticed.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from functools import cached_property, partial
+from pathlib import Path
+from typing import NamedTuple
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from faceloom.errors import UserError
+from faceloom.shards.catalogue.tables import VOLUME_BLOCKS, Catalogue, CatalogueTable, may_have_catalogue
+from faceloom.shards.dataset import DatasetRecord, part_name
+from faceloom.shards.format.inventory import open_if_exists
+from faceloom.shards.schema import decode_field, encode_field
+from faceloom.storage.versions import read_file_versions
+from faceloom.storage.whole_files import map_parts, write_table
+
+CAPTIONS_FOLDER = "captions"
+PROGRESS_FOLDER = "captions-in-progress"
+"""The folder in which an unfinished ``faceloom captions --replace`` records the captions that it has already replaced."""
+CAPTIONS_REPAIR = "captions"
+"""The subcommand that makes lost captions again."""
+CAPTIONS_ADVICE = (
+    "regenerate a build's own captions with `verify --forget captions` and the same `build` command; for other "
+    "captions, pass your --table or --model again when you "
+)
+"""The text that precedes that subcommand in the error message about lost captions."""
+FROM_FILE = "file"
+"""The source of a caption that was read from a text file beside its video."""
+SCHEMA = pa.schema(
+    [
+        pa.field("clip_id", pa.string(), nullable=False),
+        pa.field("caption", pa.string(), nullable=False),
+        pa.field("caption_from", pa.string(), nullable=False),
+    ]
+)
+COLUMNS = ("caption", "caption_from")
+"""The columns that are joined to the ledger."""
+NO_CAPTIONS = pa.schema((name, pa.string()) for name in SCHEMA.names).empty_table()
+"""An empty table of captions. Unlike in :data:`SCHEMA`, its columns are nullable."""
+_UNKNOWN_VERSION = "unknown"
+"""The version that every part gets if the folder of captions cannot be listed."""
+
+
+class Caption(NamedTuple):
+    """The caption of one sample.
+
+    Attributes:
+        source: Where the text came from, such as ``label``, ``file``, ``table``, ``measured``, a model, or ``build:…``.
+    """
+
+    text: str
+    source: str
+
+
+def write_captions(root: Path, part: int, captions: Mapping[str, Caption]) -> None:
+    """Write the captions of ``part``, given by clip id, atomically. The caller must add the file to the dataset's
+    inventory.
+    """
+    rows = [
+        {"clip_id": clip_id, "caption": caption.text, "caption_from": caption.source}
+        for clip_id, caption in captions.items()
+    ]
+    write_table(root / captions_file(part), pa.Table.from_pylist(rows, SCHEMA))
+
+
+def read_captions(root: Path, part: int) -> dict[str, Caption]:
+    """Return the stored captions of ``part`` by clip id, or an empty dictionary if the part has no file.
+
+    Raises:
+        UserError: If the file cannot be read.
+    """
+    return find_captions(root, part) or {}
+
+
+def find_captions(root: Path, part: int) -> dict[str, Caption] | None:
+    """Return the stored captions of ``part`` by clip id, or None if it has no file. Raise :class:`UserError` if that is
+    unreadable.
+    """
+    table = _read_table(root, part)
+    return None if table is None else by_clip(table)
+
+
+def by_clip(table: pa.Table | None) -> dict[str, Caption]:
+    """Convert a table of :data:`SCHEMA` into a dictionary of captions by clip id. None gives an empty dictionary."""
+    columns = () if table is None else (table[name].to_pylist() for name in SCHEMA.names)
+    return {clip_id: Caption(text, source) for clip_id, text, source in zip(*columns, strict=True)}
+
+
+class StoredCaptions:
+    """Reads the captions of many parts, from the catalogue (the cache of small tables) where possible.
+
+    Create a new object to see later changes.
+    """
+
+    def __init__(self, root: Path) -> None:
+        self._root = root
+
+    def read(self, parts: Sequence[int]) -> Iterator[pa.Table | None]:
+        """Return an iterator over the caption table of each part, with None for a part without a file.
+
+        The iterator raises :class:`UserError` if a file cannot be read.
+        """
+        if len(parts) > 1 and may_have_catalogue(self._root):
+            tables = self._catalogue.read_blocks(CAPTIONS, parts, otherwise=self._read_files)
+        else:
+            tables = self._read_files(parts)
+
+        # Both routes mark a part without a file by a table that has only the column `clip_id`.
+        return (table if "caption" in table.column_names else None for table in tables)
+
+    @cached_property
+    def _catalogue(self) -> Catalogue:
+        """The dataset's catalogue, which is opened on first use."""
+        return Catalogue(self._root)
+
+    def _read_files(self, parts: Sequence[int]) -> Iterator[pa.Table]:
+        """Yield the table of each part from its own file. A part without a file gives an empty table with only
+        ``clip_id``.
+        """
+        # Read as many parts at a time as one file of the catalogue holds, so that not all tables are in memory at once.
+        for start in range(0, len(parts), VOLUME_BLOCKS):
+            yield from map_parts(
+                self._root, partial(_make_part_table, self._root), parts[start : start + VOLUME_BLOCKS]
+            )
+
+
+def _read_table(root: Path, part: int) -> pa.Table | None:
+    """Read the captions file of ``part``. Return None if it does not exist, and raise :class:`UserError` if it is
+    unreadable.
+    """
+    try:
+        if (source := open_if_exists(root, captions_file(part))) is None:
+            return None
+        with pq.ParquetFile(source, page_checksum_verification=True) as file:
+            return file.read(use_threads=False).select(SCHEMA.names).cast(NO_CAPTIONS.schema)
+    except (pa.ArrowException, OSError, KeyError, ValueError) as error:
+        raise UserError(
+            f"{root / captions_file(part)} cannot be read ({error}); delete it and run `faceloom captions` again"
+        ) from None
+
+
+def _make_part_table(root: Path, part: int, version: str | None = None) -> pa.Table:
+    """Return the captions of ``part`` as the catalogue stores them. A part without a file has only the column
+    ``clip_id``.
+
+    Args:
+        version: The part's entry in :func:`_list_versions`, or None to read the file regardless.
+
+    Raises:
+        UserError: If the file cannot be read, or the version says that the folder could not be listed.
+    """
+    if version == _UNKNOWN_VERSION:
+        raise UserError(f"{root / CAPTIONS_FOLDER} cannot be listed")
+    table = None if version == "" else _read_table(root, part)
+    return NO_CAPTIONS.select([0]) if table is None else table
+
+
+def _list_versions(root: Path, record: DatasetRecord) -> list[str]:
+    """Return for each part a string that changes with the content of its captions file, and is empty if it has none.
+
+    The ledger's checksums cannot serve as versions, because captions change while the ledger stays the same. Older
+    versions of Faceloom may change them too. If the folder cannot be listed, all parts get :data:`_UNKNOWN_VERSION`.
+    """
+    if not str(root).startswith(("http://", "https://")):  # a web server need not list its files
+        with suppress(OSError):
+            versions = read_file_versions(root / CAPTIONS_FOLDER)
+            return [versions.get(f"{part_name(part)}.parquet", "") for part in range(len(record.ledger))]
+    return [_UNKNOWN_VERSION] * len(record.ledger)
+
+
+CAPTIONS = CatalogueTable("captions", 1, _make_part_table, _list_versions)
+"""Declares how the catalogue caches the captions. The 1 is a revision, to be increased if the cached rows change."""
+
+
+def with_caption(meta: bytes, caption: Caption) -> bytes:
+    """Return the bytes of a sample's ``meta.json`` with the keys ``caption`` and ``caption_from`` set."""
+    return with_labels(meta, dict(zip(COLUMNS, caption, strict=True)))
+
+
+def with_labels(meta: bytes, labels: Mapping[str, object]) -> bytes:
+    """Return the bytes of a sample's ``meta.json`` with the keys of ``labels`` added or replaced."""
+    return encode_field("meta.json", decode_field("meta.json", meta) | labels)
+
+
+def captions_file(part: int) -> str:
+    """Return the path of the captions file of ``part``, relative to the dataset."""
+    return f"{CAPTIONS_FOLDER}/{part_name(part)}.parquet"

@@ -1,0 +1,137 @@
+"""Record in ``derivatives/`` where everything that was made from a dataset lies, so that a takedown can find it.
+
+A *takedown* removes footage or a person from a dataset and from its derivatives. These are exports, training runs,
+evaluations, *repacks* (copies of the samples in new tars) and *second cuts* (builds that reuse this one). The links
+also point back: a second cut records the builds that it reuses as its *origins*, and a repack records its *originals*.
+
+Each entry has a file of its own, so writers need no lock.
+"""
+
+import hashlib
+import os
+from contextlib import suppress
+from fnmatch import fnmatchcase
+from logging import getLogger
+from pathlib import Path
+from typing import Literal
+
+from pydantic import Field
+
+from faceloom.errors import UserError
+from faceloom.host.messages.commands import quote_path
+from faceloom.shards.format.record import SealedRecord
+from faceloom.storage.location import location
+from faceloom.storage.urls import is_remote
+from faceloom.storage.whole_files import file_names, make_folder, read_bytes, resolve, write_atomic
+
+logger = getLogger(__name__)
+
+DRIVEN_BY_SEPARATOR = ".driven-by."
+"""Joins two clip ids in the name of a validation video. A takedown of either clip deletes it."""
+DERIVATIVES_FOLDER = "derivatives"
+Kind = Literal["export", "repack", "second cut", "run", "evaluation", "origin", "original"]
+
+
+class Derivative(SealedRecord):
+    """An entry that points to something that was made from the dataset, or to a dataset that it was made from.
+
+    Attributes:
+        path: The absolute path or URL of the derivative.
+    """
+
+    kind: Kind
+    path: str
+    relative: str | None = None
+    """The path relative to the dataset, which stays valid when both move together. It is None if either is remote."""
+    dataset_id: str | None = None
+    """If the entry points to a complete dataset, its lasting id. This reveals when another dataset has taken its place."""
+    blocks: int | None = None
+    """For a training run, the number of blocks (groups of clips) that the dataset had when the run began."""
+    owner: str | None = Field(None, exclude_if=lambda owner: owner is None)
+    """For an export, the path from the export to its dataset, which distinguishes that dataset from copies of it."""
+    through: str | None = Field(None, exclude_if=lambda through: through is None)
+    """If this was made from an origin of the dataset, the file name of that origin's entry. Such an entry counts only
+    when the origin is gone.
+    """
+
+    @classmethod
+    def from_output(
+        cls, root: Path, kind: Kind, out: Path, dataset_id: str | None = None, blocks: int | None = None
+    ) -> "Derivative":
+        """Create the entry with which the dataset ``root`` points to the folder ``out``."""
+        relative = None if is_remote(root) or is_remote(out) else os.path.relpath(resolve(out), resolve(root))
+        path_to_dataset = str(resolve(root)) if relative is None else os.path.relpath(resolve(root), resolve(out))
+        owner = path_to_dataset if kind == "export" else None
+        return cls(
+            kind=kind, path=str(resolve(out)), relative=relative, dataset_id=dataset_id, blocks=blocks, owner=owner
+        )
+
+    @property
+    def name(self) -> str:
+        """The name of the entry's file in ``derivatives/``."""
+        # An entry with the same identity replaces the old one. That of a repack includes the dataset's id, so a new
+        # repack at the same path gets an entry of its own.
+        identity = os.fsencode(
+            f"{self.kind} {self.relative or self.path} {self.dataset_id if self.kind == 'repack' else ''}{self.through or ''}"
+        )
+        return f"{hashlib.sha256(identity).hexdigest()[:16]}.json"
+
+    def list_candidate_paths(self, root: Path) -> list[Path]:
+        """Return the paths at which the derivative may be now: first the one relative to ``root``, if any, then the
+        absolute one.
+        """
+        relative_paths = [] if self.relative is None or is_remote(root) else [resolve(resolve(root) / self.relative)]
+        return [*dict.fromkeys([*relative_paths, location(self.path)])]
+
+
+def register_derivative(root: Path, derivative: Derivative, *, replaces: bool = True) -> None:
+    """Store an entry in the dataset ``root``. If that fails, as in a read-only dataset, log a warning instead of raising.
+
+    No warning is logged for an entry of the kind ``original``.
+
+    Args:
+        replaces: Whether to overwrite an existing entry with the same file name.
+    """
+    file = root / DERIVATIVES_FOLDER / derivative.name
+    try:
+        # Keep an existing entry if it is equal, or must not be replaced.
+        with suppress(FileNotFoundError, PermissionError):
+            if read_bytes(file) == derivative.to_bytes() or not replaces:
+                return
+        if not is_remote(root) and not file.parent.is_dir():
+            make_folder(file.parent)
+            with suppress(OSError):  # Everybody who may write to the dataset should be able to add entries.
+                file.parent.chmod(root.stat().st_mode)
+        write_atomic(file, derivative.to_bytes())
+    except (OSError, UserError, NotImplementedError, ValueError) as error:
+        if derivative.kind == "original":  # A training run reports it if it cannot find the original build.
+            return
+        reason = getattr(error, "strerror", None) or error
+        logger.warning(
+            "%s cannot record %s (%s), so a takedown will find it only if you pass its path",
+            root,
+            derivative.path,
+            reason,
+        )
+
+
+def list_derivative_files(root: Path) -> list[Path]:
+    """Return the sorted paths of the entries in ``derivatives/``, one for each derivative."""
+    folder = root / DERIVATIVES_FOLDER
+    return [folder / name for name in sorted(file_names(folder)) if fnmatchcase(name, "[!.]*.json")]
+
+
+def read_derivative(file: Path) -> Derivative:
+    """Read one entry. Raise :class:`UserError` if its file is damaged, and ``OSError`` if it cannot be read."""
+    remedy = (
+        f"restore it from a backup, or run: "
+        f"faceloom verify {quote_path(file.parent.parent)} --forget {DERIVATIVES_FOLDER}"
+    )
+    return Derivative.from_bytes(read_bytes(file), file, remedy)
+
+
+def read_derivatives(root: Path) -> list[Derivative]:
+    """Read all entries of the dataset ``root``. Raise :class:`UserError` for a damaged one, and ``OSError`` for an
+    unreadable one.
+    """
+    return [read_derivative(file) for file in list_derivative_files(root)]

@@ -1,0 +1,276 @@
+"""Store and load the *signatures* of a dataset's kept clips: fingerprints for finding near-duplicates and people.
+
+They lie in ``signatures/part-NNNNN.parquet``, one file per *part* (a block of clips), and take about 100 bytes per
+second of a clip. A signature samples the clip at regular times, called *looks*. It describes only the face, so that it
+survives whatever is done to the image around it.
+
+Readers of samples do not need signatures, and datasets of earlier releases have none.
+"""
+
+import io
+import tempfile
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import numpy.typing as npt
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+
+from faceloom.arrow.id_index import IdIndex
+from faceloom.errors import UserError
+from faceloom.shards.dataset import part_name
+from faceloom.storage.whole_files import make_folder, parquet_source, parquet_sources, part_tables, write_atomic
+
+SIGNATURE_FOLDER = "signatures"
+
+LOOKS_PER_S = 6
+"""The number of looks per second. A copy may begin at any moment, and at two looks per second, a lively face would
+match in none of them.
+"""
+
+FREQUENCIES = np.array(
+    sorted(((y, x) for y in range(12) for x in range(12) if x + y), key=lambda frequency: (sum(frequency), frequency))[
+        :64
+    ]
+)
+"""The coefficients of a face's cosine transform that give the bits of its hash, as ``[64, 2]`` pairs of vertical and
+horizontal frequency. The lowest frequencies come first.
+"""
+MIRRORED = np.packbits(FREQUENCIES[:, 1] % 2 == 1, bitorder="little").view(np.uint64)[0]
+"""The bits that differ between the hash of a face and that of its mirror image. Mirroring negates the coefficients
+whose horizontal frequency is odd.
+"""
+TURNED = (0, 2)
+"""The columns of the motion whose sign changes in a mirror image: yaw and roll."""
+MOTIONS = 9
+"""The number of motion values per look, which describe the head pose and the expression."""
+LOST = -128
+"""The motion value of a look in which no face was found."""
+
+SCHEMA = pa.schema(
+    [
+        pa.field("clip_id", pa.string(), nullable=False),
+        pa.field("faces", pa.binary(), nullable=False),
+        pa.field("motion", pa.binary(), nullable=False),
+        pa.field("person", pa.binary()),
+    ]
+)
+
+
+@dataclass(frozen=True, eq=False)
+class Signature:
+    """The fingerprint of one clip, with ``T`` looks at :data:`LOOKS_PER_S`.
+
+    Attributes:
+        faces: The perceptual hash of the upright face in each look, uint64 ``[T]``. It is 0 where there is no face.
+        motion: The quantised head pose and expression in each look, int8 ``[T, 9]``.
+        person: The mean face embedding, float16 ``[D]`` with unit norm, or None if no recognition model has seen the
+            face.
+    """
+
+    faces: npt.NDArray[np.uint64]
+    motion: npt.NDArray[np.int8]
+    person: npt.NDArray[np.float16] | None = None
+
+
+def write_signatures(root: Path, part: int, signatures: Sequence[tuple[str, Signature]]) -> None:
+    """Write the signatures of ``part``, given as pairs of a clip id and its signature. Equal signatures give equal bytes."""
+    rows = [
+        {
+            "clip_id": clip_id,
+            "faces": signature.faces.astype("<u8").tobytes(),
+            "motion": signature.motion.tobytes(),
+            "person": None if signature.person is None else signature.person.astype("<f2").tobytes(),
+        }
+        for clip_id, signature in signatures
+    ]
+    _write_part_file(root, part, pa.Table.from_pylist(rows, SCHEMA))
+
+
+def read_signatures(root: Path) -> Iterator[pa.Table]:
+    """Yield the stored signatures of a dataset, as one table per file with the columns of :data:`SCHEMA`.
+
+    Raises:
+        UserError: If a file cannot be read.
+    """
+    for path, source in parquet_sources(part_tables(root / SIGNATURE_FOLDER)):
+        with _explain_read_errors(path), pq.ParquetFile(source) as file:
+            yield file.read(columns=SCHEMA.names)
+
+
+def read_part(root: Path, part: int) -> pa.Table:
+    """Return the signatures of one part, without the column ``person`` and without those in an outdated format.
+
+    Raises:
+        UserError: If the part's file cannot be read.
+    """
+    path = root / SIGNATURE_FOLDER / f"{part_name(part)}.parquet"
+    with _explain_read_errors(path), pq.ParquetFile(parquet_source(path), page_checksum_verification=True) as file:
+        table = file.read(["clip_id", "faces", "motion"], use_threads=False)
+    return table.filter(_has_current_format(table))
+
+
+@contextmanager
+def _explain_read_errors(path: Path) -> Iterator[None]:
+    """Turn an error in reading ``path`` within the ``with`` block into a :class:`UserError` with advice."""
+    try:
+        yield
+    except (pa.ArrowException, OSError) as error:
+        raise UserError(
+            f"{path} cannot be read ({error}); delete it to continue without detecting duplicates of its videos"
+        ) from None
+
+
+def copy_signatures(source: Path, out: Path, clip_ids: pa.Array) -> None:
+    """Copy the signatures of ``clip_ids`` from the dataset ``source`` to the dataset ``out``."""
+    clip_index = IdIndex(clip_ids)
+    for part, table in enumerate(read_signatures(source)):
+        selected_rows = table.filter(clip_index.find(table["clip_id"]).is_valid())
+        if len(selected_rows):
+            _write_part_file(out, part, selected_rows)
+
+
+@dataclass(frozen=True)
+class Signatures:
+    """The concatenated signatures of ``N`` clips. A clip without a signature has no rows.
+
+    Attributes:
+        faces: The face hash of each look. Clip ``n`` has ``faces[starts[n]:starts[n + 1]]``.
+        motion: The motion values of the same looks, ``[looks, 9]``.
+        starts: The first row of each clip, followed by the total number of rows, ``[N + 1]``.
+        persons: Maps each embedding size ``D`` to the numbers of the clips with such an embedding, ``[P]``, and their
+            embeddings, ``[P, D]``.
+    """
+
+    faces: npt.NDArray[np.uint64]
+    motion: npt.NDArray[np.int8]
+    starts: npt.NDArray[np.int64]
+    persons: Mapping[int, tuple[npt.NDArray[np.int64], npt.NDArray[np.float16]]]
+
+
+@contextmanager
+def gathered(roots: Sequence[Path], clips: Sequence[pa.Array]) -> Iterator[tuple[Signatures, npt.NDArray[np.int64]]]:
+    """Load the signatures of clips from several datasets, for the duration of the ``with`` block.
+
+    The arrays are memory-mapped from temporary files, so they take no memory of their own.
+
+    Args:
+        clips: The ids of the clips to load, for each dataset in ``roots``.
+
+    Yields:
+        The signatures, and their order: for each clip in the signatures, its position in the concatenation of ``clips``.
+    """
+    with tempfile.TemporaryDirectory(prefix="faceloom-signatures-") as folder:
+        faces, motion = (_RowFile(Path(folder) / name) for name in ("faces", "motion"))
+
+        # For each size of an embedding in bytes: the numbers of the clips that have one, in batches, and the file of
+        # the embeddings.
+        persons: dict[int, tuple[list[npt.NDArray[np.int64]], _RowFile]] = {}
+        order = [np.empty(0, np.int64)]
+        num_earlier_clips = 0
+        num_gathered = 0
+        for root, ids in zip(roots, clips, strict=True):
+            is_missing = np.ones(len(ids), bool)
+            index = IdIndex(ids)
+            for table in read_signatures(root):
+                # Skip signatures in an earlier format, which have fewer face hashes than rows of motion.
+                table = table.filter(_has_current_format(table))
+
+                # Find each row's position in `ids`, and drop the rows that were not asked for. The clips stay in the
+                # order of the files, which `order` records.
+                positions = index.find(table["clip_id"])
+                table = table.filter(pc.is_valid(positions))
+                positions = positions.drop_null().to_numpy()
+
+                # A look takes 8 bytes for its hash, and one byte for each motion value.
+                faces.add(table["faces"], 8)
+                motion.add(table["motion"], MOTIONS)
+
+                # Embeddings of different sizes go into separate files.
+                clip_numbers = np.arange(num_gathered, num_gathered + len(positions))
+                for num_bytes in pc.unique(pc.binary_length(table["person"])).drop_null().to_pylist():
+                    has_size = pc.equal(pc.binary_length(table["person"]), num_bytes).fill_null(False)
+                    number_batches, rows = persons.setdefault(
+                        num_bytes, ([], _RowFile(Path(folder) / f"persons-{num_bytes}"))
+                    )
+                    number_batches.append(clip_numbers[has_size.to_numpy()])
+                    rows.add(table["person"].filter(has_size), num_bytes)
+                is_missing[positions] = False
+                order.append(positions + num_earlier_clips)
+                num_gathered += len(positions)
+
+            # The clips without a signature come last in their dataset, and have no rows.
+            missing_positions = np.flatnonzero(is_missing)
+            order.append(missing_positions + num_earlier_clips)
+            num_gathered += len(missing_positions)
+            for rows in (faces, motion):
+                rows.skip(len(missing_positions))
+            num_earlier_clips += len(ids)
+
+        # An embedding is float16, so it has half as many dimensions as bytes.
+        yield (
+            Signatures(
+                faces.read(np.dtype("<u8")).reshape(-1),
+                motion.read(np.dtype(np.int8)).reshape(-1, MOTIONS),
+                faces.starts,
+                {
+                    num_bytes // 2: (
+                        np.concatenate(number_batches),
+                        rows.read(np.dtype("<f2")).reshape(-1, num_bytes // 2),
+                    )
+                    for num_bytes, (number_batches, rows) in persons.items()
+                },
+            ),
+            np.concatenate(order),
+        )
+
+
+def _has_current_format(table: pa.Table) -> pa.ChunkedArray:
+    """Return a mask of the signatures that have as many face hashes as rows of motion, as the current format requires."""
+    return pc.equal(
+        pc.divide(pc.binary_length(table["faces"]), 8), pc.divide(pc.binary_length(table["motion"]), MOTIONS)
+    )
+
+
+class _RowFile:
+    """A temporary file that collects the fixed-size rows of many clips, one clip after the other."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._lengths = [np.zeros(1, np.int64)]
+        path.touch()
+
+    def add(self, values: pa.ChunkedArray, row_bytes: int) -> None:
+        """Append the rows of further clips. ``values`` has the bytes of one clip per element."""
+        with self._path.open("ab") as stream:
+            for value in values:
+                stream.write(value.as_buffer())
+        self._lengths.append(pc.binary_length(values).to_numpy().astype(np.int64) // row_bytes)
+
+    def skip(self, num_clips: int) -> None:
+        """Record that the next clips have no rows."""
+        self._lengths.append(np.zeros(num_clips, np.int64))
+
+    @property
+    def starts(self) -> npt.NDArray[np.int64]:
+        """The first row of each clip, followed by the total number of rows."""
+        return np.cumsum(np.concatenate(self._lengths))
+
+    def read(self, dtype: np.dtype[Any]) -> npt.NDArray[Any]:
+        """Return the whole file as a flat array, which is memory-mapped and so only read when it is used."""
+        # Convert to a plain array, because slicing a memmap is slow.
+        return np.asarray(np.memmap(self._path, dtype, "r")) if self._path.stat().st_size else np.empty(0, dtype)
+
+
+def _write_part_file(root: Path, part: int, table: pa.Table) -> None:
+    """Write a table of signatures atomically as the file of ``part``."""
+    make_folder(root / SIGNATURE_FOLDER)
+    buffer = io.BytesIO()
+    # Do not compress, because hashes and motion hardly shrink.
+    pq.write_table(table, buffer, compression="none", use_dictionary=False, write_page_checksum=True)
+    write_atomic(root / SIGNATURE_FOLDER / f"{part_name(part)}.parquet", buffer.getvalue())

@@ -1,0 +1,55 @@
+"""Prepare batches for the *preview*, a small model that learns only how lips and eyes move.
+
+The preview (:mod:`faceloom.training.cpu_models.preview`) trains on *views*: small, upright crops of the face from a few
+frames of a sample.
+
+A batch's *moments* are its stored latents, ``[B, C, F, h, w]``. For the preview, these are thumbnails of the frames,
+from which the views are cut. The base class holds the settings (``_recipe``), the model that supplies the landmarks
+(``_backend``), and the way in which these are drawn (``_render``).
+"""
+
+from collections.abc import Mapping
+from typing import Any
+
+import torch
+
+from faceloom.training.batches.prepared import Prepared, Preparer, _get_batch_sample
+from faceloom.training.batches.randomness import Draws, _make_rng
+from faceloom.training.cpu_models.preview.samples import make_sample_views
+from faceloom.training.encoding.drawings import _place_points
+
+
+class ViewPreparer(Preparer):
+    """Prepares face crops for training the preview, and whole samples for validating it. Frame 0 is always the portrait."""
+
+    def __call__(self, raw: Mapping[str, Any], draws: Draws) -> Prepared:
+        """Prepare a batch from the samples' decoded fields. The preview uses no face tokens, so these are empty."""
+        layer = self._recipe.data.layer
+        latents = raw[f"{layer}/video_moments.safetensors"]
+        tokens = torch.zeros(len(latents), 0)
+
+        # Only training samples have a position in the run's order. Held-out samples are passed on whole, with the two
+        # fields that the base class needs and the preview does not read from the dataset.
+        if "__position__" not in raw:
+            extra_fields = {f"{layer}/reference_moments.safetensors": latents[:, :, :1], "face_tokens.npy": tokens}
+            return super().__call__({**raw, **extra_fields}, draws)
+
+        # Cut four views from each sample, with their landmark drawings and loss weights. The random choices depend only
+        # on the seed and the sample's position.
+        assert self._backend is not None
+        sample_views = []
+        for row, position in enumerate(raw["__position__"].tolist()):
+            points_px = _place_points(_get_batch_sample(raw, row), self._backend, self._render)
+            sample_views.append(
+                make_sample_views(latents[row], points_px, _make_rng("views", (self._recipe.seed, position)))
+            )
+        video, renders, weight = map(torch.stack, zip(*sample_views, strict=True))
+        clip_ids = tuple(raw["__key__"])
+        mean_weight = float(weight.mean())
+        above_1 = float((weight > 1).float().mean())
+
+        # The first view is the reference. The two Nones are the reference's pixels and the landmarks' latents, which
+        # are not needed, and 1.0 is the factor by which the latents are scaled.
+        return Prepared(
+            clip_ids, video, video[:, :, :1], None, None, renders, tokens, weight, draws, 1.0, mean_weight, above_1
+        )

@@ -1,0 +1,110 @@
+"""Describe the datasets of a training run for ``train --plan``, without reading any sample or model weights.
+
+A dataset may store samples that training skips, such as those that a reviewer dropped. A *split* takes the validation
+samples from a training dataset, by having training skip them too. A dataset's *layer* of latents records how it was
+made (its *origin*), and a *recipe* holds the settings that turn samples into the model's input.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from faceloom.errors import UserError
+from faceloom.host.messages.plural import pluralize
+from faceloom.shards.contents.table import SampleTable
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.splits.in_place import InPlaceSplit
+from faceloom.training.batches.datasets import _apply_layer_layout, _check_datasets_mixable, _read_layer_origin
+from faceloom.training.batches.opening import open_datasets
+from faceloom.training.batches.prepared import Recipe, needed_fields
+from faceloom.training.config import TrainConfig
+from faceloom.training.job import Job
+from faceloom.training.left_out import LeftOutSamples
+from faceloom.training.lora.base import describe_mode_problem
+from faceloom.training.runs.split import RunSplit
+from faceloom.training.validation.people import count_run_people
+
+_OVERFITTING_EPOCHS = 100
+"""A run with more epochs than this gets a note that the model may memorise its samples."""
+
+
+def list_missing_data(datasets: Iterable[Path | None]) -> Iterator[str]:
+    """Yield an error message for each dataset that cannot be opened. Entries that are None are skipped."""
+    for root in filter(None, datasets):
+        try:
+            DatasetRecord.load(root)
+        except UserError as error:
+            yield str(error)
+
+
+def describe_data(
+    config: TrainConfig, data: Sequence[Path], held_out: Path | None, new_split: InPlaceSplit | None = None
+) -> Iterator[str]:
+    """Yield the lines that report the number of training samples and epochs, with any notes about the data.
+
+    Args:
+        data: The training datasets.
+        held_out: The validation dataset, if there is one.
+        new_split: The split that ``--hold-out-people`` has just made, if any. Its validation samples are not counted.
+
+    Raises:
+        UserError: If there are no samples, or the datasets do not match the configuration or each other.
+    """
+    num_samples = 0
+    for table in map(SampleTable, data):
+        # A split lists all that training skips in the datasets that it covers, as one string of space-separated clip
+        # ids per part (group of files). These are subtracted from all stored samples. Without such a list, `count()`
+        # already omits the skipped samples.
+        skipped_by_part = new_split.data.get(table.record.checksum) if new_split else None
+        num_samples += (
+            table.count("stored") - len(" ".join(skipped_by_part.values()).split())
+            if skipped_by_part
+            else table.count()
+        )
+    yield from new_split.notes if new_split else ()
+    if not num_samples:
+        raise UserError("the data contains no samples to train on; add more footage")
+
+    epochs = sum(stage.steps for stage in config.stages) * config.batch.size / num_samples
+    yield f"data: {pluralize(num_samples, 'sample', grouped=True)}, so {epochs:,.{2 if epochs < 10 else 0}f} epochs"
+    if epochs > _OVERFITTING_EPOCHS:
+        steps_setting = f"stages.{config.stages[-1].name}.steps"
+        yield f"note: the model may memorise so few samples; add footage, or lower {steps_setting} or batch.size"
+
+    # Check the datasets as the run would. The VAE's weights are not compared, because that could download them.
+    recipe = Recipe(config.data, config.codec, config.reference, config.weight)
+    origins = [_read_layer_origin(root, recipe, weights=False) for root in data]
+    _check_datasets_mixable(data, origins)
+
+    # This is called only for its check that `reference.frame` suits the layer.
+    _apply_layer_layout(recipe, origins[0])
+    if held_out is not None:
+        _read_layer_origin(held_out, recipe, weights=False)
+
+    # A LoRA adapter should learn from landmarks that lie on the face and begin in the portrait's pose, which only the
+    # drawing mode `first` gives.
+    if config.lora.rank and (note := describe_mode_problem(origins[0].landmarks.mode)):
+        yield f"note: {note}"
+
+
+def describe_people(job: Job, split: RunSplit | None) -> str | None:
+    """Return the note that the run would print if it has too few people for a verdict, and otherwise None."""
+    skipped = split.drawn if split and split.drawn else LeftOutSamples.from_job(job)
+    job = replace(job, held_out=job.data[split.dataset]) if split else job
+    headcount = count_run_people(job, skipped.data, skipped.held_out, split.by if split else None)
+    return headcount.describe(split.share if split else None) if headcount else None
+
+
+def check_data_opens(job: Job, config: TrainConfig) -> None:
+    """Open the job's datasets as the run would, and raise :class:`UserError` if a layer is unfinished or outdated.
+
+    A layer that lacks the newest samples still suits a resumed run which began before they were added.
+    """
+    left_out = LeftOutSamples.from_job(job)
+    recipe = Recipe(config.data, config.codec, config.reference, config.weight)
+    for root, skipped in (*((root, left_out.data) for root in job.data), (job.held_out, left_out.held_out)):
+        if root is not None:
+            origin = _read_layer_origin(root, recipe, weights=False)
+            open_datasets(
+                [root], needed_fields(_apply_layer_layout(recipe, origin), origin.backend), config.data, skipped
+            )

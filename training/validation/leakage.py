@@ -1,0 +1,284 @@
+"""Detect data leakage between the training data and the held-out validation data.
+
+Validation says little about new faces if the model was trained on the same people. This module looks for four kinds of
+overlap: the same person, the same source video, a copy of the same footage, and a similar face. It only returns notes
+for the user, and never stops a run.
+
+A *build* is a dataset that was made from footage, and a *repack* is a copy of some or all of its samples. A *clip* is
+here one tracked face, with all its samples. A *signature* is a clip's stored fingerprint for finding copies and similar
+faces. A dataset's checksum changes when it grows or footage is removed, and each such version is a *state*. A run's
+*lineage* lists the samples that it used, and those on which the runs that it started from were trained.
+"""
+
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.duplicates.copies import find_links
+from faceloom.duplicates.groups import MIN_SIMILARITY, codes_of, kept_clips
+from faceloom.duplicates.people import alike
+from faceloom.errors import UserError
+from faceloom.host.messages.plural import pluralize
+from faceloom.lineage.faces import find_lookalike_tracks
+from faceloom.lineage.originals import UNREADABLE, find_originals, list_original_states, list_state_ids
+from faceloom.lineage.outdated import describe_outdated
+from faceloom.lineage.uses import DatasetUse, hash_samples, read_uses
+from faceloom.people.sources import list_sample_people
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format.source_identity import identify_sources
+from faceloom.shards.side_tables.people_of_samples import has_people
+from faceloom.shards.side_tables.signatures import gathered
+
+_SPLIT_ADVICE = "build one dataset from all the footage, and split it with --hold-out-people"
+
+
+@dataclass(frozen=True)
+class _ClipSet:
+    """The clips on one side of a comparison.
+
+    Attributes:
+        name: How notes refer to these clips.
+        root: The dataset from which people and signatures are read. For a repack, this is the original build if it exists.
+        clips: Rows of :func:`kept_clips`.
+    """
+
+    name: str
+    root: Path
+    clips: pa.Table
+
+    @cached_property
+    def tracks(self) -> pa.Table:
+        """One row per clip, with its ``clip_id``, its ``source``, and the ``person`` id and ``name`` of who it shows."""
+        return list_sample_people(self.root, self.clips).append_column("clip_id", self.clips["clip_id"])
+
+    @cached_property
+    def version_checksums(self) -> set[str]:
+        """The checksum prefixes of all versions of this dataset, and of the datasets that it was copied from.
+
+        Two datasets that share one come from the same build. The set is empty if the dataset's record is unreadable.
+        """
+        with suppress(UserError):
+            record = DatasetRecord.load(self.root)
+            return {*list_state_ids(record), *list_original_states(record.config)}
+        return set()
+
+
+def _list_lineage_notes(run: Path, data: Sequence[Path], held_out: Path | None) -> list[str]:
+    """Return the warnings about a training run's datasets.
+
+    They report repacked datasets that are out of date, and held-out people who occur in the training data of this run or
+    of an earlier run that it started from.
+
+    Args:
+        run: The folder of the training run.
+        data: The training datasets.
+        held_out: The validation dataset, if there is one.
+    """
+    roots = [*dict.fromkeys(filter(None, [*data, held_out]))]
+    notes = [describe_outdated(root) for root in roots]
+    try:
+        if held_out is not None:
+            notes.extend(_iter_overlap_notes(read_uses(run, roots, rehearsed=True), roots, held_out))
+    except UNREADABLE as error:
+        notes.append(f"note: the people of {held_out} may have been trained on; they could not be compared: {error}")
+    return [*filter(None, notes)]
+
+
+def _iter_overlap_notes(uses: Sequence[DatasetUse], roots: Sequence[Path], held_out: Path) -> Iterator[str | None]:
+    """Compare the validation samples with the training samples of this run, and then of each earlier run.
+
+    Args:
+        uses: The run's lineage. Each entry lists the samples of one dataset that were used for training or validation.
+            Its ``parent`` names the earlier run that used them, and is None for the current run.
+        roots: The datasets of the current run.
+        held_out: The validation dataset. All of it is compared if the lineage does not identify the samples.
+
+    Yields:
+        A note for each problem, and None for a comparison that found nothing.
+    """
+    # A resumed run may have changed its validation data, so take the latest entry.
+    *_, val_use = (use for use in uses if not use.trains)
+    search_paths = [*roots, *val_use.locate(roots)]
+    val_set = _load_used_clips(val_use, search_paths) or _load_dataset_clips(held_out)
+    current_uses = [use for use in uses if use.trains and not use.parent]
+
+    # If one dataset was split into training and validation samples, the split has already reported its own overlap.
+    # `states[0]` is a dataset's state when the run began, so equal values mean the same dataset.
+    split_uses = [
+        use for use in current_uses if use.states[0] == val_use.states[0] and _get_shared_fraction(use, val_use) == 0
+    ]
+    # Skip an earlier run's data if the current run also trains on all of it.
+    earlier_uses = [
+        use for use in uses if use.parent and all(_get_shared_fraction(use, other) != 1 for other in current_uses)
+    ]
+    if (
+        earlier_uses
+        and split_uses
+        and (train_half := _load_used_clips(split_uses[0], search_paths))
+        and _count_shared_people_and_sources(val_set, [train_half])[0]
+    ):
+        # The user already knows that both halves show the same person. Report an earlier run only if it may have
+        # trained on the validation samples themselves.
+        earlier_uses = [use for use in earlier_uses if _get_shared_fraction(use, val_use) != 0]
+
+    train_uses = [use for use in (*current_uses, *earlier_uses) if use not in split_uses]
+    for parent in dict.fromkeys(use.parent for use in train_uses):
+        train_label = f"the data of the earlier run {parent}" if parent else "the training data"
+        train_sets = [_load_used_clips(use, search_paths) for use in train_uses if use.parent == parent]
+        yield _describe_overlap(
+            val_set,
+            [*filter(None, train_sets)],
+            train_label,
+            "to measure that, start a run without --from" if parent else _SPLIT_ADVICE,
+        )
+        if not all(train_sets):
+            yield f"note: the people of {val_set.name} may have been trained on: {train_label} was not found"
+
+
+def _get_shared_fraction(use: DatasetUse, other: DatasetUse) -> float | None:
+    """Return the fraction of the samples of ``use`` that are also in ``other``.
+
+    Returns None if either list of samples is unknown, or if they come from different builds.
+    """
+    if use.samples is None or other.samples is None or set(use.states).isdisjoint(other.states):
+        return None
+    return int(np.isin(use.samples, other.samples).sum()) / max(len(use.samples), 1)
+
+
+def _load_dataset_clips(root: Path) -> _ClipSet:
+    """Load all kept clips of a dataset, and locate its original build if the dataset is a copy."""
+    clips = kept_clips(root)
+    with suppress(*UNREADABLE):
+        if originals := [*find_originals(root, DatasetRecord.load(root))]:
+            return _ClipSet(str(root), originals[-1], clips)
+    return _ClipSet(str(root), root, clips)
+
+
+def _load_used_clips(use: DatasetUse, search_paths: Sequence[Path]) -> _ClipSet | None:
+    """Load the clips that a run used, or return None if its samples are unknown or its dataset cannot be found.
+
+    The clips are read from the original build if it still exists, because that has the face embeddings and the current
+    person ids.
+    """
+    if use.samples is None or not (roots := [*use.locate(search_paths)]):
+        return None
+    used_hashes = use.samples
+
+    def select_used(rows: pa.Table) -> pa.Table:
+        hashes = hash_samples(rows["clip_id"].to_pylist())
+        # `used_hashes` is sorted, so a hash occurs in it exactly when its left and right insertion points differ.
+        return rows.filter(used_hashes.searchsorted(hashes, "right") > used_hashes.searchsorted(hashes))
+
+    # The first root is the dataset that the user named, and the last one is the original build.
+    return _ClipSet(str(roots[0]), roots[-1], kept_clips(roots[-1], _select=select_used))
+
+
+def _describe_overlap(val_set: _ClipSet, train_sets: Sequence[_ClipSet], train_label: str, advice: str) -> str | None:
+    """Return a note on what ``val_set`` shares with ``train_sets``, or None if there is nothing to report.
+
+    The note calls the training sets ``train_label``, and ends with ``advice`` if an overlap was found.
+    """
+    if not train_sets:
+        return None
+    num_copies, similar_clip_ids, signatures_compared = _find_signature_matches([val_set, *train_sets])
+
+    # Person ids are only comparable within one build. Across builds, compare the face embeddings instead.
+    uncompared_names = []
+    for train_set, was_compared in zip(train_sets, signatures_compared, strict=True):
+        if val_set.version_checksums.isdisjoint(train_set.version_checksums):
+            if (
+                matches := find_lookalike_tracks(val_set.root, val_set.tracks, train_set.root, train_set.tracks)
+            ) is not None:
+                similar_clip_ids |= matches
+            elif not was_compared:
+                uncompared_names.append(train_set.name)
+
+    num_people, num_sources = _count_shared_people_and_sources(val_set, train_sets)
+    counts = (
+        (num_people, "person", "people"),
+        (num_sources, "source video", "source videos"),
+        (num_copies, "duplicate segment", "duplicate segments"),
+        (len(similar_clip_ids), "segment with a similar face", "segments with similar faces"),
+    )
+    if phrases := [pluralize(count, singular, plural) for count, singular, plural in counts if count]:
+        summary = " and ".join([*filter(None, [", ".join(phrases[:-1])]), phrases[-1]])
+        return (
+            f"note: {val_set.name} shares {summary} with {train_label}, so its losses and videos do not show how the "
+            f"model performs on new faces; {advice}"
+        )
+    if uncompared_names:
+        return (
+            f"note: the people of {val_set.name} may have been trained on: their faces could not be compared with those "
+            f"of {', '.join(uncompared_names)}; the comparison needs both build folders, made with the same people.model"
+        )
+    return None
+
+
+def _find_signature_matches(clip_sets: Sequence[_ClipSet]) -> tuple[int, set[str], list[bool]]:
+    """Find copied footage and similar faces by comparing the stored signatures (fingerprints) of the clips.
+
+    Args:
+        clip_sets: The validation set, followed by the training sets.
+
+    Returns:
+        The number of validation clips that have a copy in a training set, the ids of the validation clips with a similar
+        face in a training set, and for each training set whether its faces could be compared at all.
+    """
+    clips = pa.concat_tables(clip_set.clips for clip_set in clip_sets)
+    clip_ids = [clip_set.clips["clip_id"].combine_chunks() for clip_set in clip_sets]
+    similar_clip_ids: set[str] = set()
+    was_compared = np.zeros(len(clip_sets), bool)
+    # Signature i belongs to row `order[i]` of `clips`.
+    with gathered([clip_set.root for clip_set in clip_sets], clip_ids) as (signatures, order):
+        set_index = np.repeat(np.arange(len(clip_sets)), [*map(len, clip_ids)])[order]
+        is_val = set_index == 0
+
+        # A link joins a validation clip and a training clip, `a` and `b` in either order, that show the same footage.
+        # Clips of the same source are not compared.
+        links = find_links(signatures, codes_of(pa.chunked_array([identify_sources(clips)]))[order], is_val)
+        copied_clips = {link.a if is_val[link.a] else link.b for link in links}
+        # Face embeddings are grouped by their size, and can only be compared within a group.
+        for indices, embeddings in signatures.persons.values():
+            is_val_face = is_val[indices]
+            similar = indices[is_val_face][alike(embeddings[is_val_face], embeddings[~is_val_face], MIN_SIMILARITY)]
+            similar_clip_ids.update(clip_ids[0].take(order[similar]).to_pylist())
+            was_compared[set_index[indices]] |= is_val_face.any()
+    return len(copied_clips), similar_clip_ids, was_compared[1:].tolist()
+
+
+def _count_shared_people_and_sources(val_set: _ClipSet, train_sets: Sequence[_ClipSet]) -> tuple[int, int]:
+    """Return how many people and how many source videos occur in both the validation set and a training set."""
+    val_tracks = val_set.tracks
+    train_tracks = pa.concat_tables(train_set.tracks for train_set in train_sets)
+
+    # A person is shared if either the name or the id that face clustering gave occurs on both sides.
+    matches = (
+        pc.is_in(val_tracks[column], train_tracks[column].combine_chunks(), skip_nulls=True)
+        for column in ("name", "person")
+    )
+    shared_tracks = val_tracks.filter(pc.or_(*matches))
+
+    shared_sources: set[str] = set()
+    for train_set in train_sets:
+        # Two builds may give one name to different videos, so compare the sources' full identities.
+        identities = identify_sources(pa.concat_tables([val_set.clips, train_set.clips]))
+        val_identities = identities[: len(val_tracks)]
+        is_shared = pc.is_in(val_identities, identities[len(val_tracks) :])
+
+        # If people were identified before the split, one video may rightly give different people to each side. It then
+        # counts as shared only if one of its tracks has no person id.
+        if (
+            has_people(val_set.root)
+            and has_people(train_set.root)
+            and val_set.version_checksums & train_set.version_checksums
+        ):
+            has_no_person = pa.concat_tables([val_tracks, train_set.tracks])["person"].is_null()
+            is_shared = pc.and_(is_shared, pc.is_in(val_identities, identities.filter(has_no_person)))
+        shared_sources.update(val_tracks["source"].filter(is_shared).to_pylist())
+    return len(pc.unique(pc.coalesce(shared_tracks["name"], shared_tracks["person"]))), len(shared_sources)
