@@ -1,4 +1,4 @@
-"""The README's example of a layer works as written. tests/opening/test_one_answer.py runs its example of reading."""
+"""The README's example of a layer works as written. tests/reading/test_one_answer.py runs its example of reading."""
 
 import re
 from pathlib import Path

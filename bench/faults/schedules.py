@@ -15,7 +15,7 @@ import sys
 import traceback
 
 from faceloom.errors import UserError
-from tests.faceloom.schedules import play
+from tests.runtime.schedules import play
 
 
 def main() -> None:

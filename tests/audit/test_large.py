@@ -24,7 +24,7 @@ from faceloom.shards.decisions.sample_places import READER_CATALOGUE_TABLES
 from faceloom.storage.location import location
 from faceloom.takedown.findings import Request
 from tests.curation.large_ledgers import write_fragments
-from tests.managing.copies.test_best_copies import ids
+from tests.duplicates.test_best_copies import ids
 from tests.shards.decided import decide
 from tests.shards.embedded import embedded_dataset
 from tests.shards.test_replaced import BAD, NEW_TALK, OLD, OTHER, grow

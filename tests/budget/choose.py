@@ -25,7 +25,7 @@ ALWAYS = (
     *(f"tests/landmarks/test_{name}.py::" for name in ("record", "retarget", "drawing", "smirk_backend")),
     "tests/landmarks/test_flame.py::test_landmarks_equal_the_papers_equations",
     "tests/landmarks/test_smirk_encoder.py::test_parameters_equal_a_forward_pass",
-    "tests/building/test_samples.py::",
+    "tests/builder/test_samples.py::",
     "tests/e2e/test_steps.py::",
     "tests/shards/test_writer.py::",
     # The order of samples.
@@ -39,7 +39,7 @@ ALWAYS = (
     "tests/training/diffusion/",
     "tests/training/test_stage.py::",
     # Imports go one way, and the list of deferred tests is right.
-    "tests/faceloom/test_layers.py::",
+    "tests/test_layers.py::",
     "tests/budget/test_list.py::",
     # The main jobs, on Ray and real video.
     "tests/e2e/test_lora.py::",  # build with flow and tokens, encode, train, animate
@@ -50,13 +50,13 @@ ALWAYS = (
     # Programs keep running.
     *(f"tests/released/test_{name}.py::" for name in ("calls", "interface", "names", "signatures", "weights")),
     # Data stays readable.
-    "tests/released/test_builds.py::test_a_finished_build_is_intact",
-    "tests/released/test_builds.py::test_an_unfinished_build_ends_as_the_release_ended_it[70fac04]",
-    "tests/released/test_revised.py::test_it_is_read_as",
-    "tests/released/test_derived.py::test_it_is_read_as",
-    *(f"tests/released/test_lineage.py::test_{name}" for name in ("it_is_read_as", "its_")),
-    "tests/released/test_paper.py::",
-    "tests/released/test_set_aside.py::",
+    "tests/stored_data/test_builds.py::test_a_finished_build_is_intact",
+    "tests/stored_data/test_builds.py::test_an_unfinished_build_ends_as_the_release_ended_it[70fac04]",
+    "tests/stored_data/test_revised.py::test_it_is_read_as",
+    "tests/stored_data/test_derived.py::test_it_is_read_as",
+    *(f"tests/stored_data/test_lineage.py::test_{name}" for name in ("it_is_read_as", "its_")),
+    "tests/stored_data/test_paper.py::",
+    "tests/stored_data/test_set_aside.py::",
 )
 """The starts of ids."""
 _SHARE = 0.18

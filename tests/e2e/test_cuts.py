@@ -21,8 +21,8 @@ from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests import fetched
 from tests.e2e.command import BARE
 from tests.e2e.test_takedown import sets
-from tests.released.content import done
 from tests.shards.decided import decide, saved, undo
+from tests.stored_data.content import done
 
 pytestmark = pytest.mark.e2e
 

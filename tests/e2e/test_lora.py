@@ -13,7 +13,7 @@ from tests.demo_man import Variation
 from tests.e2e.command import CHEAP_SETTINGS, faceloom, shared_cluster
 from tests.e2e.test_journey import STEPS
 from tests.e2e.test_takedown import sets
-from tests.training.test_lora import LAST, TINY, held_out
+from tests.training.lora.test_lora import LAST, TINY, held_out
 
 pytestmark = pytest.mark.e2e
 

@@ -19,9 +19,9 @@ import yaml
 from ray.cluster_utils import Cluster
 
 from faceloom.training.runs.status import describe_status, read_status
+from tests import test_batch_files
 from tests.clusters import add_node
 from tests.e2e.command import PROJECT, environment_with, kill_with_descendants, lives, shared_cluster
-from tests.faceloom import test_batch_files
 from tests.training import faults, test_trouble
 from tests.training.faults import NEW_WARNINGS, Fault, list_fault_times, list_starts
 from tests.training.processes import start_ranks

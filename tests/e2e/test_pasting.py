@@ -9,7 +9,7 @@ from tests.e2e.command import BARE, faceloom
 from tests.e2e.conftest import long_man
 from tests.e2e.test_reuse import kept
 from tests.e2e.test_takedown import sets
-from tests.faceloom.host.test_commands import paste
+from tests.host.test_commands import paste
 
 pytestmark = pytest.mark.e2e
 

@@ -19,11 +19,11 @@ from faceloom.video.probe import FrameReader, probe
 from faceloom.weights.models import model_path, user_files
 from tests import onnx_file, videos
 from tests.clusters import add_node
-from tests.curation.manifest.adapters import test_dfew, test_nersemble, test_panda70m
-from tests.curation.manifest.adapters.trees import make
 from tests.demo_man import Variation
 from tests.e2e.command import CHEAP_SETTINGS, SMALL_FACES, faceloom, shared_cluster
 from tests.e2e.test_takedown import sets
+from tests.ingest.corpora import test_dfew, test_nersemble, test_panda70m
+from tests.ingest.corpora.trees import make
 from tests.training import downloads
 
 pytestmark = pytest.mark.e2e

@@ -35,9 +35,9 @@ from tests import fetched
 from tests.e2e.command import BARE
 from tests.e2e.test_takedown import sets, traces
 from tests.e2e.test_takedown_person import holders, shows_her
-from tests.released.content import done
-from tests.released.make_reviewed import _faceloom
 from tests.s3 import BUCKET
+from tests.stored_data.content import done
+from tests.stored_data.make_reviewed import _faceloom
 
 pytestmark = pytest.mark.e2e
 

@@ -12,7 +12,7 @@ from faceloom.exports.run import ExportRunner
 from faceloom.runtime.failures import Failure
 from faceloom.shards.query.selection import parse_sample_quota
 from faceloom.takedown.findings import Request
-from tests.managing.copies.test_best_copies import CAMERA, OTHER, PROXY, built, ids
+from tests.duplicates.test_best_copies import CAMERA, OTHER, PROXY, built, ids
 from tests.takedown.test_takedown import take, texts
 
 

@@ -44,11 +44,11 @@ from faceloom.shards.query.selection import parse_sample_quota
 from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.shards.side_tables.captions import Caption, read_captions, write_captions
 from faceloom.takedown.findings import Request
+from tests.duplicates.test_best_copies import built, ids, video
 from tests.exports import test_copies, test_exports, test_references
 from tests.exports.test_references import InProcess, Sample, dataset_of, export
 from tests.exports.test_takedown import two_people
 from tests.exports.writing import follow_takedowns
-from tests.managing.copies.test_best_copies import built, ids, video
 from tests.takedown.test_takedown import take, texts
 
 footage, _no_skeletons = test_references.footage, test_references._no_skeletons

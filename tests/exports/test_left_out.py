@@ -8,8 +8,8 @@ from faceloom.exports.plan import prepare
 from faceloom.exports.updates import writer
 from faceloom.shards.query.selection import parse_sample_quota
 from faceloom.shards.side_tables.people import SCHEMA, mark_chosen_people, write_people
+from tests.duplicates.test_best_copies import CAMERA, PROXY, built, ids, trained_on, video
 from tests.exports.test_copies import Pretending, export
-from tests.managing.copies.test_best_copies import CAMERA, PROXY, built, ids, trained_on, video
 
 ANNA, BOB = video("anna.mp4", (0, 12), (0.5, 6)), video("bob.mp4", (20, 32), (21, 26.5))
 

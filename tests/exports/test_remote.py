@@ -25,6 +25,7 @@ from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
 from faceloom.takedown.erasure.beside import BuildOutputs
 from faceloom.takedown.findings import Request
+from tests.duplicates.test_best_copies import built, ids, video
 from tests.e2e.command import faceloom
 from tests.exports import test_references
 from tests.exports.test_copies import Pretending
@@ -32,7 +33,6 @@ from tests.exports.test_following import decide, speaking, tree, undo
 from tests.exports.test_references import InProcess, Sample
 from tests.exports.test_travelling import relocate
 from tests.exports.writing import follow_takedowns
-from tests.managing.copies.test_best_copies import built, ids, video
 from tests.s3 import BUCKET, error
 from tests.takedown.test_takedown import take
 

@@ -19,7 +19,7 @@ from faceloom.shards.schema import TOKENS_LAYER, encode_field
 from faceloom.takedown.findings import Request
 from faceloom.takedown.takedown import find
 from tests.curation import ledgers
-from tests.managing.copies.test_best_copies import built, video
+from tests.duplicates.test_best_copies import built, video
 from tests.shards.footage import clip
 from tests.takedown.test_takedown import take
 from tests.training.overlaps import overlap_note

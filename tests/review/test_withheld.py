@@ -1,7 +1,7 @@
 """The doubtful tracks of a takedown, in a browser."""
 
 from faceloom.takedown.findings import Request
-from tests.managing.copies.test_best_copies import trained_on
+from tests.duplicates.test_best_copies import trained_on
 from tests.review.serving import opened, served
 from tests.takedown.test_doubts import make
 from tests.takedown.test_takedown import take

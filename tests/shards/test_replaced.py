@@ -30,8 +30,8 @@ from faceloom.shards.side_tables.receipts import kept_out
 from faceloom.shards.side_tables.sources import SCHEMA, SOURCES_NAME, hash_sources
 from faceloom.shards.verify import verify
 from faceloom.takedown.findings import Request
-from tests.managing.copies import test_best_copies as copies
-from tests.managing.copies.test_best_copies import ids, trained_on
+from tests.duplicates import test_best_copies as copies
+from tests.duplicates.test_best_copies import ids, trained_on
 from tests.shards.decided import decide, decide_person, dropped
 from tests.shards.embedded import Seen, embedded_dataset, face, video
 from tests.shards.layered import add_latents

@@ -15,10 +15,10 @@ from faceloom.review.state import ReviewState
 from faceloom.shards.verify import verify
 from faceloom.takedown.findings import Request
 from faceloom.takedown.takedown import find
+from tests.duplicates.test_best_copies import built, ids, trained_on
 from tests.exports.test_copies import export
 from tests.exports.test_left_out import ANNA, BOB, choose
-from tests.managing.copies.test_best_copies import built, ids, trained_on
-from tests.managing.people.test_people import singles
+from tests.people.test_people import singles
 from tests.shards.embedded import embedded_dataset
 from tests.takedown.test_people import lanes, set_may_be
 from tests.takedown.test_takedown import take

@@ -6,8 +6,8 @@ from faceloom.managing.repack import repack
 from faceloom.shards.side_tables.receipts import read_receipts, write_receipt
 from faceloom.takedown.findings import Request
 from faceloom.takedown.takedown import find
-from tests.managing.copies.test_best_copies import trained_on
-from tests.managing.people.test_forerunners import AGAIN, TALK, build, column, film, seen
+from tests.duplicates.test_best_copies import trained_on
+from tests.people.test_forerunners import AGAIN, TALK, build, column, film, seen
 from tests.takedown.test_people import crops  # noqa: F401
 from tests.takedown.test_several_people import samples
 from tests.takedown.test_takedown import take

@@ -13,7 +13,7 @@ from faceloom.host.machine import Gpu
 from faceloom.training.checkpoints.files import Checkpoints
 from faceloom.training.run import train
 from faceloom.training.stage import Stage
-from tests.training.test_checkpoint import SYNCHRONOUS, alone, loaded_value, tensors  # noqa: F401 - a fixture
+from tests.training.checkpoints.test_checkpoint import SYNCHRONOUS, alone, loaded_value, tensors  # noqa: F401 - a fixture
 from tests.training.test_run import JOINT, MOTION, dataset, job, metrics  # noqa: F401 - a fixture
 
 # ruff: noqa: F811 - fixtures are arguments

@@ -37,9 +37,9 @@ from faceloom.training.stage import Stage
 from faceloom.training.validation import run as validation
 from tests.s3 import BUCKET
 from tests.shards import test_replaced
-from tests.training import test_metrics
 from tests.training.datasets import add_latents, write_base
 from tests.training.processes import run_ranks
+from tests.training.reports import test_metrics
 from tests.training.test_run import CONFIG, JOINT, MOTION, job, metrics, tensors
 from tests.waiting import reserved_port
 

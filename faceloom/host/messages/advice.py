@@ -5,7 +5,7 @@ a command, and are formed only here.
 
 The same option may help one command and harm another: ``--config cpu`` speeds up ``curate``, but slows down ``build``.
 So a message that recommends a packaged config, or options for another command, uses a :class:`Suggestion`, which always
-names its command. ``tests/faceloom/test_advice.py`` runs each of them. Suggestions that depend on the contents of a
+names its command. ``tests/cli/test_advice.py`` runs each of them. Suggestions that depend on the contents of a
 dataset are chosen in ``faceloom/splits/next_steps.py``.
 """
 

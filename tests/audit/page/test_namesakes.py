@@ -8,7 +8,7 @@ from faceloom.review import cards
 from faceloom.review.state import ReviewState
 from tests.audit.page.test_people import opened
 from tests.audit.test_batches import contents, unpacked
-from tests.opening.test_one_count import list_cards
+from tests.reading.test_one_count import list_cards
 from tests.shards.casts import Role, cast, scene
 
 NAMES = {"jan/1.mp4", "feb/1.mp4", "2.mp4"}

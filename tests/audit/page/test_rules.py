@@ -17,7 +17,7 @@ from faceloom.shards.video import encode_video
 from tests.audit.page.rule_charts import compare_charts
 from tests.audit.page.test_budget import film
 from tests.audit.page.test_opening import NAME, brightness, written
-from tests.building.test_audit_page import drop
+from tests.builder.test_audit_page import drop
 from tests.curation.datasets import blank_sample
 from tests.curation.shows import show
 

@@ -30,9 +30,9 @@ from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.storage.location import location
 from faceloom.video.photo_file import probe_photo
 from tests import videos
-from tests.curation.footage.test_photo_file import write_header
 from tests.curation.ledgers import write_whole_dataset
 from tests.s3 import BUCKET
+from tests.video.test_photo_file import write_header
 
 CONFIG = CurationConfig(people={"find": True}, run={"store_analysis": True}, window={"tile": True})
 LARGE, SMALL = (700, 1000), (2400, 600)

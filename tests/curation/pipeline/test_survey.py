@@ -12,7 +12,7 @@ from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.table import first_failure
 from tests import videos
-from tests.curation.footage.test_tags import tag
+from tests.video.test_tags import tag
 
 SETTINGS = ["character.each=true", "window.most=16", "occlusion.hands=false", "sample_video.preset=ultrafast"]
 

@@ -1,0 +1,235 @@
+"""``faceloom.open([a, b])``, and the guide's test pass."""
+
+import json
+import pickle
+import re
+import shutil
+from collections import Counter
+from dataclasses import replace
+from itertools import chain, islice
+
+import pyarrow as pa
+import pytest
+from torch.utils.data import DataLoader
+
+import faceloom
+from faceloom.errors import UserError
+from faceloom.managing.relations import relate
+from faceloom.shards.cache import ShardCache
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.layers import LayerRecord
+from faceloom.shards.side_tables.people import mark_chosen_people, read_people, write_people
+from faceloom.takedown.findings import Request
+from tests.duplicates.test_best_copies import CAMERA, OTHER, PROXY, built
+from tests.reading.test_frameworks import ROOT, launch
+from tests.reading.test_open import ids, keys, show  # noqa: F401
+from tests.reading.test_torch import SHAPES, pack, take_batches
+from tests.shards.casts import Role, cast, scene
+from tests.shards.decided import decide, decide_person
+from tests.shards.layered import add_latents
+from tests.shards.test_reading_on import _looking  # noqa: F401
+from tests.takedown.test_takedown import take
+
+# ruff: noqa: F811
+PEOPLE = {(0, "bo"): 3, (0, "cy"): 1, (0, "dee"): 2, (1, "eve"): 2, (1, "fay"): 1}
+
+
+@pytest.fixture
+def both(show, tmp_path):
+    """Each lacks somebody. The sample of fay has the clip id of the one of cy."""
+    decide_person(show, "drop", "anna")
+    scenes = scene("eve.mp4", Role("eve", samples=2)), scene("cy.mp4", Role("fay")), scene("gus.mp4", Role("gus"))
+    other = cast(tmp_path / "other", *scenes)
+    write_people(other, mark_chosen_people(read_people(other), pa.array(["eve", "fay"])))
+    return [show, other]
+
+
+@pytest.fixture
+def exports(tmp_path):
+    """Eleven clips of three shapes, and four of two."""
+    return [pack(tmp_path / "all"), pack(tmp_path / "few", without="bcdefgk")]
+
+
+def pair(batches, field="person"):
+    return [each for batch in batches for each in zip(batch["__dataset__"].tolist(), batch[field], strict=True)]
+
+
+def load(mix, count, fields=("person",), **options):
+    with mix.loader(fields, 2, prefetch_mib=0, **options) as loader:
+        return list(islice(loader, count)), json.loads(json.dumps(loader.state()))
+
+
+def test_every_reader_has_what_training_gets_of_each_dataset(both):
+    decide(both[1], "caption", "cy.mp4", text="hello")
+    mix = faceloom.open(both)
+    rows = [tuple(row.values()) for row in mix.samples(["__dataset__", "person"]).to_pylist()]
+    assert (Counter(rows), len(mix), mix.count("stored"), len(mix.samples())) == (PEOPLE, 9, 16, 9)
+    clips = mix.torch(["person", "prompt"])
+    assert [(each["__dataset__"], each["person"]) for each in clips] == rows
+    assert [(each["__dataset__"], each["meta.json"]["person"]) for each in mix.webdataset([]).decode()] == rows
+    assert [(each["__dataset__"], each["meta.json"]["person"]) for each in (mix[5], mix[-3])] == rows[5:7]
+    assert [each["prompt"] for each in clips] == [""] * 8 + ["hello"]
+    assert (mix[ids(mix)[6]]["__dataset__"], ids(mix)[6] in mix, "3 samples" in mix._repr_html_()) == (1, True, True)
+    with pytest.raises(UserError, match=r"datasets\[0\] and datasets\[1\]"):
+        mix[ids(mix)[-1]]
+
+    batches = DataLoader(clips, batch_sampler=clips.sampler(2), num_workers=1)
+    streams = [mix.webdataset([], shuffle=0, rank=rank, world=2) for rank in range(2)]
+    drawn = pair(load(mix, 9)[0])
+    for one, other in ((pair(batches), pair(batches)), (drawn[:9], drawn[9:])):
+        assert Counter(one) == Counter(other) == PEOPLE
+        assert one != other
+    assert sorted(keys(chain(*streams))) == sorted(ids(mix))
+
+
+@pytest.mark.parametrize("weights", [None, [1, 3]])
+@pytest.mark.parametrize("fields", [["person"], ["pose.npy"]])
+def test_a_run_resumes_on_other_ranks_whatever_was_decided_since(both, weights, fields):
+    whole = pair(load(mix := faceloom.open(both, weights), 12, fields)[0], "__key__")
+    begun, state = load(mix, 3, fields)
+    decide_person(both[0], "drop", "bo")
+    decide_person(both[1], "drop", "eve")
+    halves = [load(faceloom.open(both, weights), 9, fields, state=state, rank=rank, world=2)[0] for rank in range(2)]
+    assert pair([*begun, *chain(*zip(*halves, strict=True))], "__key__") == whole
+
+
+def test_weights_hold_across_shapes_and_each_dataset_is_read_evenly(exports):
+    mix = faceloom.open(exports, weights=[1, 3])
+    clips = mix.torch("landmarks")
+    sampler, listed = clips.sampler(2), [(each["__dataset__"], each["__key__"]) for each in clips]
+    batches, state = load(mix, 600, ["landmarks"])
+    take_batches(batches, 600)
+    for drawn in (pair(batches, "__key__"), [listed[at] for _ in range(80) for batch in sampler for at in batch]):
+        counts = Counter(drawn)
+        assert counts.keys() == {(0, key) for key in SHAPES} | {(1, key) for key in "ahij"}
+        assert sum(place for place, _ in drawn) / len(drawn) == pytest.approx(0.75, abs=0.06)
+        assert max(wide := [counts[0, key] for key in "abcdefg"]) - min(wide) <= 1
+    early, state = load(mix, 5, ["landmarks"])
+    assert keys(early + load(mix, 5, ["landmarks"], state=state)[0]) == keys(batches[:10])
+    with pytest.warns(UserWarning, match="weights are ignored"):
+        next(iter(DataLoader(mix.torch("landmarks"))))
+
+
+def test_a_dataset_and_a_remote_export_share_a_reader(both, exports, s3, tmp_path):
+    mix, cache = faceloom.open([both[1], s3.put_folder(exports[1], "few")]), ShardCache(tmp_path / "cache", 1 << 30)
+    clips = pickle.loads(pickle.dumps(mix.torch("video.mp4", cache=cache)))  # noqa: S301
+    batches = DataLoader(clips, batch_sampler=clips.sampler(4), num_workers=1)
+    assert sorted(batch["__dataset__"].tolist() for batch in batches) == [[0] * 3, [1], [1] * 3]
+    assert len(set(pair(load(mix, 7, ["video.mp4"], cache=cache)[0], "__key__"))) == 7
+
+
+def with_checksum(video, checksum):
+    return [replace(row, _file_checksum=checksum) for row in video[0]], video[1]
+
+
+@pytest.mark.parametrize("worse", [PROXY, with_checksum(CAMERA, "1:1")], ids=["other name", "equal name"])
+def test_a_video_in_both_comes_once_after_the_search_for_copies(tmp_path, worse):
+    roots = [built(tmp_path / "a", with_checksum(CAMERA, "1:1")), built(tmp_path / "b", worse, OTHER)]
+    mix = faceloom.open(roots)
+    assert len(mix) == 3
+    relate(roots)
+    wanted = [CAMERA[0][0].clip.clip_id, OTHER[0][0].clip.clip_id]
+    assert ids(mix) == keys(mix.torch("pose")) == keys(mix.webdataset([])) == wanted
+    assert ids(mix, where="source_key <> 'camera.mp4'") == wanted[1:]
+    assert "another dataset" in mix.samples("left_out", scope="stored")[0][1].as_py()
+    relate([namesake := built(tmp_path / "c", with_checksum(CAMERA, "2:2"))])
+    assert [len(faceloom.open([root, namesake])) for root in roots] == [2, 3]
+    decide(roots[0], "drop", "camera.mp4")
+    assert mix.samples("__dataset__")[0].to_pylist() == [1, 1]
+
+
+@pytest.mark.usefixtures("_looking")
+def test_readers_go_on_when_a_dataset_or_its_shape_is_emptied(both, exports):
+    mix = faceloom.open(both, [1, 1])
+    clips, (_, state) = mix.torch("person"), load(mix, 1)
+    take([both[1]], Request(sources=("eve.mp4", "cy.mp4")))
+    assert {each["person"] for each in clips} == {who for _, who in pair(load(mix, 20, state=state)[0])}
+    assert {each["person"] for each in clips} == {"bo", "cy", "dee"}
+
+    with faceloom.open(exports).loader(["landmarks"], 2, prefetch_mib=0) as loader:
+        pack(exports[1], without="bcdefghijk")
+        take_batches(batches := list(islice(loader, 30)), 30)
+    assert {key for place, key in pair(batches, "__key__") if place} == {"a"}
+
+
+def test_a_filter_may_empty_a_dataset_unless_it_has_a_weight(both, caplog):
+    mix, where = faceloom.open(both), "person = 'eve'"
+    batches, state = load(mix, 1, where=where)
+    assert pair(batches) == pair(load(mix, 1, state=state)[0]) == [(1, "eve")] * 2
+    assert "continues without it" in caplog.text
+    with pytest.raises(UserError, match=r"show/dataset has no samples.*its weight"):
+        faceloom.open(both, [1, 1]).torch("person", where=where)
+    with pytest.raises(UserError, match=r"none satisfies.*none satisfies"):
+        mix.torch("person", where="false")
+
+
+def test_a_state_of_another_run_is_refused(both, exports):
+    mix, alone = faceloom.open(both, [1, 3]), faceloom.open(both[:1])
+    state, single = load(mix, 1)[1], load(alone, 1)[1]
+    assert single == load(faceloom.open(both[0]), 1)[1]
+    load(faceloom.open(both, [0.25, 0.75]), 1, state=state)
+    for other in (faceloom.open(both), faceloom.open(both, [3, 1]), faceloom.open(both[::-1], [3, 1]), alone):
+        with pytest.raises(UserError, match="different mix"):
+            load(other, 1, state=state)
+    for other, given in ((mix, single), (faceloom.open([*both, exports[0]]), state)):
+        with pytest.raises(UserError, match="belongs to a run on"):
+            load(other, 1, state=given)
+
+
+def test_mistakes_name_their_cause(both, exports, tmp_path):
+    for weights in ([1], [1, 0], [1, -1], [1, float("nan")], [1, None], "31", 2, {1: 1, 2: 1}, []):
+        with pytest.raises(UserError, match="2 numbers above 0"):
+            faceloom.open(both, weights)
+    for root, codec in zip(both, "ab", strict=True):
+        record = LayerRecord.load(add_latents(root), "latents", DatasetRecord.load(root))
+        record.model_copy(update={"config": {"codec_fingerprint": codec}}).save(root)
+    mix, packed = faceloom.open(both), faceloom.open([both[0], exports[0]])
+    for message, call in (
+        ("raise its weight", lambda: faceloom.open(both, [1, 1e-6])),
+        ("is empty", lambda: faceloom.open([])),
+        ("not a path or URL", lambda: faceloom.open(dict.fromkeys(both, 1))),
+        ("not a path or URL", lambda: faceloom.open([(root, 1) for root in both])),
+        ("the same dataset", lambda: faceloom.open([both[0], both[0].parent])),
+        ("the same dataset", lambda: faceloom.open([exports[0], shutil.copytree(exports[0], tmp_path / "copy")])),
+        ("codec_fingerprint", lambda: mix.torch("latents/video_moments.safetensors")),
+        ("all has the fields", lambda: packed.torch("pose.npy")),
+        ("show/dataset: .*nothing", lambda: mix.samples(where="nothing > 1")),
+        ("not support weights", faceloom.open(both, [1, 2]).webdataset),
+        (r"use torch\(\)", packed.webdataset),
+        ("each of its", lambda: mix.sql("SELECT 1")),
+        ("each of its", lambda: mix.search("a hat")),
+        ("each of its", lambda: mix.path),
+    ):
+        with pytest.raises(UserError, match=message):
+            call()
+
+
+def test_the_test_pass_of_the_guide_sees_each_sample_once_on_two_ranks(exports, tmp_path):
+    code = re.search(r"### A test pass.*?```python\n(.*?)```", (ROOT / "docs/guides/reading.md").read_text(), re.S)[1]
+    (tmp_path / "score.py").write_text(f"""
+import faceloom, json, multiprocessing, torch.distributed as group
+from torch.utils.data import DataLoader
+multiprocessing.set_start_method("fork", force=True)
+group.init_process_group("gloo")
+rank, world, seen, shares = group.get_rank(), group.get_world_size(), [], [None, None]
+def score(batch): seen.extend(zip(batch["__dataset__"].tolist(), batch["__key__"]))
+{code.replace('"test"', '["all", "few"]').replace(".torch()", '.torch("landmarks")')}
+with faceloom.open(["all", "few"], [1, 3]).loader(["landmarks"], 4) as loader:
+    next(loader)  # the ranks compare their plans, and their first batches
+group.all_gather_object(shares, seen)
+if rank == 0: print(json.dumps(shares))
+group.destroy_process_group()
+""")
+    one, other = json.loads(launch("torchrun", exports[0].parent, "score.py").splitlines()[-1])
+    assert sorted(one + other) == [[0, key] for key in SHAPES] + [[1, key] for key in "ahij"]
+    assert min(len(one), len(other)) > 4
+
+
+@pytest.mark.parametrize(
+    ("weights", "order"),
+    [(None, "0j1i1a0b1j0h0d0c0g0a0e0f0i1h0k0k 43410c37"), ([1, 3], "1h1j1a1a0g0c0f1a1a1a1i1i0k0k0i1j 1ae58e75")],
+)
+def test_the_order_never_changes(exports, weights, order):
+    """A saved state has only a position."""
+    batches, state = load(faceloom.open(exports, weights), 8, ["landmarks"])
+    assert "".join(f"{place}{key}" for place, key in pair(batches, "__key__")) + " " + state["digest"][:8] == order

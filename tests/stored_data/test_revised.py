@@ -1,0 +1,149 @@
+"""A build of ab7da1a0 with a catalogue, stills, a replaced video and a reviewer's cut. ``make_revised.py`` made it."""
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+import faceloom
+from faceloom.audit.prediction.block import ReselectionQuery
+from faceloom.audit.prediction.dataset import reselect_dataset
+from faceloom.curation.config import recorded_config
+from faceloom.errors import UserError
+from faceloom.exports.clips.precuts import StoredPrecut
+from faceloom.exports.updates.recut import find_exported_twins
+from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
+from faceloom.shards.catalogue.tables import Catalogue
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.decisions import read_decisions
+from tests import fetched, videos
+from tests.archives import unpack
+from tests.shards.decided import undo
+from tests.stored_data.content import assert_same_export, done, files
+from tests.stored_data.make_builds import FOOTAGE
+from tests.stored_data.make_revised import BUILDS, LISTED, REVISED, list_footage, read_all_answers
+
+BUILT, DATASET = Path("revised"), Path("revised/dataset")
+
+
+@pytest.fixture(autouse=True)
+def answers(tmp_path, monkeypatch):
+    """Unpacks the builds, and gives what the release read from each."""
+    unpack(Path(__file__).with_name("ab7da1a0.tar.xz"), tmp_path)
+    monkeypatch.chdir(tmp_path)
+    return json.loads(Path("answers.json").read_text())
+
+
+def list_exported():
+    return files(BUILT / "export/videos") | files(BUILT / "export/images")
+
+
+def list_samples(build):
+    rows = faceloom.open(build).samples(["source_key", "clip_id", "review_cut", "person"]).to_pylist()
+    twins = find_exported_twins(build / "dataset", build / "export")  # an undone cut gets its old file back
+    exported = sorted(path.stem for path in build.glob("export/videos/*.mp4"))
+    assert exported == sorted(twins.get(row["clip_id"], row)["clip_id"] for row in rows)
+    return {row.pop("source_key"): row for row in rows}
+
+
+@pytest.mark.parametrize("name", BUILDS)
+def test_it_is_read_as_the_release_read_it_with_and_without_its_catalogue(answers, name):
+    dataset = Path(name, "dataset")
+    assert Catalogue(dataset).list_stored_parts(LEDGER_CATALOGUE_TABLE)
+    assert read_all_answers(dataset) == answers[name]
+    shutil.rmtree(dataset / "catalogue")
+    assert read_all_answers(dataset) == answers[name]
+
+
+def test_it_is_intact_and_its_command_changes_no_data(run):
+    before, exported = files(DATASET), list_exported()
+
+    assert "every file is intact" in done(run("verify", BUILT))
+    assert "nothing to curate" in done(run(*REVISED, "--out", BUILT))
+
+    changed = {name.parts[0] for name, _ in files(DATASET).items() ^ before.items()}
+    assert changed <= {"README.md", "catalogue", "sources.parquet"}
+    assert list_exported() == exported
+
+
+def test_its_packed_analysis_gives_the_same_samples_without_the_footage(task_file):
+    for name in LISTED:
+        Path(name).unlink()
+    config = recorded_config(DatasetRecord.load(DATASET).config)
+    (outlook,) = reselect_dataset(DATASET, [ReselectionQuery(config)]).outlooks
+    assert outlook.samples_before == outlook.samples_after == 2
+    assert (outlook.fates["new"], outlook.unsure, outlook.open_s) == (0, 0, 0)
+
+
+def test_its_inventory_notices_lost_decisions():
+    (DATASET / "decisions.jsonl").unlink()
+    with pytest.raises(UserError, match=r"decisions\.jsonl is missing"):
+        faceloom.open(BUILT).count()
+
+
+def test_a_clip_in_progress_is_the_video_that_the_release_exported():
+    (waiting,) = Path("replacing/dataset/clips-in-progress").iterdir()
+    exported = BUILT / f"export/videos/{list_samples(BUILT)['replaced.mp4']['clip_id']}.mp4"
+    precut = StoredPrecut.find(waiting.parent / waiting.name[:2] / f"{waiting.name}.video")
+    assert precut.place_video(taken := Path("taken.mp4"))
+    assert (taken.read_bytes(), precut.frames) == (exported.read_bytes(), 17)
+
+
+@pytest.mark.e2e
+@pytest.mark.parametrize(("name", "ended"), [("replacing", "cutting"), ("cutting", "revised")])
+def test_an_unfinished_revision_ends_as_the_release_ended_it(run, answers, task_file, name, ended):
+    dataset = Path(name, "dataset")
+    committed = files(dataset / "ledger")
+
+    done(run(*REVISED, "--out", name))
+
+    assert "every file is intact" in done(run("verify", name))
+    assert files(dataset / "ledger").items() > committed.items()
+    assert not (dataset / "clips-in-progress").exists()
+    assert DatasetRecord.load(dataset).revisions == DatasetRecord.load(Path(ended, "dataset")).revisions
+    # The digests cover the bytes of the new sample, which depend on the processor and on FFmpeg.
+    assert read_all_answers(dataset) | {"digests": None} == answers[ended] | {"digests": None}
+    assert_same_export(Path(name, "export"), Path(ended, "export"))
+
+
+@pytest.mark.e2e
+def test_it_grows_by_a_video_and_its_cut_is_undone(run, task_file):
+    before, shards, stills = list_samples(BUILT), files(DATASET, "*.tar"), files(BUILT / "export/images")
+    videos.write(Path("new.mp4"), list(fetched.frames(FOOTAGE)[80::-1][:40]), rate=30)
+    list_footage(*LISTED, "new.mp4")
+    undo(DATASET, *read_decisions(DATASET))
+
+    assert "undid 1 cut" in done(run(*REVISED, "--out", BUILT))
+
+    assert "every file is intact" in done(run("verify", BUILT))
+    after = list_samples(BUILT)
+    assert after["replaced.mp4"] == before["replaced.mp4"]
+    assert after["new.mp4"]["person"] == before["cut.mp4"]["person"]
+    assert (bool(before["cut.mp4"]["review_cut"]), after["cut.mp4"]["review_cut"]) == (True, None)
+    assert files(DATASET, "*.tar").items() > shards.items()
+    assert files(BUILT / "export/images") == stills != {}
+    assert Catalogue(DATASET).list_stored_parts(LEDGER_CATALOGUE_TABLE) == set(range(5))
+
+
+def test_a_takedown_reaches_replaced_samples_cuts_and_stills(run, answers):
+    rows = [*answers["revised"]["ledger"], *answers["revised"]["stills"]]
+    gone = [row.get("clip_id") or row["still_id"] for row in rows if row["source_key"] == "cut.mp4"]
+
+    done(run("takedown", BUILT, "--source", "cut.mp4"))
+
+    done(run("verify", BUILT))
+    assert [*list_samples(BUILT)] == ["replaced.mp4"]
+    assert not read_decisions(DATASET)
+    assert "cut.mp4" not in json.dumps(read_all_answers(DATASET))
+    holders = {name for name, data in files(BUILT).items() for each in gone if each.encode() in bytes(name) + data}
+    assert holders <= {Path("dataset/dataset.json")}  # a revision keeps the ids of the clips that got it
+
+
+@pytest.mark.e2e
+def test_its_lost_blocks_are_repaired_with_their_cut(run, task_file):
+    before = {key: (row["review_cut"], row["person"]) for key, row in list_samples(BUILT).items()}
+    shutil.rmtree(DATASET / "shards")
+    assert "repaired" in done(run(*REVISED, "--out", BUILT))
+    assert "every file is intact" in done(run("verify", BUILT))
+    assert {key: (row["review_cut"], row["person"]) for key, row in list_samples(BUILT).items()} == before
