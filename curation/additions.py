@@ -24,8 +24,8 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from faceloom.curation.ledger import committed, manifest_rows, read_fragments
-from faceloom.curation.manifest import unboxed as _unboxed
-from faceloom.curation.manifest.clips import Clip, Manifest, _parse_ids
+from faceloom.curation.manifest import unboxed
+from faceloom.curation.manifest.clips import Clip, Manifest, parse_ids
 from faceloom.curation.pipeline.aliases import find_aliased_clips
 from faceloom.errors import UserError
 from faceloom.shards.dataset import ManifestSummary, ledger_path
@@ -53,7 +53,7 @@ class Additions:
     """The footage that takedowns have removed, and that must not enter the dataset again."""
     refused: int
     """The number of the manifest's clips that are excluded because of a takedown."""
-    _is_new: NDArray[np.bool_] | None = None
+    is_new: NDArray[np.bool_] | None = None
     """A mask of the new clips among the first ``limit`` clips of the manifest. If None, it is computed when needed."""
     _originals: frozenset[tuple[str, str]] = frozenset()
     """The ``(dataset, source key)`` of each source as whose duplicate a known clip was rejected. If such a source is
@@ -62,24 +62,24 @@ class Additions:
 
     def blocks(self, size: int) -> Iterator[list[Clip]]:
         """Yield the new clips in manifest order, in lists of up to ``size``."""
-        new_clips = self._new()
+        new_clips = self.new()
         while block := list(islice(new_clips, size)):
             yield block
 
-    def _new(self, mask: NDArray[np.bool_] | None = None) -> Iterator[Clip]:
+    def new(self, mask: NDArray[np.bool_] | None = None) -> Iterator[Clip]:
         """Yield the new clips in manifest order, with ``duplicate_of`` adjusted to what the dataset already has.
 
         Args:
             mask: A mask over the new clips that selects which to yield. By default, all are yielded.
         """
-        is_new = self._is_new
+        is_new = self.is_new
         if is_new is None:
             _, is_new = _classify_clips(self.manifest, self.limit, self.known, self.taken_down)
         if mask is not None:
             rows = np.flatnonzero(is_new)[: len(mask)]
             is_new = np.zeros(len(is_new), bool)
             is_new[rows] = mask[: len(rows)]
-        for clip in self.manifest._iter_chosen_clips(is_new):
+        for clip in self.manifest.iter_chosen_clips(is_new):
             # Of two identical files, the manifest treats the first listed as the original. In a growing dataset, the
             # original must be the one that was processed first.
             source = clip.dataset, clip.source_key
@@ -98,7 +98,7 @@ def additions(
     before: ManifestSummary | None,
     taken_down: KeptOut | None = None,
     *,
-    _continues: bool = False,
+    continues: bool = False,
 ) -> Additions | None:
     """Find the clips that a manifest adds to a dataset.
 
@@ -110,7 +110,7 @@ def additions(
         out: The dataset folder.
         before: The manifest summary in the dataset's record, or None if there is no record.
         taken_down: The footage that must not come back. By default, this is what was taken down from ``out``.
-        _continues: Accept a manifest that lists none of the dataset's clips.
+        continues: Accept a manifest that lists none of the dataset's clips.
 
     Returns:
         The additions, or None if the run can simply use the whole manifest, as for a new dataset or when resuming its
@@ -124,11 +124,11 @@ def additions(
 
     # A `KeptOut` is false if nothing was taken down.
     taken_down = taken_down or kept_out(out)
-    find_additions = partial(_find_additions, manifest, limit, out, taken_down=taken_down, continues=_continues)
+    find_additions = partial(_find_additions, manifest, limit, out, taken_down=taken_down, continues=continues)
 
     # Without a record, any committed blocks in the folder count as those of earlier manifests.
     if before is None:
-        return find_additions(_count_blocks(out)) if taken_down or _continues else None
+        return find_additions(_count_blocks(out)) if taken_down or continues else None
 
     # The dataset has only ever had this manifest, and `limit` adds no clips to it.
     is_same_manifest = manifest.sha256 == before.sha256
@@ -193,16 +193,16 @@ def _find_additions(
     # A clip with a bounding box around its person is also known if the ledger has it under the id of its time span
     # alone, because earlier releases left the box out of the id.
     outcomes = read_fragments(paths, ["clip_id", "outcome"])
-    ledger_ids = _parse_ids(pa.chunked_array(block_ids, pa.string()))
+    ledger_ids = parse_ids(pa.chunked_array(block_ids, pa.string()))
     known_ids = np.sort(
-        np.concatenate([ledger_ids, _clip_ids_to_uint64(_unboxed.find_curated_without_box(manifest, outcomes))])
+        np.concatenate([ledger_ids, clip_ids_to_uint64(unboxed.find_curated_without_box(manifest, outcomes))])
     )
     is_known, is_new = _classify_clips(manifest, limit, known_ids, taken_down)
     num_refused = int((~is_known & ~is_new).sum())
 
     # A known source may be listed as the duplicate of another one. Reverse that relation, since it came first.
     copies: dict[tuple[str, str], str] = {}
-    for row_slice, batch in manifest._iter_row_batches(limit, ["dataset", "source_key", "duplicate_of"]):
+    for row_slice, batch in manifest.iter_row_batches(limit, ["dataset", "source_key", "duplicate_of"]):
         for row in batch.filter(is_known[row_slice] & np.asarray(batch["duplicate_of"].is_valid())).to_pylist():
             copies.setdefault((row["dataset"], row["duplicate_of"]), row["source_key"])
 
@@ -215,9 +215,7 @@ def _find_additions(
 
     # Find the originals of the known duplicates that the manifest still lists, see `Additions._originals`.
     manifest_ids = (
-        clip_id
-        for _, batch in manifest._iter_row_batches(None, ["clip_id"])
-        for clip_id in batch["clip_id"].to_pylist()
+        clip_id for _, batch in manifest.iter_row_batches(None, ["clip_id"]) for clip_id in batch["clip_id"].to_pylist()
     )
     originals = frozenset(
         filter(None, map(original_by_clip_id.get, manifest_ids)) if original_by_clip_id and is_new.any() else ()
@@ -245,15 +243,15 @@ def _classify_clips(
         known_ids: The ids of the dataset's clips, in ascending order.
     """
     is_known = np.zeros(manifest.count(limit), bool)
-    for row_slice, rows in manifest._iter_row_batches(limit, ["clip_id"]) if len(known_ids) else ():
-        ids = _parse_ids(rows["clip_id"])
+    for row_slice, rows in manifest.iter_row_batches(limit, ["clip_id"]) if len(known_ids) else ():
+        ids = parse_ids(rows["clip_id"])
         is_known[row_slice] = known_ids.take(np.searchsorted(known_ids, ids), mode="clip") == ids
 
     # Exclude the clips that a takedown covers, and then those whose file is such footage under another name.
-    is_new = ~is_known & ~_unboxed.find_taken_down(manifest, ~is_known, taken_down)
+    is_new = ~is_known & ~unboxed.find_taken_down(manifest, ~is_known, taken_down)
     return is_known, is_new & ~find_aliased_clips(manifest, is_new, taken_down)
 
 
-def _clip_ids_to_uint64(clip_ids: list[str]) -> NDArray[np.uint64]:
+def clip_ids_to_uint64(clip_ids: list[str]) -> NDArray[np.uint64]:
     """Convert hexadecimal clip ids to an array of integers."""
     return np.fromiter((int(clip_id, 16) for clip_id in clip_ids), np.uint64, len(clip_ids))

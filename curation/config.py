@@ -21,7 +21,7 @@ from typing import Any, ClassVar
 
 from pydantic import Field, PrivateAttr, ValidationError, field_validator
 
-from faceloom.config import Section, _packaged_settings, leaves, load, values
+from faceloom.config import Section, leaves, load, packaged_settings, values
 from faceloom.curation.analysis.config import AnalysisConfig
 from faceloom.curation.audio.finding import VoiceConfig
 from faceloom.curation.character.bystanders import BystanderConfig
@@ -212,18 +212,18 @@ class CurationConfig(Section):
     _own: tuple[DeclaredMeasure, ...] = PrivateAttr(())
 
     @property
-    def _fills_shots(self) -> bool:
+    def fills_shots(self) -> bool:
         """Whether each shot is filled with windows. Otherwise only the best windows of a clip's main character are taken."""
         # `character.each` follows every person in the picture, and then chooses windows as `window.tile` does.
         return self.window.tile or self.character.each
 
     @property
-    def _head_geometry(self) -> HeadGeometry:
+    def head_geometry(self) -> HeadGeometry:
         """How head pose and shape are derived from landmarks, everywhere in this dataset."""
         return choose_head_geometry(self.history.fixes)
 
     @property
-    def _has_expression_strength(self) -> bool:
+    def has_expression_strength(self) -> bool:
         """Whether the statistic ``expression_strength`` is measured and stored.
 
         A dataset that was begun without it continues without it, so that it gets the same bytes as before.
@@ -232,21 +232,21 @@ class CurationConfig(Section):
         return bool(self.history.fixes) or self.motion.min_expression_strength is not None
 
     @property
-    def _min_take_frames(self) -> int | None:
+    def min_take_frames(self) -> int | None:
         """The setting ``window.min_take_frames``, or None if it is unset or has no effect."""
         # `export.seconds` asks for clips of a fixed duration for another trainer. These do not get the lower minimum.
         frames = None if self.export.seconds else self.window.min_take_frames
         return frames if frames and frames < self.window.min_frames else None
 
-    def _fit_to_take(self, duration_s: float) -> "CurationConfig":
+    def fit_to_take(self, duration_s: float) -> "CurationConfig":
         """Return the configuration for footage that lasts ``duration_s`` in total.
 
         For a *short take*, which is too short for a full sample, ``window.min_frames`` is lowered to
         ``window.min_take_frames`` if that applies. Otherwise the configuration is unchanged.
         """
-        if not self._min_take_frames or duration_s >= (FRAMES - 1) / self.video.fps:
+        if not self.min_take_frames or duration_s >= (FRAMES - 1) / self.video.fps:
             return self
-        return self.model_copy(update={"window": self.window.model_copy(update={"min_frames": self._min_take_frames})})
+        return self.model_copy(update={"window": self.window.model_copy(update={"min_frames": self.min_take_frames})})
 
     @field_validator("measures", mode="before")
     @classmethod
@@ -261,7 +261,11 @@ class CurationConfig(Section):
 
 def built_in(config: CurationConfig) -> dict[str, SoundConfig | Hands | TextConfig]:
     """Return the built-in measures by section name, in the order of their rules. Every ledger has their columns."""
-    return {"sound": config.sound._with_versions(config.weights), "occlusion": config.occlusion, "text": config.text}
+    return {
+        "sound": config.sound.with_weight_versions(config.weights),
+        "occlusion": config.occlusion,
+        "text": config.text,
+    }
 
 
 def own_measures(config: CurationConfig) -> tuple[DeclaredMeasure, ...]:
@@ -269,7 +273,7 @@ def own_measures(config: CurationConfig) -> tuple[DeclaredMeasure, ...]:
     return config._own
 
 
-def _list_pool_measures(config: CurationConfig) -> list[DeclaredMeasure]:
+def list_pool_measures(config: CurationConfig) -> list[DeclaredMeasure]:
     """Return the added measures that run in the measure pool (separate workers on GPUs) instead of the face workers."""
     return [measure for measure in config._own if measure.uses_gpu and config.run.measure.gpus]
 
@@ -279,7 +283,7 @@ def declarations(config: CurationConfig | None) -> list[MeasureDeclaration]:
     return [] if config is None else [measure.declaration for measure in config._own]
 
 
-def _list_packaged_measures(config: CurationConfig) -> set[str]:
+def list_packaged_measures(config: CurationConfig) -> set[str]:
     """Return the names of the added measures that come with Faceloom, excluding a user's measure with such a name.
 
     A declaration's ``code`` holds the hashes of the user's code, so it is empty for a packaged measure.
@@ -335,15 +339,15 @@ def with_measures(config: CurationConfig, given: Sequence[str | Measure | type[M
     for name, measure in added_measures(
         {name: measure_settings for name, measure_settings in config.measures.items() if name not in measures}, given
     ).items():
-        measures[name] = DeclaredMeasure.from_measure(measure._with_versions(config.weights))
+        measures[name] = DeclaredMeasure.from_measure(measure.with_weight_versions(config.weights))
         settings[name] = values(measure)
         # A packaged measure has no code hashes. Its newer settings are recorded only if they are used.
         if not measures[name].declaration.code:
             settings[name] = {key: settings[name][key] for key in measure.model_dump()}
-    return _attach_measures(config, dict(sorted(settings.items())), [measures[name] for name in sorted(measures)])
+    return attach_measures(config, dict(sorted(settings.items())), [measures[name] for name in sorted(measures)])
 
 
-def _attach_measures(
+def attach_measures(
     config: CurationConfig, settings: dict[str, dict[str, Any]], measures: Sequence[DeclaredMeasure]
 ) -> CurationConfig:
     """Return a copy of ``config`` with these added measures and their settings, or ``config`` itself if there are none."""
@@ -390,10 +394,10 @@ def reconfigured(was: CurationConfig, source: str | None, overrides: Sequence[st
             _check_threshold(
                 declaration.setting_key(setting), new_settings.get(declaration.setting_key(setting), "nothing"), kind
             )
-    return _attach_measures(_keep_weight_versions(config, was.weights), config.measures, was._own)
+    return attach_measures(keep_weight_versions(config, was.weights), config.measures, was._own)
 
 
-def _keep_weight_versions(config: CurationConfig, begun_weights: WeightsConfig) -> CurationConfig:
+def keep_weight_versions(config: CurationConfig, begun_weights: WeightsConfig) -> CurationConfig:
     """Return ``config`` with the weight versions that a dataset was begun with, except those that the user has set."""
     weights = begun_weights.model_copy(
         update={name: getattr(config.weights, name) for name in config.weights.model_fields_set}
@@ -405,7 +409,7 @@ def _keep_weight_versions(config: CurationConfig, begun_weights: WeightsConfig) 
     return updated_config
 
 
-def _read_weight_versions(tree: Mapping[str, Any]) -> WeightsConfig:
+def read_weight_versions(tree: Mapping[str, Any]) -> WeightsConfig:
     """Return the weight versions in a recorded configuration.
 
     Raises:
@@ -480,17 +484,17 @@ def as_begun(config: CurationConfig, tree: Mapping[str, Any]) -> CurationConfig:
             and tree.get(section_name, {}).get(key, former_default) == former_default
         ):
             sections[section_name] = section.model_copy(update={key: former_default})
-    config = _keep_weight_versions(config.model_copy(update=sections), _read_weight_versions(tree))
-    return _restore_recipe(config, recorded_config(tree)) if tree.get("edits", {}).get("find") else config
+    config = keep_weight_versions(config.model_copy(update=sections), read_weight_versions(tree))
+    return restore_recipe(config, recorded_config(tree)) if tree.get("edits", {}).get("find") else config
 
 
-def _restore_recipe(config: CurationConfig, begun_config: CurationConfig) -> CurationConfig:
+def restore_recipe(config: CurationConfig, begun_config: CurationConfig) -> CurationConfig:
     """Return ``config`` without the changes that the packaged config ``build`` has had since a dataset was begun.
 
     A setting goes back to its value in ``begun_config`` if it has the packaged value and the user has not set it. If
     any setting goes back, the measures that the packaged config adds and the dataset lacks are removed too.
     """
-    recipe = _packaged_settings("build", CurationConfig.part)
+    recipe = packaged_settings("build", CurationConfig.part)
     sections = {}
     for section_name in recipe.keys() - {"run", "measures", "weights"}:
         section = getattr(config, section_name)
@@ -528,7 +532,7 @@ def kept_defaults(given: CurationConfig, begun: CurationConfig) -> list[str]:
         begun: The same configuration after :func:`as_begun`.
     """
     changed = leaves(_diff_settings(values(given), values(begun)))
-    recipe = leaves(_packaged_settings("build", CurationConfig.part))
+    recipe = leaves(packaged_settings("build", CurationConfig.part))
     paths = (path for path in {**RELEASED_DEFAULTS, **recipe} if path in changed)
     return [f"{path}={'null' if changed[path] is None else changed[path]}" for path in paths]
 
@@ -558,7 +562,7 @@ def recorded_config(tree: Mapping[str, Any]) -> CurationConfig:
             DeclaredMeasure(MeasureDeclaration.model_validate(declaration))
             for _, declaration in sorted(tree.get(DECLARATIONS, {}).items())
         ]
-        return _attach_measures(config, config.measures, measures)
+        return attach_measures(config, config.measures, measures)
     except ValidationError as error:
         first_error = error.errors()[0]
         key = ".".join(map(str, first_error["loc"]))

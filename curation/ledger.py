@@ -27,7 +27,7 @@ from faceloom.curation.pipeline.reused import ClipReuse
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome, Rejected
 from faceloom.curation.rules.statistics import STATISTICS, Statistic
 from faceloom.shards.catalogue.ledger_reading import read_ledger_files, read_ledger_parts
-from faceloom.shards.dataset import _TELEMETRY_FOLDER, LEDGER_FOLDER, ledger_path, part_name
+from faceloom.shards.dataset import LEDGER_FOLDER, TELEMETRY_FOLDER, ledger_path, part_name
 from faceloom.shards.format.finding import find_dataset
 from faceloom.shards.format.ledger_columns import CUT_COLUMN, STRETCHES_TYPE, TRIED_CUTS_COLUMN
 from faceloom.shards.side_tables.signatures import Signature
@@ -137,19 +137,19 @@ class Decision:
     lane: int | None = None
     stretches: Sequence[Stretch] | None = None
     """What became of each time span of the clip. Only the decision on the manifest clip has this."""
-    _reuse: ClipReuse | None = None
+    reuse: ClipReuse | None = None
     """What was reused for this clip or window, in a run that reuses an earlier build."""
-    _analysis: object = None
+    analysis: object = None
     """Ray's reference to the tables of the clip's analysis. The engine attaches it to the decision on the manifest clip."""
-    _audio_unused: str | None = None
+    audio_unused: str | None = None
     """Why the clip's separate audio file was not read. Only the decision on the manifest clip has this."""
-    _file_checksum: str | None = None
+    file_checksum: str | None = None
     """The checksum of the source files, or None if the video could not be fetched or changed while it was processed."""
-    _tried_cuts: Mapping[str, str | None] = field(default_factory=dict)
+    tried_cuts: Mapping[str, str | None] = field(default_factory=dict)
     """For each cut that a reviewer asked for, why it was refused, or None. Only the decision on the manifest clip has
     this.
     """
-    _installation: str | None = None
+    installation: str | None = None
     """The id of the software installation, if the clip failed with an error that suggests a bug. A later run compares
     it with its own, to retry the clip after a fix.
     """
@@ -171,11 +171,11 @@ def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
         "window": decision.window,
         "outcome": outcome_name,
         **vars(outcome),
-        "failed_with": decision._installation,
+        "failed_with": decision.installation,
         "decoder": decision.decoder,
-        "audio_unused": decision._audio_unused,
-        "file_checksum": decision._file_checksum,
-        TRIED_CUTS_COLUMN: json.dumps(decision._tried_cuts) if decision._tried_cuts else None,
+        "audio_unused": decision.audio_unused,
+        "file_checksum": decision.file_checksum,
+        TRIED_CUTS_COLUMN: json.dumps(decision.tried_cuts) if decision.tried_cuts else None,
         "shard_sample": shard_sample,
         **decision.statistics,
         "leap_marks": decision.leap_marks,
@@ -203,10 +203,10 @@ def write_fragment(
         own: The statistics of the added measures. Their columns follow the standard ones.
         texts: The meaning of each text column of the added measures, by name. These columns come last.
     """
-    write_table(ledger_path(location(root), part), _build_fragment_table(decisions, run, own, texts))
+    write_table(ledger_path(location(root), part), build_fragment_table(decisions, run, own, texts))
 
 
-def _build_fragment_table(
+def build_fragment_table(
     decisions: Sequence[Decision],
     run_fingerprint: str,
     added_statistics: Sequence[Statistic],
@@ -239,7 +239,7 @@ def write_telemetry(root: AnyPath, part: int, decisions: Sequence[Decision]) -> 
         for decision in decisions
         for stage, wall_s in decision.wall_s.items()
     ]
-    write_table(root / _TELEMETRY_FOLDER / f"{part_name(part)}.parquet", pa.Table.from_pylist(rows, TELEMETRY_SCHEMA))
+    write_table(root / TELEMETRY_FOLDER / f"{part_name(part)}.parquet", pa.Table.from_pylist(rows, TELEMETRY_SCHEMA))
 
 
 def committed(root: AnyPath, blocks: int) -> set[int]:

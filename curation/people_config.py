@@ -1,6 +1,6 @@
 """Settings for clustering the faces in the footage by identity."""
 
-from typing import Literal
+from typing import Literal, Self
 
 from pydantic import Field, PrivateAttr
 
@@ -34,3 +34,14 @@ class PeopleConfig(Section):
 
     _faces: tuple[tuple[float, ...], ...] = PrivateAttr(())
     """The embeddings of the ``photos``, while a build has these. They are never stored."""
+
+    @property
+    def faces(self) -> tuple[tuple[float, ...], ...]:
+        """The embeddings of the ``photos``, or none if :meth:`with_faces` has not provided them."""
+        return self._faces
+
+    def with_faces(self, faces: tuple[tuple[float, ...], ...]) -> Self:
+        """Return a copy that carries the embeddings of the ``photos``, without saving them with the settings."""
+        people = self.model_copy()
+        people._faces = faces  # noqa: SLF001
+        return people

@@ -42,12 +42,12 @@ from faceloom.curation.config import (
     ClipPoolConfig,
     CurationConfig,
     RunConfig,
-    _list_pool_measures,
-    _read_weight_versions,
     as_begun,
     built_in,
     declarations,
+    list_pool_measures,
     own_measures,
+    read_weight_versions,
     with_measures,
 )
 from faceloom.curation.execution.self_test import check_video
@@ -55,12 +55,12 @@ from faceloom.curation.face_tokens.encoder import FaceConfig, describe_encoder
 from faceloom.curation.flow.estimator import FlowConfig
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
 from faceloom.curation.ledger import committed, manifest_rows, read_fragments
-from faceloom.curation.manifest.clips import Clip, Manifest, _parse_ids, open_manifest
+from faceloom.curation.manifest.clips import Clip, Manifest, open_manifest, parse_ids
 from faceloom.curation.motion.statistics import MotionConfig
 from faceloom.curation.pipeline.fetch import list_files
 from faceloom.curation.planning.lengths import LengthReadOptions, load_stored_lengths
 from faceloom.curation.planning.missing_models import describe_missing_curation_models
-from faceloom.curation.planning.model_files import _overlay_weights, weights
+from faceloom.curation.planning.model_files import list_overlay_weights, weights
 from faceloom.curation.planning.pieces import (
     SplitManifest,
     compute_piece_s,
@@ -96,7 +96,7 @@ from faceloom.shards.dataset import (
     RECORD_NAME,
     DatasetRecord,
     ManifestSummary,
-    _Revision,
+    Revision,
     ledger_path,
 )
 from faceloom.shards.decisions.places import list_committed_parts
@@ -119,7 +119,7 @@ _MAX_BLOCK_CLIPS = 256
 """The largest number of clips per block that is chosen automatically."""
 _TYPICAL_SAMPLES_PER_CLIP = 4
 """The number of samples that is assumed for a clip if ``window.most`` is no useful estimate."""
-_UNLIMITED_WINDOWS = 1000
+UNLIMITED_WINDOWS = 1000
 """The value of ``window.most`` from which it counts as unlimited, and says nothing about a clip's number of samples."""
 _MAX_ADDED_RULES = 64
 """The maximum number of rules from added measures. It is limited because the audit numbers all rules in an int8."""
@@ -150,28 +150,28 @@ class CurationPlan:
     """The new clips, if the dataset has clips of earlier manifests or takedowns. If None, the whole manifest is used."""
     record_name: str = RECORD_NAME
     """The name of the file that holds ``record`` until the run is complete."""
-    _pieces: SplitManifest | None = None
+    pieces: SplitManifest | None = None
     """The split of long clips, if ``video.piece_s`` is set. ``manifest`` and ``limit`` then refer to the pieces."""
-    _before: DatasetRecord | None = None
+    before: DatasetRecord | None = None
     """The record that the dataset had when the run was planned, or None if the run starts afresh."""
     _given: Manifest | None = None
     """The manifest as the user passed it, before pieces and revisions were applied."""
-    _lacking: tuple[str, ...] = ()
+    lacking: tuple[str, ...] = ()
     """One message per missing model, with how to get it. A plan with such messages can be shown, but not run."""
 
     @property
-    def _original_manifest(self) -> Manifest:
+    def original_manifest(self) -> Manifest:
         """The manifest as the user passed it, before pieces and revisions were applied."""
         return self._given or self.manifest
 
-    def _clip_seconds_by_block(self) -> dict[int, NDArray[np.float64]]:
+    def clip_seconds_by_block(self) -> dict[int, NDArray[np.float64]]:
         """Return the duration of each clip of this manifest's blocks, by block number, or an empty dict without pieces."""
-        if self._pieces is None:
+        if self.pieces is None:
             return {}
         block_sizes = _map_block_sizes(self.record.manifest)
         block_ends = np.cumsum(list(block_sizes.values()), dtype=int)
         return dict(
-            zip(block_sizes, np.split(_get_new_clip_seconds(self._pieces, self.additions), block_ends), strict=False)
+            zip(block_sizes, np.split(_get_new_clip_seconds(self.pieces, self.additions), block_ends), strict=False)
         )
 
     @property
@@ -191,13 +191,13 @@ class CurationPlan:
             bool
         )
         clips = (
-            self.manifest._iter_chosen_clips(is_pending) if self.additions is None else self.additions._new(is_pending)
+            self.manifest.iter_chosen_clips(is_pending) if self.additions is None else self.additions.new(is_pending)
         )
         for number, size in block_sizes.items():
             if number not in self.done and (block := list(islice(clips, size))):
                 yield number, block
 
-    def _list_first_files(self) -> list[str]:
+    def list_first_files(self) -> list[str]:
         """Return the files of the first clip that is left to process, or an empty list if there is none."""
         return next((list_files(clips[0]) for _, clips in self.blocks()), [])
 
@@ -225,10 +225,10 @@ def prepare(
     """
     manifest_path = location(manifest_path)
     out = location(out)
-    return _prepare_plan(config, manifest_path, out, limit, all_statistics)
+    return prepare_plan(config, manifest_path, out, limit, all_statistics)
 
 
-def _prepare_plan(
+def prepare_plan(
     config: CurationConfig,
     manifest_path: Path,
     out: Path,
@@ -238,7 +238,7 @@ def _prepare_plan(
     earlier: CurationPlan | None = None,
     reading: LengthReadOptions | None = None,
     inherited: KeptOut | None = None,
-    revision: _Revision | None = None,
+    revision: Revision | None = None,
     continues: bool = False,
     is_shown: bool = False,
 ) -> CurationPlan:
@@ -257,10 +257,10 @@ def _prepare_plan(
         UserError: If the run cannot start, see :func:`prepare`.
     """
     check_video()
-    earlier_pieces = earlier._pieces if earlier else None
-    original_manifest = earlier._original_manifest if earlier else open_manifest(manifest_path)
+    earlier_pieces = earlier.pieces if earlier else None
+    original_manifest = earlier.original_manifest if earlier else open_manifest(manifest_path)
     if not continues:
-        _refuse_absent_footage(original_manifest)
+        refuse_absent_footage(original_manifest)
     for section, device in (("flow", config.flow.device), ("face", config.face.device)):
         refuse_unreserved_gpu(device, config.run.flow.gpus, device_key=f"{section}.device", gpus_key="run.flow.gpus")
 
@@ -269,7 +269,7 @@ def _prepare_plan(
     if old_record is not None:
         config = as_begun(config, old_record.config)
     config = with_measures(config)
-    _refuse_name_clashes(config)
+    refuse_name_clashes(config)
     missing_model_messages = _check_models(config, out, old_record, is_shown=is_shown)
     models_to_fetch = to_fetch(weights(config))
 
@@ -308,7 +308,7 @@ def _prepare_plan(
     )
     config = config.model_copy(update={"run": config.run.model_copy(update={"block_clips": clips_per_block})})
     fingerprints = (
-        _compute_fingerprints(config)
+        compute_fingerprints(config)
         if not missing_model_messages
         else dict(old_record.fingerprints if old_record else {})
     )
@@ -333,7 +333,7 @@ def _prepare_plan(
 
         # Revised clips have new ids, so their manifest may share no id with the ledger and yet belong to this dataset.
         may_continue = continues or (bool(all_revisions) and has_revised_clips(manifest))
-        new_clips = additions(manifest, clip_limit, out, old_summary, taken_down, _continues=may_continue)
+        new_clips = additions(manifest, clip_limit, out, old_summary, taken_down, continues=may_continue)
     if old_record is not None:
         record = _continue_record(old_record, record, new_clips)
     elif new_clips is not None:
@@ -378,7 +378,7 @@ def _prepare_plan(
     )
     # The blocks do not match this manifest if the dataset grew and then lost its record. Plan again, as an addition.
     if old_record is None and new_clips is None and committed_blocks and not _has_planned_blocks(plan):
-        return _prepare_plan(
+        return prepare_plan(
             config,
             manifest_path,
             out,
@@ -389,7 +389,7 @@ def _prepare_plan(
             revision=revision,
             continues=True,
         )
-    return replace(plan, _lacking=missing_model_messages)
+    return replace(plan, lacking=missing_model_messages)
 
 
 def _load_record_to_continue(out: Path) -> tuple[bool, DatasetRecord | None]:
@@ -420,7 +420,7 @@ def _check_models(
     missing_model_messages = (
         describe_missing_curation_models(config) if is_shown and (old_record or not list_committed_parts(out)) else ()
     )
-    _check_people(config, needs_model=not missing_model_messages)
+    check_people(config, needs_model=not missing_model_messages)
     if config.landmarks.runtime == "mediapipe":
         import_mediapipe()
     return missing_model_messages
@@ -440,7 +440,7 @@ def _dump_recorded_config(config: CurationConfig, *, all_statistics: bool) -> di
 def _can_reuse_additions(earlier: CurationPlan, pieces: SplitManifest | None, old_record: DatasetRecord | None) -> bool:
     """Return whether an earlier plan's new clips still apply: it has the same pieces, and the same complete record."""
     return bool(
-        pieces and pieces is earlier._pieces and old_record and old_record.complete and old_record == earlier._before
+        pieces and pieces is earlier.pieces and old_record and old_record.complete and old_record == earlier.before
     )
 
 
@@ -517,7 +517,7 @@ def _load_reusable_lengths(out: Path, old_record: DatasetRecord | None, *, is_re
     first_block = len(old_record.manifest.earlier) if old_record else 0
     if not is_revised and any(part >= first_block for part in list_committed_parts(out)):
         return lengths
-    processed_ids = [np.empty(0, np.uint64), *(_parse_ids(rows["clip_id"]) for rows in iter_current_rows(out, (), []))]
+    processed_ids = [np.empty(0, np.uint64), *(parse_ids(rows["clip_id"]) for rows in iter_current_rows(out, (), []))]
     return np.asarray(lengths[~is_unknown | np.isin(lengths["clip"], np.concatenate(processed_ids))])
 
 
@@ -538,7 +538,7 @@ def _map_block_sizes(summary: ManifestSummary) -> dict[int, int]:
 
 def _get_new_clip_seconds(pieces: SplitManifest, new_clips: Additions | None) -> NDArray[np.float64]:
     """Return the durations of the clips in this manifest's blocks: the new clips, or all of them without additions."""
-    return pieces.seconds if new_clips is None or new_clips._is_new is None else pieces.seconds[new_clips._is_new]
+    return pieces.seconds if new_clips is None or new_clips.is_new is None else pieces.seconds[new_clips.is_new]
 
 
 def _size_blocks_by_duration(
@@ -595,7 +595,7 @@ def _reset_block_sizes(summary: ManifestSummary) -> ManifestSummary:
     return ManifestSummary.of(summary.sha256, sum(summary.sizes), summary.block_clips, summary.earlier)
 
 
-def _estimate_samples_per_clip(config: CurationConfig) -> int:
+def estimate_samples_per_clip(config: CurationConfig) -> int:
     """Return how many samples to budget memory for per unprocessed clip.
 
     This is ``window.most``, but capped at a typical number with pieces or with a limit that is not meant to be reached.
@@ -604,7 +604,7 @@ def _estimate_samples_per_clip(config: CurationConfig) -> int:
     max_windows = config.window.most
     return (
         min(max_windows, _TYPICAL_SAMPLES_PER_CLIP)
-        if config.video.piece_s or max_windows >= _UNLIMITED_WINDOWS
+        if config.video.piece_s or max_windows >= UNLIMITED_WINDOWS
         else max_windows
     )
 
@@ -644,7 +644,7 @@ def pool_sizes(run: RunConfig, resources: Mapping[str, float], config: CurationC
     """
     if config is None:
         return _size_face_and_flow_pools(run, resources, config)
-    num_measure_workers = _count_measure_workers(config, resources)
+    num_measure_workers = count_measure_workers(config, resources)
     if not needs_flow_pool(config):
         if run.face.workers:
             return PoolSizes(run.face.workers, 0, num_measure_workers)
@@ -663,7 +663,7 @@ def pool_sizes(run: RunConfig, resources: Mapping[str, float], config: CurationC
     return PoolSizes(sizes.face, sizes.flow if needs_flow_pool(config) else 0, num_measure_workers)
 
 
-def _count_measure_workers(config: CurationConfig, resources: Mapping[str, float]) -> int:
+def count_measure_workers(config: CurationConfig, resources: Mapping[str, float]) -> int:
     """Return the number of workers in the measure pool, or 0 if no measure runs there.
 
     Unless the number is set, the pool gets all GPUs, or a quarter if another pool uses GPUs. It is also limited to one
@@ -674,7 +674,7 @@ def _count_measure_workers(config: CurationConfig, resources: Mapping[str, float
     """
     run = config.run
     pool = config.run.measure
-    if not _list_pool_measures(config):
+    if not list_pool_measures(config):
         return 0
     if pool.workers:
         return pool.workers
@@ -813,7 +813,7 @@ def large_block(config: CurationConfig) -> str | None:
     max_windows = config.window.most
     if config.video.piece_s:  # With pieces, a block has at most about an hour of footage.
         return None
-    if max_windows >= _UNLIMITED_WINDOWS:
+    if max_windows >= UNLIMITED_WINDOWS:
         return (
             "long videos are not split into segments, so memory use and shard size grow with their length; add --set "
             "video.piece_s=60"
@@ -878,7 +878,7 @@ def inside_noise(config: MotionConfig) -> list[str]:
     return notes
 
 
-def _compute_fingerprints(config: CurationConfig) -> dict[str, str]:
+def compute_fingerprints(config: CurationConfig) -> dict[str, str]:
     """Return one hash per group of sample fields, covering the code revision, settings and weights that determine it."""
     # Sections are excluded by name, so that a newly added section enters the fingerprint by default.
     selection_settings = config.model_dump(
@@ -891,7 +891,7 @@ def _compute_fingerprints(config: CurationConfig) -> dict[str, str]:
     landmarker_hash = sha256_of("face_landmarker")
     detector_hashes = [sha256_of(name) for name in MTCNN_FILES] if config.census.detector != "blazeface" else []
     detector_hashes += [sha256_of(FULL_RANGE_FILE)] if config.census.searches_squares else []
-    detector_hashes += map(sha256_of, _overlay_weights(config))
+    detector_hashes += map(sha256_of, list_overlay_weights(config))
     detector_hashes += [sha256_of("silero_vad")] if config.voice.find else []
     detector_hashes += filter(None, [Embedder.sha256_of(config.people.model)] if config.people.find else [])
     measure_hashes = {
@@ -961,7 +961,7 @@ def _dump_declarations(config: CurationConfig) -> dict[str, Any]:
     return {DECLARATIONS: declarations_by_name} if declarations_by_name else {}
 
 
-def _check_people(config: CurationConfig, *, needs_model: bool = True) -> None:
+def check_people(config: CurationConfig, *, needs_model: bool = True) -> None:
     """Raise :class:`UserError` if ``people.find``, which groups the faces by identity, is on but cannot work.
 
     It needs the faces of every shot to be tracked (``window.tile`` or ``character.each``), and with ``needs_model``
@@ -969,7 +969,7 @@ def _check_people(config: CurationConfig, *, needs_model: bool = True) -> None:
     """
     if not config.people.find:
         return
-    if not config._fills_shots:
+    if not config.fills_shots:
         raise UserError(
             "people.find needs the face tracks of each shot; add --set character.each=true, or --set people.find=false"
         )
@@ -977,7 +977,7 @@ def _check_people(config: CurationConfig, *, needs_model: bool = True) -> None:
         user_path(network.file, PEOPLE_KEY)
 
 
-def _refuse_name_clashes(config: CurationConfig) -> None:
+def refuse_name_clashes(config: CurationConfig) -> None:
     """Raise :class:`UserError` if the added measures repeat the name of a rule or column, or have too many rules."""
     rule_names = [rule.name for rule in rules_under(config)]
     column_names = [
@@ -1007,7 +1007,7 @@ def _list_licences(manifest: Manifest, num_clips: int, taken_down: KeptOut) -> t
     return tuple(sorted(licence for licence in licences if not taken_down.has({"licence": licence})))
 
 
-def _refuse_absent_footage(manifest: Manifest) -> None:
+def refuse_absent_footage(manifest: Manifest) -> None:
     """Raise :class:`UserError` if none of the files of the manifest's first few clips exists."""
     first_clips: list[Clip] = list(
         islice((clip for block in manifest.blocks(_NUM_CHECKED_CLIPS) for clip in block), _NUM_CHECKED_CLIPS)
@@ -1092,20 +1092,20 @@ def _continue_record(
     )
 
 
-class _OtherRunError(UserError):
+class OtherRunError(UserError):
     """An error that says that the output folder was begun with other settings, weights or measures."""
 
 
 def _refuse_other_run(old_record: DatasetRecord, new_record: DatasetRecord, out: Path) -> None:
-    """Raise :class:`_OtherRunError` if the dataset ``out`` was begun with other weights, measures, settings or code.
+    """Raise :class:`OtherRunError` if the dataset ``out`` was begun with other weights, measures, settings or code.
 
     A manifest may differ, because that adds clips. But if it is the dataset's only manifest and nothing was taken down,
     it must not be limited to fewer clips. The settings in the section ``listing`` may differ too.
     """
     if weight_changes := differences(
-        dict(_read_weight_versions(old_record.config)), dict(_read_weight_versions(new_record.config)), "weights"
+        dict(read_weight_versions(old_record.config)), dict(read_weight_versions(new_record.config)), "weights"
     ):
-        raise _OtherRunError(
+        raise OtherRunError(
             f"{out} was started with different weights ({', '.join(weight_changes)}); remove these settings, or "
             "choose another --out"
         )
@@ -1114,7 +1114,7 @@ def _refuse_other_run(old_record: DatasetRecord, new_record: DatasetRecord, out:
     for name in sorted(old_declarations.keys() | new_declarations.keys()):
         if name not in old_declarations or name not in new_declarations:
             preposition = "without" if name in new_declarations else "with"
-            raise _OtherRunError(
+            raise OtherRunError(
                 f"{out} was started {preposition} the measure {name}; run {preposition} it, or choose another --out"
             )
         if changed_keys := [
@@ -1122,7 +1122,7 @@ def _refuse_other_run(old_record: DatasetRecord, new_record: DatasetRecord, out:
             for key in new_declarations[name] | old_declarations[name]
             if old_declarations[name].get(key) != new_declarations[name].get(key)
         ]:
-            raise _OtherRunError(
+            raise OtherRunError(
                 f"the measure {name} has changed since {out} was started (its {' and '.join(changed_keys)}); undo the "
                 "change, or choose another --out"
             )
@@ -1142,7 +1142,7 @@ def _refuse_other_run(old_record: DatasetRecord, new_record: DatasetRecord, out:
     if not changes:
         changes = differences(old_record.fingerprints, new_record.fingerprints, "fingerprint (code revision, weights)")
     if changes:
-        raise _OtherRunError(
+        raise OtherRunError(
             f"{out} belongs to another run; choose another --out, or undo these changes:\n"
             + "\n".join(f"  {change}" for change in changes)
         )

@@ -39,15 +39,15 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.fetch import list_files, remote_source
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.pipeline.reused import ReuseTally
-from faceloom.curation.planning.display import _name_flow_pool
+from faceloom.curation.planning.display import name_flow_pool
 from faceloom.curation.planning.lengths import store_lengths
 from faceloom.curation.planning.worker_memory import needs_flow_pool, size_face_pool
 from faceloom.curation.preflight import (
     SAMPLE_MIB,
     CurationPlan,
     PoolSizes,
-    _count_measure_workers,
-    _estimate_samples_per_clip,
+    count_measure_workers,
+    estimate_samples_per_clip,
     pool_sizes,
 )
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
@@ -65,7 +65,7 @@ from faceloom.runtime.progress import Progress
 from faceloom.runtime.scheduler.crew import copy_procedure_for_node
 from faceloom.runtime.scheduler.dealer import BlockScheduler
 from faceloom.shards.catalogue.tables import remove_volumes
-from faceloom.shards.dataset import _TELEMETRY_FOLDER, LEDGER_FOLDER, RECORD_NAME, SHARD_FOLDER, DatasetRecord
+from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, SHARD_FOLDER, TELEMETRY_FOLDER, DatasetRecord
 from faceloom.shards.decisions.places import list_committed_parts
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.photos import PHOTO_OUTCOME_LABEL, PHOTO_RULE
@@ -89,8 +89,8 @@ class Runner:
         sizes: The number of workers in each pool.
         report: Receives the progress during the run.
         earlier: An earlier build whose analysis and encoded samples are reused.
-        _captioning: How to caption the samples while their block is written.
-        _precutter: Cuts the clips of an export while their frames are still in memory.
+        captioning: How to caption the samples while their block is written.
+        precutter: Cuts the clips of an export while their frames are still in memory.
     """
 
     _writes_here = False
@@ -102,28 +102,28 @@ class Runner:
         sizes: PoolSizes,
         report: Callable[[Progress], None],
         earlier: ReusableAnalysis | None = None,
-        _captioning: BlockCaptioning | None = None,
-        _precutter: "Precutter | None" = None,
+        captioning: BlockCaptioning | None = None,
+        precutter: "Precutter | None" = None,
     ) -> None:
-        self._plan = plan
-        self._reused = ReuseTally()
-        self._precutter = _precutter
-        self._earlier = earlier and earlier.for_build(plan.record.fingerprints)
+        self.plan = plan
+        self.reused = ReuseTally()
+        self._precutter = precutter
+        self.earlier = earlier and earlier.for_build(plan.record.fingerprints)
         self._sizes = sizes
         self._watch = Watch("curate", lease_for_writing(plan.out, "curate"), plan.out, report)
         """Holds the lease and displays the progress. Its ``check`` raises if another driver has taken over."""
         self.progress = Progress(clips=plan.record.manifest.clips, decided=_count_committed_clips(plan))
-        self.progress._pool_names = {"flow": _name_flow_pool(plan.config.flow)}
-        self._undecided_s: dict[str, float] = {}
+        self.progress.pool_names = {"flow": name_flow_pool(plan.config.flow)}
+        self.undecided_s: dict[str, float] = {}
         """The duration of each clip that was handed to the engine and is not yet counted as processed, by clip id."""
-        self._open_ids: dict[int, list[str]] = {}
+        self.open_ids: dict[int, list[str]] = {}
         """The clip ids of each block that was handed to the engine and is not yet committed. Only runs with pieces use
         it.
         """
-        self._measuring: ServicePool | None = None
+        self.measuring: ServicePool | None = None
         """The pool of workers that run measures (plug-ins that score windows) on GPUs, if there is one."""
-        self._captioning = _captioning
-        self._written = dict[int, WrittenBlock]()
+        self._captioning = captioning
+        self.written = dict[int, WrittenBlock]()
         """The checksums of the blocks that this run has committed, by block number."""
         self._attempted: set[int] = set()
         """The blocks that may already have files from an earlier attempt of this run."""
@@ -142,7 +142,7 @@ class Runner:
 
     def _run(self) -> None:
         """Clean up after earlier runs, process the remaining blocks and seal the dataset. The caller holds the lease."""
-        plan = self._plan
+        plan = self.plan
 
         # A takedown removes footage for good. The plan excludes only what had been taken down when it was made.
         if kept_out(plan.out).keys - (plan.additions.taken_down.keys if plan.additions else frozenset()):
@@ -150,7 +150,7 @@ class Runner:
                 f"footage was taken down from {plan.out} after this run was planned; run the same command again"
             )
         # Between this driver's preflight and its lease, another driver may have committed more blocks.
-        plan = self._plan = dataclasses.replace(plan, done=frozenset(committed(plan.out, plan.record.manifest.blocks)))
+        plan = self.plan = dataclasses.replace(plan, done=frozenset(committed(plan.out, plan.record.manifest.blocks)))
         self.progress.decided = _count_committed_clips(plan)
 
         # Delete what interrupted runs have left: temporary files, and the analysis of blocks that were never committed.
@@ -158,10 +158,10 @@ class Runner:
         self._remove_unfinished_writes()
         remove_uncommitted(plan.out, set(list_committed_parts(plan.out)))
         # An abandoned run had more blocks than this one, so not all of its unfinished files would be overwritten.
-        if plan._before and plan._before.manifest.blocks > plan.record.manifest.blocks:
-            from faceloom.shards.repair.discarding import _remove_unfinished_blocks
+        if plan.before and plan.before.manifest.blocks > plan.record.manifest.blocks:
+            from faceloom.shards.repair.discarding import remove_unfinished_blocks
 
-            _remove_unfinished_blocks(plan.out)
+            remove_unfinished_blocks(plan.out)
         # If this run adds to a complete dataset, its record (the dataset's description) goes into a separate file. The
         # old record stays in force, and may list blocks that are written again. Delete the cached tables of those.
         if plan.record_name != RECORD_NAME:
@@ -172,36 +172,36 @@ class Runner:
         record.save(plan.out, plan.record_name)
 
         # Store the clips' durations, so that later runs need not read them again.
-        if plan._pieces is not None:
-            store_lengths(plan.out, plan._pieces.lengths)
+        if plan.pieces is not None:
+            store_lengths(plan.out, plan.pieces.lengths)
 
         # Blocks of earlier manifests that were never written become empty blocks.
         for block in plan.never_written:
             run_task_with_retries(partial(self.write, block, [], []))
         self._process_blocks()
-        seal_dataset(plan, self._written)
+        seal_dataset(plan, self.written)
 
     def _process_blocks(self) -> None:
         """Run the engine on the remaining blocks, together with the measure pool if there is one."""
-        if num_blocks_left := self._plan.blocks_left:
-            self._writes_here = num_blocks_left == 1 and has_own_cluster() and not is_remote(self._plan.out)
-            self._measuring = self._measure_service()
-            with self._measuring or nullcontext():
+        if num_blocks_left := self.plan.blocks_left:
+            self._writes_here = num_blocks_left == 1 and has_own_cluster() and not is_remote(self.plan.out)
+            self.measuring = self._measure_service()
+            with self.measuring or nullcontext():
                 self.engine().run()
         self._watch.check()
         self._remove_unfinished_writes()  # A writer may have died with its node.
 
     def _remove_unfinished_writes(self) -> None:
         """Delete the temporary files that interrupted writers have left in the folders of a local dataset."""
-        if not is_remote(out := self._plan.out):
-            folders = (SHARD_FOLDER, LEDGER_FOLDER, _TELEMETRY_FOLDER, SIGNATURE_FOLDER)
+        if not is_remote(out := self.plan.out):
+            folders = (SHARD_FOLDER, LEDGER_FOLDER, TELEMETRY_FOLDER, SIGNATURE_FOLDER)
             for folder in (*(out / name for name in folders), *list_analysis_folders(out)):
                 remove_temporaries(folder)
 
     def _measure_service(self) -> ServicePool | None:
         """Create the pool that runs measures on GPUs, or return None if the run has none."""
-        config = self._plan.config
-        count_workers = partial(_count_measure_workers, config)
+        config = self.plan.config
+        count_workers = partial(count_measure_workers, config)
         num_workers = self._sizes.measure or count_workers(ray.cluster_resources())
         return (
             ServicePool(create_measure_pool_spec(config, num_workers), count_workers, config.run.wait_s)
@@ -211,21 +211,21 @@ class Runner:
 
     def _report(self, progress: Progress) -> None:
         """Report the progress, including that of the measure pool."""
-        if self._measuring is not None:
-            self._measuring.add_to_progress(progress)
+        if self.measuring is not None:
+            self.measuring.add_to_progress(progress)
         self._watch.report(progress)
 
     def engine(self) -> Engine[Clip, Decision]:
         """Create the engine with its pools, without starting it."""
-        config = self._plan.config
-        run = self._plan.config.run
+        config = self.plan.config
+        run = self.plan.config.run
         config_ref = ray.put(config)
-        earlier_ref = ray.put(self._earlier)
-        mailbox = None if self._measuring is None else self._measuring.mailbox
-        encoder_fingerprint = self._plan.record.fingerprints.get("face_tokens")
-        is_reusing = self._earlier is not None
+        earlier_ref = ray.put(self.earlier)
+        mailbox = None if self.measuring is None else self.measuring.mailbox
+        encoder_fingerprint = self.plan.record.fingerprints.get("face_tokens")
+        is_reusing = self.earlier is not None
         num_pools = 1 + needs_flow_pool(config)
-        all_statistics = self._plan.all_statistics
+        all_statistics = self.plan.all_statistics
 
         precutter_ref = self._precutter and ray.put(self._precutter)
 
@@ -249,7 +249,7 @@ class Runner:
 
         def decide(worker: Any, clip: Clip, _decision: Decision | None, _draft: ray.ObjectRef | None) -> Any:
             if is_streaming:
-                return worker._decide_as_stream.options(num_returns="streaming").remote(clip)
+                return worker.decide_as_stream.options(num_returns="streaming").remote(clip)
             # The objects are the list of decisions, one draft per possible window, and the analysis if it is stored.
             return worker.decide_as_objects.options(num_returns=1 + max_windows + run.store_analysis).remote(clip)
 
@@ -268,14 +268,14 @@ class Runner:
             self._sizes.face,
             face_worker,
             decide,
-            _estimate_samples_per_clip(config),
+            estimate_samples_per_clip(config),
             deadline_s=run.face.deadline_s,
             allow=lambda worker, clip: worker.allowance_s.remote(clip),
             recycle_after=run.face.recycle_clips,
             needs=run.face.needs,
-            close=lambda worker: worker._close.remote(),
+            close=lambda worker: worker.close.remote(),
             source=remote_source,
-            _files=list_files,
+            files=list_files,
             attach=_attach_analysis if run.store_analysis else None,
         )
         flow_pool: PoolSpec[Clip, Decision] = PoolSpec(
@@ -297,7 +297,7 @@ class Runner:
             self._blocks(),
             item_mib=SAMPLE_MIB,
             held_mib=run.held_mib,
-            where=str(self._plan.out),
+            where=str(self.plan.out),
             progress=self.progress,
             report=self._report,
             sizes=sizes,
@@ -308,10 +308,10 @@ class Runner:
         """Return a copy of this runner for the engine on another node, without the state that only the driver needs."""
         deputy = copy_procedure_for_node(self)
         # Evaluate the cached properties in the driver, since the copy will have no plan.
-        deputy._output = self._output
-        deputy._installation = self._installation
-        deputy._undecided_s = {}
-        del deputy._plan, deputy._earlier, deputy._measuring, deputy._written, deputy._open_ids
+        deputy.output = self.output
+        deputy.installation = self.installation
+        deputy.undecided_s = {}
+        del deputy.plan, deputy.earlier, deputy.measuring, deputy.written, deputy.open_ids
         return deputy
 
     def _reopen(self, block: int) -> None:
@@ -319,16 +319,16 @@ class Runner:
         self._attempted.add(block)
 
     @cached_property
-    def _output(self) -> tuple[str, CurationConfig, str, str | None]:
+    def output(self) -> tuple[str, CurationConfig, str, str | None]:
         """What a writer needs of the plan: the folder, the settings, and the fingerprints of the run and the face
         encoder.
         """
-        plan = self._plan
+        plan = self.plan
         encoder_fingerprint = plan.record.fingerprints.get("face_tokens")
         return str(plan.out.absolute()), plan.config, plan.record.config_fingerprint, encoder_fingerprint
 
     @cached_property
-    def _installation(self) -> str:
+    def installation(self) -> str:
         """The id of the driver's software installation. The next driver compares it with its own, to retry after a bug
         fix.
         """
@@ -339,20 +339,20 @@ class Runner:
         unchanged.
         """
         if isinstance(decision.outcome, Failed) and is_defect(decision.outcome.error):
-            return dataclasses.replace(decision, _installation=self._installation)
+            return dataclasses.replace(decision, installation=self.installation)
         return decision
 
     def _blocks(self) -> Iterator[tuple[int, list[Clip]]]:
         """Yield the number and the clips of each remaining block, and add their durations to the progress if known."""
-        seconds_by_block = self._plan._clip_seconds_by_block()
-        self.progress._footage_s = sum(float(clip_seconds.sum()) for clip_seconds in seconds_by_block.values())
-        self.progress._decided_s = sum(
-            float(seconds_by_block[block].sum()) for block in self._plan.done & seconds_by_block.keys()
+        seconds_by_block = self.plan.clip_seconds_by_block()
+        self.progress.footage_s = sum(float(clip_seconds.sum()) for clip_seconds in seconds_by_block.values())
+        self.progress.decided_s = sum(
+            float(seconds_by_block[block].sum()) for block in self.plan.done & seconds_by_block.keys()
         )
-        for block, clips in self._plan.blocks():
+        for block, clips in self.plan.blocks():
             if seconds_by_block:
-                self._open_ids[block] = [clip.clip_id for clip in clips]
-                self._undecided_s.update(zip(self._open_ids[block], seconds_by_block[block].tolist(), strict=True))
+                self.open_ids[block] = [clip.clip_id for clip in clips]
+                self.undecided_s.update(zip(self.open_ids[block], seconds_by_block[block].tolist(), strict=True))
             yield block, clips
 
     def name(self, clip: Clip) -> str:
@@ -397,7 +397,7 @@ class Runner:
             UserError: If another driver has taken over the lease. Nothing is written then.
         """
         self._watch.check()
-        root, config, run_fingerprint, encoder_fingerprint = self._output
+        root, config, run_fingerprint, encoder_fingerprint = self.output
         decisions, samples = _drop_duplicate_windows([*map(self._tag_with_installation, decisions)], samples)
 
         # With `face.per=shot`, all samples of one person in one shot get the face tokens of the first. The writer
@@ -415,7 +415,7 @@ class Runner:
         texts = own_texts(config)
 
         # A dataset that was begun without this statistic continues without its column.
-        omitted_columns = () if config._has_expression_strength else ("expression_strength",)
+        omitted_columns = () if config.has_expression_strength else ("expression_strength",)
 
         def call_writer(writer: Callable[..., Any], is_first_attempt: bool) -> Any:
             return writer(
@@ -455,17 +455,17 @@ class Runner:
 
         # A run that reuses an earlier build loads a model only when a draft needs it, so a failure to load it arrives
         # in a decision.
-        if decision._reuse is not None and decision._reuse.cannot_load:
-            raise UserError(f"flow workers cannot start: {decision._reuse.cannot_load}")
+        if decision.reuse is not None and decision.reuse.cannot_load:
+            raise UserError(f"flow workers cannot start: {decision.reuse.cannot_load}")
         if decision.retries:
             self.progress.retries["fetch"] += decision.retries
         if decision.of_clip is None:
-            self.progress._decided_s += self._undecided_s.pop(clip.clip_id, 0.0)
+            self.progress.decided_s += self.undecided_s.pop(clip.clip_id, 0.0)
             self._watch.metrics.footage(decision.statistics.get("duration_s", 0.0))
         if failure is not None:
             self._watch.failed(clip.clip_id, clip.source_key, failure)
 
-    def committed(self, _block: int, shard_bytes: WrittenBlock | int) -> None:
+    def committed(self, block: int, shard_bytes: WrittenBlock | int) -> None:
         """Keep a committed block's checksums for sealing the dataset, and update the progress and the metrics.
 
         Args:
@@ -473,12 +473,10 @@ class Runner:
         """
         # If another node's engine processed the block, the driver has seen none of its decisions, so count its footage
         # now.
-        self.progress._decided_s += sum(
-            self._undecided_s.pop(clip_id, 0.0) for clip_id in self._open_ids.pop(_block, ())
-        )
+        self.progress.decided_s += sum(self.undecided_s.pop(clip_id, 0.0) for clip_id in self.open_ids.pop(block, ()))
         if isinstance(shard_bytes, WrittenBlock):
-            self._reused.update(shard_bytes.reused or ReuseTally())
-            self._written[_block] = shard_bytes._replace(reused=None)
+            self.reused.update(shard_bytes.reused or ReuseTally())
+            self.written[block] = shard_bytes._replace(reused=None)
             shard_bytes = shard_bytes.shard.bytes
         self._watch.metrics.committed(shard_bytes)
 
@@ -518,7 +516,7 @@ def _submit_draft(
 
 def _attach_analysis(decision: Decision, tables: ray.ObjectRef) -> Decision:
     """Return the decision with a reference to the analysis tables of its clip."""
-    return dataclasses.replace(decision, _analysis=tables)
+    return dataclasses.replace(decision, analysis=tables)
 
 
 def _drop_duplicate_windows(

@@ -37,7 +37,7 @@ from faceloom.shards.format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
 from faceloom.shards.format.finding import find_dataset
 from faceloom.shards.format.photos import PHOTO_OUTCOME_LABEL, PHOTO_RULE, are_photos
 from faceloom.shards.format.unfinished import BUILD_JOB_NAME, was_left_unfinished
-from faceloom.shards.layers import LayerRecord, _is_made_by_add, layer_names, layer_record_path
+from faceloom.shards.layers import LayerRecord, is_made_by_add, layer_names, layer_record_path
 from faceloom.storage.location import AnyPath
 from faceloom.storage.whole_files import read_bytes
 
@@ -97,7 +97,7 @@ class Status:
         return self.record.manifest.clips - ReplacedRows(self.dataset, self.record).count_clips()
 
     @property
-    def _videos(self) -> pa.Table:
+    def videos(self) -> pa.Table:
         """The rows of the ledger that are not photos."""
         return self.ledger if self._is_photo is None else self.ledger.filter(pc.invert(self._is_photo))
 
@@ -127,7 +127,7 @@ class Status:
 
         :meth:`faceloom.runtime.progress.Progress.state` describes the state that each driver reports.
         """
-        counts = outcome_counts(self._select_clip_rows(self._videos))
+        counts = outcome_counts(self._select_clip_rows(self.videos))
         photos = [
             {"outcome": outcome, "because": reason, "photos": count} for outcome, reason, count in self._photo_counts
         ]
@@ -181,7 +181,7 @@ class Status:
         # `history` lists the changes since the dataset was first complete, each with the signed change in the numbers
         # of samples and of replaced rows. `_id` stays the same through these changes.
         if self.record.history:
-            lines.append(f"id: {self.record._id}")
+            lines.append(f"id: {self.record.id}")
         for number, change in [*enumerate(self.record.history, 1)][-_MAX_LISTED_CHANGES:]:
             samples_text = (
                 f", {pluralize(abs(change.samples), 'sample')} {'removed' if change.samples < 0 else 'added'}"
@@ -268,7 +268,7 @@ def _list_jobs(dataset: Path, record: DatasetRecord, drivers: tuple[Sighting, ..
 
     # An incomplete layer that no job accounts for means that the command which writes it has stopped.
     for layer in layer_names(dataset):
-        command = "add" if _is_made_by_add(layer) else "encode"
+        command = "add" if is_made_by_add(layer) else "encode"
         if layer not in jobs and not any(job.name == command for job in jobs.values()):
             path = layer_record_path(dataset, layer)
             with suppress(UserError, OSError):  # Damage is left for `verify` to report.

@@ -62,7 +62,7 @@ ConfigT = TypeVar("ConfigT", bound=Section)
 
 PARTS = ("curate", "encode", "train", "animate", "evaluate", "pairs")
 """The commands that can have a top-level part in a configuration file."""
-_LAYERS_PART = "layers"
+LAYERS_PART = "layers"
 """The top-level key with the settings of the user's own layers, which ``faceloom add`` reads."""
 EXTENDS = "extends"
 """The top-level key that names a packaged config, whose settings apply wherever the file has none."""
@@ -99,7 +99,7 @@ def load(
         label = str(path)
 
         # The values of a user's file are still held as they were spelt. Give each the type that its setting needs.
-        tree, user_settings = (resolve_raw_settings(raw_tree, model) for raw_tree in _read_settings(path, model.part))
+        tree, user_settings = (resolve_raw_settings(raw_tree, model) for raw_tree in read_settings(path, model.part))
 
     for default_tree in reversed(defaults):
         tree = _merge_trees(copy.deepcopy(dict(default_tree)), tree)
@@ -300,12 +300,12 @@ def _list_packaged_configs() -> dict[str, Path]:
     return {file.stem: file for file in _packaged_folder().glob("*.yaml")}
 
 
-def _packaged_settings(name: str, part: str) -> dict[str, Any]:
+def packaged_settings(name: str, part: str) -> dict[str, Any]:
     """Return the unvalidated settings of a packaged config for the command ``part``, including those that it extends."""
-    return _read_settings(_list_packaged_configs()[name], part)[0]
+    return read_settings(_list_packaged_configs()[name], part)[0]
 
 
-def _read_settings(path: Path, part: str | None) -> tuple[dict[str, Any], dict[str, Any]]:
+def read_settings(path: Path, part: str | None) -> tuple[dict[str, Any], dict[str, Any]]:
     """Read the settings in a file, or in one command's part of it.
 
     Returns:
@@ -326,7 +326,7 @@ def _read_settings(path: Path, part: str | None) -> tuple[dict[str, Any], dict[s
             f"bad configuration ({path}):\n  {EXTENDS}: must name a packaged config ({', '.join(sorted(packaged))}), not "
             f"{base_name!r}"
         )
-    return _merge_trees(_read_settings(packaged[base_name], part)[0], file_settings), user_settings
+    return _merge_trees(read_settings(packaged[base_name], part)[0], file_settings), user_settings
 
 
 def _read_history() -> dict[str, Any]:
@@ -335,7 +335,7 @@ def _read_history() -> dict[str, Any]:
     They are those of the packaged config ``quick``, plus the current values of the settings that exist only for
     compatibility with earlier builds.
     """
-    tree = _packaged_settings("quick", "curate")
+    tree = packaged_settings("quick", "curate")
     for key, value in HISTORY_ONLY_SETTINGS.items():
         if not key.startswith("measures."):  # Setting a key of a measure (a scoring plug-in) would enable it.
             set_leaf(tree, key, value)
@@ -378,7 +378,7 @@ def _read_yaml(path: Path) -> dict[str, Any]:
     """
     try:
         is_user_file = path.parent != _packaged_folder()
-        tree = copy.deepcopy(_parse_yaml(path.read_bytes(), str(path), _spelled=is_user_file))
+        tree = copy.deepcopy(_parse_yaml(path.read_bytes(), str(path), spelled=is_user_file))
     except OSError as error:
         raise UserError(f"cannot read {path}: {error.strerror}") from None
     except yaml.YAMLError as error:
@@ -394,7 +394,7 @@ def _get_part(tree: dict[str, Any], part: str, path: Path) -> dict[str, Any]:
     """Return one command's settings from a file's tree. Raises :class:`UserError` if a top-level key is neither in
     :data:`PARTS` nor ``layers``.
     """
-    unknown_keys = [key for key in tree if key not in (*PARTS, _LAYERS_PART)]
+    unknown_keys = [key for key in tree if key not in (*PARTS, LAYERS_PART)]
     if unknown_keys:
         raise UserError(
             f"bad configuration ({path}):\n  {unknown_keys[0]}: not a valid top-level key; the valid ones are "
@@ -420,7 +420,7 @@ def _apply_override(tree: dict[str, Any], override: str) -> None:
             f"--set {override}: {parents[-1]!r} is a list; follow it with the name of an entry and then a key"
         )
     try:
-        node[leaf] = load_yaml(value, f"--set {override}", _spelled=True)
+        node[leaf] = load_yaml(value, f"--set {override}", spelled=True)
     except yaml.YAMLError:
         node[leaf] = value
 

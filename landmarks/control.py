@@ -11,7 +11,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.landmarks.angles import Floats
-from faceloom.landmarks.drawing import _draw_in_place
+from faceloom.landmarks.drawing import draw_in_place
 from faceloom.landmarks.topology import MOUTH_OUTLINE
 
 
@@ -39,7 +39,7 @@ def draw_control(kind: str, points_px: Floats, size: tuple[int, int], thickness:
     points = points_px[:, :2]
     if kind == "control":
         drawing = np.zeros((height, width, 3), np.uint8)
-        _draw_in_place(drawing[None], points[None], "a1_3d", thickness)
+        draw_in_place(drawing[None], points[None], "a1_3d", thickness)
         return drawing
     if kind == "keep_mask":
         return ~draw_control("face_mask", points, size)

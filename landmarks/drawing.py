@@ -39,52 +39,52 @@ class Style:
 
 
 # "Right" and "left" are the person's own. In the image they are swapped.
-_RIGHT_EYE_COLOUR = (10, 200, 180)
-_RIGHT_BROW_COLOUR = (10, 220, 180)
-_RIGHT_PUPIL_COLOUR = (10, 200, 250)
-_LEFT_EYE_COLOUR = (180, 200, 10)
-_LEFT_BROW_COLOUR = (180, 220, 10)
-_LEFT_PUPIL_COLOUR = (250, 200, 10)
+RIGHT_EYE_COLOUR = (10, 200, 180)
+RIGHT_BROW_COLOUR = (10, 220, 180)
+RIGHT_PUPIL_COLOUR = (10, 200, 250)
+LEFT_EYE_COLOUR = (180, 200, 10)
+LEFT_BROW_COLOUR = (180, 220, 10)
+LEFT_PUPIL_COLOUR = (250, 200, 10)
 _BLACK = (0, 0, 0)
-_GREY = (200, 200, 200)
-_WHITE = (255, 255, 255)
+GREY = (200, 200, 200)
+WHITE = (255, 255, 255)
 _RED = (255, 0, 0)
 
 # In each lip contour, the first row is the right half and the second is the left half.
-_OUTER_LOWER_LIP: tuple[Line, ...] = (
+OUTER_LOWER_LIP: tuple[Line, ...] = (
     ((10, 180, 20), (61, 146, 91, 181, 84, 17)),
     ((20, 10, 180), (17, 314, 405, 321, 375, 291)),
 )
-_INNER_LOWER_LIP: tuple[Line, ...] = (
+INNER_LOWER_LIP: tuple[Line, ...] = (
     ((100, 100, 30), (78, 95, 88, 178, 87, 14)),
     ((100, 150, 50), (14, 317, 402, 318, 324, 308)),
 )
-_OUTER_UPPER_LIP: tuple[Line, ...] = (
+OUTER_UPPER_LIP: tuple[Line, ...] = (
     ((20, 80, 100), (61, 185, 40, 39, 37, 0)),
     ((80, 100, 20), (0, 267, 269, 270, 409, 291)),
 )
-_INNER_UPPER_LIP: tuple[Line, ...] = (
+INNER_UPPER_LIP: tuple[Line, ...] = (
     ((120, 100, 200), (78, 191, 80, 81, 82, 13)),
     ((150, 120, 100), (13, 312, 311, 310, 415, 308)),
 )
-_LIPS = _OUTER_LOWER_LIP + _INNER_LOWER_LIP + _OUTER_UPPER_LIP + _INNER_UPPER_LIP
+_LIPS = OUTER_LOWER_LIP + INNER_LOWER_LIP + OUTER_UPPER_LIP + INNER_UPPER_LIP
 
 # These are MediaPipe's stock connections, with the lower and the upper edge of each eye and brow.
 _STOCK_LEFT_EYE: tuple[Line, ...] = (
-    (_LEFT_EYE_COLOUR, (263, 249, 390, 373, 374, 380, 381, 382, 362)),
-    (_LEFT_EYE_COLOUR, (263, 466, 388, 387, 386, 385, 384, 398, 362)),
+    (LEFT_EYE_COLOUR, (263, 249, 390, 373, 374, 380, 381, 382, 362)),
+    (LEFT_EYE_COLOUR, (263, 466, 388, 387, 386, 385, 384, 398, 362)),
 )
 _STOCK_RIGHT_EYE: tuple[Line, ...] = (
-    (_RIGHT_EYE_COLOUR, (33, 7, 163, 144, 145, 153, 154, 155, 133)),
-    (_RIGHT_EYE_COLOUR, (33, 246, 161, 160, 159, 158, 157, 173, 133)),
+    (RIGHT_EYE_COLOUR, (33, 7, 163, 144, 145, 153, 154, 155, 133)),
+    (RIGHT_EYE_COLOUR, (33, 246, 161, 160, 159, 158, 157, 173, 133)),
 )
 _STOCK_LEFT_BROW: tuple[Line, ...] = (
-    (_LEFT_BROW_COLOUR, (276, 283, 282, 295, 285)),
-    (_LEFT_BROW_COLOUR, (300, 293, 334, 296, 336)),
+    (LEFT_BROW_COLOUR, (276, 283, 282, 295, 285)),
+    (LEFT_BROW_COLOUR, (300, 293, 334, 296, 336)),
 )
 _STOCK_RIGHT_BROW: tuple[Line, ...] = (
-    (_RIGHT_BROW_COLOUR, (46, 53, 52, 65, 55)),
-    (_RIGHT_BROW_COLOUR, (70, 63, 105, 66, 107)),
+    (RIGHT_BROW_COLOUR, (46, 53, 52, 65, 55)),
+    (RIGHT_BROW_COLOUR, (70, 63, 105, 66, 107)),
 )
 # The oval runs from temple to temple below the chin, and leaves the forehead open.
 _OVAL: tuple[Line, ...] = (
@@ -95,25 +95,25 @@ _OVAL: tuple[Line, ...] = (
 STYLES = {
     "a1_3d": Style(
         lines=(
-            (_RIGHT_EYE_COLOUR, (144, 145, 153, 154, 155)),
+            (RIGHT_EYE_COLOUR, (144, 145, 153, 154, 155)),
             (_BLACK, (155, 157)),
-            (_RIGHT_EYE_COLOUR, (157, 158, 159, 160, 161)),
+            (RIGHT_EYE_COLOUR, (157, 158, 159, 160, 161)),
             (_BLACK, (161, 33)),
-            (_RIGHT_EYE_COLOUR, (33, 7, 163, 144)),
-            (_LEFT_EYE_COLOUR, (362, 382, 381, 380, 374, 373, 390, 249, 263, 466, 388, 387, 386, 385, 384, 398, 362)),
-            (_LEFT_BROW_COLOUR, (285, 295, 282, 283, 276)),
-            (_LEFT_BROW_COLOUR, (336, 296, 334, 293, 300)),
-            (_RIGHT_EYE_COLOUR, (155, 133, 173, 157)),
-            (_RIGHT_EYE_COLOUR, (161, 246, 33)),
-            (_RIGHT_BROW_COLOUR, (46, 53, 52, 65, 55)),
-            (_RIGHT_BROW_COLOUR, (70, 63, 105, 66, 107)),
+            (RIGHT_EYE_COLOUR, (33, 7, 163, 144)),
+            (LEFT_EYE_COLOUR, (362, 382, 381, 380, 374, 373, 390, 249, 263, 466, 388, 387, 386, 385, 384, 398, 362)),
+            (LEFT_BROW_COLOUR, (285, 295, 282, 283, 276)),
+            (LEFT_BROW_COLOUR, (336, 296, 334, 293, 300)),
+            (RIGHT_EYE_COLOUR, (155, 133, 173, 157)),
+            (RIGHT_EYE_COLOUR, (161, 246, 33)),
+            (RIGHT_BROW_COLOUR, (46, 53, 52, 65, 55)),
+            (RIGHT_BROW_COLOUR, (70, 63, 105, 66, 107)),
             *_LIPS,
         ),
-        dots=((_RIGHT_PUPIL_COLOUR, 468, 3), (_LEFT_PUPIL_COLOUR, 473, 3), (_WHITE, 4, 5)),
+        dots=((RIGHT_PUPIL_COLOUR, 468, 3), (LEFT_PUPIL_COLOUR, 473, 3), (WHITE, 4, 5)),
     ),
     "a1_2d": Style(
         lines=_STOCK_LEFT_EYE + _STOCK_RIGHT_EYE + _STOCK_LEFT_BROW + _STOCK_RIGHT_BROW + _LIPS,
-        dots=((_RIGHT_PUPIL_COLOUR, 468, 2), (_LEFT_PUPIL_COLOUR, 473, 2), (_GREY, 4, 4)),
+        dots=((RIGHT_PUPIL_COLOUR, 468, 2), (LEFT_PUPIL_COLOUR, 473, 2), (GREY, 4, 4)),
     ),
     "fye": Style(
         lines=_OVAL
@@ -121,8 +121,8 @@ STYLES = {
         + _STOCK_LEFT_BROW
         + _STOCK_RIGHT_EYE
         + _STOCK_RIGHT_BROW
-        + _INNER_LOWER_LIP
-        + _INNER_UPPER_LIP,
+        + INNER_LOWER_LIP
+        + INNER_UPPER_LIP,
         dots=((_RED, 473, 6), (_RED, 468, 6)),
     ),
 }
@@ -147,7 +147,7 @@ def draw_clip(points_px: Floats, height: int, width: int, style: str = "a1_3d") 
         ValueError: If the style is unknown, or the points have another shape.
     """
     canvas = np.zeros((len(points_px), height, width, 3), dtype=np.uint8)
-    _draw_in_place(canvas, points_px, style)
+    draw_in_place(canvas, points_px, style)
     return canvas
 
 
@@ -156,11 +156,11 @@ def draw_on(frame: NDArray[np.uint8], points_px: Floats, style: str = "a1_3d") -
     :func:`draw_clip`.
     """
     canvas = np.array(frame, order="C")
-    _draw_in_place(canvas[None], points_px[None], style)
+    draw_in_place(canvas[None], points_px[None], style)
     return canvas
 
 
-def _draw_in_place(canvas: NDArray[np.uint8], points_px: Floats, style: str, thickness: int = 0) -> None:
+def draw_in_place(canvas: NDArray[np.uint8], points_px: Floats, style: str, thickness: int = 0) -> None:
     """Draw ``points_px[T, 478, 2]`` into ``canvas[T, H, W, 3]``. A ``thickness`` of 0 is derived from the height."""
     if style not in STYLES:
         raise ValueError(f"unknown drawing style {style!r}; choose one of {', '.join(STYLES)}")

@@ -14,7 +14,7 @@ from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
 from faceloom.landmarks.landmarker import TILE_OVERLAP, TILES, Box, Face, Landmarker, tile_regions
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
 
-_FaceCorrector = Callable[[int, NDArray[np.uint8], Face | None], Face | None]
+FaceCorrector = Callable[[int, NDArray[np.uint8], Face | None], Face | None]
 """Receives a frame's index, the frame, and the tracked face (None if there is none), and returns the face to record."""
 
 
@@ -22,8 +22,8 @@ def extract(
     frames: Iterable[NDArray[np.uint8]],
     landmarker: Landmarker,
     canonical: CanonicalFace,
-    _in_place: bool = False,
-    _correct: _FaceCorrector | None = None,
+    in_place: bool = False,
+    correct: FaceCorrector | None = None,
 ) -> LandmarkRecord:
     """Track the largest face of the first frame that shows one through the remaining frames, and return its record.
 
@@ -34,8 +34,8 @@ def extract(
         frames: Uint8 RGB frames ``[H, W, 3]`` of any size, which must be the same for all. A portrait is one frame.
         landmarker: The face models.
         canonical: The average face against which poses are measured.
-        _in_place: Skip the detector while the face stays where it was last detected, as is done for exported clips.
-        _correct: Chooses the face of each frame. It replaces the search of the whole frame.
+        in_place: Skip the detector while the face stays where it was last detected, as is done for exported clips.
+        correct: Chooses the face of each frame. It replaces the search of the whole frame.
 
     Raises:
         UserError: If no frame shows a face. The message has no file name, so the caller must add it.
@@ -48,12 +48,12 @@ def extract(
     for frame_index, frame in enumerate(frames):
         height, width = frame.shape[:2]
 
-        # Try the cheapest search first: with ``_in_place``, the face mesh at the last detection; then the detector
-        # around the last box; and then the whole frame, unless ``_correct`` chooses. The first two return None if they
+        # Try the cheapest search first: with ``in_place``, the face mesh at the last detection; then the detector
+        # around the last box; and then the whole frame, unless ``correct`` chooses. The first two return None if they
         # lose the face.
-        face = landmarker._track_without_detector(frame, face) if face and _in_place else None
+        face = landmarker.track_without_detector(frame, face) if face and in_place else None
         face = face or (landmarker.follow(frame, last_box) if last_box else None)
-        face = _correct(frame_index, frame, face) if _correct else face or next(iter(faces_of(frame, landmarker)), None)
+        face = correct(frame_index, frame, face) if correct else face or next(iter(faces_of(frame, landmarker)), None)
         points.append(face.points if face else np.full((POINTS, 3), np.nan, np.float32))
         blendshapes.append(face.blendshapes if face else np.full(BLENDSHAPES, np.nan, np.float32))
         last_box = face.box if face else last_box

@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from faceloom.errors import UserError
 from faceloom.landmarks.backend import Backend, BackendName
-from faceloom.landmarks.extract import _FaceCorrector, extract
+from faceloom.landmarks.extract import FaceCorrector, extract
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Face, Landmarker, landmark_box, landmarker_file
 from faceloom.landmarks.mediapipe.backend import MediaPipeBackend
@@ -32,19 +32,19 @@ class FaceReader:
         backend: The backend for which records are made. It is available as the attribute ``backend``.
         wanted_by: The command that error messages name.
         folders: Further folders that may hold the model files that users supply.
-        _task_file: MediaPipe's model bundle. By default, it is located or downloaded.
+        task_file: MediaPipe's model bundle. By default, it is located or downloaded.
 
     Raises:
         UserError: If a model is missing and cannot be fetched.
     """
 
     def __init__(
-        self, backend: BackendName, wanted_by: str, folders: Sequence[AnyPath] = (), _task_file: AnyPath | None = None
+        self, backend: BackendName, wanted_by: str, folders: Sequence[AnyPath] = (), task_file: AnyPath | None = None
     ) -> None:
-        task_file = _task_file or landmarker_file(wanted_by)
-        self._canonical = read_geometry(task_file)
+        task_file = task_file or landmarker_file(wanted_by)
+        self.canonical = read_geometry(task_file)
         self._encoder = None
-        self.backend: Backend = MediaPipeBackend(self._canonical)
+        self.backend: Backend = MediaPipeBackend(self.canonical)
         if backend == "smirk":
             from faceloom.landmarks.smirk.backend import load_smirk
 
@@ -59,7 +59,7 @@ class FaceReader:
         Raises:
             UserError: If there is no face. The message has no file name.
         """
-        record = extract([picture], self.landmarker, self._canonical)
+        record = extract([picture], self.landmarker, self.canonical)
 
         # Measure a large face again in a downscaled image, to avoid aliasing.
         box = landmark_box(record.points[0], record.width, record.height)
@@ -68,10 +68,10 @@ class FaceReader:
             record = self._extract_downscaled(picture, block_px) or record
         return self._add_smirk_parameters(record, lambda: [picture], averaged=True)
 
-    def _record_face(self, image: NDArray[np.uint8], face: Face) -> LandmarkRecord:
+    def record_face(self, image: NDArray[np.uint8], face: Face) -> LandmarkRecord:
         """Return the one-frame record of a face that the caller has already found in ``image``."""
-        # ``_correct`` chooses the face of each frame, so this callback replaces the search.
-        record = extract([image], self.landmarker, self._canonical, _correct=lambda *_: face)
+        # ``correct`` chooses the face of each frame, so this callback replaces the search.
+        record = extract([image], self.landmarker, self.canonical, correct=lambda *_: face)
         return self._add_smirk_parameters(record, lambda: [image], averaged=True)
 
     def _extract_downscaled(self, image: NDArray[np.uint8], block_px: int) -> LandmarkRecord | None:
@@ -87,7 +87,7 @@ class FaceReader:
         covered_region = (0, 0, width // block_px * block_px, height // block_px * block_px)
         downscaled = block_means(image[: covered_region[3], : covered_region[2]], block_px)
         try:
-            record = extract([downscaled], self.landmarker, self._canonical)
+            record = extract([downscaled], self.landmarker, self.canonical)
         except UserError:
             return None
         points = from_region(record.points, covered_region, width, height)
@@ -96,20 +96,20 @@ class FaceReader:
     def moving(
         self,
         frames: Callable[[], Iterable[NDArray[np.uint8]]],
-        _correct: _FaceCorrector | None = None,
-        _max_gap: int = 3,
-        _in_place: bool = False,
+        correct: FaceCorrector | None = None,
+        max_gap: int = 3,
+        in_place: bool = False,
     ) -> LandmarkRecord:
         """Track the face in a video, and return its record. :func:`faceloom.landmarks.extract.extract` chooses the face.
 
         Args:
             frames: A function that returns all frames from the first on, uint8 RGB ``[H, W, 3]``. It is called a second
                 time for SMIRK, so that no frame has to be kept in memory.
-            _correct: Chooses the face of each frame, in place of a search of the whole frame.
-            _max_gap: Gaps of up to this many frames without a face are filled. Longer ones stay NaN.
-            _in_place: Skip the detector while the face stays where it was last detected.
+            correct: Chooses the face of each frame, in place of a search of the whole frame.
+            max_gap: Gaps of up to this many frames without a face are filled. Longer ones stay NaN.
+            in_place: Skip the detector while the face stays where it was last detected.
         """
-        record = interpolate_missing(extract(frames(), self.landmarker, self._canonical, _in_place, _correct), _max_gap)
+        record = interpolate_missing(extract(frames(), self.landmarker, self.canonical, in_place, correct), max_gap)
         return self._add_smirk_parameters(record, frames)
 
     def _add_smirk_parameters(

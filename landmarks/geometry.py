@@ -82,8 +82,8 @@ def metric_landmarks(
     # Work in chunks, because the fit uses float64 and needs many times the memory of its result.
     for chunk in pieces(len(points)):
         has_face = np.isfinite(points[chunk]).all(axis=(1, 2))
-        depth = np.where(has_face, _mean_depth(points[chunk, :MESH_POINTS, 2], width, height), np.nan)
-        pose[chunk], metric[chunk] = _fit_metric_face(
+        depth = np.where(has_face, mean_depth(points[chunk, :MESH_POINTS, 2], width, height), np.nan)
+        pose[chunk], metric[chunk] = fit_metric_face(
             points[chunk].take(fitted_indices, axis=1), depth, width, height, canonical
         )
     return MetricFace(pose, metric)
@@ -95,17 +95,17 @@ def pieces(frames: int) -> Iterator[slice]:
         yield slice(start, start + _FRAMES_PER_CHUNK)
 
 
-def _mean_depth(z: Floats, width: int, height: int) -> NDArray[np.float64]:
+def mean_depth(z: Floats, width: int, height: int) -> NDArray[np.float64]:
     """Return each frame's mean of the mesh's normalised depths ``z[T, 468]``, in the unit of the near plane."""
     return np.asarray(np.multiply(z, 2 * _HALF_HEIGHT * width / height, dtype=np.float64, order="C").mean(axis=1))
 
 
-def _fit_metric_face(points: Floats, depth: Floats, width: int, height: int, canonical: CanonicalFace) -> MetricFace:
+def fit_metric_face(points: Floats, depth: Floats, width: int, height: int, canonical: CanonicalFace) -> MetricFace:
     """Compute the head pose and N metric landmarks for one chunk of frames.
 
     Args:
         points: Normalised landmarks, ``[T, B + N, 3]``: first those of ``canonical.basis``, then the N to return.
-        depth: The result of :func:`_mean_depth`, ``[T]``. It is NaN in frames without a face.
+        depth: The result of :func:`mean_depth`, ``[T]``. It is NaN in frames without a face.
         width: The frame's width in px.
         height: The frame's height in px.
         canonical: The face to align with.
@@ -119,9 +119,9 @@ def _fit_metric_face(points: Floats, depth: Floats, width: int, height: int, can
     # Unprojecting needs the size of the face. The first fit estimates it from the points on the screen. An error in that
     # estimate scales the whole unprojected cloud. Dividing by the scale of the second fit removes it exactly, so no third
     # fit is needed.
-    rough_scale, _, _ = _fit(canonical, screen_points[:, :num_basis_points] * [1, 1, -1])
+    rough_scale, _, _ = fit(canonical, screen_points[:, :num_basis_points] * [1, 1, -1])
     cloud = _unproject(screen_points, depth, rough_scale)
-    scale, R, t = _fit(canonical, cloud[:, :num_basis_points])
+    scale, R, t = fit(canonical, cloud[:, :num_basis_points])
     t = t / scale[:, None]
     pose[has_face, :3, :3] = R
     pose[has_face, :3, 3] = t
@@ -188,7 +188,7 @@ def _unproject(
     return np.stack([screen_points[..., 0] * depth, screen_points[..., 1] * depth, -depth], axis=-1)
 
 
-def _fit(
+def fit(
     canonical: CanonicalFace, cloud: NDArray[np.float64]
 ) -> tuple[NDArray[np.float64], NDArray[np.float64], NDArray[np.float64]]:
     """Align the canonical face with ``cloud[T, B, 3]``, the measured points of its basis, by a weighted Procrustes fit.
@@ -220,15 +220,15 @@ def _parse_metadata(metadata: bytes) -> CanonicalFace:
     mesh = b""
     basis: list[int] = []
     weights: list[float] = []
-    for field_number, value in _iter_protobuf_fields(metadata):
+    for field_number, value in iter_protobuf_fields(metadata):
         if field_number == 1:
             mesh = value
         elif field_number == 2:
-            basis_entry = dict(_iter_protobuf_fields(value))
+            basis_entry = dict(iter_protobuf_fields(value))
             basis.append(basis_entry.get(1, 0))
             weights.append(_unpack_floats(basis_entry[2])[0])
     vertex_buffer = [
-        x for field_number, value in _iter_protobuf_fields(mesh) if field_number == 3 for x in _unpack_floats(value)
+        x for field_number, value in iter_protobuf_fields(mesh) if field_number == 3 for x in _unpack_floats(value)
     ]
     if len(vertex_buffer) != 5 * MESH_POINTS or not basis:
         raise ValueError(f"{len(vertex_buffer)} vertex values and {len(basis)} basis points")
@@ -236,7 +236,7 @@ def _parse_metadata(metadata: bytes) -> CanonicalFace:
     return CanonicalFace(vertices, np.array(basis, dtype=np.int64), np.array(weights, dtype=np.float64))
 
 
-def _iter_protobuf_fields(message: bytes) -> Iterator[tuple[int, Any]]:
+def iter_protobuf_fields(message: bytes) -> Iterator[tuple[int, Any]]:
     """Yield the field number and the value of each field in a protobuf message.
 
     The value is an int for a varint, and bytes for everything else. The parser is written by hand from protobuf's

@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from faceloom.landmarks.angles import Floats
-from faceloom.landmarks.geometry import CanonicalFace, MetricFace, _fit, metric_landmarks, pieces
+from faceloom.landmarks.geometry import CanonicalFace, MetricFace, fit, metric_landmarks, pieces
 
 
 def fit_as_seen(
@@ -45,7 +45,7 @@ def fit_as_seen(
 
         # Convert to px along the axes of camera space: y points up, and z towards the camera.
         points_px = points[frames[:, None], fitted_indices] * np.array([width, -height, -width], np.float64)
-        px_per_cm, rotation, origin_px = _fit(canonical, points_px[:, :num_basis_points])
+        px_per_cm, rotation, origin_px = fit(canonical, points_px[:, :num_basis_points])
 
         # Multiplying row vectors by the rotation from the right applies its inverse.
         metric[frames] = (points_px[:, num_basis_points:] - origin_px[:, None]) @ rotation / px_per_cm[:, None, None]

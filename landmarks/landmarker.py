@@ -119,7 +119,7 @@ class Box:
 
 
 @dataclass(frozen=True)
-class _FittedDetection:
+class FittedDetection:
     """A detection that is kept so that later frames can reuse it instead of running the detector.
 
     Attributes:
@@ -149,7 +149,7 @@ class Face:
         box: The bounding box of the landmarks, in px of the source frame.
         score: A confidence. :class:`Landmarker` always sets it to 1.
         enlarged: Whether the face was found in an enlarged image, where landmarks come out slightly different.
-        _sighting: The detection behind these landmarks, if the next frame may reuse it.
+        sighting: The detection behind these landmarks, if the next frame may reuse it.
     """
 
     points: np.ndarray
@@ -157,7 +157,7 @@ class Face:
     box: Box
     score: float
     enlarged: bool = False
-    _sighting: _FittedDetection | None = field(default=None, compare=False, repr=False)
+    sighting: FittedDetection | None = field(default=None, compare=False, repr=False)
 
 
 class Landmarker:
@@ -167,13 +167,13 @@ class Landmarker:
         task_file: MediaPipe's model bundle.
         runtime: What runs the models for :meth:`faces`. The attribute ``detector``, which only proposes boxes, always
             runs on LiteRT.
-        _blendshapes: If False, LiteRT skips the blendshape model, and the blendshapes are zero.
+        blendshapes: If False, LiteRT skips the blendshape model, and the blendshapes are zero.
     """
 
-    def __init__(self, task_file: AnyPath, runtime: Runtime = "litert", _blendshapes: bool = True) -> None:
+    def __init__(self, task_file: AnyPath, runtime: Runtime = "litert", blendshapes: bool = True) -> None:
         task_file = location(task_file)
         self.detector = FaceDetector.short_range(task_file)
-        self._mesh = FaceGraph(task_file, _MAX_FACES) if runtime == "mediapipe" else FaceMesh(task_file, _blendshapes)
+        self._mesh = FaceGraph(task_file, _MAX_FACES) if runtime == "mediapipe" else FaceMesh(task_file, blendshapes)
 
     def close(self) -> None:
         """Shut down MediaPipe's graph, if there is one. LiteRT's models are freed with this object."""
@@ -194,7 +194,7 @@ class Landmarker:
         faces = []
         for (points, blendshapes), detection in self._fit(crop):
             frame_points, box = _map_to_frame(points, region, frame)
-            fitted_detection = None if is_enlarged or detection is None else _FittedDetection(region, detection, box)
+            fitted_detection = None if is_enlarged or detection is None else FittedDetection(region, detection, box)
             faces.append(Face(frame_points, blendshapes, box, 1.0, is_enlarged, fitted_detection))
         return faces
 
@@ -212,13 +212,13 @@ class Landmarker:
             if (mesh_result := self._mesh.fit(image, detection)) is not None
         ]
 
-    def _track_without_detector(self, frame: np.ndarray, previous_face: Face) -> Face | None:
+    def track_without_detector(self, frame: np.ndarray, previous_face: Face) -> Face | None:
         """Find a face again in the next frame by reusing its last detection, which saves running the detector.
 
         Returns None if there is no detection to reuse, if the mesh model sees no face there, or if the face has moved
         too far from where it was detected.
         """
-        fitted_detection = previous_face._sighting
+        fitted_detection = previous_face.sighting
         if (
             fitted_detection is None
             or isinstance(self._mesh, FaceGraph)

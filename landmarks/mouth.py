@@ -23,7 +23,7 @@ def mouth_aspect_ratio(points: Floats, width: int, height: int) -> NDArray[np.fl
     """
     size = np.array([width, height, width], dtype=np.float64)
     mouth_width, *gaps = (
-        _distance(points.take(pair, axis=1) * size, 0, 1) for pair in (INNER_MOUTH_CORNERS, *_LIP_PAIRS)
+        distance(points.take(pair, axis=1) * size, 0, 1) for pair in (INNER_MOUTH_CORNERS, *_LIP_PAIRS)
     )
     return np.asarray(np.mean(gaps, axis=0) / mouth_width)
 
@@ -33,7 +33,7 @@ def lip_gap_cm(metric: Floats) -> NDArray[np.float64]:
 
     ``metric[T, 478, 3]`` are the aligned points of :func:`faceloom.landmarks.geometry.metric_landmarks`.
     """
-    return _distance(metric, *INNER_LIP_MIDDLES)
+    return distance(metric, *INNER_LIP_MIDDLES)
 
 
 def jaw_open(blendshapes: Floats) -> NDArray[np.float64]:
@@ -51,6 +51,6 @@ def expression_activity(blendshapes: Floats) -> float:
     return float(valid_blendshapes.std(axis=0).mean()) if len(valid_blendshapes) else float("nan")
 
 
-def _distance(points: Floats, a: int, b: int) -> NDArray[np.float64]:
+def distance(points: Floats, a: int, b: int) -> NDArray[np.float64]:
     """Return the distance between the points with the indices ``a`` and ``b`` in each frame of ``points[T, N, 3]``."""
     return np.asarray(np.linalg.norm(points[:, a].astype(np.float64) - points[:, b], axis=-1))

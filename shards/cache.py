@@ -26,8 +26,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from faceloom.errors import UserError
-from faceloom.host import files as _files
-from faceloom.host import locks as _locks
+from faceloom.host import locks
+from faceloom.host.files import allocate
 from faceloom.host.system import refuse_windows
 from faceloom.host.user_folders import temporary_folder
 from faceloom.shards.index import DamageError
@@ -119,7 +119,7 @@ class ShardCache:
         """Remove a damaged copy. Processes that have it open continue to read the damaged one."""
         (self.folder / sha256).unlink(missing_ok=True)
 
-    def _erase(self, digests: Collection[str]) -> None:
+    def erase(self, digests: Collection[str]) -> None:
         """Delete the copies and cached ranges of the files with these digests. A running download is left to its owner."""
         with contextlib.suppress(FileNotFoundError):
             for path in [path for path in self.folder.iterdir() if path.stem in digests and _is_cache_file(path)]:
@@ -128,8 +128,8 @@ class ShardCache:
                 else:
                     path.unlink(missing_ok=True)
 
-    def _read_cached_range(self, sha256: str, start: int, nbytes: int) -> bytes:
-        """Read bytes that :meth:`_cache_range` may have stored.
+    def read_cached_range(self, sha256: str, start: int, nbytes: int) -> bytes:
+        """Read bytes that :meth:`cache_range` may have stored.
 
         A range that was never stored comes back as zeros or cut short, so the caller must check the result.
         """
@@ -140,7 +140,7 @@ class ShardCache:
         except OSError:
             return b""
 
-    def _cache_range(self, sha256: str, size: int, start: int, data: bytes) -> None:
+    def cache_range(self, sha256: str, size: int, start: int, data: bytes) -> None:
         """Store ``data`` at offset ``start`` in the sparse copy of a remote file, if there is room.
 
         The first range of a file needs room for the whole file, so other copies may be evicted.
@@ -176,7 +176,7 @@ class ShardCache:
             descriptor = os.open(self.folder / sha256, os.O_RDONLY)
         except FileNotFoundError:
             return None
-        _locks.lock(descriptor, shared=True)
+        locks.lock(descriptor, shared=True)
         if not os.fstat(descriptor).st_nlink:  # It was evicted before the lock was taken.
             os.close(descriptor)
             return None
@@ -208,7 +208,7 @@ class ShardCache:
                 part_path.unlink(missing_ok=True)
                 raise
             part_path.replace(self.folder / sha256)
-            _locks.lock(descriptor, shared=True)  # Prevent eviction until this call has opened the copy.
+            locks.lock(descriptor, shared=True)  # Prevent eviction until this call has opened the copy.
             return self._open_copy(sha256)
         finally:
             os.close(descriptor)
@@ -216,7 +216,7 @@ class ShardCache:
     def _try_lock(self, descriptor: int) -> bool:
         """Try to take an exclusive lock without blocking. Raise :class:`UserError` if the file system has no locks."""
         try:
-            return _locks.try_lock(descriptor)
+            return locks.try_lock(descriptor)
         except OSError as error:
             raise UserError(
                 f"the cache {self.folder} needs file locks ({error.strerror}); put data.cache or TMPDIR on a local disk"
@@ -291,7 +291,7 @@ class ShardCache:
                 should_wait = _PART_SUFFIX in busy_suffixes or (busy_suffixes and time.monotonic() < deadline)
                 if excess_bytes <= 0 or not should_wait:
                     try:
-                        _files.allocate(descriptor, nbytes)
+                        allocate(descriptor, nbytes)
                         break
                     except OSError as error:
                         os.ftruncate(descriptor, 0)
@@ -368,7 +368,7 @@ class ShardCache:
         try:
             # Some network file systems lock no folders. The limit is then less exact.
             with contextlib.suppress(OSError):
-                _locks.lock(descriptor)
+                locks.lock(descriptor)
             yield
         finally:
             os.close(descriptor)
@@ -406,7 +406,7 @@ def _try_evict(path: Path) -> bool:
     except FileNotFoundError:
         return True
     try:
-        if not _locks.try_lock(descriptor):
+        if not locks.try_lock(descriptor):
             return False
         if _is_same_file(descriptor, path):
             path.unlink(missing_ok=True)

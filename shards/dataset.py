@@ -43,10 +43,10 @@ replaces it with this record.
 """
 SHARD_FOLDER = "shards"
 LEDGER_FOLDER = "ledger"
-_TELEMETRY_FOLDER = "telemetry"
-_LENGTHS_NAME = "lengths.npy"
+TELEMETRY_FOLDER = "telemetry"
+LENGTHS_NAME = "lengths.npy"
 """The clip lengths that were used to plan the curation run."""
-_PRECUT_FOLDER = "clips-in-progress"
+PRECUT_FOLDER = "clips-in-progress"
 """Holds export clips that were cut during curation, until the export moves them into place."""
 TRIAL_FOLDER = "trial"
 """A nested dataset of a few clips, from which the cost of a run is estimated. It is deleted afterwards."""
@@ -151,7 +151,7 @@ class ManifestSummary(Record):
         return min(self.block_clips, self.clips - rows_before)
 
 
-class _Revision(Record):
+class Revision(Record):
     """A set of clips that were processed again, in new blocks and under new ids.
 
     Their earlier ledger rows stay in the files, but no longer count. :attr:`DatasetRecord.unlisted` uses this class
@@ -169,7 +169,7 @@ class _Revision(Record):
     recut: bool = Field(False, exclude_if=lambda recut: not recut)
     """Whether only the reviewers' cuts have changed, and not the footage."""
 
-    def without_rows(self, rows: set[str]) -> "_Revision":
+    def without_rows(self, rows: set[str]) -> "Revision":
         """Return this revision with the ids in ``rows`` removed from ``replaced``."""
         return (
             self.model_copy(update={"replaced": tuple(row for row in self.replaced if row not in rows)})
@@ -203,7 +203,7 @@ class _Change(Record):
     replaced: int
 
 
-class _RewrittenPart(Record):
+class RewrittenPart(Record):
     """One layer of a part that a takedown or a repair has rewritten.
 
     Attributes:
@@ -219,7 +219,7 @@ class _RewrittenPart(Record):
     """Maps the hashed id of each removed sample to its position in the old tar."""
 
 
-class _TakedownEntry(Record):
+class TakedownEntry(Record):
     """What a reader that started before a takedown needs in order to continue after it.
 
     A repair that removes samples adds such an entry too.
@@ -229,7 +229,7 @@ class _TakedownEntry(Record):
     """
 
     base: str
-    rewritten: tuple[_RewrittenPart, ...]
+    rewritten: tuple[RewrittenPart, ...]
     doubtful: tuple[str, ...]
     """The hashed ids of the samples that stay in the dataset, but may show the removed person."""
 
@@ -269,15 +269,15 @@ class DatasetRecord(SealedRecord):
     reading these blocks. A checksum is listed only if nothing but ``removals`` has changed the tars of its blocks
     since.
     """
-    removals: tuple[_TakedownEntry, ...] = Field((), exclude_if=lambda removals: not removals)
+    removals: tuple[TakedownEntry, ...] = Field((), exclude_if=lambda removals: not removals)
     """The takedowns, and the repairs that removed samples, oldest first. Released versions recorded none."""
     has_next: bool = Field(False, exclude_if=lambda has_next: not has_next)
     """Whether the files in ``next/`` take precedence over those with the same names. See
     :mod:`faceloom.storage.replacing`.
     """
-    revisions: tuple[_Revision, ...] = Field((), exclude_if=lambda revisions: not revisions)
+    revisions: tuple[Revision, ...] = Field((), exclude_if=lambda revisions: not revisions)
     """The sets of clips that were processed again, oldest first."""
-    unlisted: _Revision | None = Field(None, exclude_if=lambda unlisted: unlisted is None)
+    unlisted: Revision | None = Field(None, exclude_if=lambda unlisted: unlisted is None)
     """The ledger rows whose clips were removed from their manifest. They count as replaced until they are listed again."""
     restored: tuple[str, ...] = Field((), exclude_if=lambda restored: not restored)
     """The ids of replaced rows that count again."""
@@ -285,24 +285,24 @@ class DatasetRecord(SealedRecord):
     """The changes since the dataset was first complete, oldest first. Released versions recorded none."""
 
     @property
-    def _id(self) -> str:
+    def id(self) -> str:
         """A lasting id of the dataset: the first 16 digits of the checksum that it had when it was first complete."""
         return (self.continues[0] if self.continues else self.checksum)[:16]
 
     @property
-    def _checksum_before_history(self) -> str | None:
+    def checksum_before_history(self) -> str | None:
         """The checksum that the dataset had before the first change in ``history``, or None if no change is recorded."""
         # Each change appends to both tuples, but `continues` may reach further back, because released versions kept no
         # history. So the position is counted from the end.
         return self.continues[-len(self.history) :][0] if self.history and self.continues else None
 
     @property
-    def _replacements(self) -> list[_Revision]:
+    def replacements(self) -> list[Revision]:
         """The revisions without their ``restored`` rows, followed by ``unlisted``. Together they name the replaced rows."""
         restored_ids = set(self.restored)
         return [*(revision.without_rows(restored_ids) for revision in self.revisions), *filter(None, [self.unlisted])]
 
-    def _with_history_from(self, previous: "DatasetRecord", cause: _Cause) -> "DatasetRecord":
+    def with_history_from(self, previous: "DatasetRecord", cause: _Cause) -> "DatasetRecord":
         """Return a copy of this record with the history and takedowns of ``previous``, plus the change made since.
 
         If ``previous`` is incomplete, this record is returned unchanged.
@@ -311,7 +311,7 @@ class DatasetRecord(SealedRecord):
             return self
         num_added_samples = sum(file.samples for file in self.shards) - sum(file.samples for file in previous.shards)
         replaced_now, replaced_before = (
-            {row for revision in record._replacements for row in revision.replaced} for record in (self, previous)
+            {row for revision in record.replacements for row in revision.replaced} for record in (self, previous)
         )
         num_newly_replaced = 0 if cause == "takedown" else len(replaced_now) - len(replaced_before)
         change = _Change(cause=cause, samples=num_added_samples, replaced=num_newly_replaced)
@@ -323,7 +323,7 @@ class DatasetRecord(SealedRecord):
         return "repacked_from" in self.config
 
     @property
-    def _has_labels(self) -> bool:
+    def has_labels(self) -> bool:
         """Whether this dataset descends from a repack for training, which stores captions and people in the tars."""
         # `repacked_from` holds the options of the latest repack, and nests those of an earlier one under the same key.
         # Its `scope` is `training` if the repack took only the samples that training gets.
@@ -336,7 +336,7 @@ class DatasetRecord(SealedRecord):
         """Write the record atomically to the file ``name`` in the dataset folder ``root``."""
         self.write(location(root) / name)
 
-    def _commit_prepared_files(self, root: Path) -> None:
+    def commit_prepared_files(self, root: Path) -> None:
         """Replace ``dataset.json`` and other files of ``root`` with those that were prepared in ``next/``.
 
         This record is first saved with ``has_next`` set. From that write on, the prepared files are the valid ones.
@@ -396,7 +396,7 @@ class DatasetRecord(SealedRecord):
             raise UserError(f"no readable dataset at {root}: {path}: {error.strerror}; {remedy}") from None
 
         # Parsed records are cached, so give the caller its own copies of these mutable mappings.
-        record = cls._parse(data, path)
+        record = cls.parse(data, path)
         record = record.model_copy(update=deepcopy({"config": record.config, "fingerprints": record.fingerprints}))
         if not record.has_next:
             return record
@@ -412,7 +412,7 @@ class DatasetRecord(SealedRecord):
 
     @classmethod
     @lru_cache(maxsize=4)
-    def _parse(cls, data: bytes, path: Path) -> "DatasetRecord":
+    def parse(cls, data: bytes, path: Path) -> "DatasetRecord":
         """Parse and check the bytes of a record.
 
         The result is cached, because a record lists every block and each step of a build loads it.

@@ -94,7 +94,7 @@ class LayerIndex:
         return self._entries_by_name[key, field]
 
 
-def _encode_index(index: LayerIndex) -> bytes:
+def encode_index(index: LayerIndex) -> bytes:
     """Serialise ``index`` as uncompressed Parquet, with the properties of the tar in the schema's metadata."""
     table = pa.Table.from_pylist([vars(entry) for entry in index.entries], schema=INDEX_SCHEMA)
     header = {
@@ -111,10 +111,10 @@ def _encode_index(index: LayerIndex) -> bytes:
 
 def read_index(path: AnyPath) -> LayerIndex:
     """Read an index file. Raise :class:`DamageError`, naming the file, if it is missing or unreadable."""
-    return _parse_index(location(path))
+    return parse_index(location(path))
 
 
-def _parse_index(path: Path, data: bytes | None = None, keys: Collection[str] | None = None) -> LayerIndex:
+def parse_index(path: Path, data: bytes | None = None, keys: Collection[str] | None = None) -> LayerIndex:
     """Read and parse an index file.
 
     Args:
@@ -124,7 +124,7 @@ def _parse_index(path: Path, data: bytes | None = None, keys: Collection[str] | 
     Raises:
         DamageError: If the index is missing or unreadable.
     """
-    table = _read_index_table(path, data)
+    table = read_index_table(path, data)
     try:
         metadata = {name.decode(): value.decode() for name, value in table.schema.metadata.items()}
         if keys is not None:
@@ -148,7 +148,7 @@ def _parse_index(path: Path, data: bytes | None = None, keys: Collection[str] | 
         raise _make_unreadable_error(path, error) from error
 
 
-def _read_index_table(path: AnyPath, data: bytes | None = None) -> pa.Table:
+def read_index_table(path: AnyPath, data: bytes | None = None) -> pa.Table:
     """Read an index as an Arrow table, which is much faster than building its entries if only a few are needed.
 
     Args:
@@ -183,10 +183,10 @@ def read_layer_file(root: AnyPath, part: int, layer: str = BASE_LAYER) -> LayerF
     """
     root = location(root)
     path = index_path(root, part, layer)
-    return _describe_tar(part, layer, read_index(path), read_bytes(path))
+    return describe_tar(part, layer, read_index(path), read_bytes(path))
 
 
-def _describe_tar(part: int, layer: str, index: LayerIndex, index_bytes: bytes) -> LayerFile:
+def describe_tar(part: int, layer: str, index: LayerIndex, index_bytes: bytes) -> LayerFile:
     """Create the record's entry for a tar, from its index and the bytes of its index file."""
     return LayerFile(
         part=part,
@@ -206,10 +206,10 @@ def read_field(tar: AnyPath, entry: Entry) -> bytes:
         DamageError: If the tar is missing, or the bytes are cut short or altered. The message names the tar and the
             member.
     """
-    return _read_fields(location(tar), [entry])[entry.field]
+    return read_fields(location(tar), [entry])[entry.field]
 
 
-def _read_fields(tar: Path, entries: Sequence[Entry]) -> dict[str, bytes]:
+def read_fields(tar: Path, entries: Sequence[Entry]) -> dict[str, bytes]:
     """Read several fields of one sample with a single positioned read, and return their checked bytes by field name.
 
     Raises:

@@ -26,12 +26,12 @@ from faceloom.shards.dataset import DatasetRecord, LayerFile, part_name
 from faceloom.shards.format.finding import find_dataset
 from faceloom.shards.format.own_arrays import OWN_PREFIX
 from faceloom.shards.format.record import SealedRecord
-from faceloom.shards.schema import _TOKENS_FROM_KEY, ADDED_LAYERS, BASE_LAYER, SCHEMA_VERSION
+from faceloom.shards.schema import ADDED_LAYERS, BASE_LAYER, SCHEMA_VERSION, TOKENS_FROM_KEY
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import make_folder, read_bytes
 
 LAYERS_FOLDER = "layers"
-_OWN_LAYER_VERSION = 2
+OWN_LAYER_VERSION = 2
 """The schema version in the record of a user's layer. Releases that cannot copy such a layer then refuse a takedown or a
 repack before they write anything.
 """
@@ -55,7 +55,7 @@ def layer_names(root: AnyPath) -> list[str]:
     return sorted(path.stem for path in (root / LAYERS_FOLDER).glob("*.json"))
 
 
-def _is_made_by_add(layer: str) -> bool:
+def is_made_by_add(layer: str) -> bool:
     """Return whether ``faceloom add`` makes ``layer``. Otherwise ``faceloom encode`` does."""
     return layer in ADDED_LAYERS or layer.startswith(OWN_PREFIX)
 
@@ -73,7 +73,7 @@ def layer_command(root: Path | str, layer: str) -> str:
 
 def unfinished(root: Path | str, layer: str) -> UserError:
     """Create the error for a caller that needs ``layer`` before it is complete."""
-    command = layer_command(root, layer) if _is_made_by_add(layer) else "faceloom encode"
+    command = layer_command(root, layer) if is_made_by_add(layer) else "faceloom encode"
     return UserError(f"layer {layer!r} of {root} is not complete; run the same `{command}` command again to finish it")
 
 
@@ -107,7 +107,7 @@ def amended_meta(meta: Mapping[str, Any], flow: Mapping[str, Any] | None, tokens
     # their source no longer applies.
     if tokens:
         amended_fields["face_encoder"] = "siglip"
-        amended_fields.pop(_TOKENS_FROM_KEY, None)
+        amended_fields.pop(TOKENS_FROM_KEY, None)
     return amended_fields
 
 
@@ -120,7 +120,7 @@ class LayerRecord(SealedRecord):
         base: The checksum of the ``dataset.json`` that the layer was made from.
     """
 
-    _readable_versions = (SCHEMA_VERSION, _OWN_LAYER_VERSION)
+    _readable_versions = (SCHEMA_VERSION, OWN_LAYER_VERSION)
 
     layer: str
     complete: bool

@@ -36,7 +36,7 @@ import torch.distributed
 from faceloom.errors import UserError
 from faceloom.shards.index import DamageError
 from faceloom.shards.plan import Plan, rank_positions
-from faceloom.shards.reader import ShardedDataset, _make_all_taken_down_error
+from faceloom.shards.reader import ShardedDataset, make_all_taken_down_error
 from faceloom.shards.reading import skipped
 from faceloom.shards.reading.faults import DamageLimit
 from faceloom.shards.reading.gaps import TakedownGaps, TakenDown
@@ -61,7 +61,7 @@ def resume(state: Mapping[str, Any], plan: Plan) -> int:
     """
     # The digest depends on how many shards are shuffled together, so the plan must take over the run's choice before it
     # is compared.
-    plan._adopt_window_mode(state["digest"])
+    plan.adopt_window_mode(state["digest"])
     digest_explanation = (
         ", because the datasets differ, or samples were added, excluded or taken down (to resume anyway, pass the "
         "state to ShardedDataset as `resuming`)"
@@ -123,25 +123,25 @@ class Loader:
     ) -> None:
         _check_plan(datasets, plan)
         self._check_fields(datasets)
-        self._arrays = _list_nonempty_datasets(datasets)[0].arrays
+        self._arrays = list_nonempty_datasets(datasets)[0].arrays
         self._datasets = tuple(datasets)
 
         # The samples that the datasets skip, such as those dropped in review, by dataset checksum and then by tar. They
         # go into the state, so that a resumed run skips the same ones and keeps its numbering, whatever is decided
         # later.
         self._left_out = {
-            checksum: parts for dataset in datasets for checksum, parts in dataset._serialise_left_out().items()
+            checksum: parts for dataset in datasets for checksum, parts in dataset.serialise_left_out().items()
         }
         self._plan = plan
-        self._global_batch = global_batch
+        self.global_batch = global_batch
         self._rank = rank
         self._world = world
         self._positions = rank_positions(consumed, global_batch, rank, world)
-        self._gaps = self._poll_gaps()
+        self.gaps = self.poll_gaps()
         """For each dataset, what had been taken down when the pending batches were submitted."""
         self._emptied_datasets: set[int] = set()
         """The indices of the datasets whose samples were all taken down."""
-        self._consumed = consumed
+        self.consumed = consumed
         self._limit = DamageLimit(max_damaged_share)
         self._memory = _BatchMemory(torch.cuda.is_available() if pin_memory is None else pin_memory)
         local_batch = global_batch // world
@@ -152,8 +152,8 @@ class Loader:
         if torch.distributed.is_available() and torch.distributed.is_initialized():
             first_positions = next(rank_positions(consumed, global_batch, rank, world))
             _check_ranks_agree(plan, first_positions, global_batch, rank, world)
-        self._pending: deque[_PendingBatch] = deque()
-        if any(dataset._is_remote for dataset in datasets):
+        self._pending: deque[PendingBatch] = deque()
+        if any(dataset.is_remote for dataset in datasets):
             threads *= _REMOTE_THREAD_FACTOR
         self._pool: ThreadPoolExecutor | None = ThreadPoolExecutor(threads, thread_name_prefix="shards-loader")
 
@@ -171,17 +171,17 @@ class Loader:
                 damages = [messages for row in pending.rows if (messages := row.result())]
 
                 # Check for takedowns last, because the batch may have waited in the queue for any length of time.
-                if self._gaps == self._poll_gaps():
+                if self.gaps == self.poll_gaps():
                     break
 
                 # A takedown has changed a dataset. This batch and the queued ones may hold removed samples, so read
                 # them all again.
-                self._rewind(self._consumed)
+                self.rewind(self.consumed)
             self._limit.count(len(pending.rows), damages)
         except BaseException:
             self.close()
             raise
-        self._consumed += self._global_batch
+        self.consumed += self.global_batch
         return pending.batch
 
     @property
@@ -200,7 +200,7 @@ class Loader:
         The state is the same on all ranks, whatever their number. It also lists the samples that the datasets leave
         out, if any.
         """
-        state = {"digest": self._plan.digest, "seed": self._plan.seed, "consumed": self._consumed}
+        state = {"digest": self._plan.digest, "seed": self._plan.seed, "consumed": self.consumed}
         return {**state, skipped.LEFT_OUT_KEY: self._left_out} if self._left_out else state
 
     def close(self) -> None:
@@ -218,7 +218,7 @@ class Loader:
 
     def _check_fields(self, datasets: Sequence[ShardedDataset]) -> None:
         """Raise :class:`UserError` unless the non-empty datasets have the same fields, with the same dtypes and shapes."""
-        first, *others = _list_nonempty_datasets(datasets)
+        first, *others = list_nonempty_datasets(datasets)
         for other in others:
             if set(other.fields) != set(first.fields):
                 raise UserError(
@@ -238,20 +238,20 @@ class Loader:
         """Return the largest of the datasets' mean sample sizes."""
         return max(dataset.sample_nbytes for dataset in self._datasets)
 
-    def _poll_gaps(self) -> list[TakedownGaps]:
+    def poll_gaps(self) -> list[TakedownGaps]:
         """Return, for each dataset, what takedowns have removed. An entry is a new object if that has changed."""
-        return [dataset._poll_gaps() for dataset in self._datasets]
+        return [dataset.poll_gaps() for dataset in self._datasets]
 
-    def _rewind(self, consumed: int) -> None:
+    def rewind(self, consumed: int) -> None:
         """Drop the batches that were read ahead, and continue after ``consumed`` positions."""
         while self._pending:
             for row in self._pending.pop().rows:
                 row.cancel()
-        self._gaps = self._poll_gaps()
-        self._consumed = consumed
-        self._positions = rank_positions(consumed, self._global_batch, self._rank, self._world)
+        self.gaps = self.poll_gaps()
+        self.consumed = consumed
+        self._positions = rank_positions(consumed, self.global_batch, self._rank, self._world)
 
-    def _submit_batch(self, positions: range) -> "_PendingBatch":
+    def _submit_batch(self, positions: range) -> "PendingBatch":
         """Allocate a batch, and submit one task per position that reads a sample into its row."""
         assert self._pool is not None
         batch: dict[str, Any] = {
@@ -265,7 +265,7 @@ class Loader:
                 batch[name], buffers[name] = self._memory.tensor(len(positions), dtype, shape)
             else:
                 batch[name] = [None] * len(positions)
-        return _PendingBatch(
+        return PendingBatch(
             batch,
             [
                 self._pool.submit(self._fill_row, batch, buffers, row, position)
@@ -300,12 +300,12 @@ class Loader:
 
             # Try the planned sample, if this is its dataset, and then the dataset's other samples in an order that is
             # fixed for this position.
-            for draw in chain([] if step else [planned_draw], self._plan._draw_replacements(position, dataset_index)):
+            for draw in chain([] if step else [planned_draw], self._plan.draw_replacements(position, dataset_index)):
                 dataset = self._datasets[draw.dataset]
 
                 # Bypass the substitute that the dataset would choose for a removed sample, so that the plan chooses it.
                 try:
-                    dataset._read_without_fallback(draw.sample, partial(self._read_row, dataset, batch, buffers, row))
+                    dataset.read_without_fallback(draw.sample, partial(self._read_row, dataset, batch, buffers, row))
                     return damages
                 except TakenDown:
                     continue
@@ -320,7 +320,7 @@ class Loader:
             if damages:
                 raise DamageError(f"all {len(damages)} samples of a dataset are damaged: {damages[0]}")
             self._emptied_datasets.add(dataset_index)
-        raise _make_all_taken_down_error(self._datasets)
+        raise make_all_taken_down_error(self._datasets)
 
     def _read_row(
         self, dataset: ShardedDataset, batch: dict[str, Any], rows: Mapping[str, Any], row: int, sample: int, /
@@ -333,7 +333,7 @@ class Loader:
         batch["__key__"][row] = dataset.key(sample)
 
         # For a remote dataset, this fetches all fields together, in few requests.
-        with dataset._prefetch_sample(sample):
+        with dataset.prefetch_sample(sample):
             for name in dataset.fields:
                 if name in rows:
                     dataset.read_into(sample, name, rows[name][row])
@@ -342,7 +342,7 @@ class Loader:
 
 
 @dataclass(frozen=True)
-class _PendingBatch:
+class PendingBatch:
     """A batch that is being filled.
 
     Attributes:
@@ -386,11 +386,11 @@ class _BatchMemory:
         return tensor.view(dtype).view(count, *shape), memory.reshape(count, -1)
 
 
-def _list_nonempty_datasets(datasets: Sequence[ShardedDataset]) -> list[ShardedDataset]:
+def list_nonempty_datasets(datasets: Sequence[ShardedDataset]) -> list[ShardedDataset]:
     """Return the datasets that had a sample left when they were opened. Raise :class:`UserError` if there is none."""
     # The length would not tell, because it includes the gaps. `sample_nbytes` is 0 if there are only gaps.
     if not (nonempty_datasets := [dataset for dataset in datasets if dataset.sample_nbytes]):
-        raise _make_all_taken_down_error(datasets)
+        raise make_all_taken_down_error(datasets)
     return nonempty_datasets
 
 

@@ -109,14 +109,14 @@ class Plan:
         self.datasets = tuple(datasets)
         self.seed = seed
         self._fixed_windows = fixed_windows
-        self._orders = [_EpochOrder(shape, seed, fixed_windows) for shape in self.datasets]
-        self._quotas = _compute_quotas(self.datasets)
+        self._orders = [EpochOrder(shape, seed, fixed_windows) for shape in self.datasets]
+        self._quotas = compute_quotas(self.datasets)
         self._slots = lru_cache(maxsize=_CACHED_EPOCHS)(self._assign_slots)
 
     def __reduce__(self) -> tuple[type["Plan"], tuple[tuple[DatasetShape, ...], int, bool]]:
         return Plan, (self.datasets, self.seed, self._fixed_windows)
 
-    def _adopt_window_mode(self, digest: str | None) -> None:
+    def adopt_window_mode(self, digest: str | None) -> None:
         """Flip ``fixed_windows`` in place if that gives this plan the ``digest`` of the run that is being resumed."""
         other_plan = Plan(self.datasets, self.seed, not self._fixed_windows)
         if other_plan.digest == digest:
@@ -166,13 +166,13 @@ class Plan:
         num_samples = len(self._orders[damaged_draw.dataset])
         if not 1 <= attempt < num_samples:
             raise LookupError(f"position {position}: {num_samples} samples leave no replacement number {attempt}")
-        return next(islice(self._draw_replacements(position, damaged_draw.dataset), attempt - 1, None))
+        return next(islice(self.draw_replacements(position, damaged_draw.dataset), attempt - 1, None))
 
-    def _draw_replacements(self, position: int, dataset: int) -> Iterator[Draw]:
+    def draw_replacements(self, position: int, dataset: int) -> Iterator[Draw]:
         """Yield the samples of ``dataset`` in the order in which they replace the one at ``position``, which is omitted."""
         planned_draw = self.at(position)
         excluded_sample = planned_draw.sample if planned_draw.dataset == dataset else None
-        for sample in _draw_numbers(len(self._orders[dataset]), excluded_sample, "replacement", self.seed, position):
+        for sample in draw_numbers(len(self._orders[dataset]), excluded_sample, "replacement", self.seed, position):
             yield Draw(dataset, sample, planned_draw.epoch)
 
     def _assign_slots(self, period: int) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.int64]]:
@@ -225,7 +225,7 @@ def _iter_rank_ranges(consumed: int, global_batch: int, rank: int, local_batch: 
         consumed += global_batch
 
 
-class _EpochOrder:
+class EpochOrder:
     """The order of one dataset's samples in every epoch. Recent epochs and windows are cached for nearby positions."""
 
     def __init__(self, shape: DatasetShape, seed: int, fixed_windows: bool) -> None:
@@ -269,7 +269,7 @@ class _EpochOrder:
         return samples[permutation(len(samples), "samples", *self._key, epoch, window)]
 
 
-def _compute_quotas(datasets: Sequence[DatasetShape]) -> list[int]:
+def compute_quotas(datasets: Sequence[DatasetShape]) -> list[int]:
     """Return the number of slots per period for each dataset, in proportion to the weights.
 
     The numbers are rounded by largest remainder, so that they add up to ``PERIOD``.
@@ -309,7 +309,7 @@ def permutation(count: int, *key: int | str) -> npt.NDArray[np.intp]:
     return np.argsort(_make_bit_generator(*key).random_raw(count), kind="stable")
 
 
-def _draw_numbers(count: int, excluded: int | None, *key: int | str) -> Iterator[int]:
+def draw_numbers(count: int, excluded: int | None, *key: int | str) -> Iterator[int]:
     """Yield each number below ``count`` except ``excluded`` once, in a pseudo-random order that ``key`` determines.
 
     The numbers are drawn lazily, so the first few cost little.

@@ -51,7 +51,7 @@ from faceloom.shards.format.own_arrays import EXTENSION_BY_DTYPE, OWN_PREFIX
 from faceloom.shards.format.unfinished import warn_of_missing_steps
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import amended_meta
-from faceloom.shards.plan import _draw_numbers
+from faceloom.shards.plan import draw_numbers
 from faceloom.shards.reading import skipped
 from faceloom.shards.reading.files import UNNAMED, DatasetFiles
 from faceloom.shards.reading.gaps import TakedownGaps, TakenDown, read_first_available
@@ -61,7 +61,7 @@ from faceloom.shards.reading.ranges import TarMember, coalesce_members
 from faceloom.shards.reading.remote_tar import RemoteTar
 from faceloom.shards.reading.rows import FieldRows
 from faceloom.shards.reading.watch import TakedownWatcher
-from faceloom.shards.schema import FLOW_LAYER, TOKENS_LAYER, _decompress
+from faceloom.shards.schema import FLOW_LAYER, TOKENS_LAYER, decompress
 from faceloom.storage.threads import map_ahead
 
 logger = logging.getLogger(__name__)
@@ -69,14 +69,14 @@ logger = logging.getLogger(__name__)
 OPEN_SHARDS = 64
 """The number of shards whose local tars a dataset keeps open. A process may be allowed only 1 024 descriptors."""
 
-_MAX_CACHED_INDEXES = 512
+MAX_CACHED_INDEXES = 512
 """How many shards' indexes a dataset keeps. That covers two shuffle windows, even if a shard has only 16 samples."""
 _NUM_OPENING_LOCKS = 64
 """The number of locks over which the shards are spread, so that several can be opened at the same time."""
 _AFTER_FORK_LOCK = threading.Lock()
 """Lets one thread reset a dataset's open files after a fork. The child gets this lock in the released state."""
 if not WINDOWS:
-    os.register_at_fork(after_in_child=_AFTER_FORK_LOCK._at_fork_reinit)  # type: ignore[attr-defined]
+    os.register_at_fork(after_in_child=_AFTER_FORK_LOCK._at_fork_reinit)  # type: ignore[attr-defined]  # noqa: SLF001
 _MAX_NAMED_SAMPLES = 20
 """How many excluded samples a warning names."""
 _T = TypeVar("_T")
@@ -135,7 +135,7 @@ class ShardedDataset:
         # Find the layer that each field is read from. Flow and face tokens go to an added layer, if there is one.
         self._names = {
             field: resolve_own_field(files.root, field, files.has_layer)
-            or FieldName._resolve(field, files.has_layer, ignore)
+            or FieldName.resolve(field, files.has_layer, ignore)
             for field in fields
         }
         self._fields = tuple(self._names)
@@ -161,7 +161,7 @@ class ShardedDataset:
         self._watch = TakedownWatcher(
             files.root, join.base, seen=join.latest, gaps=join.gaps, looked=loaded_at, cache=cache
         )
-        self._join = join.without(skipped.find_skipped_samples(join, leave_out=leave_out, begun=saved_skips))
+        self.join = join.without(skipped.find_skipped_samples(join, leave_out=leave_out, begun=saved_skips))
 
         # Without the name, a resumed run would work out anew which samples training leaves out, and would take the
         # dataset as it was before its first recorded change. `has_history` says that the run began after such a change.
@@ -192,7 +192,7 @@ class ShardedDataset:
     @property
     def root(self) -> str:
         """The folder or URL of the dataset."""
-        return self._join.files.root
+        return self.join.files.root
 
     @property
     def fields(self) -> tuple[str, ...]:
@@ -205,22 +205,22 @@ class ShardedDataset:
 
         It covers the records of the layers, which determine the indexes, and the ids of the skipped samples.
         """
-        return self._join.digest
+        return self.join.digest
 
     @property
     def shard_sizes(self) -> tuple[int, ...]:
         """The number of samples in each shard, in reading order. Damage to the shards does not change it."""
-        return self._join.sizes
+        return self.join.sizes
 
     @property
     def shard_bytes(self) -> tuple[int, ...]:
         """For each shard, the total size of its tars in the requested layers."""
-        return tuple(sum(file.bytes for file in part.files.values()) for part in self._join.parts)
+        return tuple(sum(file.bytes for file in part.files.values()) for part in self.join.parts)
 
     @property
     def excluded_count(self) -> int:
         """The number of samples that are left out because a requested layer lacks them."""
-        return self._join.excluded_count
+        return self.join.excluded_count
 
     def excluded(self) -> Iterator[tuple[str, str]]:
         """Yield the clip id of each sample that a requested layer lacks, with the name of that layer.
@@ -228,20 +228,20 @@ class ShardedDataset:
         Raises:
             DamageError: If an index cannot be read.
         """
-        return self._join.excluded()
+        return self.join.excluded()
 
-    def _serialise_left_out(self) -> skipped.SkippedSamples:
+    def serialise_left_out(self) -> skipped.SkippedSamples:
         """Return the dataset's checksum and skipped samples, in the form in which a loader's state stores them.
 
         The result is empty if a resumed run needs neither. See :data:`UNNAMED`.
         """
-        skipped_by_part = {part.base.part: part.skipped for part in self._join.parts if part.skipped}
-        return skipped.serialise_skipped(self._join.base, skipped_by_part) if skipped_by_part or self._is_named else {}
+        skipped_by_part = {part.base.part: part.skipped for part in self.join.parts if part.skipped}
+        return skipped.serialise_skipped(self.join.base, skipped_by_part) if skipped_by_part or self._is_named else {}
 
     @property
-    def _is_remote(self) -> bool:
+    def is_remote(self) -> bool:
         """Whether the files are read through a cache."""
-        return self._join.files.cache is not None
+        return self.join.files.cache is not None
 
     def __len__(self) -> int:
         return self._ends[-1] if self._ends else 0
@@ -256,12 +256,12 @@ class ShardedDataset:
             DamageError: If any byte is not as it was written. The message names the file and the member.
             UserError: If all samples were taken down.
         """
-        return self._read_with_fallback(i, self._read_sample)
+        return self.read_with_fallback(i, self.read_sample)
 
-    def _read_sample(self, i: int) -> dict[str, Any]:
+    def read_sample(self, i: int) -> dict[str, Any]:
         """Read the clip id and all requested fields of sample ``i`` into a new dictionary."""
         sample: dict[str, Any] = {"__key__": self.key(i)}
-        with self._prefetch_sample(i):
+        with self.prefetch_sample(i):
             for field in self._fields:
                 shape = self.shape(i, field)
                 if shape is None:
@@ -273,7 +273,7 @@ class ShardedDataset:
 
     def key(self, i: int) -> str:
         """Return the clip id of sample ``i``. Raise :class:`DamageError` if its shard cannot be opened."""
-        shard, row = self._read_with_fallback(i, self._locate)
+        shard, row = self.read_with_fallback(i, self._locate)
         return shard.keys[row]
 
     def shape(self, i: int, field: str) -> tuple[int, ...] | None:
@@ -282,7 +282,7 @@ class ShardedDataset:
         Raises:
             DamageError: If the sample's shard cannot be opened.
         """
-        shard, row = self._read_with_fallback(i, self._locate)
+        shard, row = self.read_with_fallback(i, self._locate)
         return shard.fields[field].shape(row)
 
     def read_into(self, i: int, field: str, out: torch.Tensor | memoryview | npt.NDArray[Any]) -> None:
@@ -296,7 +296,7 @@ class ShardedDataset:
         if isinstance(out, torch.Tensor):
             out = out.view(-1).view(torch.uint8).numpy()
         target = np.frombuffer(out, np.uint8)
-        self._read_with_fallback(i, lambda number: self._read_member(number, field, target))
+        self.read_with_fallback(i, lambda number: self._read_member(number, field, target))
 
     def read_file(self, i: int, field: str) -> Any:
         """Read a field of sample ``i`` that is not an array. JSON is decoded, and other files are returned as bytes.
@@ -304,9 +304,9 @@ class ShardedDataset:
         Raises:
             DamageError: If the member is damaged. The message names the file and the member.
         """
-        return self._read_with_fallback(i, lambda number: self._read_file(number, field))
+        return self.read_with_fallback(i, lambda number: self._read_file(number, field))
 
-    def _read_with_fallback(self, i: int, read: Callable[[int], _T]) -> _T:
+    def read_with_fallback(self, i: int, read: Callable[[int], _T]) -> _T:
         """Return ``read(i)``, or call ``read`` with the number of a substitute if sample ``i`` was taken down.
 
         Calls that are nested in ``read`` choose no substitute of their own, so that all fields come from one sample.
@@ -314,21 +314,21 @@ class ShardedDataset:
         Raises:
             UserError: If all samples were taken down.
         """
-        # `_read_without_fallback` sets this flag while it runs, so this is a nested call, and the outer one handles
+        # `read_without_fallback` sets this flag while it runs, so this is a nested call, and the outer one handles
         # takedowns.
         if hasattr(self._thread, "is_reading"):
             return read(i)
         for number in chain([i], self._draw_stand_ins(i)):
             with contextlib.suppress(TakenDown):
-                return self._read_without_fallback(number, read)
-        raise _make_all_taken_down_error([self])
+                return self.read_without_fallback(number, read)
+        raise make_all_taken_down_error([self])
 
     def _draw_stand_ins(self, i: int) -> Iterator[int]:
         """Yield the numbers of all other samples, in the fixed order in which they substitute for sample ``i``."""
         sample_number = int(i) % len(self)
-        yield from _draw_numbers(len(self), sample_number, "stand-in", sample_number)
+        yield from draw_numbers(len(self), sample_number, "stand-in", sample_number)
 
-    def _read_without_fallback(self, i: int, read: Callable[[int], _T]) -> _T:
+    def read_without_fallback(self, i: int, read: Callable[[int], _T]) -> _T:
         """Return ``read(i)``, and retry if a takedown replaces the files during the call.
 
         Raises:
@@ -340,7 +340,7 @@ class ShardedDataset:
         finally:
             del self._thread.is_reading
 
-    def _poll_gaps(self) -> TakedownGaps:
+    def poll_gaps(self) -> TakedownGaps:
         """Return what takedowns have removed. The result is a new object if earlier reads may be out of date."""
         self._watch.poll_gaps()
         return self._refresh_join().gaps
@@ -352,19 +352,19 @@ class ShardedDataset:
             with _AFTER_FORK_LOCK:
                 if os.getpid() != self._process:
                     self._reset_open_files()
-        if self._join.gaps is not self._watch.gaps:
+        if self.join.gaps is not self._watch.gaps:
             with self._lock:
-                if self._join.gaps is not (gaps := self._watch.gaps):
+                if self.join.gaps is not (gaps := self._watch.gaps):
                     self._close_shards()
-                    self._join = replace(self._join, gaps=gaps)
-        return self._join
+                    self.join = replace(self.join, gaps=gaps)
+        return self.join
 
     def _read_file(self, i: int, field: str) -> Any:
         """Read a field that is not an array, and decode it if it is JSON. ``meta.json`` is amended for the added layers."""
         data = self._read_member(i, field, None).tobytes()
         if field == "meta.json":
             flow = self.read_file(i, _FLOW_META) if _FLOW_META in self._names else None
-            return amended_meta(json.loads(data), flow, TOKENS_LAYER in self._join.layers)
+            return amended_meta(json.loads(data), flow, TOKENS_LAYER in self.join.layers)
         return json.loads(data) if field.endswith(".json") else data
 
     def _read_member(self, i: int, field: str, target: npt.NDArray[np.uint8] | None) -> npt.NDArray[np.uint8]:
@@ -374,25 +374,25 @@ class ShardedDataset:
             target: The buffer for an array's values. If None, the whole member is returned in a new buffer.
         """
         shard, row = self._locate(i)
-        if not self._is_remote:
+        if not self.is_remote:
             return shard.fields[field].read(
                 row, target, partial(_fill_from_tar, shard.local[self._names[field].layer]())
             )
 
-        # Use what `_prefetch_sample` has fetched for this thread, or else fetch this field alone.
+        # Use what `prefetch_sample` has fetched for this thread, or else fetch this field alone.
         fetched_members = self._fetched.get((threading.get_ident(), i)) or self._fetch_members(i, [field])
         return shard.fields[field].read(
             row, target, lambda buffers, _: _fill_from_bytes(fetched_members[field], buffers)
         )
 
     @contextlib.contextmanager
-    def _prefetch_sample(self, i: int) -> Iterator[None]:
+    def prefetch_sample(self, i: int) -> Iterator[None]:
         """Fetch all fields of a remote sample together, and keep them for this thread during the ``with`` block.
 
         This does nothing for a local dataset.
         """
         key = (threading.get_ident(), i)
-        if self._is_remote:
+        if self.is_remote:
             self._fetched[key] = self._fetch_members(i, self._names)
         try:
             yield
@@ -433,7 +433,7 @@ class ShardedDataset:
             raise
         return {field: data_by_layer[layer][member] for field, (layer, member) in members_by_field.items()}
 
-    def _locate(self, i: int) -> tuple["_OpenShard", int]:
+    def _locate(self, i: int) -> tuple["OpenShard", int]:
         """Return the open shard that holds sample ``i``, and the sample's row in it.
 
         Raises:
@@ -449,7 +449,7 @@ class ShardedDataset:
             raise TakenDown
         return shard, row
 
-    def _get_shard(self, number: int) -> "_OpenShard":
+    def _get_shard(self, number: int) -> "OpenShard":
         """Return shard ``number``, and open it if it is not cached.
 
         Raises:
@@ -470,7 +470,7 @@ class ShardedDataset:
                     return self._shards[number]
                 # Keep references to the current state. If a takedown is noticed meanwhile, these objects are replaced,
                 # and the outdated shard that is added to them is dropped with them.
-                join = self._join
+                join = self.join
                 shards = self._shards
                 damage_messages = self._damaged
                 open_tar = self._open_tar
@@ -482,13 +482,13 @@ class ShardedDataset:
                 raise
             with self._lock:
                 shards[number] = shard
-                if len(shards) > _MAX_CACHED_INDEXES:
+                if len(shards) > MAX_CACHED_INDEXES:
                     shards.popitem(last=False)
             return shard
 
     def _open_shard(
         self, join: Join, number: int, open_tar: Callable[[tuple[str, ...], str], "_OpenTar"]
-    ) -> "_OpenShard":
+    ) -> "OpenShard":
         """Read the indexes of shard ``number``, join its layers by clip id, and open its tars or prepare to fetch from
         them.
 
@@ -508,12 +508,12 @@ class ShardedDataset:
         # place under a placeholder key, so the count must equal the listed one.
         keys = join.list_samples(part, rows_by_layer)
         if len(keys) != self.shard_sizes[number]:
-            names = ", ".join(self._join.files.name(file.file) for file in part.files.values())
+            names = ", ".join(self.join.files.name(file.file) for file in part.files.values())
             raise DamageError(
                 f"{names}: these files do not contain the same samples, although the dataset's records say that they do"
             )
 
-        files = self._join.files
+        files = self.join.files
         tar_names = {layer: files.name(file.file) for layer, file in part.files.items()}
         tar_rows = {layer: _find_tar_rows(keys, rows_by_layer[layer].keys) for layer in part.files}
         fields = {
@@ -522,7 +522,7 @@ class ShardedDataset:
             )
             for field, name in self._names.items()
         }
-        shard = _OpenShard(
+        shard = OpenShard(
             number, keys, fields, {}, {}, {row for row, key in enumerate(keys) if join.gaps.is_removed(key)}
         )
 
@@ -604,14 +604,14 @@ class ShardedDataset:
 
     def _close_shards(self) -> None:
         """Forget the open shards and tars, and which shards were found to be damaged."""
-        self._shards: OrderedDict[int, _OpenShard] = OrderedDict()
+        self._shards: OrderedDict[int, OpenShard] = OrderedDict()
         self._damaged: dict[int, str] = {}
-        self._open_tar = lru_cache(OPEN_SHARDS * len(self._join.layers))(partial(_OpenTar, self._join.files))
+        self._open_tar = lru_cache(OPEN_SHARDS * len(self.join.layers))(partial(_OpenTar, self.join.files))
 
     def __getstate__(self) -> dict[str, Any]:
         return {
             name: self.__dict__[name]
-            for name in ("_names", "_fields", "_join", "_watch", "_is_named", "_ends", "arrays", "sample_nbytes")
+            for name in ("_names", "_fields", "join", "_watch", "_is_named", "_ends", "arrays", "sample_nbytes")
         }
 
     def __setstate__(self, state: dict[str, Any]) -> None:
@@ -619,7 +619,7 @@ class ShardedDataset:
         self._reset_open_files()
 
 
-def _make_all_taken_down_error(datasets: Sequence[ShardedDataset]) -> UserError:
+def make_all_taken_down_error(datasets: Sequence[ShardedDataset]) -> UserError:
     """Create the error for a run that has no sample left in ``datasets``."""
     roots = " and ".join(dataset.root for dataset in datasets)
     return UserError(f"all of this run's samples from {roots} were taken down; use other data")
@@ -708,7 +708,7 @@ class _OpenField:
         fit.
         """
         try:
-            content = _decompress(self.rows.name, member.tobytes(), target.nbytes)
+            content = decompress(self.rows.name, member.tobytes(), target.nbytes)
             target[:] = np.frombuffer(content, np.uint8, offset=len(content) - target.nbytes)
         except ValueError as error:
             raise DamageError(f"{self.tar}: {error}") from None
@@ -716,7 +716,7 @@ class _OpenField:
 
 
 @dataclass(frozen=True)
-class _OpenShard:
+class OpenShard:
     """A shard whose indexes have been read.
 
     Attributes:

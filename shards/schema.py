@@ -153,9 +153,9 @@ META_KEYS = (
     "statistics",
 )
 """The keys that every ``meta.json`` must have."""
-_TOKENS_FROM_KEY = "face_tokens_from"
+TOKENS_FROM_KEY = "face_tokens_from"
 """The key of ``meta.json`` that names the sample whose face tokens this one has, if they are not its own."""
-_EYES_OPEN_KEY = "eyes_open"
+EYES_OPEN_KEY = "eyes_open"
 """The key of ``meta.json`` that says whether any frame has both eyes open. It exists only with ``face.open_eyes``."""
 _REQUIRED_JSON_KEYS = {"meta.json": META_KEYS, "flow.json": ("flow", "statistics")}
 
@@ -223,7 +223,7 @@ def encode_field(name: str, value: Any) -> bytes:
         ValueError: If the schema does not allow the dtype, the shape or the file's magic bytes, if a number is not
             finite, or if a JSON field lacks a required key. The message names the field.
     """
-    field = _describe_own_field(name, value) if is_own_field(name) else _get_field(name)
+    field = describe_own_field(name, value) if is_own_field(name) else _get_field(name)
     if field.dtype is not None:
         _check_array(field, value)
         if field.dtype == _BFLOAT16:
@@ -279,7 +279,7 @@ def _get_field(name: str) -> Field:
         raise ValueError(f"unknown field {name!r}; the schema has: {', '.join(FIELDS)}") from None
 
 
-def _describe_own_field(name: str, array: np.ndarray) -> Field:
+def describe_own_field(name: str, array: np.ndarray) -> Field:
     """Return the definition of the field ``name`` of a user's layer, from one of its arrays.
 
     Raises:
@@ -294,14 +294,14 @@ def _describe_own_field(name: str, array: np.ndarray) -> Field:
 def _decode_own_array(name: str, data: bytes) -> np.ndarray:
     """Decode and check an array of a user's layer. Readers name it without its extension, so its bytes tell the format."""
     if data[:2] == b"\x1f\x8b":  # A `.safetensors` file starts with the length of its header, which is far smaller.
-        data = _decompress(name, data)
+        data = decompress(name, data)
     is_npy = data[: len(np.lib.format.MAGIC_PREFIX)] == np.lib.format.MAGIC_PREFIX
     array = _read_npy(name, data) if is_npy else _read_bfloat16(name, data)
     _check_array(Field(name, array.dtype.name if is_npy else _BFLOAT16, array.shape), array)
     return array
 
 
-def _decompress(name: str, data: bytes, nbytes: int = MAX_SAMPLE_BYTES) -> bytes:
+def decompress(name: str, data: bytes, nbytes: int = MAX_SAMPLE_BYTES) -> bytes:
     """Return the ``.npy`` file in a ``.npy.gz``. Raise ``ValueError`` if it is damaged.
 
     Args:

@@ -47,7 +47,7 @@ from faceloom.shards.index import DamageError, read_layer_file
 from faceloom.shards.layers import (
     LAYERS_FOLDER,
     LayerRecord,
-    _is_made_by_add,
+    is_made_by_add,
     layer_command,
     layer_ledger_path,
     layer_names,
@@ -317,7 +317,7 @@ def _load_layers(root: Path, base: DatasetRecord) -> tuple[list[_LayerChecker], 
     problems = []
     for name in layer_names(root):
         file = str(layer_record_path(root, name).relative_to(root))
-        command = layer_command(root, name) if _is_made_by_add(name) else f"faceloom encode --layer {name}"
+        command = layer_command(root, name) if is_made_by_add(name) else f"faceloom encode --layer {name}"
         remedy = f"run the same `{command}` command again"
         try:
             layers.append(_LayerChecker(root, name, file, LayerRecord.load(root, name, base), "encoded", remedy))

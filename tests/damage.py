@@ -106,6 +106,6 @@ def salvage(path: Path, pieces: int = 1) -> tuple[dict[float, int], list[tuple[f
         damaged.update(spans)
         sides = np.searchsorted(np.ravel(spans), probed.pts_s[piece] + 1e-6)
         for side in np.unique(sides[sides % 2 == 0]):
-            for index, frame in FrameReader(probed)._decode_frames(piece[sides == side].tolist(), set()):
+            for index, frame in FrameReader(probed).decode_frames(piece[sides == side].tolist(), set()):
                 used[round(float(probed.pts_s[index]), 3)] = zlib.crc32(frame.to_ndarray().tobytes())
     return used, sorted(damaged)

@@ -9,32 +9,41 @@ import pytest
 
 ROOT = Path(__file__).parents[1]
 PAGE = (ROOT / "docs/architecture.md").read_text("utf-8")
-ROOMS = ("landmarks", "shards", "curation", "training", "evaluation", "animation")
+ROOMS = ("landmarks", "shards", "curation", "training")
+"""The packages at the top of the repository."""
 LAYERS = """
 host
-_text
-_arrow
+text
+arrow
 storage
-runtime: _nodes _dealing
+tables
+runtime: nodes pools jobs scheduler
 weights
-page
-inputs
-landmarks
-shards: _format _side_tables _decisions _contents _reading _deriving _selecting _repairing
-curation: footage manifest _planning _networks _frames face_tokens flow character motion crop _quality _shots _overlays
-curation: _audio measure rules _analyse _select _best _cut _pipeline _time _card _running _repair
-managing: _table_rows _copies _people _lineage _splitting _amending _stills captions adding
-exports
-audit
-_takedown
-_opening
-building: _forecast _sources _person _overview _neighbours _prompts _stills _decisions _finishing _reporting
-_review
+html
+landmarks: retargeting mediapipe smirk body
+shards: format catalogue side_tables decisions contents reading derivation query repair
+video: audio playlists damage interlacing files
+curation: manifest networks frames face_tokens flow character motion crop quality shots overlays audio measure rules
+curation: accounting card planning analysis selection best_windows cutting pipeline execution repair
+ingest: lists corpora changes corrections sidecars joins
+duplicates
+people
+lineage
+splits
+managing
+features: layers columns arrays search
+exports: targets tars selection prompts references checks trainers clips updates
+captions
+stills
+audit: prediction sheets thresholds marks page
+takedown: erasure derivatives search
+reading
+builder: person sources overview steps summary forecast
+review
 evaluation
-training: encoding _stand_ins networks batches diffusion ranks _lora _steering _hosts _validating estimates
+training: reports encoding cpu_models networks batches runs distributed diffusion validation checkpoints lora estimates
 animation
 cli
-_compat
 """
 """Each package imports only the packages above it, and each listed folder only the folders before it."""
 FOLDERS = {}
@@ -48,14 +57,14 @@ def points_up(importer, imported):
     if other not in FOLDERS:
         return False
     if package != other:  # the modules directly in faceloom/ are part of the base
-        return [*FOLDERS].index(package if package in FOLDERS else "inputs") < [*FOLDERS].index(other)
+        return [*FOLDERS].index(package if package in FOLDERS else "weights") < [*FOLDERS].index(other)
     order = FOLDERS[package]
     return folder in order and its_folder in order[order.index(folder) + 1 :]
 
 
 def test_one_module_writes_the_outcomes_and_the_record_of_an_export():
     writes = re.compile(r"(write\w*|remove_files)\(\[?(fragment_path|[\w.]+ / RECORD\b)")
-    files = [*(ROOT / "faceloom/exports").rglob("*.py"), *(ROOT / "faceloom/building").rglob("*.py")]
+    files = [*(ROOT / "faceloom/exports").rglob("*.py"), *(ROOT / "faceloom/builder").rglob("*.py")]
     assert [file.name for file in files if writes.search(file.read_text("utf-8"))] == ["outcomes.py"]
 
 
@@ -82,13 +91,7 @@ def graph():
 def test_imports_go_one_way(graph):
     assert points_up("faceloom.shards.reader", "faceloom.curation.flow")
     assert points_up("faceloom.curation.flow.estimator", "faceloom.curation.cutting.finish")
-    # These two kinds start a command, and install the former names.
-    pairs = [
-        (name, each)
-        for name in graph
-        if not name.endswith(".__main__")
-        for each in graph[name] - {"faceloom._compat.names"}
-    ]
+    pairs = [(name, each) for name in graph if not name.endswith(".__main__") for each in graph[name]]
     assert [pair for pair in pairs if points_up(*pair)] == []
 
 
@@ -100,7 +103,39 @@ def test_every_folder_has_its_place_in_the_order_and_on_the_page():
     for package, folders in FOLDERS.items():
         assert f"{package}/`" in PAGE
         assert not folders or list_folders(ROOT / "faceloom" / package) == {*folders}
-        assert package not in ROOMS or [name for name in folders if f"{name}/`" not in PAGE] == []
+
+
+def list_sources():
+    return {file.resolve() for room in ("faceloom", *ROOMS) for file in (ROOT / room).rglob("*.py")}
+
+
+def is_private(name):
+    return name.startswith("_") and not name.startswith("__")
+
+
+def test_no_source_path_has_a_leading_underscore():
+    assert [file for file in list_sources() if any(map(is_private, file.relative_to(ROOT).parts))] == []
+
+
+def test_no_module_imports_a_private_name_of_another():
+    """Ruff checks attributes. It allows such an import within one top-level package."""
+    imports = [
+        f"{file.relative_to(ROOT)}: {alias.name}"
+        for file in list_sources()
+        for node in ast.walk(ast.parse(file.read_text("utf-8")))
+        if isinstance(node, ast.ImportFrom) and node.module.startswith("faceloom")
+        for alias in node.names
+        if is_private(alias.name)
+    ]
+    assert imports == []
+
+
+def test_each_folder_of_tests_mirrors_a_package():
+    own_kinds = {"bench", "budget", "documented", "e2e", "gpu", "histories", "stored_data", "systems"}
+    folders = {file.parent.relative_to(ROOT / "tests") for file in (ROOT / "tests").glob("*/**/test_*.py")}
+    folders = {folder for folder in folders if folder.parts[0] not in own_kinds}
+    assert [folder for folder in folders if not (ROOT / "faceloom" / folder).is_dir()] == []
+    assert FOLDERS.keys() - {folder.parts[0] for folder in folders} <= {"lineage", "text"}  # Their callers test them.
 
 
 def test_no_modules_import_each_other(graph):
@@ -119,8 +154,9 @@ def test_the_page_names_files_that_exist():
 
 
 def test_shared_code_imports_no_trainer(graph):
-    trainers = {name for name in graph if "._trainers." in name and not name.endswith((".table", ".models"))}
-    assert [name for name in graph if graph[name] & trainers] == ["faceloom._compat.loaders"]  # public names
+    trainers = {name for name in graph if ".trainers." in name and not name.endswith((".table", ".models"))}
+    assert [name for name in graph if graph[name] & trainers] == []
+    assert trainers
 
 
 def test_few_modules_outside_shards_touch_the_ledger():
@@ -140,10 +176,9 @@ def test_few_modules_outside_shards_touch_the_ledger():
         "read_ledger_files",
         "read_verified_fragment",
     }
-    files = {file.resolve() for room in ("faceloom", *ROOMS) for file in (ROOT / room).rglob("*.py")}
     users = {
         file
-        for file in files
+        for file in list_sources()
         for node in ast.walk(ast.parse(file.read_text("utf-8")))
         if isinstance(node, ast.ImportFrom) and doors & {each.name for each in node.names}
     }

@@ -15,7 +15,7 @@ from hatchling.builders.wheel import WheelBuilder
 from tests.archives import unpack
 
 ROOT = Path(__file__).parents[1]
-LINKED = ("animation", "curation", "evaluation", "landmarks", "shards", "training")
+LINKED = ("curation", "landmarks", "shards", "training")
 
 
 @cache
@@ -37,11 +37,12 @@ def unpack_source(root: Path, folder: Path) -> Path:
 def without_links(tmp_path_factory) -> Path:
     """What git makes with ``core.symlinks=false``: each link is a file that holds its target."""
     clone = tmp_path_factory.mktemp("clone")
-    for name in ("faceloom", "configs", *LINKED):
-        shutil.copytree(ROOT / name, clone / name, ignore=shutil.ignore_patterns("__pycache__", *LINKED))
-    for name in ("pyproject.toml", "hatch_build.py", "README.md", "LICENSE"):
+    for name in ("faceloom", *LINKED):
+        shutil.copytree(ROOT / name, clone / name, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
+    for name in ("pyproject.toml", "README.md", "LICENSE"):
         shutil.copy(ROOT / name, clone)
     for name in LINKED:
+        (clone / "faceloom" / name).unlink()
         (clone / "faceloom" / name).write_text(f"../{name}")
     return clone
 
@@ -49,8 +50,12 @@ def without_links(tmp_path_factory) -> Path:
 def test_a_wheel_holds_every_module_of_the_checkout():
     ours = {f"faceloom/{path.relative_to(ROOT)}" for name in LINKED for path in (ROOT / name).rglob("*.py")}
     ours |= {str(path.relative_to(ROOT)) for path in (ROOT / "faceloom").rglob("*.py")}
-    ours |= {f"faceloom/{path.relative_to(ROOT)}" for path in (ROOT / "configs").glob("*.yaml")}
+    ours |= {str(path.relative_to(ROOT)) for path in (ROOT / "faceloom/configs").glob("*.yaml")}
     assert ours | {"faceloom/weights/models.toml", "faceloom/py.typed"} <= in_wheel(ROOT).keys()
+
+
+def test_a_wheel_installs_only_faceloom():
+    assert {name.partition("/")[0] for name in in_wheel(ROOT)} == {"faceloom"}
 
 
 def test_a_wheel_from_the_source_archive_holds_the_same_files(tmp_path):

@@ -153,12 +153,12 @@ class RenderConfig(Section):
     style of Follow-Your-Emoji."""
 
     @property
-    def _starts_at_reference(self) -> bool:
+    def starts_at_reference(self) -> bool:
         """Whether frame 0 serves as the reference, instead of the frame that curation chose."""
         return self.mode in ("first", "animate")
 
     @property
-    def _has_head_translation(self) -> bool:
+    def has_head_translation(self) -> bool:
         """Whether the drawn head moves across the frame, instead of keeping the reference's position and size."""
         return self.mode in ("self", "first")
 
@@ -242,7 +242,7 @@ class DataConfig(Section):
         return LATENT_HEIGHT // self.shrink, LATENT_WIDTH // self.shrink
 
     @property
-    def _is_for_preview(self) -> bool:
+    def is_for_preview(self) -> bool:
         """Whether the data is read for the preview model, which uses no face tokens."""
         return self.face_tokens == "none"
 
@@ -498,7 +498,7 @@ class TrainConfig(Section):
         """Require all the settings that the preview needs, if either the model or the data is set up for it."""
         requirements = {
             "model.scratch.preview=true": self.model.scratch.preview,
-            "data.face_tokens=none": self.data._is_for_preview,
+            "data.face_tokens=none": self.data.is_for_preview,
             "codec.codec=pixels": self.codec.codec == "pixels",
             "weight.variant=landmarks": self.weight.variant == "landmarks",
             "data.shrink=1 without data.reorder or data.keep_shrunk": self.data.shrink == 1
@@ -508,7 +508,7 @@ class TrainConfig(Section):
                 stage.landmarks == "rendered" and not stage.landmark_dropout for stage in self.stages
             ),
         }
-        is_preview = self.model.scratch.preview or self.model.scratch.warp or self.data._is_for_preview
+        is_preview = self.model.scratch.preview or self.model.scratch.warp or self.data.is_for_preview
         if is_preview and not all(requirements.values()):
             unmet_requirements = ", ".join(requirement for requirement, is_met in requirements.items() if not is_met)
             raise ValueError(f"the preview needs {unmet_requirements}, as in: {Suggestion.TRAIN_PREVIEW.format()}")

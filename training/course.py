@@ -17,7 +17,7 @@ from faceloom.shards.loader import resume
 from faceloom.shards.plan import Plan
 from faceloom.storage.location import location
 from faceloom.storage.whole_files import file_names, resolve
-from faceloom.training.checkpoints.files import Checkpoint, _list_checkpoint_folders, _read_if_complete, read_checkpoint
+from faceloom.training.checkpoints.files import Checkpoint, list_checkpoint_folders, read_checkpoint, read_if_complete
 from faceloom.training.config import ParallelConfig, WeightConfig
 from faceloom.training.job import Job
 from faceloom.training.position import Position
@@ -92,7 +92,7 @@ def claim_run_folder(job: Job, record: Mapping[str, Any], plan: Plan) -> Course:
     origin = _find_origin(job, earlier_record)
     # Do not use `latest_checkpoint` here, because its warnings are logged later, when the run resumes.
     latest = (
-        next(filter(None, map(_read_if_complete, _list_checkpoint_folders(job.out / CHECKPOINTS))), None)
+        next(filter(None, map(read_if_complete, list_checkpoint_folders(job.out / CHECKPOINTS))), None)
         if earlier_record
         else None
     )
@@ -131,7 +131,7 @@ def find_start_checkpoint(job: Job) -> Path | None:
     origin = _find_origin(job, earlier_record)
     return (
         None
-        if origin is None or any(map(_read_if_complete, _list_checkpoint_folders(job.out / CHECKPOINTS)))
+        if origin is None or any(map(read_if_complete, list_checkpoint_folders(job.out / CHECKPOINTS)))
         else location(origin)
     )
 
@@ -141,8 +141,8 @@ def count_done_steps(job: Job) -> int:
     if job.rehearsal:
         return 0
     start = find_start_checkpoint(job)
-    folders = [start] if start else _list_checkpoint_folders(job.out / CHECKPOINTS) if job.resume else []
-    return next((checkpoint.step for checkpoint in map(_read_if_complete, folders) if checkpoint), 0)
+    folders = [start] if start else list_checkpoint_folders(job.out / CHECKPOINTS) if job.resume else []
+    return next((checkpoint.step for checkpoint in map(read_if_complete, folders) if checkpoint), 0)
 
 
 def _find_origin(job: Job, earlier_record: SettingsTree) -> str | None:

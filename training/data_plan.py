@@ -14,7 +14,7 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.splits.in_place import InPlaceSplit
-from faceloom.training.batches.datasets import _apply_layer_layout, _check_datasets_mixable, _read_layer_origin
+from faceloom.training.batches.datasets import apply_layer_layout, check_datasets_mixable, read_layer_origin
 from faceloom.training.batches.opening import open_datasets
 from faceloom.training.batches.prepared import Recipe, needed_fields
 from faceloom.training.config import TrainConfig
@@ -73,13 +73,13 @@ def describe_data(
 
     # Check the datasets as the run would. The VAE's weights are not compared, because that could download them.
     recipe = Recipe(config.data, config.codec, config.reference, config.weight)
-    origins = [_read_layer_origin(root, recipe, weights=False) for root in data]
-    _check_datasets_mixable(data, origins)
+    origins = [read_layer_origin(root, recipe, weights=False) for root in data]
+    check_datasets_mixable(data, origins)
 
     # This is called only for its check that `reference.frame` suits the layer.
-    _apply_layer_layout(recipe, origins[0])
+    apply_layer_layout(recipe, origins[0])
     if held_out is not None:
-        _read_layer_origin(held_out, recipe, weights=False)
+        read_layer_origin(held_out, recipe, weights=False)
 
     # A LoRA adapter should learn from landmarks that lie on the face and begin in the portrait's pose, which only the
     # drawing mode `first` gives.
@@ -104,7 +104,7 @@ def check_data_opens(job: Job, config: TrainConfig) -> None:
     recipe = Recipe(config.data, config.codec, config.reference, config.weight)
     for root, skipped in (*((root, left_out.data) for root in job.data), (job.held_out, left_out.held_out)):
         if root is not None:
-            origin = _read_layer_origin(root, recipe, weights=False)
+            origin = read_layer_origin(root, recipe, weights=False)
             open_datasets(
-                [root], needed_fields(_apply_layer_layout(recipe, origin), origin.backend), config.data, skipped
+                [root], needed_fields(apply_layer_layout(recipe, origin), origin.backend), config.data, skipped
             )

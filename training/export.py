@@ -45,13 +45,13 @@ from faceloom.storage.location import AnyPath, location
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import make_folder, move_folder
 from faceloom.training.batches.towers import TowerIdentity, describe_towers, serialise_towers
-from faceloom.training.checkpoints.files import Checkpoint, _compute_crc32c, latest_checkpoint, read_checkpoint
+from faceloom.training.checkpoints.files import Checkpoint, compute_crc32c, latest_checkpoint, read_checkpoint
 from faceloom.training.checkpoints.model_tensors import iter_model_tensors
 from faceloom.training.checkpoints.release_drawings import drawings_note
 from faceloom.training.checkpoints.release_parts import (
-    _copy_tower,
-    _describe_tower_remedy,
     copy_siglip,
+    copy_tower,
+    describe_tower_remedy,
     write_text_parts,
 )
 from faceloom.training.config import ModelConfig, TrainConfig
@@ -65,11 +65,11 @@ from faceloom.training.networks.guider import LandmarkGuider
 from faceloom.training.networks.model import PortraitModel, build_model, guider_source, load_schedule_config
 from faceloom.training.networks.pretrained import CONFIG, WEIGHTS, find_part
 from faceloom.training.run_folder import (
-    _FROM_RELEASE_KEY,
     BASE,
     CHECKPOINT_RECORD,
     CHECKPOINTS,
     EXPORT_RECORD,
+    FROM_RELEASE_KEY,
     read_record,
 )
 from faceloom.training.run_folder import RECORD as RUN_RECORD
@@ -189,7 +189,7 @@ def export(checkpoint: AnyPath, layout: Layout, out: AnyPath, *, ema: bool = Fal
         # the landmark mode `first`.
         base_folder = find_base_model(config)
         check_base_model(base_folder, read_record(run)["deciding"][BASE], config.model.init, checkpoint)
-        record[_FROM_RELEASE_KEY] = is_based_on_release(base_folder)
+        record[FROM_RELEASE_KEY] = is_based_on_release(base_folder)
 
     # A checkpoint holds only the trained parameters, so the rest comes from the run's initial model.
     model = build_model(config.model, config.codec, config.data.grid, guider=True)
@@ -244,7 +244,7 @@ def trained_weights(checkpoint: Checkpoint, *, ema: bool) -> dict[str, Tensor]:
     if not names:
         raise UserError(f"{checkpoint.path} contains no moving average, because ema.decay was 0; export without --ema")
     for name, file in checkpoint.files.items():
-        if _compute_crc32c(checkpoint.path / name) != file["crc32c"]:
+        if compute_crc32c(checkpoint.path / name) != file["crc32c"]:
             raise UserError(
                 f"{checkpoint.path / name} is damaged: its checksum does not match; export the checkpoint of another step"
             )
@@ -325,9 +325,9 @@ def _copy_siglip_and_list_notes(
     # If the towers are known, only a SigLIP with the same weights is copied. Otherwise the first complete one that is
     # found will do. Both functions return whether they found one.
     if not (
-        _copy_tower(folder, init, towers) if towers else copy_siglip(folder, init, _list_dataset_siglip_models(run))
+        copy_tower(folder, init, towers) if towers else copy_siglip(folder, init, _list_dataset_siglip_models(run))
     ):
-        notes.append(_describe_tower_remedy(out, towers))
+        notes.append(describe_tower_remedy(out, towers))
     if note := drawings_note(drawings):
         notes.append(f"warning: {note}")
     return tuple(notes)
@@ -491,7 +491,7 @@ def _make_random_inputs(model: PortraitModel) -> dict[str, Tensor]:
         "timestep": torch.tensor([500]),
         "reference": reference,
         "face_tokens": torch.randn(1, 729, 1152, generator=generator),
-        "renders": torch.randint(0, 256, (1, *model._drawing_shape, 3), dtype=torch.uint8, generator=generator),
+        "renders": torch.randint(0, 256, (1, *model.drawing_shape, 3), dtype=torch.uint8, generator=generator),
     }
 
 

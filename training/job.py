@@ -34,7 +34,7 @@ class Job:
     the run of ``start`` split another of them. With None, a resumed run keeps its split, and a new run without
     ``held_out`` inherits that of the run of ``start``, if there is one.
     """
-    _launcher: RankLauncher | None = None
+    launcher: RankLauncher | None = None
     """How the ranks were started. It is set when Faceloom starts them on Ray, because they cannot detect that themselves.
     """
 
@@ -48,7 +48,7 @@ class Job:
         rehearsal: bool = False,
         start: AnyPath | None = None,
         hold_out_people: float | None = None,
-        _launcher: RankLauncher | None = None,
+        launcher: RankLauncher | None = None,
     ) -> None:
         # The constructor is written by hand to convert the paths. It bypasses attribute assignment, which a frozen
         # dataclass forbids.
@@ -61,5 +61,5 @@ class Job:
             rehearsal=rehearsal,
             start=None if start is None else location(start),
             hold_out_people=hold_out_people,
-            _launcher=_launcher,
+            launcher=launcher,
         )

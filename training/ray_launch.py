@@ -25,7 +25,7 @@ from faceloom.runtime.logs import NOTE
 from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.runtime.nodes.needs import NodeRequirement, requirement_scope
 from faceloom.runtime.nodes.roster import watch_nodes
-from faceloom.storage import board as _board
+from faceloom.storage import board
 from faceloom.storage.urls import file_system, is_remote
 from faceloom.training.checkpoints.files import latest_checkpoint
 from faceloom.training.course import count_done_steps, find_start_checkpoint
@@ -103,7 +103,7 @@ def _launch(job: Job, address: str | None, workers: int | None) -> None:
 
         # Tell the ranks how they were started, which they cannot detect. They store it for the command that resumes the
         # run.
-        job = replace(job, _launcher=RankLauncher("ray", num_ranks, address or os.environ.get("RAY_ADDRESS") or None))
+        job = replace(job, launcher=RankLauncher("ray", num_ranks, address or os.environ.get("RAY_ADDRESS") or None))
         # Check this now, because the ranks may wait an hour for room before they can check it themselves.
         check_rank_count(job.config, num_ranks, count_done_steps(job))
         if not num_gpus:
@@ -241,7 +241,7 @@ def _run_rank(config: dict[str, Any]) -> None:
         os.chdir(folder)  # Ray Train has changed to a folder of its own
 
     with enter_rank_environment(config["network_variables"]) as rank:
-        _board.put_shared_value(_HOST_NAME.format(rank), socket.gethostname())
+        board.put_shared_value(_HOST_NAME.format(rank), socket.gethostname())
         post_log_records(rank)
         train(config["job"])
 
@@ -258,7 +258,7 @@ def _find_cause(error: TrainingFailedError) -> tuple[str, RankFailure | None]:
     # If a rank has died, the errors of the others are only the result of that, whatever they say.
     for rank, rank_error in errors_by_rank.items():
         if isinstance(rank_error, WorkerHealthCheckFailedError):
-            host = _board.get_shared_value(_HOST_NAME.format(rank)) or "a worker"
+            host = board.get_shared_value(_HOST_NAME.format(rank)) or "a worker"
             return f"{host} (rank {rank}) was lost: {' '.join(str(rank_error.health_check_failure).split())}", None
     for rank_error in errors_by_rank.values():
         if isinstance(rank_error, UserError | CheckFailed):

@@ -44,7 +44,7 @@ from faceloom.shards.cache import shared_cache
 from faceloom.shards.loader import resume
 from faceloom.splits.sample_people import find_first_samples
 from faceloom.storage.whole_files import file_names, remove_folder
-from faceloom.training import rehearsal as _rehearsal
+from faceloom.training import rehearsal
 from faceloom.training.batches.datasets import Batches, HeldOut, TrainingData
 from faceloom.training.batches.prepared import Prepared, Recipe
 from faceloom.training.batches.shuffled import ShuffledHeldOut
@@ -52,7 +52,7 @@ from faceloom.training.batches.towers import serialise_towers
 from faceloom.training.checkpoints.files import INTERIM, Checkpoint, Checkpoints
 from faceloom.training.checkpoints.release_drawings import drawings_note
 from faceloom.training.checkpoints.saving import (
-    _SAVE_TIMEOUT_S,
+    SAVE_TIMEOUT_S,
     CheckpointSaver,
     check_disk_space,
     count_checkpoint_bytes,
@@ -71,7 +71,7 @@ from faceloom.training.distributed.relay import RelayedDisplay
 from faceloom.training.distributed.stop import Stop
 from faceloom.training.distributed.together import raise_on_all_ranks, run_on_all_ranks, run_on_rank_zero
 from faceloom.training.estimates.fit import check_stages_fit, resolve_train_config
-from faceloom.training.estimates.flops import _count_model_flops, peak_flops
+from faceloom.training.estimates.flops import count_model_flops, peak_flops
 from faceloom.training.estimates.keeping import (
     ActivationChoice,
     choose_activations,
@@ -105,7 +105,7 @@ from faceloom.training.step_report import Reporter
 from faceloom.training.validation.cadence import count_verdict_samples, find_first_verdict_step, list_validation_steps
 from faceloom.training.validation.guard import ValidationGuard
 from faceloom.training.validation.headcount import Headcount
-from faceloom.training.validation.leakage import _list_lineage_notes
+from faceloom.training.validation.leakage import list_lineage_notes
 from faceloom.training.validation.people import count_run_people
 from faceloom.training.validation.run import Validation
 from faceloom.training.validation.strangers import pair_with_other_people
@@ -155,7 +155,7 @@ def train(job: Job) -> bool:
 
 def _train_in_group(job: Job, world: World) -> bool:
     """Check the job and run it, once the ranks are connected. Return whether the run is complete."""
-    is_on_ray = job._launcher is not None
+    is_on_ray = job.launcher is not None
     with ExitStack() as cleanup:
         state_writer = RunStateWriter(job.out, leads=world.first)
         # On Ray, the launching process records the run's state instead, because it knows whether a failure is final.
@@ -170,8 +170,8 @@ def _train_in_group(job: Job, world: World) -> bool:
         if world.device.type == "cpu" and world.rank == 0 and not is_on_ray:  # On Ray, the launching process warns.
             warn_if_large_for_cpu(job.config)
         if job.rehearsal:
-            job = _rehearsal.shorten_job(job, world.world)
-            run_on_rank_zero(world, partial(_rehearsal.clear_rehearsal, job.out))
+            job = rehearsal.shorten_job(job, world.world)
+            run_on_rank_zero(world, partial(rehearsal.clear_rehearsal, job.out))
 
         # Check that all ranks have the same code, and can use the run's folders.
         check_ranks(job, world, cleanup)
@@ -204,7 +204,7 @@ class _TrainingRun:
         parallel_config = restore_activation_settings(job.config.parallel, record)
         self._config = job.config.model_copy(update={"weight": weight_config, "parallel": parallel_config})
         self._world = world
-        self._launcher = job._launcher or detect_launcher(world.world)
+        self._launcher = job.launcher or detect_launcher(world.world)
 
         # Rank 0 decides for all which samples are left out, because a reviewer may drop a clip while the ranks start.
         self._left_out = run_on_rank_zero(world, partial(LeftOutSamples.from_job, job))
@@ -284,12 +284,12 @@ class _TrainingRun:
             peak=peak_flops(_get_device_name(world), config.dtype),
             resumed_at=position.step,
             run_config=config.model_dump(mode="json"),
-            _display=RelayedDisplay() if self._job._launcher else None,
+            display=RelayedDisplay() if self._job.launcher else None,
         )
         with (
             metrics,
             Heartbeat(
-                out / HEARTBEATS, world.rank, config.parallel.step_timeout_s, _on_hang=self._failure_watch.end_hung_run
+                out / HEARTBEATS, world.rank, config.parallel.step_timeout_s, on_hang=self._failure_watch.end_hung_run
             ) as heartbeat,
             Stop() as stop,
         ):
@@ -299,7 +299,7 @@ class _TrainingRun:
             for line in self._split_notes:
                 metrics.say(line)
             if world.rank == 0 and position.step < total_steps:
-                for note in _list_lineage_notes(out, self._job.data, self._job.held_out):
+                for note in list_lineage_notes(out, self._job.data, self._job.held_out):
                     metrics.say(note)
             if self._job.held_out is None and position.step < total_steps and not config.model.scratch.warp:
                 metrics.say(_NO_VALIDATION_NOTE)
@@ -342,9 +342,7 @@ class _TrainingRun:
             if self._job.rehearsal:
                 dist.barrier()
                 run_on_rank_zero(world, partial(remove_folder, out / CHECKPOINTS))
-                metrics.say(
-                    f"{_rehearsal.REHEARSAL_PASSED_MESSAGE}; the peak memory of each step is in {out / METRICS}"
-                )
+                metrics.say(f"{rehearsal.REHEARSAL_PASSED_MESSAGE}; the peak memory of each step is in {out / METRICS}")
             elif checkpoint is not None:
                 metrics.say(format_next(suggest_export(checkpoint.path, config.lora.rank > 0)))
         return True
@@ -442,7 +440,7 @@ class _TrainingRun:
                     is_last_step = position.stage_step == stop_step
                     is_save_due = is_last_step or self._checkpoints.due(position.step)
                     if is_save_due or should_stop or reporter.saving:
-                        heartbeat.beat(position.step, "uploading metrics", _SAVE_TIMEOUT_S)
+                        heartbeat.beat(position.step, "uploading metrics", SAVE_TIMEOUT_S)
                         should_stop |= self._save_checkpoint(
                             saver, stage, data, position, is_due=is_save_due, is_last=should_stop or is_last_step
                         )
@@ -535,7 +533,7 @@ class _TrainingRun:
         world = self._world
         stage_config = config.stages[position.stage]
         model = self._build_model(position.stage, data.sample_grid)
-        flops = _count_model_flops(model, config.data.shrink, guided=stage_config.landmarks == "rendered")
+        flops = count_model_flops(model, config.data.shrink, guided=stage_config.landmarks == "rendered")
         metrics.begin_stage(
             stage_config.name,
             position.step - position.stage_step,
@@ -585,7 +583,7 @@ class _TrainingRun:
             """Choose the clips for the ratios, and map the index of each to a clip of another person, if it has one."""
             indices = [*range(min(config.samples, len(held_out)))]
             if has_verdict:
-                sample_ids = map(held_out._read_id, range(len(held_out)))
+                sample_ids = map(held_out.read_id, range(len(held_out)))
                 indices = [*find_first_samples(root, sample_ids, count_verdict_samples(config)).values()]
             return indices, pair_with_other_people(root, held_out, indices)
 
@@ -620,7 +618,7 @@ class _TrainingRun:
             averaged_weights = nullcontext() if stage.ema is None else stage.ema.swapped(stage.model)
             release_memory(self._world.device)
             with averaged_weights:
-                values = validation._measure_all(stage.model, position.step, uses_clips, other_person_clips)
+                values = validation.measure_all(stage.model, position.step, uses_clips, other_person_clips)
             release_memory(self._world.device)
             metrics.log_validation(position.step, values)
 
@@ -708,7 +706,7 @@ class _TrainingRun:
         data = TrainingData(self._job.data, recipe, self._left_out.data)
 
         # The plan has two ways of shuffling, and a resumed run must keep the one with which it began.
-        data.plan._adopt_window_mode(self._resumed_digest)
+        data.plan.adopt_window_mode(self._resumed_digest)
         return data
 
     def _build_record(self) -> dict[str, Any]:
@@ -729,7 +727,7 @@ class _TrainingRun:
             "held_out": None if job.held_out is None else str(job.held_out.absolute()),
             **self._left_out.to_record(),
             **(self._split.to_record() if self._split else {}),
-            **({_rehearsal.MARK: True} if job.rehearsal else {}),
+            **({rehearsal.MARK: True} if job.rehearsal else {}),
         }
 
 

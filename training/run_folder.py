@@ -32,13 +32,13 @@ RECORD = "run.json"
 CHECKPOINTS = "checkpoints"
 HEARTBEATS = "heartbeats"
 METRICS = "metrics.jsonl"
-_LOG = "log.jsonl"
+LOG = "log.jsonl"
 CHECKPOINT_RECORD = "checkpoint.json"
 EXPORT_RECORD = "faceloom.json"
 """The file that describes an exported model. It and :data:`CHECKPOINT_RECORD` are named here, so that they can be
 looked for without importing torch.
 """
-_FROM_RELEASE_KEY = "from_release"
+FROM_RELEASE_KEY = "from_release"
 """The key in an export's record that says whether the model is SkyReels-A1's published one with merged adapters. Such a
 model is animated with the smoothing of SkyReels-A1's code.
 """

@@ -28,7 +28,7 @@ from faceloom.curation.character.face_chip import CHIP_POINTS, CHIP_SIDE, extrac
 from faceloom.curation.character.faces import CensusConfig, FaceFinder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.planning.model_files import census_weights
-from faceloom.shards.dataset import _TELEMETRY_FOLDER
+from faceloom.shards.dataset import TELEMETRY_FOLDER
 from faceloom.shards.side_tables.analysis import ANALYSIS_FOLDER
 from faceloom.shards.side_tables.people import EMBEDDINGS_TABLE
 from faceloom.video.probe import FrameReader, probe
@@ -41,7 +41,7 @@ _LIMITS = 1e-4, 0.02  # of the distance from dlib's embedding: on its chip, and 
 def cost(video: Path, out: Path) -> None:
     """Build ``video`` into ``out``, and print the share of the embeddings."""
     total_s = run(["build", video.absolute(), "--out", out, "--for", "musubi"]).cpu_s
-    steps = pq.read_table([*(out / "dataset" / _TELEMETRY_FOLDER).glob("*.parquet")], columns=["stage", "cpu_s"])
+    steps = pq.read_table([*(out / "dataset" / TELEMETRY_FOLDER).glob("*.parquet")], columns=["stage", "cpu_s"])
     own_s = pc.sum(steps.filter(pc.field("stage") == "embeddings")["cpu_s"], min_count=0).as_py()
     lanes = pq.read_table(out / "dataset" / ANALYSIS_FOLDER / EMBEDDINGS_TABLE, columns=["frames", "stranger"])
     strangers = len(lanes) - lanes["stranger"].null_count

@@ -184,7 +184,7 @@ def estimate(excerpt: Excerpt, estimator: FlowEstimator) -> tuple[np.ndarray, fl
     """Estimate the latent frame's flow with the camera's, ``[4, H, W, 2]``, and the face's share of its foreground."""
     # The pair in front is computed too, so that the steps of RAFT lie as in a whole sample.
     first = 0 if estimator.config.every > 1 else 1
-    pairs = list(estimator._split_pairs(excerpt.frames[first:], excerpt.points_px[first:]))[-STRIDE:]
+    pairs = list(estimator.split_pairs(excerpt.frames[first:], excerpt.points_px[first:]))[-STRIDE:]
     height, width = excerpt.frames.shape[1:3]
     whole = [_to_full_size(own if camera is None else own + camera, height, width) for own, camera in pairs]
     kept = np.stack([cv2.resize(foreground(np.linalg.norm(own, axis=2))[0], (width, height)) for own, _ in pairs])

@@ -19,26 +19,26 @@ import cv2
 import numpy as np
 
 from faceloom.curation.analysis.combs import detect_interlacing_around
-from faceloom.video.fields import _build_filter_graph, _drain_filter_graph
+from faceloom.video.fields import build_filter_graph, drain_filter_graph
 from faceloom.video.probe import FrameReader, Probe, VideoError, probe
 from tests.combs import find_parts, pair_fields, weave
 from tests.videos import write
 
 
 def _letters(probed: Probe) -> str:
-    return probed._combing.letters if probed._combing else "." * len(probed.pts_s)
+    return probed.combing.letters if probed.combing else "." * len(probed.pts_s)
 
 
 def ask_idet(path: Path) -> np.ndarray:
     """Whether idet calls each frame interlaced, judged by itself."""
     with av.open(str(path)) as container:
         frames = [*container.decode(video=0)]
-    graph = _build_filter_graph(frames[0], "idet")
+    graph = build_filter_graph(frames[0], "idet")
     for frame in frames:
         graph.push(frame)
     graph.push(None)
     return np.isin(
-        [each.metadata["lavfi.idet.single.current_frame"] for each in _drain_filter_graph(graph)], ["tff", "bff"]
+        [each.metadata["lavfi.idet.single.current_frame"] for each in drain_filter_graph(graph)], ["tff", "bff"]
     )
 
 

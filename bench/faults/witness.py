@@ -57,9 +57,9 @@ def witnessed(notes: Path) -> tuple[type[FaceWork], type[FlowWork]]:
     """The product's stages, which note what they have in hand."""
 
     class WitnessedFaceWork(FaceWork):
-        def _decisions(self, clip: Clip) -> Iterator[tuple[Decision, Draft | None]]:
+        def decisions(self, clip: Clip) -> Iterator[tuple[Decision, Draft | None]]:
             with noted(notes, "face", clip):
-                yield from super()._decisions(clip)
+                yield from super().decisions(clip)
 
     class WitnessedFlowWork(FlowWork):
         def finish(self, decision: Decision, draft: Draft) -> tuple[Decision, dict[str, bytes] | None]:

@@ -158,9 +158,7 @@ def embed_photos(folders: Sequence[Path], work: Path, each: int = _PHOTOS_EACH) 
             picture = read_image(path)
             y, x = np.array(picture.shape[:2]) / 2
             faces = [
-                face
-                for face in finder._detect_large_faces(picture)
-                if face.box.x0 < x < face.box.x1 and face.box.y0 < y
+                face for face in finder.detect_large_faces(picture) if face.box.x0 < x < face.box.x1 and face.box.y0 < y
             ]
             if face := max(faces, key=lambda face: face.box.area, default=None):
                 skin = cv2.cvtColor(skin_colours(picture, face, points)[None] / 255, cv2.COLOR_RGB2Lab)

@@ -27,7 +27,7 @@ import cv2
 import numpy as np
 
 from faceloom import config as settings
-from faceloom.audit.cuts import _read_shots
+from faceloom.audit.cuts import read_shots
 from faceloom.audit.prediction.block import COLUMNS
 from faceloom.curation.analysis.lanes import AnalysedLane, SegmentAnalyser
 from faceloom.curation.analysis.parts import split_into_segments
@@ -182,7 +182,7 @@ def report_rejections(dataset: Path) -> None:
         (fragment,) = read_fragments([ledger_path(dataset, part)], COLUMNS)
         for row in manifest_rows(fragment).to_pylist():
             lanes = [
-                lane for shot in _read_shots(row, analysis.read_clip_tables(row["clip_id"]), config) for lane in shot
+                lane for shot in read_shots(row, analysis.read_clip_tables(row["clip_id"]), config) for lane in shot
             ]
             for times_s, rejects in iter_spans(lanes, config):
                 counts.update({"spans": 1, **rejects})

@@ -37,10 +37,12 @@ class Still(Window):
     def audio(self) -> None:
         """An image has none."""
 
-    def _frames(self, _at: np.ndarray) -> list[np.ndarray]:
+    def frames_at(self, _at: np.ndarray) -> list[np.ndarray]:
+        """Return the image."""
         return [self._image]
 
-    def _landmarks(self, _at: np.ndarray) -> np.ndarray:
+    def landmarks_at(self, _at: np.ndarray) -> np.ndarray:
+        """Return the image's landmarks."""
         return self._points
 
 

@@ -35,7 +35,7 @@ from faceloom.curation.flow.estimator import FlowConfig, FlowEstimator
 from faceloom.curation.planning.hardware import GPU_FLOW_SETTINGS
 from faceloom.host import machine
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
-from faceloom.shards.schema import _TOKENS_FROM_KEY
+from faceloom.shards.schema import TOKENS_FROM_KEY
 from faceloom.shards.side_tables.receipts import kept_out
 from faceloom.shards.video import decode_video
 from faceloom.video.files.length import read_local_duration_s
@@ -89,7 +89,7 @@ def costs_of(dataset: Built, wan: Built) -> MeasuredCosts:
     frames = round(mean(each.frames for each in dataset.delivered))
     face_s, statistics_s = wan.steps.get("identity", 0.0) / len(wan.samples), _statistics_s(dataset)
     raft_s = _time_raft(dataset)
-    faces = sum(_TOKENS_FROM_KEY not in meta for meta in metas)
+    faces = sum(TOKENS_FROM_KEY not in meta for meta in metas)
     gigapixels = sum(each.frames * each.size[0] * each.size[1] for each in wan.delivered) / 1e9
     processor = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
     minutes = min(sum(_lengths(built).values()) for built in (dataset, wan)) / 60

@@ -80,10 +80,10 @@ def read_take(path: Path, tools: FaceTools, config: CurationConfig) -> Take:
         for lane in sorted(shot.lanes, key=lambda lane: lane.statistics.get("face_height_px", 0)):
             if lane.followed is not None:
                 every = np.arange(lane.sampling.indices[0], lane.sampling.indices[-1] + 1)
-                faces[every] = lane.followed._per_frame.boxes[lane.sampling.indices.searchsorted(every)]
+                faces[every] = lane.followed.per_frame.boxes[lane.sampling.indices.searchsorted(every)]
     greys: list[np.ndarray] = []
     ends, shape = np.array([0, len(pts_s) - 1]), ChangeFinder(size).shape
-    deque(FrameReader(probed)._iter_watched_frames(ends, shape, lambda _, grey: greys.append(grey)), maxlen=0)
+    deque(FrameReader(probed).iter_watched_frames(ends, shape, lambda _, grey: greys.append(grey)), maxlen=0)
     return Take(size, pts_s - pts_s[0], np.stack(greys), faces)
 
 

@@ -21,7 +21,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.overlays.laid_text import TextOverlayFeatures, bound_line, measure_text_features
 from faceloom.curation.overlays.text_networks import Line
 from faceloom.curation.overlays.views import POSSIBLE_PROBABILITY, SURE_PROBABILITY, OverlaySearchFrames
-from faceloom.curation.planning.model_files import _overlay_weights, census_weights
+from faceloom.curation.planning.model_files import census_weights, list_overlay_weights
 from faceloom.video.probe import FrameReader, probe
 from faceloom.weights.models import file_sha256, model_path
 
@@ -45,7 +45,7 @@ def label_lines(
 
 def read_lines(path: Path, video: Video, tools: FaceTools) -> Iterator[tuple[bool, TextOverlayFeatures]]:
     """The same for the first shots of a video that show a face."""
-    search, probed = tools._overlays, probe(str(path))
+    search, probed = tools.overlays, probe(str(path))
     assert search is not None
     pts_s = probed.pts_s - probed.pts_s[0]
     times_s = np.arange(0.1, min(pts_s[-1], _SECONDS), 0.5)
@@ -109,7 +109,7 @@ def main() -> None:
     if given.write:
         files = [paths[video.sha256] for _, video in videos if video.sha256 in paths]
         files += sorted(given.labels.glob("*.yaml"))
-        networks = census_weights(config) | _overlay_weights(config)
+        networks = census_weights(config) | list_overlay_weights(config)
         store_version("laid_text", lambda path: path.write_text(text), files, given.sources, networks)
 
 

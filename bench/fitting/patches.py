@@ -62,7 +62,7 @@ def read_crops(path: Path, maker: str, video: Video | None, finder: FaceFinder) 
                 x0, y0, x1, y1 = np.multiply(box[:4], mask.shape[::-1] * 2).astype(int)
                 mask[y0:y1, x0:x1] = 1
         for face in [
-            each.box for each in finder._detect_large_faces(frame)[:1] if each.box.height >= _LEAST_FACE_PX
+            each.box for each in finder.detect_large_faces(frame)[:1] if each.box.height >= _LEAST_FACE_PX
         ] * _CROPS:
             shape = np.array([(1.32, 0.76), (0.76, 1.32), (1, 1)][random.integers(3)])
             size = (shape * min(face.height * random.uniform(2.5, 6), *extent / shape)).astype(int)

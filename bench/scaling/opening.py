@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 import faceloom
-from faceloom.reading import loading, streaming
+from faceloom.reading import loading, streaming  # noqa: F401 - imports are not timed
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, Scope, append_decisions
@@ -44,7 +44,7 @@ def main() -> None:
     pa.array([])  # PyArrow imports pandas at its first use
     for number, (name, read) in enumerate(readers.items()):
         append_decisions(root, [_drop("clip", number)])
-        DatasetRecord._parse.cache_clear()
+        DatasetRecord.parse.cache_clear()
         began, clock = time.process_time(), time.monotonic()
         read()
         print(f"{name}: {time.process_time() - began:.2f} CPU seconds, {time.monotonic() - clock:.2f} s")

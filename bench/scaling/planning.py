@@ -91,7 +91,7 @@ def plan_build(out: Path, *, decides: bool) -> None:
         plan, _ = take(setup.fit_plan, manifest, plan)
         take(_store_listing, setup, plan, relisting.seen)
         print(f"before curation: {times_s[-1] - times_s[0]:.2f} s")
-        take(plan._clip_seconds_by_block)
+        take(plan.clip_seconds_by_block)
         end(f"{sum(1 for _ in plan.blocks())} blocks")
         if decides and not plan.done:
             decide(plan)
@@ -120,7 +120,7 @@ def main() -> None:
     given = parser.parse_args()
     serve(given.videos, [".mp4", ".txt"] if given.captions else [".mp4"])
     connect("local")
-    _setup.BuildSetup._join_running_cluster = lambda _: 1024.0
+    _setup.BuildSetup.join_running_cluster = lambda _: 1024.0
     pieces.LengthReader = MadeUpLengths
     with TemporaryDirectory() as folder:
         plan_build(given.out or Path(folder, "out"), decides=given.out is not None)

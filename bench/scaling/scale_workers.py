@@ -99,12 +99,12 @@ class StandIn:
         ids = {each.clip.clip_id: new.clip_id for each, new in zip(old, clips, strict=True)}
         # The keys of a whole analysis depend on its source, and the ids of stills on the checksum.
         is_whole = "census" in self.template.analysis
-        checksum = f"{number}:0" if is_whole else old[0]._file_checksum
+        checksum = f"{number}:0" if is_whole else old[0].file_checksum
         for sample, (before, now) in zip(self.template.samples, ids.items(), strict=True):
             meta = sample["meta.json"].replace(before.encode(), now.encode())
             if self.precutter is not None:
                 precut = Precut(_FILES["video.mp4"], 2 * now, self.precutter.lengths[-1])
-                self.precutter.store(Draft({}, json.loads(meta), _precut=precut.to_bytes()), checksum)
+                self.precutter.store(Draft({}, json.loads(meta), precut=precut.to_bytes()), checksum)
             yield _ShortSample(sample | {"meta.json": meta})
         own = {
             "embeddings": {"embedding": embeddings, "face_height_px": [200.0] * 2},
@@ -118,7 +118,7 @@ class StandIn:
             replace(
                 each,
                 clip=new,
-                _file_checksum=checksum,
+                file_checksum=checksum,
                 of_clip=ids.get(each.of_clip),
                 track=ids[each.track],
                 signature=each.signature and signatures[each.lane],
@@ -153,8 +153,8 @@ def decide_block(
     (clips, (root, part, _, _, *settings, describe)), work, decisions, samples = job, _start(worker), [], []
     work.precutter = precutter
     for clip in clips:
-        *drafts, analysis, (first, *further) = work._decide_as_stream(clip)
-        decisions += [replace(first, _analysis=analysis), *further]
+        *drafts, analysis, (first, *further) = work.decide_as_stream(clip)
+        decisions += [replace(first, analysis=analysis), *further]
         samples += drafts
     captions: dict[int, Any] = {}
 

@@ -23,7 +23,7 @@ from faceloom.landmarks.eyes import SHUT_EYE_THRESHOLD, measure_eye_opening
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.landmarker import Box
-from faceloom.landmarks.mediapipe.backend import MediaPipeBackend, _measure_centred_faces, _transfer_motion_in_chunks
+from faceloom.landmarks.mediapipe.backend import MediaPipeBackend, _transfer_motion_in_chunks, measure_centred_faces
 from faceloom.landmarks.mouth import lip_gap_cm, mouth_aspect_ratio
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.landmarks.retargeting.gaze import measure_gaze
@@ -47,7 +47,7 @@ def read_people(neutral: Path, smiling: Path) -> dict[int, Person]:
 
 def transfer(driving: LandmarkRecord, portrait: LandmarkRecord, canonical: CanonicalFace) -> np.ndarray:
     """The metric faces [T, 478, 3] that the backend projects."""
-    motion, face = (_measure_centred_faces(each, canonical)[0] for each in (driving, portrait))
+    motion, face = (measure_centred_faces(each, canonical)[0] for each in (driving, portrait))
     parts = _transfer_motion_in_chunks(motion, driving.blendshapes, face, portrait.blendshapes[0])
     return np.concatenate([points for _, points in parts])
 
@@ -70,7 +70,7 @@ def print_expressions(videos: list[LandmarkRecord], people: dict[int, Person], c
 
 
 def _lift(record: LandmarkRecord, canonical: CanonicalFace) -> np.ndarray:
-    return _measure_centred_faces(record, canonical)[0].points
+    return measure_centred_faces(record, canonical)[0].points
 
 
 def _measure_distance(faces: np.ndarray, a: int, b: int) -> np.ndarray:
@@ -96,7 +96,7 @@ def _measure_smiles(person: Person, others: list[Person], canonical: CanonicalFa
 
 
 def _measure_pupils(video: LandmarkRecord, portrait: LandmarkRecord, canonical: CanonicalFace) -> Figures:
-    yaw_deg = np.degrees(np.arcsin(_measure_centred_faces(video, canonical)[0].pose[:, 0, 2]))
+    yaw_deg = np.degrees(np.arcsin(measure_centred_faces(video, canonical)[0].pose[:, 0, 2]))
     order = np.roll(np.arange(len(video)), -int(np.abs(yaw_deg).argmax()))
     if abs(yaw_deg[order[0]]) >= 10:
         faces = transfer(video.frames(order), portrait, canonical)[np.abs(yaw_deg[order] - yaw_deg[order[0]]) < 5]

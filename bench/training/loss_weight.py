@@ -25,7 +25,7 @@ from faceloom.errors import UserError
 from faceloom.shards.format.finding import find_dataset
 from faceloom.shards.reading.motion_weight import DELTAS, Weights, face_region, motion_weight, valid_shares
 from faceloom.shards.video import decode_video
-from faceloom.training.batches.loss_weight import _mask_mouth_and_eyes, _read_points_px
+from faceloom.training.batches.loss_weight import _mask_mouth_and_eyes, read_points_px
 from faceloom.training.encoding.latents import STRIDE
 
 _SHOWN = ("norm", "face")
@@ -41,7 +41,7 @@ def measure(dataset: Path, picture: Path | None = None) -> None:
         meta = sample["meta.json"]
         sources.add(meta["source_key"])
         flows.add("{model}, scale {scale:.3g}, {iterations} iterations".format(**meta["flow"]))
-        points_px = _read_points_px(sample)
+        points_px = read_points_px(sample)
         shares = valid_shares(meta["n_valid"])
         face = face_region(points_px)
         features = _mask_mouth_and_eyes(points_px) * shares[:, None, None]

@@ -51,7 +51,7 @@ from faceloom.landmarks.drawing import STYLES, draw_clip
 from faceloom.landmarks.extract import extract
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry, reproject
 from faceloom.landmarks.landmarker import Landmarker
-from faceloom.landmarks.mediapipe.backend import MediaPipeBackend, _measure_centred_faces
+from faceloom.landmarks.mediapipe.backend import MediaPipeBackend, measure_centred_faces
 from faceloom.landmarks.mouth import lip_gap_cm
 from faceloom.landmarks.record import LandmarkRecord, dequantise, interpolate_missing, quantise, to_crop
 from faceloom.landmarks.retargeting.transfer import transfer_rotation
@@ -177,7 +177,7 @@ def pair_figures(
     """The rows of the second table, for one driving video on one face."""
     w, h = reference.width, reference.height
     shown = backend.onto(driving, reference)
-    (motion, _), (face, place) = (_measure_centred_faces(each, canonical) for each in (driving, reference))
+    (motion, _), (face, place) = (measure_centred_faces(each, canonical) for each in (driving, reference))
     pose = transfer_rotation(motion.pose, face.pose[0])
     shape = transfer(driving, reference, canonical)
     assert np.allclose(reproject(shape, pose, w, h) / [w, h] + place[0] - 0.5, shown, atol=1e-5), (

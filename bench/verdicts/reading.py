@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 
 from bench.verdicts.scoring import Delivered, Lost, Verdicts
-from faceloom.audit.prediction.block import _CLIP_COLUMNS, COLUMNS, _load_canonical_face
+from faceloom.audit.prediction.block import CLIP_COLUMNS, COLUMNS, load_canonical_face
 from faceloom.builder.overview.run import ReviewOverview
 from faceloom.curation.analysis.first_look import SKIPPED_KEY
 from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
@@ -40,7 +40,7 @@ def read_build(dataset: Path) -> dict[Path, Verdicts]:
                 continue
             verdicts, clip = (
                 found[Path(row["path"])],
-                Clip(**{name: row[name] for name in _CLIP_COLUMNS if name in row}),
+                Clip(**{name: row[name] for name in CLIP_COLUMNS if name in row}),
             )
             verdicts.cuts_s += _find_cuts_s(clip, analysis.read_clip_tables(row["clip_id"]), config)
             for each in row["stretches"] or ():
@@ -73,9 +73,7 @@ def _find_cuts_s(clip: Clip, tables: ClipTables, config: CurationConfig) -> Iter
             continue
         store = AnalysisStore(clip.clip_id, source, tables, footage=False)
         shots = (
-            ClipPipeline(clip, _load_canonical_face(), config, StepClock(), store)
-            ._create_analyser(part)
-            .analyse_shots()
+            ClipPipeline(clip, load_canonical_face(), config, StepClock(), store)._create_analyser(part).analyse_shots()
         )
         for number, shot in enumerate(shots):
             if number:

@@ -43,7 +43,7 @@ class Census:
     size: tuple[int, int]
     aside: list[Bystander]
     inset: float
-    _panel: Region | None = None
+    panel: Region | None = None
     """The same region as ``content`` if that is a panel and ``character.own_panel`` is on.
 
     Whatever lies outside it is ignored.
@@ -57,7 +57,7 @@ class Census:
     def aside_heads(self, kind: Kind, start_s: float, stop_s: float) -> list[Box]:
         """Return the head boxes of the posters or mirror images (``kind``) between two times, in source pixels.
 
-        For each of them, the nearest census frame on either side of that time span counts too. Faces outside ``_panel``
+        For each of them, the nearest census frame on either side of that time span counts too. Faces outside ``panel``
         are left out.
         """
         times_s = self.cast.times_s
@@ -67,7 +67,7 @@ class Census:
             if bystander.kind == kind
             for box in bystander.boxes(times_s, start_s, stop_s)
         ]
-        boxes = [box for box in boxes if is_inside(box, self._panel)]
+        boxes = [box for box in boxes if is_inside(box, self.panel)]
         return [Box(*head) for head in head_boxes(boxes_to_array(boxes)).tolist()]
 
 

@@ -57,7 +57,7 @@ class CensusFrames:
         """
         counts: list[int] = []
         for faces in self.faces:
-            counts.append(len(_select_characters(faces, self.size, config)))
+            counts.append(len(select_characters(faces, self.size, config)))
             if _is_crowd(counts, config.max_people):
                 break
 
@@ -93,14 +93,14 @@ def scan_census_frames(
 
     def has_crowd() -> bool:
         return _is_crowd(
-            [len(_select_characters(frame_faces, size, config)) for frame_faces in faces[-_MIN_CROWD_FRAMES:]],
+            [len(select_characters(frame_faces, size, config)) for frame_faces in faces[-_MIN_CROWD_FRAMES:]],
             most_people,
         )
 
     def add_silhouettes(frame: np.ndarray, frame_faces: list[Face]) -> None:
         if silhouettes is not None:
             silhouettes_by_face.update(
-                silhouettes.find_other_people(frame, _select_characters(frame_faces, size, config))
+                silhouettes.find_other_people(frame, select_characters(frame_faces, size, config))
             )
 
     # Skimming ends for the rest of the shot once a fully searched frame shows a second face or another body.
@@ -112,10 +112,10 @@ def scan_census_frames(
             edges.add(frame)
         size = (frame.shape[1], frame.shape[0])
 
-        # With ``skim``, the search has two stages: large faces first, and the rest in ``_complete_census``. Faces at
+        # With ``skim``, the search has two stages: large faces first, and the rest in ``complete_census``. Faces at
         # the steady boxes are verified less.
         steady_boxes = _find_steady_boxes(faces)
-        faces.append(finder._detect_large_faces(frame, steady_boxes) if skim else finder.census(frame))
+        faces.append(finder.detect_large_faces(frame, steady_boxes) if skim else finder.census(frame))
 
         # Skip the search for small faces and silhouettes, but keep the frame in case the next one shows somebody else.
         if may_skim and index % 2 and index < len(times_s) - 1 and len(faces[-1]) == 1:
@@ -124,7 +124,7 @@ def scan_census_frames(
             continue
 
         if skim:
-            faces[-1] = finder._complete_census(frame, faces[-1], steady_boxes)
+            faces[-1] = finder.complete_census(frame, faces[-1], steady_boxes)
 
         # The scan stops at a crowd, so its silhouettes are not needed.
         if not has_crowd():
@@ -133,7 +133,7 @@ def scan_census_frames(
         # Somebody else has appeared, and may already be in the skimmed frame. Complete its search.
         if skimmed_frame is not None and not may_skim:
             del silhouettes_by_face[id(faces[-2][0])]
-            faces[-2] = finder._complete_census(skimmed_frame, faces[-2])
+            faces[-2] = finder.complete_census(skimmed_frame, faces[-2])
             add_silhouettes(skimmed_frame, faces[-2])
         skimmed_frame = None
         if has_crowd():
@@ -160,7 +160,7 @@ def _find_steady_boxes(faces: list[list[Face]]) -> list[Box]:
     return [box for box in last_boxes if all(is_among(box, earlier_boxes) for earlier_boxes in earlier_frames)]
 
 
-def _select_characters(faces: list[Face], size: tuple[int, int], config: CharacterConfig) -> list[Face]:
+def select_characters(faces: list[Face], size: tuple[int, int], config: CharacterConfig) -> list[Face]:
     """Return the faces of one frame that are large enough to count beside its first, and largest, face."""
     return [face for face in faces if face.box.area >= compute_min_character_area(faces[0].box, size, config)]
 

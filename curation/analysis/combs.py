@@ -11,9 +11,9 @@ change. It needs only the *luma columns*, a subset of the pixel columns of each 
 
 A part's ``probed`` describes its file to every frame reader, and has three fields that matter here:
 
-- ``_lookout`` is a hook that a reader calls with each frame, during a pass that inspects every frame.
+- ``lookout`` is a hook that a reader calls with each frame, during a pass that inspects every frame.
 - ``_lend`` supplies the frames that the search for damage decodes anyway. The analysis then *borrows* them.
-- ``_combing`` is the plan by which readers repair the frames. It overrides the file's interlacing flags.
+- ``combing`` is the plan by which readers repair the frames. It overrides the file's interlacing flags.
 """
 
 from collections import deque
@@ -56,7 +56,7 @@ _HISTORY_FRACTION = 0.1
 """That budget as a fraction of the worker's frame cache. With the largest cache, it holds the columns of a minute."""
 
 
-class _Combed(Exception):
+class Combed(Exception):
     """Interrupts the analysis because the frames that it reads are interlaced."""
 
 
@@ -84,7 +84,7 @@ class InterlacingCheck:
     def watch_parts(self, reads_every_frame: bool) -> list[SourceSegment] | None:
         """Return the parts with hooks that check their frames while the analysis reads them.
 
-        Reading such a part raises :class:`_Combed` if it is interlaced. Returns None if the check is off, or must run
+        Reading such a part raises :class:`Combed` if it is interlaced. Returns None if the check is off, or must run
         before the analysis.
 
         Args:
@@ -116,15 +116,15 @@ def detect_interlacing_around(probed: Probe, indices: Sequence[int] | np.ndarray
 
     This serves to show frames that belong to no sample, and therefore have no stored plan. A photo is returned unchanged.
     """
-    if probed._photo:
+    if probed.photo:
         return probed
     span = range(max(0, indices[0] - _CONTEXT_FRAMES), min(len(probed.pts_s), indices[-1] + _CONTEXT_FRAMES))
-    return replace(probed, _combing=DecombPlan(span.start, find_decomb_letters(_decode_as_stored(probed, span), span)))
+    return replace(probed, combing=DecombPlan(span.start, find_decomb_letters(_decode_as_stored(probed, span), span)))
 
 
 def _decode_as_stored(probed: Probe, span: range) -> Iterator[tuple[int, av.VideoFrame]]:
     """Return an iterator over the decodable frames of ``span``, with their indices and without any deinterlacing."""
-    return FrameReader(probed)._decode_sequentially([*span], {*span}, as_stored=True)
+    return FrameReader(probed).decode_sequentially([*span], {*span}, as_stored=True)
 
 
 class _InterlacingWatcher:
@@ -159,8 +159,8 @@ class _InterlacingWatcher:
         """Examines every borrowed frame. It is created at the first suspicion."""
 
     def watched_part(self) -> SourceSegment:
-        """Return the part with hooks that inspect its frames, and raise :class:`_Combed` if they are interlaced."""
-        return replace(self._part, probed=replace(self._part.probed, _lookout=self._inspect_frame, _lend=self._lend))
+        """Return the part with hooks that inspect its frames, and raise :class:`Combed` if they are interlaced."""
+        return replace(self._part, probed=replace(self._part.probed, lookout=self._inspect_frame, lend=self.lend))
 
     def decombed_part(self) -> SourceSegment:
         """Return the part, with a deinterlacing plan if it needs one. Frames that were not inspected yet are decoded now."""
@@ -169,10 +169,10 @@ class _InterlacingWatcher:
         uninspected = range(max(self._span.start, self._last_inspected_index + 1), sampling.indices[-1] + 1)
 
         # The exception only ends the loop here, because the letters are recorded before it is raised.
-        # ``_decode_sequentially`` takes the frames to decode, and the set of those that may be missing.
-        with suppress(_Combed):
+        # ``decode_sequentially`` takes the frames to decode, and the set of those that may be missing.
+        with suppress(Combed):
             for index, frame in (
-                FrameReader(probed)._decode_sequentially([*uninspected], {*uninspected}) if uninspected else ()
+                FrameReader(probed).decode_sequentially([*uninspected], {*uninspected}) if uninspected else ()
             ):
                 self._inspect_frame(index, frame)
         if not self._letters.strip("."):
@@ -183,7 +183,7 @@ class _InterlacingWatcher:
         indices = plan.resample_telecine(sampling.indices, probed.pts_s, sampling.fps)
         return replace(
             self._part,
-            probed=replace(probed, _combing=plan),
+            probed=replace(probed, combing=plan),
             sampling=replace(sampling, indices=indices, times_s=probed.pts_s[indices]),
             statistics=self._part.statistics | {_COMBED_SHARE_KEY: 1 - self._letters.count(".") / len(self._letters)},
         )
@@ -197,7 +197,7 @@ class _InterlacingWatcher:
             return frame
 
         probed = self._part.probed
-        frames = probed._lend() if probed._lend else None
+        frames = probed.lend() if probed.lend else None
 
         # In a file without timestamps, frames are identified by counting from its start. The rest of the borrowed
         # frames could then not be matched to their indices.
@@ -208,7 +208,7 @@ class _InterlacingWatcher:
         """Check the next frame for interlacing. Frames that were already covered are ignored.
 
         Raises:
-            _Combed: If the full examination has ended and found frames to repair.
+            Combed: If the full examination has ended and found frames to repair.
         """
         if index <= self._last_inspected_index:
             return
@@ -251,7 +251,7 @@ class _InterlacingWatcher:
             self._recent.clear()
             if self._letter_finder:
                 unwatched = range(index + 1, self._span.stop)
-                for frame_index, later_frame in FrameReader(probed)._select_wanted_frames(
+                for frame_index, later_frame in FrameReader(probed).select_wanted_frames(
                     chain([frame], remaining_frames), [*unwatched], {*unwatched}
                 ):
                     self._letter_finder.add(frame_index, sample_luma_columns(later_frame))
@@ -267,9 +267,9 @@ class _InterlacingWatcher:
         return False
 
     def _finish_examination(self, letters: str) -> None:
-        """Record the letters of the whole part, and raise :class:`_Combed` if any of them is not ``.``."""
+        """Record the letters of the whole part, and raise :class:`Combed` if any of them is not ``.``."""
         # Mark the whole part as covered, so that further frames are ignored.
         self._last_inspected_index = self._span.stop
         self._letters = letters
         if letters.strip("."):
-            raise _Combed
+            raise Combed

@@ -23,7 +23,7 @@ from faceloom.curation.clock import StepClock
 from faceloom.curation.manifest.clips import Clip
 from faceloom.video.damage.decoding import DamageInspection
 from faceloom.video.damage.packets import Span
-from faceloom.video.probe import _MAX_CLIP_HOURS, Probe, VideoConfig, in_span, probe
+from faceloom.video.probe import MAX_CLIP_HOURS, Probe, VideoConfig, in_span, probe
 from faceloom.video.seeking import SAME_INSTANT_S
 
 
@@ -46,13 +46,13 @@ class DamageSplitter:
         with clock.step("probe"):
             # Only a probe that was made with ``salvage`` has the index of packets and their damage. Keep what is known
             # about the audio, which may come from a separate file.
-            if probed._packets is None:
+            if probed.packets is None:
                 probed = replace(
-                    probe(probed.path, salvage=True), has_audio=probed.has_audio, _audio_file=probed._audio_file
+                    probe(probed.path, salvage=True), has_audio=probed.has_audio, audio_file=probed.audio_file
                 )
-            assert probed._packets is not None
+            assert probed.packets is not None
             stored_spans = store.peek(DAMAGE_TABLE, self._store_key)
-            self._spans = probed._packets.find_damaged_spans() if stored_spans is None else stored_spans
+            self._spans = probed.packets.find_damaged_spans() if stored_spans is None else stored_spans
             self._intact, self._damaged = _split_at_damage(clip, probed, self._spans, config)
         self._probed = probed
 
@@ -81,7 +81,7 @@ class DamageSplitter:
         """
         if self._inspection is None or (part := self.sole_part) is None or self._store.list_earlier_results(PARTS):
             return None
-        return replace(part, probed=replace(part.probed, _lend=self._inspection.lend_frames))
+        return replace(part, probed=replace(part.probed, lend=self._inspection.lend_frames))
 
     def confirm_clean(self) -> bool:
         """Finish inspecting the part of :meth:`lend_clean_part`, and return whether it is clean. If so, store that."""
@@ -113,9 +113,9 @@ def _clamp_spans_to_clip(spans: Sequence[Span], clip: Clip, probed: Probe) -> li
 
     As for intact parts, a frame belongs to the clip in which it begins.
     """
-    assert probed._packets is not None
+    assert probed.packets is not None
     pts_s = probed.pts_s
-    step_s = probed._packets.step_s  # The usual time between two frames.
+    step_s = probed.packets.step_s  # The usual time between two frames.
 
     def snap_to_next_frame(offset_s: float) -> float:
         """Convert an offset from the first frame to the file's clock, and round it up to a frame if one is near."""
@@ -163,7 +163,7 @@ def _make_damaged_part(clip: Clip, probed: Probe, span: Span, fps: float) -> Sou
 
     Its frames may be missing from the file, so it gets the times at which they would be analysed at ``fps``.
     """
-    seconds = min(span[1] - span[0], _MAX_CLIP_HOURS * 3600)  # A damaged header can state any length.
+    seconds = min(span[1] - span[0], MAX_CLIP_HOURS * 3600)  # A damaged header can state any length.
     times_s = span[0] + np.arange(0, seconds, 1 / fps)
     indices = np.searchsorted(probed.pts_s, times_s).clip(max=len(probed.pts_s) - 1)
 

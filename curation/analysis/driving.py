@@ -21,7 +21,7 @@ import numpy as np
 from faceloom.curation.analysis.shots import find_shots
 from faceloom.curation.character.continuity import ContinuityConfig, at_breaks, leaps, view
 from faceloom.curation.character.faces import CensusConfig, FaceFinder
-from faceloom.curation.character.main_person import Cast, _assign_roles
+from faceloom.curation.character.main_person import Cast, assign_roles
 from faceloom.curation.character.rejoining import group_faces_by_person
 from faceloom.curation.quality.quality import picture_change, thumbnail
 from faceloom.curation.shots.shots import ShotConfig
@@ -30,7 +30,7 @@ from faceloom.landmarks.extract import faces_of
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.head_pose import fit_as_seen
 from faceloom.landmarks.landmarker import Box, Face, landmark_box, landmarker_file
-from faceloom.landmarks.mediapipe.backend import _measure_centred_faces
+from faceloom.landmarks.mediapipe.backend import measure_centred_faces
 from faceloom.landmarks.record import LandmarkRecord
 
 _CENSUS_CONFIG = CensusConfig(tiles=4)
@@ -164,7 +164,7 @@ class DrivingFaceSelector:
 
     def describe_cuts(self, path: Path, record: LandmarkRecord) -> list[str]:
         """Return a list with one note on where the video is cut or the face in ``record`` jumps, or an empty list."""
-        canonical = self._reader._canonical
+        canonical = self._reader.canonical
         config = ContinuityConfig()
 
         # Besides the detected cuts, two things count. The first is a *leap*: a change of pose, expression or head shape
@@ -248,7 +248,7 @@ def describe_start_pose(
         portrait: The landmarks of the portrait.
     """
     # Fit the poses as if each face were in the centre of its frame, so that its position does not count as a turn.
-    poses, portrait_pose = (_measure_centred_faces(record, reader._canonical)[0].pose for record in (motion, portrait))
+    poses, portrait_pose = (measure_centred_faces(record, reader.canonical)[0].pose for record in (motion, portrait))
     face_frames = np.flatnonzero(motion.found)
     gaps_deg = geodesic_deg(poses[face_frames], np.repeat(portrait_pose, len(face_frames), axis=0))
     if gaps_deg[0] - gaps_deg.min() < _MIN_POSE_GAIN_DEG:
@@ -289,6 +289,6 @@ def _choose_driver(faces_by_frame: dict[int, list[Face]], fps: float, place: Box
     ranked_people = sorted(group_faces_by_person(faces), key=rank)
 
     # The last argument says when a person must not be merged into the driver: if the ranges of their frames overlap.
-    return _assign_roles(
+    return assign_roles(
         np.array([*faces_by_frame]) / fps, faces, ranked_people, lambda a, b: min(a) <= max(b) and min(b) <= max(a)
     )

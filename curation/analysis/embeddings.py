@@ -13,7 +13,7 @@ import numpy as np
 
 from faceloom.curation.analysis.census import Census
 from faceloom.curation.character.main_person import face_height_px
-from faceloom.curation.character.recognition import Embedder, _measure_similarity
+from faceloom.curation.character.recognition import Embedder, measure_similarity
 from faceloom.curation.crop.neighbours import boxes_to_array
 from faceloom.curation.motion.geometry import HeadGeometry
 from faceloom.landmarks.geometry import CanonicalFace
@@ -109,7 +109,7 @@ class LaneEmbedding:
         # person has probably changed at a cut where the span ends.
         if self.stranger is None or lane_fraction < 1 - 1 / FRAMES:
             return None
-        return _measure_similarity(self.embedding, self.stranger, self.network)
+        return measure_similarity(self.embedding, self.stranger, self.network)
 
 
 def select_best_observations(census: Census, canonical: CanonicalFace, geometry: HeadGeometry) -> list[FaceObservation]:

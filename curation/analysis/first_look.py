@@ -20,10 +20,10 @@ from faceloom.curation.analysis.parts import SourceSegment
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.quality.mishaps import _is_rotated
+from faceloom.curation.quality.mishaps import is_rotated
 from faceloom.landmarks.landmarker import Face
 from faceloom.video.probe import FrameReader, VideoError
-from faceloom.video.shared_reader import _MIN_SEEK_GAIN_FRAMES
+from faceloom.video.shared_reader import MIN_SEEK_GAIN_FRAMES
 
 SKIPPED_KEY = "skipped"
 """The statistic of a stored part that is 1 if the part was skipped, and 0 if another part of its clip was."""
@@ -93,7 +93,7 @@ class FacelessSpanFinder:
 
     def __init__(self, part: SourceSegment, finder: FaceFinder, config: CurationConfig) -> None:
         probed = part.probed
-        assert probed._packets is not None
+        assert probed.packets is not None
         self._part = part
         self._finder = finder
         self._usable_px = compute_usable_height_px(config)
@@ -110,7 +110,7 @@ class FacelessSpanFinder:
         can_seek = probed.timed and not probed.joined
         self._may_split = can_seek and part.sampling.duration_s >= _MIN_SPLIT_PART_S
         self._keys: list[int] = []
-        for key in np.sort(probed._packets.frames[probed._packets.keys]).tolist() if can_seek else ():
+        for key in np.sort(probed.packets.frames[probed.packets.keys]).tolist() if can_seek else ():
             is_spaced = not self._keys or self._pts_s[key] - self._pts_s[self._keys[-1]] >= _MIN_KEY_GAP_S
             if self._first <= key <= self._last and is_spaced:
                 self._keys.append(key)
@@ -172,7 +172,7 @@ class FacelessSpanFinder:
             furthest = max(run[-1] + 1, int(np.searchsorted(self._pts_s, limit_s, "right")) - 1)
             near_keys = keys[(run[-1] < keys) & (keys <= furthest)]
             following = int(near_keys[-1]) if len(near_keys) else furthest
-            if len(near_keys) and following - run[-1] > _MIN_SEEK_GAIN_FRAMES:
+            if len(near_keys) and following - run[-1] > MIN_SEEK_GAIN_FRAMES:
                 yield run
                 run = []
             run.append(following)
@@ -228,22 +228,22 @@ class FacelessSpanFinder:
     def _read_frames(self, indices: Sequence[int]) -> Iterator[np.ndarray]:
         """Yield source frames as RGB. Raise :class:`VideoError` at a damaged one, which may hide a face."""
         reader = FrameReader(self._part.probed)
-        for index, frame in reader._iter_raw_frames(indices):
+        for index, frame in reader.iter_raw_frames(indices):
             if frame.is_corrupt:
                 raise VideoError(f"{self._part.probed.path}: the frame at {self._pts_s[index]:.2f} s is damaged")
-            yield reader._to_display_rgb(frame, index)
+            yield reader.to_display_rgb(frame, index)
 
     def _look(self, index: int, frame: np.ndarray) -> None:
         """Detect the faces in a source frame, and record the result."""
         # The search for small faces costs more, and a large face makes it needless.
-        faces = self._finder._detect_large_faces(frame)
+        faces = self._finder.detect_large_faces(frame)
         if measure_largest_face_px(faces, self._size) < self._usable_px:
-            faces = self._finder._complete_census(frame, faces)
+            faces = self._finder.complete_census(frame, faces)
 
         # Sideways footage is analysed, so that it is rejected for that reason. The first frame is often black.
         checks_rotation = len(self._failed_looks) % _ROTATION_CHECK_STRIDE == 1
         if measure_largest_face_px(faces, self._size) >= self._usable_px or (
-            checks_rotation and _is_rotated(frame, faces, self._finder)
+            checks_rotation and is_rotated(frame, faces, self._finder)
         ):
             self._usable_frames.add(index)
         else:

@@ -67,62 +67,62 @@ class FollowedClip:
     embedding: LaneEmbedding | None = None
 
     @cached_property
-    def _crop_size_by_shot(self) -> dict[Span, tuple[int, int]]:
+    def crop_size_by_shot(self) -> dict[Span, tuple[int, int]]:
         """A mutable cache of the crop size that has been chosen for each shot."""
         return {}
 
     @cached_property
-    def _probed_overlays(self) -> ShotOverlays:
+    def probed_overlays(self) -> ShotOverlays:
         """A mutable record of the overlays that the patch probe, a model that examines crops, has found so far."""
         return ShotOverlays([], [])
 
     @cached_property
-    def _per_frame(self) -> PerFrameValues:
+    def per_frame(self) -> PerFrameValues:
         """The cached per-frame values that the rules read, such as the face's box and height."""
         return PerFrameValues(self.track, self.canonical, self.census.content)
 
     @cached_property
-    def _is_alone(self) -> bool:
+    def is_alone(self) -> bool:
         """Whether the face has a panel to itself.
 
         A neighbour who shares only one census frame with it is ignored, because that is more often a hand or a pattern.
-        This is False if the census has no ``_panel``, which it has only on a split screen with ``character.own_panel``.
+        This is False if the census has no ``panel``, which it has only on a split screen with ``character.own_panel``.
         """
         main_frames = {census_index for census_index, face in enumerate(self.census.cast.main) if face}
-        return bool(self.census._panel) and all(
+        return bool(self.census.panel) and all(
             len(main_frames & neighbour.faces.keys()) < 2 for neighbour in self.neighbours or ()
         )
 
     @cached_property
-    def _passers(self) -> list[TimedBox]:
+    def passers(self) -> list[TimedBox]:
         """Where and when other people pass this person, in source pixels. Empty without ``changes``."""
         if self.changes is None:
             return []
 
         # Search only the grid cells inside the panel. ``cells_region`` is their area in source pixels, or None without
         # a panel.
-        changes, cells_region = self.changes._crop_to_panel(self.census._panel)
+        changes, cells_region = self.changes.crop_to_panel(self.census.panel)
 
         # `place[:2] * 2` repeats the tuple, which gives the offset (x, y, x, y) for a box.
-        face_boxes = self._per_frame.boxes - cells_region[:2] * 2 if cells_region else self._per_frame.boxes
+        face_boxes = self.per_frame.boxes - cells_region[:2] * 2 if cells_region else self.per_frame.boxes
         return to_frame_coordinates(find_passers(changes, self.sampling.times_s, face_boxes), cells_region)
 
     @cached_property
-    def _freeze_durations_s(self) -> np.ndarray | None:
+    def freeze_durations_s(self) -> np.ndarray | None:
         """For how many seconds the face is frozen around each frame, ``[T]``. None without ``changes``."""
         if self.changes is None:
             return None
-        return measure_freezes_s(self.changes, self.sampling.times_s, self._per_frame.boxes)
+        return measure_freezes_s(self.changes, self.sampling.times_s, self.per_frame.boxes)
 
     @cached_property
-    def _shown_before_s(self) -> np.ndarray | None:
+    def shown_before_s(self) -> np.ndarray | None:
         """When each frame's image was last shown before, ``[T]``, as in :func:`find_replays`.
 
-        None without ``changes``, or if the track lacks ``_views``, the tiny grey images of its frames.
+        None without ``changes``, or if the track lacks ``views``, the tiny grey images of its frames.
         """
-        if self.changes is None or (views := self.track._views) is None:
+        if self.changes is None or (views := self.track.views) is None:
             return None
-        return find_replays(self.changes, self.sampling.times_s, self.track.record, self._per_frame.boxes, views)
+        return find_replays(self.changes, self.sampling.times_s, self.track.record, self.per_frame.boxes, views)
 
     def shots(self, max_gap: int) -> list[Span]:
         """Return the frame spans in which the face is tracked without a cut and without a second character.
@@ -145,7 +145,7 @@ def split_at_edits(clip: FollowedClip, config: CurationConfig, steps: FrameStepM
         return clip
     track = clip.track
     times_s = clip.sampling.times_s
-    face_boxes = clip._per_frame.boxes
+    face_boxes = clip.per_frame.boxes
 
     # Repeated frames, as in footage whose frame rate was raised, can look like cuts, and are skipped. A build that was
     # begun without this fix has ``history.fixes`` 0, and keeps its behaviour.
@@ -175,7 +175,7 @@ def track_statistics(clip: FollowedClip, windows: int, config: CurationConfig) -
         return max((stop - start - 1 for start, stop in spans), default=0) / clip.sampling.fps
 
     # The tiny grey images of the frames and the skin colours tell whether the footage lacks colour grading.
-    thumbnails = track._views if config.quality.grading else None
+    thumbnails = track.views if config.quality.grading else None
 
     # The three runs are ever stricter. ``track_run_s`` ends only where the face is lost, ``shot_run_s`` also where the
     # track breaks, and ``single_run_s`` also at a second character.

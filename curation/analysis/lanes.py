@@ -234,7 +234,7 @@ class SegmentAnalyser:
             failure if failure and failure.rule == "too_short" and self._may_give_stills(whole_span) else None
         )
         if failure and not short_part_failure:
-            yield ShotAnalysis([self._create_lane(whole_span, part_statistics, failure)])
+            yield ShotAnalysis([self.create_lane(whole_span, part_statistics, failure)])
             return
 
         if is_skipped:
@@ -257,12 +257,12 @@ class SegmentAnalyser:
             # A source frame is sampled more than once where the source is slower than the sampling rate.
             repeat_statistics = {"repeated_share": float(np.mean(np.diff(sampling.indices[start:stop]) == 0))}
             if failure := first_failure(repeat_statistics, config):
-                yield ShotAnalysis([self._create_lane((start, stop), part_statistics, failure, repeat_statistics)])
+                yield ShotAnalysis([self.create_lane((start, stop), part_statistics, failure, repeat_statistics)])
                 continue
             try:
-                yield self._analyse_shot((start, stop), part_statistics | repeat_statistics)
+                yield self.analyse_shot((start, stop), part_statistics | repeat_statistics)
             except NotAnalysed:
-                yield ShotAnalysis([self._create_lane((start, stop), part_statistics, NOT_ANALYSED)])
+                yield ShotAnalysis([self.create_lane((start, stop), part_statistics, NOT_ANALYSED)])
 
     def force_tracking(self, lane: AnalysedLane) -> list[AnalysedLane]:
         """Analyse the shots that overlap ``lane`` again, and track its person as if no rule had ended the lane.
@@ -281,9 +281,9 @@ class SegmentAnalyser:
             if times_s[start] > lane_times_s[-1] or times_s[stop - 1] < lane_times_s[0]:
                 continue
             if stop - start < self.config.window.min_frames:
-                shot_lanes.append(self._create_lane((start, stop), lane.statistics))
+                shot_lanes.append(self.create_lane((start, stop), lane.statistics))
             else:
-                shot_lanes += lenient_analyser._analyse_shot((start, stop), {**lane.statistics, **lane.cause}).lanes
+                shot_lanes += lenient_analyser.analyse_shot((start, stop), {**lane.statistics, **lane.cause}).lanes
         matching_lanes = (shot_lane for shot_lane in shot_lanes if lane.number in (None, shot_lane.number))
         return [replace(shot_lane, ended=lane.ended, cause=lane.cause) for shot_lane in matching_lanes] or [lane]
 
@@ -295,7 +295,7 @@ class SegmentAnalyser:
         """
         sampling = self.footage.part.sampling
         if (looks := self.footage.get_looks()) is None:
-            yield ShotAnalysis([self._create_lane((0, len(sampling.indices)), statistics, NOT_ANALYSED)])
+            yield ShotAnalysis([self.create_lane((0, len(sampling.indices)), statistics, NOT_ANALYSED)])
             return
         for group in group_looks(looks, sampling, self.config.character, self.clip.box):
             if group.people:
@@ -319,7 +319,7 @@ class SegmentAnalyser:
             failure = (
                 first_failure(cause, config) if cause["face_height_px"] < compute_usable_height_px(config) else None
             )
-            lane = self._create_lane(group.span, statistics, failure or NOT_ANALYSED, cause)
+            lane = self.create_lane(group.span, statistics, failure or NOT_ANALYSED, cause)
             face_box = normalise_box(faces[len(faces) // 2].box, frame_size)
             # A detection in a single look may be false.
             detections = [(time_s, normalise_box(face.box, frame_size)) for time_s, face in timed_faces]
@@ -330,7 +330,7 @@ class SegmentAnalyser:
 
         if self.footage.computes_embeddings:
             with self.clock.step("embeddings"):
-                geometry = config._head_geometry
+                geometry = config.head_geometry
                 self.footage.compute_embeddings(
                     [
                         _list_observations(
@@ -341,7 +341,7 @@ class SegmentAnalyser:
                 )
         return lanes
 
-    def _analyse_shot(self, shot: tuple[int, int], statistics: Mapping[str, float]) -> ShotAnalysis:
+    def analyse_shot(self, shot: tuple[int, int], statistics: Mapping[str, float]) -> ShotAnalysis:
         """Take the census of one shot, create a lane for each person, and track the lanes that may still pass.
 
         A shot with too many people gets one ended lane instead, unless :meth:`force_tracking` is running.
@@ -353,7 +353,7 @@ class SegmentAnalyser:
         config = self.config
 
         # This lane serves only to slice the part's sampling to the shot.
-        sampling = self._create_lane(shot, statistics).sampling
+        sampling = self.create_lane(shot, statistics).sampling
         with self.clock.step("census"):
             # Detect all faces. The census stops at a crowd, unless a lane is forced, whose person may be part of that
             # crowd.
@@ -366,7 +366,7 @@ class SegmentAnalyser:
                 census_frames = replace(census_frames, content=(0, 0, *census_frames.size))
             count_statistics = {"people": float(census_frames.count_people(config.character))}
             if not self._insisted and (crowd_failure := first_failure(count_statistics, config)):
-                return ShotAnalysis([self._create_lane(shot, statistics, crowd_failure, count_statistics)])
+                return ShotAnalysis([self.create_lane(shot, statistics, crowd_failure, count_statistics)])
 
             # Check for sideways video and swapped colours, and then choose the people and find the bodies beside each.
             conversion_errors = self.footage.detect_conversion_errors(census_frames)
@@ -428,7 +428,7 @@ class SegmentAnalyser:
             start, stop = _find_presence_span(person.census, sampling)
             if start < stop:
                 is_empty[start:stop] = False
-                lane = self._create_lane((shot[0] + start, shot[0] + stop), statistics)
+                lane = self.create_lane((shot[0] + start, shot[0] + stop), statistics)
                 lanes_and_people.append(
                     (replace(lane, number=number, face=normalise_box(person.face, frame_size)), person)
                 )
@@ -478,7 +478,7 @@ class SegmentAnalyser:
         A still's own search sees too few frames to find a logo. A panel is skipped if its result is not stored and
         there is no footage.
         """
-        for panel in dict.fromkeys(person.census._panel for _, person in lanes_and_people):
+        for panel in dict.fromkeys(person.census.panel for _, person in lanes_and_people):
             with suppress(NotAnalysed):
                 self.footage.detect_overlays(sampling, census_frames, panel)
 
@@ -497,7 +497,7 @@ class SegmentAnalyser:
         no_face_rule, no_face_cause = reject_too_short("no_face", "face_run_s", 0, fps, self.config.window.min_frames)
         rule = first_failure(conversion_errors, self.config) or no_face_rule
         return [
-            self._create_lane((shot[0] + start, shot[0] + stop), statistics, rule, no_face_cause)
+            self.create_lane((shot[0] + start, shot[0] + stop), statistics, rule, no_face_cause)
             for start, stop in runs_of(is_empty)
         ]
 
@@ -522,7 +522,7 @@ class SegmentAnalyser:
             cause: The statistics of that rule.
         """
         config = self.config
-        lane = self._create_lane(shot, statistics, ended, cause)
+        lane = self.create_lane(shot, statistics, ended, cause)
         lanes_and_people = list[tuple[AnalysedLane, PersonInShot]]()
         if self._may_give_stills(shot):
             with suppress(NotAnalysed), self.clock.step("census"):
@@ -534,8 +534,8 @@ class SegmentAnalyser:
                         find_people_to_track(census_frames, locate_panel, self.canonical, config, self.clip.box)
                     ):
                         # The same holds for the result within the person's panel.
-                        if person.census._panel:
-                            self.footage.detect_conversion_errors(census_frames, person.census._panel)
+                        if person.census.panel:
+                            self.footage.detect_conversion_errors(census_frames, person.census.panel)
                         face_box = normalise_box(person.face, census_frames.size)
                         detections = list_detections(person.census)
                         lanes_and_people.append(
@@ -556,7 +556,7 @@ class SegmentAnalyser:
         with self.clock.step("embeddings"):
             observations = []
             for lane, person in lanes_and_people:
-                views = select_best_observations(person.census, self.canonical, self.config._head_geometry)
+                views = select_best_observations(person.census, self.canonical, self.config.head_geometry)
                 observations.append(_list_observations(lane, views))
             return self.footage.compute_embeddings(observations)
 
@@ -581,11 +581,11 @@ class SegmentAnalyser:
         # Replace the median face sizes by more lenient ones.
         statistics |= _compute_best_face_sizes(census, config)
 
-        # ``_panel`` is set on a split screen with ``character.own_panel``. Faults of the image then count only within
+        # ``panel`` is set on a split screen with ``character.own_panel``. Faults of the image then count only within
         # it.
-        if census._panel:
+        if census.panel:
             with self.clock.step("census"):
-                statistics |= self.footage.detect_conversion_errors(census_frames, census._panel)
+                statistics |= self.footage.detect_conversion_errors(census_frames, census.panel)
         if (
             embedding
             and config.people.photos
@@ -644,7 +644,7 @@ class SegmentAnalyser:
             sightings = self.footage.track_face(sampling, census.cast, self.canonical, one_shot=one_shot, panel=panel)
             with self.clock.step("landmarks"):
                 track = track_of(sightings, self.canonical, config)
-            followed = self._split_at_edits(
+            followed = self.split_at_edits(
                 FollowedClip(
                     lane.name,
                     sampling,
@@ -674,13 +674,13 @@ class SegmentAnalyser:
 
         def add(lane: AnalysedLane, followed: FollowedClip) -> AnalysedLane:
             try:
-                return replace(lane, followed=replace(followed, overlays=detect_in_panel(followed.census._panel)))
+                return replace(lane, followed=replace(followed, overlays=detect_in_panel(followed.census.panel)))
             except NotAnalysed:
                 return lane if lane.ended else replace(lane, ended=NOT_ANALYSED)
 
         return [add(lane, lane.followed) if lane.followed else lane for lane in lanes]
 
-    def _split_at_edits(self, followed: FollowedClip) -> FollowedClip:
+    def split_at_edits(self, followed: FollowedClip) -> FollowedClip:
         """Attach the changes of every source frame to a tracked face, and split it at the edits that they reveal.
 
         A clip that is declared to be a single shot is not split.
@@ -688,7 +688,7 @@ class SegmentAnalyser:
         followed = replace(followed, changes=self.footage.changes)
         return followed if self.clip.single_shot else split_at_edits(followed, self.config, self.footage.steps)
 
-    def _create_lane(
+    def create_lane(
         self,
         span: tuple[int, int],
         statistics: Mapping[str, float],

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from faceloom.curation.analysis.census_scan import CensusFrames
-from faceloom.curation.analysis.sampling import Sampling, _split_by_frame_size, probe_statistics, sample
+from faceloom.curation.analysis.sampling import Sampling, probe_statistics, sample, split_by_frame_size
 from faceloom.curation.manifest.clips import Clip
 from faceloom.video.probe import Probe, VideoConfig
 
@@ -36,7 +36,7 @@ def split_into_segments(clip: Clip, probed: Probe, config: VideoConfig) -> list[
     """Return the parts of ``clip``, longest first. Most clips have one. The errors of :func:`sample` are passed on."""
     sampled = [
         (part_probe, sample(part_probe, part_clip, config))
-        for part_probe, part_clip in _split_by_frame_size(probed, clip)
+        for part_probe, part_clip in split_by_frame_size(probed, clip)
     ]
     return [
         SourceSegment(part_probe, sampling, probe_statistics(part_probe, clip, sampling))

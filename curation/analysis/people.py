@@ -17,7 +17,7 @@ import numpy as np
 from faceloom.curation.analysis.census import Census, usual_box
 from faceloom.curation.analysis.census_scan import CensusFrames, PanelLocator, compute_min_character_area
 from faceloom.curation.character.bystanders import bystanders, without
-from faceloom.curation.character.main_person import Cast, _link_face_tracks, contested, find_cast
+from faceloom.curation.character.main_person import Cast, contested, find_cast, link_face_tracks
 from faceloom.curation.character.rejoining import group_faces_by_person
 from faceloom.curation.character.silhouettes import Silhouettes, keep_lasting_silhouettes
 from faceloom.curation.config import CurationConfig
@@ -78,7 +78,7 @@ def find_people_to_track(
     tracks = (
         group_faces_by_person(census_frames.faces)
         if config.character.rejoin
-        else _join_interrupted_tracks(_link_face_tracks(census_frames.faces))
+        else _join_interrupted_tracks(link_face_tracks(census_frames.faces))
     )
 
     # Put the most prominent person first. The sizes of the others are compared with theirs.
@@ -90,7 +90,7 @@ def find_people_to_track(
             track, [other for other in tracks if other is not track], census_frames, locate_panel, canonical, config
         )
         for track in (
-            _select_track_in_box(tracks, chosen_box, census_frames.size)
+            select_track_in_box(tracks, chosen_box, census_frames.size)
             if chosen_box
             else _select_character_tracks(tracks, census_frames.size, config)
         )
@@ -240,7 +240,7 @@ def _select_character_tracks(
     ]
 
 
-def _select_track_in_box(
+def select_track_in_box(
     tracks: list[dict[int, Face]], box: Sequence[float], size: tuple[int, int]
 ) -> list[dict[int, Face]]:
     """Return a list with the track that overlaps ``box`` most, or an empty list if no face has its centre in the box.

@@ -17,9 +17,9 @@ from faceloom.curation.character.identity import manners, shift_between_halves_c
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.quality.exposure import measure_clipping, measure_colour_jumps, measure_contrast
-from faceloom.landmarks.geometry import MESH_POINTS, CanonicalFace, _fit_metric_face, _mean_depth, pieces
+from faceloom.landmarks.geometry import MESH_POINTS, CanonicalFace, fit_metric_face, mean_depth, pieces
 from faceloom.landmarks.landmarker import Region
-from faceloom.landmarks.mouth import _distance, mouth_aspect_ratio
+from faceloom.landmarks.mouth import distance, mouth_aspect_ratio
 from faceloom.landmarks.topology import INNER_LIP_MIDDLES
 
 Span = tuple[int, int]
@@ -86,15 +86,15 @@ class PerFrameValues:
         """The gap between the lips as the camera of the whole frame sees it, ``[T]``."""
         record = self._record
         size = record.width, record.height
-        lips = self._track._geometry.fit(record.points, size, self._canonical, only=INNER_LIP_MIDDLES).points
-        return _distance(lips, 0, 1)
+        lips = self._track.geometry.fit(record.points, size, self._canonical, only=INNER_LIP_MIDDLES).points
+        return distance(lips, 0, 1)
 
     @cached_property
     def light(self) -> tuple[np.ndarray, np.ndarray, np.ndarray]:
         """The clipped fraction of the skin ``[T]``, the contrast ``[T]``, and the colour jumps ``[T - 4]``."""
-        # Use the colours at points on the skin and the forehead, and ``_views``, a tiny grey image of each whole frame.
+        # Use the colours at points on the skin and the forehead, and ``views``, a tiny grey image of each whole frame.
         colours = np.hstack([self._track.skin, self._track.forehead], dtype=np.float32)
-        thumbnails = self._track._views
+        thumbnails = self._track.views
         contrast = np.full(len(colours), np.nan) if thumbnails is None else measure_contrast(colours, thumbnails)
         return measure_clipping(colours), contrast, measure_colour_jumps(colours)
 
@@ -104,7 +104,7 @@ class PerFrameValues:
         If the track's geometry depends on the face's position, they are fitted again for a camera that is aimed at the
         crop's centre. To the nominal camera of the whole frame, a face at its side seems to be turned by 12°.
         """
-        if not self._track._geometry.depends_on_position:
+        if not self._track.geometry.depends_on_position:
             return self._record.pose[slice(*window)], self.lip_gaps_cm[slice(*window)]
 
         centre = (crop.x + crop.w / 2, crop.y + crop.h / 2)
@@ -153,8 +153,8 @@ class PerFrameValues:
         centred_points = (points - normalised_centre) * [width / w, height / h, width / w] + [0.5, 0.5, 0]
 
         # The fit uses the rigid points, and returns the points that follow them in cm: the middles of the two lips.
-        pose, lips = _fit_metric_face(centred_points, depth, w, h, self._canonical)
-        return _PoseFit(centre, start, pose, _distance(lips, 0, 1))
+        pose, lips = fit_metric_face(centred_points, depth, w, h, self._canonical)
+        return _PoseFit(centre, start, pose, distance(lips, 0, 1))
 
     def _measure_shape_shift_cm(self, span: Span) -> float:
         """Return how much the head's shape differs between the two halves of ``span``, or NaN if they cannot be compared."""
@@ -177,5 +177,5 @@ class PerFrameValues:
         depth = np.empty(len(record))
         for chunk in pieces(len(record)):
             z = record.points[chunk, :MESH_POINTS, 2].astype(np.float64) * (record.width / w)
-            depth[chunk] = _mean_depth(z, w, h)
+            depth[chunk] = mean_depth(z, w, h)
         return record.points.take([*self._canonical.basis, *INNER_LIP_MIDDLES], axis=1), depth

@@ -19,7 +19,7 @@ from faceloom.curation.analysis.embeddings import (
     normalise_box,
 )
 from faceloom.curation.analysis.parts import SourceSegment
-from faceloom.curation.analysis.people import _select_track_in_box
+from faceloom.curation.analysis.people import select_track_in_box
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.store.tables import CENSUS_TABLE, LANE_EMBEDDINGS_TABLE, PARTS
@@ -30,7 +30,7 @@ from faceloom.curation.character.recognition import Embedder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.overlays.bars import content_of
-from faceloom.curation.planning.model_files import _silhouette_weights, census_weights
+from faceloom.curation.planning.model_files import census_weights, silhouette_weights
 from faceloom.errors import UserError
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.landmarker import Box, Face
@@ -61,7 +61,7 @@ def analyse_photo(
     if clip.duplicate_of:
         return []
     size = probed.width, probed.height
-    geometry = config._head_geometry
+    geometry = config.head_geometry
     small_probe = shrink_photo(probed)
     scale = small_probe.width / probed.width
     read_small_image = cache(partial(read_photo, probed.path, (small_probe.width, small_probe.height)))
@@ -77,7 +77,7 @@ def analyse_photo(
         lane = LaneObservations(lane_number, 0.0, PHOTO_DURATION_S, normalise_box(face.box, size), [observation])
         return embed_lanes([lane], [(0.0, read_small_image())], embedder, 0.0)[0]
 
-    model_keys = [config.landmarks.runtime, *map(sha256_of, [*census_weights(config), *_silhouette_weights(config)])]
+    model_keys = [config.landmarks.runtime, *map(sha256_of, [*census_weights(config), *silhouette_weights(config)])]
 
     # The census settings that are left out of the key apply only to a sequence of frames.
     settings = (
@@ -98,11 +98,11 @@ def analyse_photo(
 
     # Treat each face as a track of one frame, to choose among them as in a video.
     if clip.box and faces:
-        faces = [track[0] for track in _select_track_in_box([{0: face} for face in faces], clip.box, size)]
+        faces = [track[0] for track in select_track_in_box([{0: face} for face in faces], clip.box, size)]
     faces = sorted(faces, key=lambda face: face.box.centre)
 
     # The embeddings are computed only to be saved in the store.
-    if (embedder := tools._embedder) is not None:
+    if (embedder := tools.embedder) is not None:
         for lane_number, face in enumerate(faces):
             inputs = [
                 lane_number,
@@ -120,12 +120,12 @@ def _scan_photo(small_image: np.ndarray, size: tuple[int, int], tools: FaceTools
     scale = max(size) / max(small_image.shape[:2])
     small_faces = _find_faces(small_image, tools.finder) if min(small_image.shape[:2]) >= _MIN_SIDE_PX else []
 
-    # Landmarks are fractions of the image, and need no scaling. ``_sighting``, the raw detection that a next frame
+    # Landmarks are fractions of the image, and need no scaling. ``sighting``, the raw detection that a next frame
     # could reuse, is in pixels of the small image, and is dropped.
-    faces = [replace(face, box=_scale_box(face.box, scale), _sighting=None) for face in small_faces]
+    faces = [replace(face, box=_scale_box(face.box, scale), sighting=None) for face in small_faces]
     silhouettes_by_face = None
-    if tools._silhouettes is not None:
-        bodies = tools._silhouettes.find_other_people(small_image, small_faces).values()
+    if tools.silhouettes is not None:
+        bodies = tools.silhouettes.find_other_people(small_image, small_faces).values()
         silhouettes_by_face = {
             id(face): [_scale_box(box, scale) for box in face_bodies]
             for face, face_bodies in zip(faces, bodies, strict=True)
@@ -159,7 +159,7 @@ def find_portrait(image: np.ndarray, reader: FaceReader) -> tuple[LandmarkRecord
             raise UserError(
                 "no face found; the person must face the camera; if the face is small, crop the image"
             ) from None
-    return reader._record_face(image, faces[0]), faces
+    return reader.record_face(image, faces[0]), faces
 
 
 def _find_faces(image: np.ndarray, finder: FaceFinder) -> list[Face]:
@@ -174,7 +174,7 @@ def _find_faces(image: np.ndarray, finder: FaceFinder) -> list[Face]:
             points = (face.points * (image_scale + 2 * margin) - (margin, margin, 0)) / image_scale
             box = Box(*(side - margin for side in astuple(face.box)))
             faces.append(replace(face, points=points.astype(np.float32), box=box))
-    return finder._add_small_faces(image, faces)
+    return finder.add_small_faces(image, faces)
 
 
 def _scale_box(box: Box, factor: float) -> Box:

@@ -17,9 +17,9 @@ from faceloom.video.probe import (
     Probe,
     SpanError,
     VideoConfig,
-    _part_at,
     analysis_fps,
     in_span,
+    part_at,
     sample_indices,
 )
 from faceloom.video.seeking import SAME_INSTANT_S
@@ -41,7 +41,7 @@ class Sampling:
     fps: float
     duration_s: float
 
-    def _span_s(self, start: int, stop: int, source_fps: float) -> float:
+    def span_s(self, start: int, stop: int, source_fps: float) -> float:
         """Return the time from the first to the last of the sampled frames ``start`` to ``stop`` (exclusive).
 
         If these are all of the clip's sampled frames, count up to its very last source frame instead.
@@ -81,7 +81,7 @@ def sample(probed: Probe, clip: Clip, config: VideoConfig) -> Sampling:
     return Sampling(sampled_indices, probed.pts_s[sampled_indices], fps, duration_s)
 
 
-def _split_by_frame_size(probed: Probe, clip: Clip) -> list[tuple[Probe, Clip]]:
+def split_by_frame_size(probed: Probe, clip: Clip) -> list[tuple[Probe, Clip]]:
     """Split ``clip`` where its frame size changes. Return pairs of a probe with that size and a sub-clip, longest first."""
     if len(probed.parts) < 2 or not len(span_indices := in_span(probed.pts_s, clip.t0_s, clip.t1_s)):
         return [(probed, clip)]
@@ -94,7 +94,7 @@ def _split_by_frame_size(probed: Probe, clip: Clip) -> list[tuple[Probe, Clip]]:
 
     # The key is the negated duration, which puts the longest run first.
     for frames in sorted(frame_runs, key=lambda frames: times_s[frames[0]] - times_s[frames[-1]]):
-        part = _part_at(probed, frames[0])
+        part = part_at(probed, frames[0])
 
         # A clip's end is exclusive, so it is placed just after the last frame.
         part_clip = replace(clip, t0_s=float(times_s[frames[0]]), t1_s=float(times_s[frames[-1]]) + SAME_INSTANT_S)
@@ -107,7 +107,7 @@ def pixels_in_span(probed: Probe, clip: Clip) -> int:
 
     Frames that are not analysed count too, because they are decoded.
     """
-    parts = _split_by_frame_size(probed, clip)
+    parts = split_by_frame_size(probed, clip)
     return sum(
         len(in_span(part_probe.pts_s, part_clip.t0_s, part_clip.t1_s)) * part_probe.width * part_probe.height
         for part_probe, part_clip in parts

@@ -83,10 +83,10 @@ from faceloom.curation.overlays.panels import find_panel
 from faceloom.curation.overlays.walls import find_panel_before_wall
 from faceloom.curation.overlays.watermarks import WatermarkFinder
 from faceloom.curation.planning.model_files import (
-    _needs_overlay_probe,
-    _overlay_weights,
-    _silhouette_weights,
     census_weights,
+    list_overlay_weights,
+    needs_overlay_probe,
+    silhouette_weights,
 )
 from faceloom.curation.quality.mishaps import choose_looks, find_conversion_errors
 from faceloom.curation.shots.rechecks import EditVerifier
@@ -219,7 +219,7 @@ class SegmentReader:
         def scan() -> CensusFrames:
             tools = self._tools
             assert tools is not None
-            silhouette_finder = tools._silhouettes if wants_silhouettes else None
+            silhouette_finder = tools.silhouettes if wants_silhouettes else None
             return scan_census_frames(
                 read_frames(),
                 times_s,
@@ -245,7 +245,7 @@ class SegmentReader:
         def get_inset_finder() -> InsetFinder:
             """Return the inset finder, after feeding it the census frames if the census came from the store."""
             # ``_looks`` is the number of frames that the finder has been fed.
-            for frame in read_frames() if not inset_finder._looks else ():
+            for frame in read_frames() if not inset_finder.looks else ():
                 inset_finder.add(frame)
             return inset_finder
 
@@ -285,7 +285,7 @@ class SegmentReader:
         ]
         if wants_silhouettes:
             size_limits = character.min_face_window_share, character.second_face_area, character.second_face_frame_share
-            inputs += [size_limits, [*map(sha256_of, _silhouette_weights(config))]]
+            inputs += [size_limits, [*map(sha256_of, silhouette_weights(config))]]
         return self.store.get(CENSUS_TABLE, inputs, scan, is_usable), locate_panel
 
     def detect_conversion_errors(self, census_frames: CensusFrames, panel: Region | None = None) -> dict[str, float]:
@@ -329,23 +329,23 @@ class SegmentReader:
         In the whole frame, bodies merge across a seam. The person is returned unchanged if silhouettes are off, if they
         have no panel or it fills nearly the whole image, or if the result is not stored and there is no footage.
         """
-        if person.silhouettes is None or (panel := _ignore_large_panel(person.census._panel, census_frames)) is None:
+        if person.silhouettes is None or (panel := _ignore_large_panel(person.census.panel, census_frames)) is None:
             return person
         face_boxes = {census_index: face.box for census_index, face in enumerate(person.census.cast.main) if face}
         times_s = census_frames.times_s[list(face_boxes)]
 
         def find() -> ShotOverlays:
             assert self._tools is not None
-            assert self._tools._silhouettes is not None
+            assert self._tools.silhouettes is not None
             frames = self.reader.frames(np.searchsorted(self.part.probed.pts_s, times_s))
             bodies = list[TimedBox]()
             for frame, face, time_s in zip(frames, face_boxes.values(), times_s, strict=True):
                 bodies += (
-                    TimedBox(box, time_s, time_s) for box in self._tools._silhouettes.search_panel(frame, face, panel)
+                    TimedBox(box, time_s, time_s) for box in self._tools.silhouettes.search_panel(frame, face, panel)
                 )
             return ShotOverlays(bodies, [])
 
-        weight_hashes = [*map(sha256_of, _silhouette_weights(self._config))]
+        weight_hashes = [*map(sha256_of, silhouette_weights(self._config))]
         inputs = [
             times_s,
             self._size,
@@ -367,7 +367,7 @@ class SegmentReader:
     @property
     def computes_embeddings(self) -> bool:
         """Whether lanes get face recognition embeddings. Without loaded models, they can still come from the store."""
-        return self._config.people.find and (self._tools is None or self._tools._embedder is not None)
+        return self._config.people.find and (self._tools is None or self._tools.embedder is not None)
 
     def compute_embeddings(self, lanes: Sequence[LaneObservations]) -> list[LaneEmbedding | None]:
         """Return the face recognition embedding of each of a shot's lanes.
@@ -381,10 +381,10 @@ class SegmentReader:
         @cache
         def embed_all_lanes() -> list[LaneEmbedding]:
             assert self._tools is not None
-            assert self._tools._embedder is not None
+            assert self._tools.embedder is not None
             times_s = sorted({observation.time_s for lane in lanes for observation in lane.views})
             frames = zip(times_s, self.reader.frames(np.searchsorted(pts_s, times_s)), strict=True)
-            return embed_lanes(lanes, frames, self._tools._embedder, float(pts_s[0]))
+            return embed_lanes(lanes, frames, self._tools.embedder, float(pts_s[0]))
 
         def get_embedding(index: int) -> LaneEmbedding | None:
             lane = lanes[index]
@@ -398,7 +398,7 @@ class SegmentReader:
                 self._size,
                 model,
                 Embedder.sha256_of(model),
-                *self._config._head_geometry.tags.values(),
+                *self._config.head_geometry.tags.values(),
             ]
             try:
                 return self.store.get(LANE_EMBEDDINGS_TABLE, inputs, lambda: embed_all_lanes()[index])
@@ -426,7 +426,7 @@ class SegmentReader:
 
         # ``photos`` holds only the photos' checksums. Their embeddings, ``_faces``, are never stored, so a later run
         # may lack them. A peeked result must be recorded again to be saved with this build.
-        if not people_config._faces:
+        if not people_config.faces:
             stored_distance = self.store.peek(PHOTO_DISTANCES_TABLE, [people_config.photos, embeddings])
             return (
                 None
@@ -435,7 +435,7 @@ class SegmentReader:
                     PHOTO_DISTANCES_TABLE, [people_config.photos, embeddings], stored_distance
                 )
             )
-        distance = np.linalg.norm(np.array(embeddings)[:, None] - np.array(people_config._faces), axis=2).min()
+        distance = np.linalg.norm(np.array(embeddings)[:, None] - np.array(people_config.faces), axis=2).min()
         return self.store.record_result(
             PHOTO_DISTANCES_TABLE, [people_config.photos, embeddings], round(float(distance), 4)
         )
@@ -478,7 +478,7 @@ class SegmentReader:
         # version. ``laid_text`` tells captions from text in the scene. ``patches`` belongs to the *probe*, an optional
         # model that may refute a graphic, and that replaces the search for new colours.
         model_keys = self._config.weights.hash_refits("laid_text")
-        if _needs_overlay_probe(self._config):
+        if needs_overlay_probe(self._config):
             model_keys += ["veto", "no new colours", *self._config.weights.hash_refits("patches")]
         # The 3 is the revision of the thorough search.
         thorough_key = ["thorough", 3, *model_keys] if self._config.overlays.thorough else []
@@ -492,10 +492,10 @@ class SegmentReader:
         @cache
         def get_watermark_finder() -> WatermarkFinder:
             assert self._tools is not None
-            assert self._tools._overlays is not None
+            assert self._tools.overlays is not None
             times_s = sampling.times_s[choose_search_frames(sampling.times_s)]
             faces = _list_nearest_faces(face_boxes, census_frames.times_s, times_s)
-            return WatermarkFinder(self._tools._overlays.finder, times_s, faces, former=uses_legacy_search)
+            return WatermarkFinder(self._tools.overlays.finder, times_s, faces, former=uses_legacy_search)
 
         def find_watermarks() -> ShotOverlays:
             finder = get_watermark_finder()
@@ -518,7 +518,7 @@ class SegmentReader:
             self._get_sampling_key(sampling),
             face_boxes,
             CHANGES_TABLE.revision,
-            [*map(sha256_of, _overlay_weights(self._config))],
+            [*map(sha256_of, list_overlay_weights(self._config))],
         ]
         watermark_inputs = inputs if uses_legacy_search else [*inputs, "no eyes"]
         if wants_watermarks and not uses_legacy_search:
@@ -582,8 +582,8 @@ class SegmentReader:
         times_s = sampling.times_s
 
         # ``search`` is the thorough search. If it is None, the quick one runs, which follows lines of text.
-        search = self._tools._overlays if self._config.overlays.thorough else None
-        panel_changes, cells_region = changes._crop_to_panel(panel)
+        search = self._tools.overlays if self._config.overlays.thorough else None
+        panel_changes, cells_region = changes.crop_to_panel(panel)
         # The quick search compares its text lines with the grid cells of the frame changes, so it must use their
         # region.
         search_region = panel if search else cells_region
@@ -615,7 +615,7 @@ class SegmentReader:
         # search, ``classify_overlays`` gets the changes itself.
         shot_changes = panel_changes.between(times_s[0], times_s[-1])
         if search:
-            probe = self._tools._probe if _needs_overlay_probe(self._config) else None
+            probe = self._tools.probe if needs_overlay_probe(self._config) else None
             searched_overlays = search.find(
                 read_frames(),
                 search_times_s,
@@ -625,9 +625,9 @@ class SegmentReader:
             )
             pop_ups = find_pop_ups(search_times_s, shot_changes, faces_in_cells)
         else:
-            assert self._tools._lettering is not None
+            assert self._tools.lettering is not None
             searched_overlays = classify_overlays(
-                track_text_lines(read_frames(), faces_in_region, self._tools._lettering),
+                track_text_lines(read_frames(), faces_in_region, self._tools.lettering),
                 search_times_s,
                 shot_changes,
                 faces_in_cells,
@@ -719,7 +719,7 @@ class SegmentReader:
 
         If an earlier build has stored them in the former geometry, only their poses and rigid points are fitted again.
         """
-        geometry = self._config._head_geometry
+        geometry = self._config.head_geometry
         if geometry is NOMINAL_CAMERA:
             return self.store.get(TRACKS_TABLE, inputs, run_tracker)
 
@@ -768,10 +768,10 @@ class SegmentReader:
         def watch(time_s: float, grey: np.ndarray) -> None:
             self._change_finder.add(time_s, grey)
             if self._step_finder is not None:
-                self._step_finder.add(grey, is_key=self.reader._watches_key)
+                self._step_finder.add(grey, is_key=self.reader.watches_key)
             self._emblem_finder.add(time_s, grey)
 
-        return self.reader._iter_watched_frames(self.part.sampling.indices, self._change_finder.shape, watch)
+        return self.reader.iter_watched_frames(self.part.sampling.indices, self._change_finder.shape, watch)
 
     def _get_full_pass_result(self, table: AnalysisTable[T], get_result: Callable[[], T]) -> T:
         """Return a result that depends on every source frame, from the store or else from ``get_result``.

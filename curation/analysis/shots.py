@@ -12,13 +12,13 @@ from faceloom.curation.shots.shots import CutFinder, DissolveFinder, ShotConfig
 
 
 def find_shots(
-    frames: Iterable[np.ndarray], config: ShotConfig, _pictures: FrameThumbnails | None = None
+    frames: Iterable[np.ndarray], config: ShotConfig, pictures: FrameThumbnails | None = None
 ) -> list[tuple[int, int]]:
     """Return the shots as half-open ``(start, stop)`` spans of frames. Each frame of a dissolve is a span of its own.
 
     Args:
         frames: The frames, as uint8 RGB.
-        _pictures: A collection to which a thumbnail of each frame is added.
+        pictures: A collection to which a thumbnail of each frame is added.
     """
     cut_finder = CutFinder(config)
     dissolve_finder = DissolveFinder(config)
@@ -27,8 +27,8 @@ def find_shots(
         cut_finder.add(small_frame)
         grey = cv2.cvtColor(small_frame, cv2.COLOR_RGB2GRAY).astype(np.float32)
         dissolve_finder.add(grey)
-        if _pictures is not None:
-            _pictures.add(grey)
+        if pictures is not None:
+            pictures.add(grey)
     is_dissolve = dissolve_finder.frames()
     dissolve_frames = np.flatnonzero(is_dissolve)
     return list(

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from faceloom.curation.analysis.census_scan import CensusFrames, _select_characters
-from faceloom.curation.analysis.people import _select_track_in_box
+from faceloom.curation.analysis.census_scan import CensusFrames, select_characters
+from faceloom.curation.analysis.people import select_track_in_box
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.character.main_person import CharacterConfig
 from faceloom.landmarks.landmarker import Face
@@ -47,7 +47,7 @@ def group_looks(
             names that face and no other.
     """
     characters = [
-        sorted(_select_characters(faces, looks.size, config), key=lambda face: face.box.x0) for faces in looks.faces
+        sorted(select_characters(faces, looks.size, config), key=lambda face: face.box.x0) for faces in looks.faces
     ]
     runs = [[0]]
     for index in range(1, len(characters)):
@@ -63,7 +63,7 @@ def group_looks(
     for run, start, stop in zip(runs, edges, edges[1:], strict=False):
         tracks = [{index: characters[index][number] for index in run} for number in range(len(characters[run[0]]))]
         if chosen_box and tracks:
-            tracks = _select_track_in_box(tracks, chosen_box, looks.size)
+            tracks = select_track_in_box(tracks, chosen_box, looks.size)
         people = [[(float(looks.times_s[index]), face) for index, face in track.items()] for track in tracks]
         if start < stop:
             groups.append(LookGroup((start, stop), people))

@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Any
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.recognition import MODEL_KEY, NETWORKS, Embedder, Recogniser
 from faceloom.curation.character.silhouettes import SilhouetteFinder
-from faceloom.curation.config import CurationConfig, _list_pool_measures, built_in, own_measures
+from faceloom.curation.config import CurationConfig, built_in, list_pool_measures, own_measures
 from faceloom.curation.measure.loading.own import LoadedMeasure, worker_device
 from faceloom.curation.measure.loading.served import RemoteMeasureCall, make_remote_measure
 from faceloom.curation.measure.sound import SoundTools
 from faceloom.curation.overlays.overlay_search import OverlaySearch
 from faceloom.curation.overlays.patches import PatchProbe
 from faceloom.curation.overlays.text_networks import LineFinder, TextFinder
-from faceloom.curation.planning.model_files import _needs_face_embeddings, _needs_overlay_probe, _overlay_weights
+from faceloom.curation.planning.model_files import list_overlay_weights, needs_face_embeddings, needs_overlay_probe
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.mediapipe.hand_networks import HandFinder
 from faceloom.weights.models import model_path, user_path
@@ -37,11 +37,11 @@ class FaceTools:
         smirk: The SMIRK encoder, if that is the landmark backend.
         recogniser: The model of ``identity_check.model``, which checks that a track stays on one person.
         own: The measures that the user has added.
-        _silhouettes: Finds the bodies of other people.
-        _lettering: Finds lines of text for the quick overlay search.
-        _embedder: The model of ``people.model``, which recognises a person across videos.
-        _overlays: The thorough overlay search.
-        _probe: Looks for overlays in a crop.
+        silhouettes: Finds the bodies of other people.
+        lettering: Finds lines of text for the quick overlay search.
+        embedder: The model of ``people.model``, which recognises a person across videos.
+        overlays: The thorough overlay search.
+        probe: Looks for overlays in a crop.
     """
 
     finder: FaceFinder
@@ -53,19 +53,19 @@ class FaceTools:
     text: TextFinder | None = None
     """``hands``, ``sound`` and ``text`` hold what the built-in measures of those names have loaded."""
     own: tuple[LoadedMeasure, ...] = ()
-    _silhouettes: SilhouetteFinder | None = None
-    _lettering: LineFinder | None = None
-    _embedder: Embedder | None = None
-    _overlays: OverlaySearch | None = None
-    _probe: PatchProbe | None = None
+    silhouettes: SilhouetteFinder | None = None
+    lettering: LineFinder | None = None
+    embedder: Embedder | None = None
+    overlays: OverlaySearch | None = None
+    probe: PatchProbe | None = None
 
     @classmethod
-    def load(cls, task_file: Path, config: CurationConfig, _ask: RemoteMeasureCall | None = None) -> "FaceTools":
+    def load(cls, task_file: Path, config: CurationConfig, ask: RemoteMeasureCall | None = None) -> "FaceTools":
         """Load the face models, and the other models that ``config`` asks for.
 
         Args:
             task_file: MediaPipe's FaceLandmarker bundle.
-            _ask: Sends a request to the measure pool. Without it, all measures are loaded in this process.
+            ask: Sends a request to the measure pool. Without it, all measures are loaded in this process.
         """
         smirk = None
         if config.landmarks.backend == "smirk":
@@ -83,8 +83,8 @@ class FaceTools:
 
         # A measure that was read from a dataset's record has no ``code``, and cannot be loaded.
         user_measures = tuple(
-            make_remote_measure(measure, _ask)
-            if _ask and measure in _list_pool_measures(config)
+            make_remote_measure(measure, ask)
+            if ask and measure in list_pool_measures(config)
             else measure.open(worker_device())
             for measure in own_measures(config)
             if measure.code is not None
@@ -93,22 +93,22 @@ class FaceTools:
         silhouettes = SilhouetteFinder(config.character) if config.character.silhouettes else None
 
         # Overlays are captions, logos and the like. The quick search needs only the first model, the text detector.
-        overlay_files = [model_path(name, key) for name, key in _overlay_weights(config).items()]
+        overlay_files = [model_path(name, key) for name, key in list_overlay_weights(config).items()]
         if overlay_files and config.overlays.thorough:
-            optional_tools["_overlays"] = OverlaySearch(*overlay_files, weights=config.weights)
+            optional_tools["overlays"] = OverlaySearch(*overlay_files, weights=config.weights)
         elif overlay_files:
-            optional_tools["_lettering"] = LineFinder(overlay_files[0], "overlays.find")
-        if _needs_overlay_probe(config):
-            optional_tools["_probe"] = PatchProbe(config.weights)
-        if _needs_face_embeddings(config):
-            optional_tools["_embedder"] = Embedder(config.people.model)
+            optional_tools["lettering"] = LineFinder(overlay_files[0], "overlays.find")
+        if needs_overlay_probe(config):
+            optional_tools["probe"] = PatchProbe(config.weights)
+        if needs_face_embeddings(config):
+            optional_tools["embedder"] = Embedder(config.people.model)
         return cls(
             finder,
             read_geometry(task_file),
             smirk,
             recogniser,
             own=user_measures,
-            _silhouettes=silhouettes,
+            silhouettes=silhouettes,
             **optional_tools,
         )
 

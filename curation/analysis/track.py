@@ -25,7 +25,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.frames.spans import runs_of
 from faceloom.curation.measure.occlusion import skin_colours, skin_points
 from faceloom.curation.motion.geometry import NOMINAL_CAMERA, HeadGeometry
-from faceloom.curation.quality.quality import _measure_head_change, face_sharpness, thumbnail
+from faceloom.curation.quality.quality import face_sharpness, measure_head_change, thumbnail
 from faceloom.curation.shots.shots import CutFinder, DissolveFinder
 from faceloom.landmarks.geometry import CanonicalFace, pieces
 from faceloom.landmarks.landmarker import Box, Face, Region
@@ -75,11 +75,11 @@ class Track:
     dissolves: int
     leaps: int
     leap_marks: list[float]
-    _face_change: np.ndarray | None = None
+    face_change: np.ndarray | None = None
     """How much the area around the face differs from the previous frame, ``[T]``. Infinite if that frame has no face."""
-    _views: np.ndarray | None = None
+    views: np.ndarray | None = None
     """A tiny grey image of each frame, ``[T, 18, 32]``."""
-    _geometry: HeadGeometry = NOMINAL_CAMERA
+    geometry: HeadGeometry = NOMINAL_CAMERA
     """The geometry with which the poses and the rigid points were fitted."""
 
 
@@ -126,7 +126,7 @@ def sight(
     one_shot: bool = False,
     recogniser: Recogniser | None = None,
     panel: Region | None = None,
-    _whole: FrameThumbnails | None = None,
+    whole: FrameThumbnails | None = None,
 ) -> Sightings:
     """Find the main face of ``cast`` in every frame, and measure it and the image around it.
 
@@ -141,7 +141,7 @@ def sight(
         recogniser: Computes an identity embedding of the face twice a second.
         panel: The face's rectangle of a split screen. It has a camera of its own, so poses refer to it, and image
             changes are measured within it.
-        _whole: The thumbnails of the whole frames, if they are already known.
+        whole: The thumbnails of the whole frames, if they are already known.
     """
     width, height = size
     x, y, w, h = panel or (0, 0, *size)
@@ -152,7 +152,7 @@ def sight(
     face_change = np.full(num_frames, np.inf)
 
     # The known thumbnails cannot serve for a panel, or if the cut detectors must be fed.
-    thumbnails = _whole if _whole and one_shot and (w, h) == size else FrameThumbnails()
+    thumbnails = whole if whole and one_shot and (w, h) == size else FrameThumbnails()
     sharpness = np.full(num_frames, np.nan)
     skin_indices, forehead_indices = skin_points(canonical)
     # float16 holds pixel values exactly, and saves memory on a long clip.
@@ -166,7 +166,7 @@ def sight(
     face: Face | None = None
     previous_frame: np.ndarray | None = None
     for i, frame in enumerate(frames):
-        if thumbnails is not _whole:
+        if thumbnails is not whole:
             small_frame = thumbnail(np.ascontiguousarray(frame[y : y + h, x : x + w]))
             grey = cv2.cvtColor(small_frame, cv2.COLOR_RGB2GRAY).astype(np.float32)
             thumbnails.add(grey)
@@ -174,7 +174,7 @@ def sight(
                 cut_finder.add(small_frame)
                 dissolve_finder.add(grey)
         if previous_frame is not None and face is not None:
-            face_change[i] = _measure_head_change(face.box, previous_frame, frame)
+            face_change[i] = measure_head_change(face.box, previous_frame, frame)
         previous_frame = frame
 
         # With ``census.rest``, the detector is skipped while the face stays in place.
@@ -196,7 +196,7 @@ def sight(
             if recogniser is not None and i % embedding_stride == 0:
                 embeddings[i] = recogniser.embed(frame, face)
 
-    pose, rigid = _fit_heads(points, size, panel, canonical, config._head_geometry)
+    pose, rigid = _fit_heads(points, size, panel, canonical, config.head_geometry)
     face_found = np.asarray(np.isfinite(pose).all(axis=(1, 2)))
     record = LandmarkRecord(points, blendshapes, pose, face_found, width, height)
     is_dissolve = dissolve_finder.frames() if not one_shot else np.zeros(num_frames, bool)
@@ -266,7 +266,7 @@ def track_of(seen: Sightings, canonical: CanonicalFace, config: CurationConfig) 
         leap_marks(face_movements, seen.change, seen.views, seen.cuts, starts, config.continuity),
         seen.face_change,
         seen.views,
-        config._head_geometry,
+        config.head_geometry,
     )
 
 
@@ -315,7 +315,7 @@ def _search(
 
     # Search around the last position, and then around the box that is interpolated between the census frames.
     if previous_box is not None:
-        face = (previous_face and finder._track_without_detector(frame, previous_face)) or finder.follow(
+        face = (previous_face and finder.track_without_detector(frame, previous_face)) or finder.follow(
             frame, previous_box
         )
         if face is not None:

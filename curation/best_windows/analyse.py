@@ -35,7 +35,7 @@ def analyse_as_single_lane(analyser: SegmentAnalyser, all_statistics: bool = Fal
         return replace(lane, ended=first_failure(lane.statistics, config))
 
     # Start with a lane that has no person yet, and spans all sampled frames of the part.
-    lane = apply_rules(analyser._create_lane((0, len(sampling.indices)), part.statistics))
+    lane = apply_rules(analyser.create_lane((0, len(sampling.indices)), part.statistics))
     yield ShotAnalysis([lane])
     if lane.ended and (not all_statistics or part.statistics.get("damaged")):
         return
@@ -61,13 +61,13 @@ def analyse_as_single_lane(analyser: SegmentAnalyser, all_statistics: bool = Fal
         return
 
     # Track the main face of the census. If the dataset promises a single shot, no cuts are looked for. Otherwise,
-    # `_split_at_edits` also splits the track at the edits that the changes between source frames reveal.
+    # `split_at_edits` also splits the track at the edits that the changes between source frames reveal.
     sightings = analyser.footage.track_face(
         sampling, census.cast, analyser.canonical, one_shot=analyser.clip.single_shot is True
     )
     with analyser.clock.step("landmarks"):
         track = track_of(sightings, analyser.canonical, config)
-    followed = analyser._split_at_edits(
+    followed = analyser.split_at_edits(
         FollowedClip(analyser.clip.clip_id, sampling, census, clear, track, analyser.canonical)
     )
 

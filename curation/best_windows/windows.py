@@ -38,7 +38,7 @@ def candidates_between_extremes(clip: FollowedClip, config: CurationConfig) -> l
         record = track.record.frames(slice(start, stop))
         is_extreme = beyond_limits(record.pose, clip.sampling.fps, config.motion)
         # Test the face's box only in frames in which it was `found`. `content` is the image inside the black bars.
-        is_extreme[record.found] |= outside(clip._per_frame.boxes[start:stop][record.found], clip.census.content)
+        is_extreme[record.found] |= outside(clip.per_frame.boxes[start:stop][record.found], clip.census.content)
         clear[start:stop] &= ~is_extreme
 
         # Split the span into the fewest equal chunks that stay within the limit. `-(-a // b)` rounds up.

@@ -109,10 +109,10 @@ def update_card(root: Path, record: DatasetRecord | None = None, people: pa.Tabl
     card = f"---\n{yaml_header}---\n\n{description}\n\n"
     make_folder(root / SHARD_FOLDER)  # It does not exist if all clips were taken down before the run.
     # If `datasets` is pointed at the folder of the shards, it would load their indexes without this second card.
-    is_shards_card_current = _write_unless_edited(
+    is_shards_card_current = write_unless_edited(
         root / SHARD_FOLDER / SHARDS_CARD_NAME, _declare_dataset(record, fields, ""), "# {}\n"
     )
-    return _write_unless_edited(root / CARD_NAME, card, "<!-- {} -->\n") and is_shards_card_current
+    return write_unless_edited(root / CARD_NAME, card, "<!-- {} -->\n") and is_shards_card_current
 
 
 def update_arrays_in_card(root: Path) -> None:
@@ -149,7 +149,7 @@ def _has_section(card: bytes, heading: str, lines: Iterable[str]) -> bool:
     return section.encode() in card if section else heading.encode() not in card
 
 
-def _write_unless_edited(
+def write_unless_edited(
     path: Path, text: str, comment: str, remedy: str = "to regenerate it, move it elsewhere and run: faceloom card"
 ) -> bool:
     """Write ``text`` followed by its hash, unless the existing file was written or edited by somebody else.
@@ -503,7 +503,7 @@ def _describe_training_data(root: Path, record: DatasetRecord, left_out: pa.Tabl
         yield _DIFFERENCE_HEADING
         yield from lines
         yield "Read the dataset with `faceloom.open`, or write plain tars with `faceloom shards repack --scope training`.\n"
-    elif record._has_labels:
+    elif record.has_labels:
         # The dataset descends from a repack for training, which stores captions and people in the tars.
         yield "Every sample is meant for training. Its `meta.json` has `caption`, `prompt` and `person`.\n"
 

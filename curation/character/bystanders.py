@@ -16,7 +16,7 @@ from pydantic import Field
 
 from faceloom.config import Section
 from faceloom.curation.character.main_person import Cast
-from faceloom.curation.frames.spans import _find_enclosing_range
+from faceloom.curation.frames.spans import find_enclosing_range
 from faceloom.landmarks.geometry import MESH_POINTS, CanonicalFace
 from faceloom.landmarks.landmarker import Box, Face
 
@@ -75,7 +75,7 @@ class Bystander:
         census_indices = np.array(sorted(self.faces))
         return [
             self.faces[int(index)].box
-            for index in census_indices[_find_enclosing_range(times_s[census_indices], start_s, stop_s)]
+            for index in census_indices[find_enclosing_range(times_s[census_indices], start_s, stop_s)]
         ]
 
 

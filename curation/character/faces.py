@@ -131,7 +131,7 @@ class FaceFinder:
 
     def __init__(self, task_file: Path, config: CensusConfig, runtime: Runtime = "litert") -> None:
         self._config = config
-        self._landmarker = Landmarker(task_file, runtime)
+        self.landmarker = Landmarker(task_file, runtime)
         self._opposite_indices = opposite_points(read_geometry(task_file))
         self._full_range: FaceDetector | None = None
         if config.searches_squares:
@@ -144,13 +144,13 @@ class FaceFinder:
 
     def close(self) -> None:
         """Close the landmark model."""
-        self._landmarker.close()
+        self.landmarker.close()
 
     def census(self, frame: np.ndarray) -> list[Face]:
         """Return every verified face in ``frame`` (uint8 RGB ``[H, W, 3]``), largest first."""
-        return self._complete_census(frame, self._detect_large_faces(frame))
+        return self.complete_census(frame, self.detect_large_faces(frame))
 
-    def _detect_large_faces(self, frame: np.ndarray, trusted: Sequence[Box] = ()) -> list[Face]:
+    def detect_large_faces(self, frame: np.ndarray, trusted: Sequence[Box] = ()) -> list[Face]:
         """Run the first part of a census, which finds large faces with BlazeFace's short-range model.
 
         The result is empty if MTCNN is the only detector.
@@ -163,11 +163,11 @@ class FaceFinder:
             self._add_verified_faces(frame, self._detect_in_tiles(frame), faces, trusted=trusted)
         return faces
 
-    def _complete_census(self, frame: np.ndarray, known_faces: list[Face], trusted: Sequence[Box] = ()) -> list[Face]:
+    def complete_census(self, frame: np.ndarray, known_faces: list[Face], trusted: Sequence[Box] = ()) -> list[Face]:
         """Run the second part of a census, which searches for small faces, and return all faces, largest first.
 
         Args:
-            known_faces: The result of :meth:`_detect_large_faces` for this frame.
+            known_faces: The result of :meth:`detect_large_faces` for this frame.
             trusted: Places where a detection of the full-range model is accepted without the check of its mirror image.
         """
         faces = [*known_faces]
@@ -182,7 +182,7 @@ class FaceFinder:
             )
         return sorted(faces, key=lambda face: -face.box.area)
 
-    def _add_small_faces(self, photo: np.ndarray, known_faces: list[Face]) -> list[Face]:
+    def add_small_faces(self, photo: np.ndarray, known_faces: list[Face]) -> list[Face]:
         """Search a photo for much smaller faces than the census finds, and return them with ``known_faces``, largest
         first.
 
@@ -190,7 +190,7 @@ class FaceFinder:
         """
         faces = [*known_faces]
         regions = tile_regions(photo.shape[1], photo.shape[0], _PHOTO_TILES, TILE_OVERLAP)
-        candidates = _detect_in_regions(self._landmarker.detector, photo, regions, self._config.min_confidence)
+        candidates = detect_in_regions(self.landmarker.detector, photo, regions, self._config.min_confidence)
         self._add_verified_faces(photo, candidates, faces, is_unreliable=True)
         return sorted(faces, key=lambda face: -face.box.area)
 
@@ -242,7 +242,7 @@ class FaceFinder:
         regions = [(0, 0, width, height)]
         if self._config.tiles > 1:
             regions += tile_regions(width, height, self._config.tiles, self._config.overlap)
-        return _detect_in_regions(self._landmarker.detector, frame, regions, self._config.min_confidence)
+        return detect_in_regions(self.landmarker.detector, frame, regions, self._config.min_confidence)
 
     def _detect_in_squares(self, frame: np.ndarray, detector: FaceDetector) -> list[tuple[float, Box]]:
         """Return the score and box of each detection of BlazeFace's full-range model, in squares of the frame's shorter
@@ -253,7 +253,7 @@ class FaceFinder:
         # faces.
         small_frame = shrunk(frame, round(width * FULL_RANGE_PX / min(height, width)))
         min_score = _FULL_RANGE_SCORE_FACTOR * self._config.min_confidence
-        return _detect_in_regions(
+        return detect_in_regions(
             detector,
             small_frame,
             _list_search_squares(*small_frame.shape[1::-1]),
@@ -263,14 +263,14 @@ class FaceFinder:
 
     def follow(self, frame: np.ndarray, expected: Box) -> Face | None:
         """Return the face in ``frame`` that continues a track at the box ``expected``, or None if there is none."""
-        return self._landmarker.follow(frame, expected)
+        return self.landmarker.follow(frame, expected)
 
-    def _track_without_detector(self, frame: np.ndarray, before: Face) -> Face | None:
+    def track_without_detector(self, frame: np.ndarray, before: Face) -> Face | None:
         """Fit the landmarks in ``frame`` by reusing the detection of the face in the previous frame.
 
         Returns None if that detection cannot be reused, for example because the face has moved too far.
         """
-        return self._landmarker._track_without_detector(frame, before)
+        return self.landmarker.track_without_detector(frame, before)
 
     def _same_in_mirror_image(self, frame: np.ndarray, face: Face) -> bool:
         """Return whether mirroring the image around ``face`` gives the mirror image of its landmarks, as for a real face."""
@@ -278,7 +278,7 @@ class FaceFinder:
         x, y, w, h = face.box.square(self._config.verify_scale, frame.shape[1], frame.shape[0])
         mirrored_crop = frame[y : y + h, x : x + w][:, ::-1]
         points = face.points[:MESH_POINTS, :2] * size - [x, y]
-        for mirrored_face in self._landmarker.faces(mirrored_crop, (0, 0, w, h), self._config.verify_min_px):
+        for mirrored_face in self.landmarker.faces(mirrored_crop, (0, 0, w, h), self._config.verify_min_px):
             # Flip the landmarks back, in px of the crop, and swap each with its counterpart on the other side of the
             # face.
             unmirrored_points = np.array([w, 0]) + mirrored_face.points[self._opposite_indices, :2] * [-w, h]
@@ -292,7 +292,7 @@ class FaceFinder:
         """
         height, width = frame.shape[:2]
         region = candidate.square(self._config.verify_scale, width, height)
-        for face in self._landmarker.faces(frame, region, self._config.verify_min_px):
+        for face in self.landmarker.faces(frame, region, self._config.verify_min_px):
             if candidate.holds(face.box.centre):
                 yield replace(face, score=score)
 
@@ -302,7 +302,7 @@ def is_among(box: Box, places: Iterable[Box]) -> bool:
     return any(box.iou(place) >= _MIN_SAME_PLACE_IOU for place in places)
 
 
-def _detect_in_regions(
+def detect_in_regions(
     detector: FaceDetector, image: np.ndarray, regions: Iterable[Region], min_score: float, scale: float = 1.0
 ) -> list[tuple[float, Box]]:
     """Run ``detector`` on each region of an image, and return the score and box of every detection.

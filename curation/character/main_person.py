@@ -139,12 +139,12 @@ def find_cast(times_s: np.ndarray, faces: Sequence[Sequence[Face]]) -> Cast:
         faces: The verified faces of each census frame.
     """
     ranked_tracks = sorted(
-        _link_face_tracks(faces), key=lambda track: -sum(face.box.area * face.score for face in track.values())
+        link_face_tracks(faces), key=lambda track: -sum(face.box.area * face.score for face in track.values())
     )
-    return _assign_roles(times_s, faces, ranked_tracks, lambda track, main: any(frame in main for frame in track))
+    return assign_roles(times_s, faces, ranked_tracks, lambda track, main: any(frame in main for frame in track))
 
 
-def _assign_roles(
+def assign_roles(
     times_s: np.ndarray,
     faces: Sequence[Sequence[Face]],
     ranked_tracks: Sequence[dict[int, Face]],
@@ -172,7 +172,7 @@ def _assign_roles(
     return Cast(np.asarray(times_s, np.float64), [main.get(i) for i in range(len(faces))], others, other_tracks)
 
 
-def _link_face_tracks(faces: Sequence[Sequence[Face]]) -> list[dict[int, Face]]:
+def link_face_tracks(faces: Sequence[Sequence[Face]]) -> list[dict[int, Face]]:
     """Link the faces of consecutive census frames into tracks, greedily and by the overlap of their boxes.
 
     Returns:

@@ -155,7 +155,7 @@ class Embedder:
         return mean / np.linalg.norm(mean) if isinstance(self._network, Recogniser) else mean
 
 
-def _measure_similarity(first: np.ndarray, second: np.ndarray, model: str) -> float:
+def measure_similarity(first: np.ndarray, second: np.ndarray, model: str) -> float:
     """Return the cosine similarity of two embeddings of an :class:`Embedder`, on a scale that all models share.
 
     dlib's embeddings are not centred, so even those of strangers have a high cosine. Their distance is therefore scaled,

@@ -13,7 +13,7 @@ import numpy as np
 
 from faceloom.curation.character.main_person import CharacterConfig
 from faceloom.curation.frames.shrinking import average_areas
-from faceloom.curation.frames.spans import _find_enclosing_range, runs_of
+from faceloom.curation.frames.spans import find_enclosing_range, runs_of
 from faceloom.curation.frames.timed_boxes import enclose_boxes
 from faceloom.landmarks.landmarker import Box, Face, Region
 from faceloom.landmarks.mediapipe.litert import load
@@ -205,7 +205,7 @@ def merge_silhouettes_between(
     Args:
         census_times_s: The times of all census frames.
     """
-    frames = _find_enclosing_range(census_times_s, start_s - _TIME_MARGIN_S, stop_s + _TIME_MARGIN_S)
+    frames = find_enclosing_range(census_times_s, start_s - _TIME_MARGIN_S, stop_s + _TIME_MARGIN_S)
     paths: list[Box] = []
     for box in (box for frame in frames for box in silhouettes.get(frame, ())):
         same_person = [box, *(path for path in paths if path.iou(box) >= _MIN_SAME_PERSON_IOU)]

@@ -11,9 +11,9 @@ from faceloom.curation.crop.window import CropConfig, CropWindow
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.landmarks.percentiles import percentile
 
-_OFF_CENTRE_TOLERANCE = 0.08
+OFF_CENTRE_TOLERANCE = 0.08
 """A head that is off centre by at most this fraction of the crop's width looks as good as a centred one."""
-_MAX_ABOVE_HEAD_FRACTION = 0.12
+MAX_ABOVE_HEAD_FRACTION = 0.12
 """The largest fraction of a well-composed crop's height that lies above the box of the head."""
 _LANDSCAPE_FACE_FRACTION = 0.24
 """The face's fraction of the height of a landscape or square medium shot, which ends near the waist."""
@@ -44,7 +44,7 @@ def balanced_crop_height_px(head: Box, region: Region, aspect: float) -> float:
     # widths from each side. The room below the top of the head limits the height, because only a small fraction of the
     # crop may lie above it.
     return min(
-        min_side_room / (0.5 - _OFF_CENTRE_TOLERANCE) / aspect, (y + height - head.y0) / (1 - _MAX_ABOVE_HEAD_FRACTION)
+        min_side_room / (0.5 - OFF_CENTRE_TOLERANCE) / aspect, (y + height - head.y0) / (1 - MAX_ABOVE_HEAD_FRACTION)
     )
 
 

@@ -21,12 +21,12 @@ from faceloom.config import Section
 from faceloom.curation.crop.composition import balanced_crop_height_px, medium_shot_height_px
 from faceloom.curation.crop.window import (
     CropWindow,
-    _clamp,
-    _list_regions_beside,
-    _shift_span_inside,
+    clamp,
     head_boxes,
+    list_regions_beside,
     middle_y,
     outside_share,
+    shift_span_inside,
     usual_box,
 )
 from faceloom.curation.frames.timed_boxes import enclose_boxes
@@ -41,13 +41,13 @@ _FACE_FRACTIONS = {"close": 0.5, "upper": 0.25, "wide": 0.0}
 """The face's wanted fraction of the crop's height for each framing, as far as the frame and the limits allow. 0 is the
 widest crop.
 """
-_FACE_Y_FRACTION = 0.42
+FACE_Y_FRACTION = 0.42
 """The position of a large face's centre, as a fraction of the crop's height from the top."""
-_HEADROOM_FRACTION = 0.1
+HEADROOM_FRACTION = 0.1
 """The room above a small head, as a fraction of the crop's height."""
 _CORE_MARGINS = (-0.15, -0.3, 0.15, 0.1)
 """The offsets from the face's box to the box that no crop should cut: x0, y0, x1, y1 in face widths and heights."""
-_MIN_WHOLE_FRACTION = 0.98
+MIN_WHOLE_FRACTION = 0.98
 """A crop counts as showing a face or head whole if it shows at least this fraction of it."""
 
 
@@ -146,7 +146,7 @@ class CropSubject:
         return SubjectPosition(face, _clip_to_region(head, self.content), head, middle_y(self.boxes))
 
     @cached_property
-    def _core_box(self) -> Box:
+    def core_box(self) -> Box:
         """The box that no crop should cut: the face, and the median position of hair, ears and chin, clipped to the
         content.
         """
@@ -200,10 +200,10 @@ def choose_export_crop(
             # The merits are compared in order, and higher is better. All enlargements within the limit tie. The visible
             # fraction of the head is rounded, so that small differences leave the decision to what follows.
             merits = (
-                crop.part_inside(face) >= _MIN_WHOLE_FRACTION,
+                crop.part_inside(face) >= MIN_WHOLE_FRACTION,
                 -max(crop.upscale, max_upscale),
                 not any(crop.part_inside(box) for box in subject.avoid),
-                round(min(crop.part_inside(head), _MIN_WHOLE_FRACTION), 1),
+                round(min(crop.part_inside(head), MIN_WHOLE_FRACTION), 1),
                 -_measure_imbalance(crop, head) if is_auto else 0,
             )
 
@@ -226,7 +226,7 @@ def measure_face_in_crop(crop: CropWindow, subject: CropSubject) -> dict[str, fl
     return {
         "face_height_px": subject.face_px,
         "face_frame_share": subject.face_px / crop.h,
-        "outside_share": outside_share(subject.boxes, crop._region),
+        "outside_share": outside_share(subject.boxes, crop.region),
     }
 
 
@@ -242,7 +242,7 @@ def find_free_regions(content: Region, avoid: Sequence[Box], keep: Box) -> list[
         pieces = {
             piece
             for region in regions
-            for piece in (_list_regions_beside(box, region, keep) if _overlaps_region(box, region) else [region])
+            for piece in (list_regions_beside(box, region, keep) if overlaps_region(box, region) else [region])
         }
         regions = sorted(
             piece for piece in pieces if not any(piece != other and _contains_region(other, piece) for other in pieces)
@@ -260,7 +260,7 @@ def to_sample_crop(crop: CropWindow, face_x: float) -> CropWindow:
     """
     width = round(crop.h * WIDTH / HEIGHT)
     centre_x = face_x if width < crop.w else crop.x + crop.w / 2
-    x = _shift_span_inside(centre_x - width / 2, width, crop.x, crop.w)
+    x = shift_span_inside(centre_x - width / 2, width, crop.x, crop.w)
     return CropWindow(x, crop.y, width, crop.h, crop.mode, (crop.x, crop.x + crop.w))
 
 
@@ -275,15 +275,15 @@ def _place_crop(height: int, size: tuple[int, int], region: Region, face: Box, h
     centre_y = face.centre[1]
 
     # Put the face's centre at its usual height, or higher if that would leave too much room above a small head.
-    y = centre_y - min(_FACE_Y_FRACTION * height, _HEADROOM_FRACTION * height + centre_y - head.y0)
+    y = centre_y - min(FACE_Y_FRACTION * height, HEADROOM_FRACTION * height + centre_y - head.y0)
     x = head.centre[0] - width / 2
     for box in (head, face):  # the face comes last, because it matters more
         if height >= box.height:
-            y = _clamp(y, box.y1 - height, box.y0)
+            y = clamp(y, box.y1 - height, box.y0)
         if width >= box.width:
-            x = _clamp(x, box.x1 - width, box.x0)
-    left = _shift_span_inside(x, width, region[0], region[2])
-    top = _shift_span_inside(y, height, region[1], region[3])
+            x = clamp(x, box.x1 - width, box.x0)
+    left = shift_span_inside(x, width, region[0], region[2])
+    top = shift_span_inside(y, height, region[1], region[3])
     return CropWindow(left, top, width, height, mode, (left, left + width), size)
 
 
@@ -292,15 +292,15 @@ def _measure_imbalance(crop: CropWindow, head: Box) -> int:
     off.
     """
     off_centre = abs(head.centre[0] - crop.x - crop.w / 2) / crop.w
-    return int(10 * max(off_centre, (head.y0 - crop.y) / crop.h - _HEADROOM_FRACTION))
+    return int(10 * max(off_centre, (head.y0 - crop.y) / crop.h - HEADROOM_FRACTION))
 
 
 def _clip_to_region(box: Box, content: Region) -> Box:
     """Clip ``box`` to the region ``content``."""
     x, y, width, height = content
-    x0 = _clamp(box.x0, x, x + width)
-    x1 = _clamp(box.x1, x, x + width)
-    return Box(x0, _clamp(box.y0, y, y + height), x1, _clamp(box.y1, y, y + height))
+    x0 = clamp(box.x0, x, x + width)
+    x1 = clamp(box.x1, x, x + width)
+    return Box(x0, clamp(box.y0, y, y + height), x1, clamp(box.y1, y, y + height))
 
 
 def _get_orientation(crop: CropWindow) -> int:
@@ -309,7 +309,7 @@ def _get_orientation(crop: CropWindow) -> int:
     return (width > height) - (width < height)
 
 
-def _overlaps_region(box: Box, region: Region) -> bool:
+def overlaps_region(box: Box, region: Region) -> bool:
     """Return whether ``box`` overlaps ``region``. Touching edges do not count."""
     x, y, width, height = region
     return box.x0 < x + width and x < box.x1 and box.y0 < y + height and y < box.y1

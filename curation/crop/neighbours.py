@@ -19,14 +19,14 @@ import numpy as np
 from faceloom.curation.crop.composition import balanced_crop_height_px
 from faceloom.curation.crop.export_crop import CropSubject, find_free_regions
 from faceloom.curation.crop.window import (
-    _ASPECT,
+    ASPECT,
     CropConfig,
     CropWindow,
-    _choose_crop_around,
-    _min_crop_height_px,
+    choose_crop_around,
     head_boxes,
+    min_crop_height_px,
 )
-from faceloom.curation.frames.spans import _find_enclosing_range
+from faceloom.curation.frames.spans import find_enclosing_range
 from faceloom.curation.frames.timed_boxes import enclose_boxes
 from faceloom.landmarks.landmarker import Box, Face, Region
 from faceloom.shards.schema import HEIGHT
@@ -63,7 +63,7 @@ class Neighbour:
             return None
 
         # Use the detections between the two times, and the nearest one at or beyond each end.
-        nearby = _find_enclosing_range(census_times_s[frames], start_s, stop_s)
+        nearby = find_enclosing_range(census_times_s[frames], start_s, stop_s)
         return enclose_boxes(heads[nearby.start : nearby.stop])
 
     @cached_property
@@ -102,7 +102,7 @@ def crop_without_neighbours(
     best_crop = base_crop = choose_crop(subject.with_avoided_heads(avoid))
     face = subject.place.face
     head = subject.place.head
-    half_planes = [_get_far_half_plane(face, other_head) for other_head in large_heads]
+    half_planes = [get_far_half_plane(face, other_head) for other_head in large_heads]
 
     # Each goal is a group of boxes, with a flag for a body that holds none of the large heads.
     optional_groups = [
@@ -156,13 +156,13 @@ def choose_sample_crop(
     place = subject.place
     head = subject.place.whole_head
     max_height = subject.face_px / min_face_share if min_face_share > 0 else np.inf
-    min_height = max(HEIGHT / config.max_upscale, _min_crop_height_px(head, subject.face_px))
+    min_height = max(HEIGHT / config.max_upscale, min_crop_height_px(head, subject.face_px))
 
     # Balancing must not shrink the crop below its minimum. The 4 px allow for the height being rounded down to a
     # multiple of 4.
     def get_height_limit(region: Region) -> float:
         return (
-            min(max_height, max(min_height + 4, balanced_crop_height_px(head, region, _ASPECT)))
+            min(max_height, max(min_height + 4, balanced_crop_height_px(head, region, ASPECT)))
             if balanced
             else max_height
         )
@@ -170,7 +170,7 @@ def choose_sample_crop(
     # Choose one crop in each largest rectangle that holds the face and nothing to avoid, and one in the whole content.
     regions = find_free_regions(subject.content, subject.avoid, place.face)
     crops = [
-        _choose_crop_around(head, place.face_y, subject.face_px, region, clip_id, config, get_height_limit(region))
+        choose_crop_around(head, place.face_y, subject.face_px, region, clip_id, config, get_height_limit(region))
         for region in dict.fromkeys([*regions, subject.content])
     ]
 
@@ -181,7 +181,7 @@ def choose_sample_crop(
     return min(crops, key=list_faults)
 
 
-def _get_far_half_plane(face: Box, other_face: Box) -> Box:
+def get_far_half_plane(face: Box, other_face: Box) -> Box:
     """Return the half-plane beyond the midpoint between two boxes, on the side of ``other_face``, as a huge box.
 
     The plane is divided across the axis along which the two centres are further apart.

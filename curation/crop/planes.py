@@ -2,7 +2,7 @@
 
 A YUV result is always BT.601 in limited range, because some trainers' decoders assume that regardless of the file's
 metadata. A *window* is the crop rectangle, in source px of the upright frame, with the output ``size``. Where it
-extends beyond the usable columns of the source, it gets black *bars*. Its ``_region`` is the source's x, y, width and
+extends beyond the usable columns of the source, it gets black *bars*. Its ``region`` is the source's x, y, width and
 height without the bars, and ``valid_x0x1`` is the range of output columns between them. A reader's ``_probe`` holds the
 video's metadata, such as its codec, rotation and displayed size.
 """
@@ -16,7 +16,7 @@ import cv2
 import numpy as np
 
 from faceloom.curation.crop.window import CropWindow, render_window
-from faceloom.video.colours import _get_colour_matrix, _is_hdr_or_wide_gamut
+from faceloom.video.colours import get_colour_matrix, is_hdr_or_wide_gamut
 from faceloom.video.exact_rgb import ExactRgbReader
 from faceloom.video.probe import FrameReader
 
@@ -55,7 +55,7 @@ class FrameCropper:
 
     def __init__(self, reader: FrameReader, window: CropWindow, quick: bool) -> None:
         self._reader = reader
-        self._probed = reader._probe
+        self._probed = reader.probe
         self._window = window
         self._quick = quick
         self._rgb = ExactRgbReader(reader)
@@ -65,7 +65,7 @@ class FrameCropper:
 
         The iterator raises the errors of :meth:`FrameReader.frames` if a frame cannot be decoded.
         """
-        return (self.render(frame, index) for index, frame in self._reader._iter_raw_frames(indices))
+        return (self.render(frame, index) for index, frame in self._reader.iter_raw_frames(indices))
 
     def render(self, frame: av.VideoFrame, index: int) -> Picture:
         """Crop and resize one decoded frame. The result is ``yuv420p`` if the frame's format allows it, and otherwise
@@ -77,7 +77,7 @@ class FrameCropper:
         window = self._window
         if not self._can_crop_planes(frame):
             return render_window(self._rgb.convert(frame, index), window, self._quick)
-        luma, *chroma_planes = (self._reader._orient_upright(_as_array(plane)) for plane in frame.planes)
+        luma, *chroma_planes = (self._reader.orient_upright(_as_array(plane)) for plane in frame.planes)
 
         # Find where the chroma samples lie after the rotation. Planes of full width (4:4:4) have no offset.
         chroma_offset = _LEFT_CHROMA_OFFSETS[self._probed.rotation_deg]
@@ -89,7 +89,7 @@ class FrameCropper:
         converted = _convert_to_bt601(
             render_window(luma, window, self._quick),
             [_render_chroma(plane, window, subsampling, chroma_offset) for plane in chroma_planes],
-            _LUMA_WEIGHTS[_get_colour_matrix(frame)],
+            _LUMA_WEIGHTS[get_colour_matrix(frame)],
             is_full_range=frame.color_range == _FULL_RANGE or "j" in frame.format.name,
         )
 
@@ -117,8 +117,8 @@ class FrameCropper:
         # read.
         return (
             frame.format.name in _PLANAR_FORMATS
-            and _get_colour_matrix(frame) in _LUMA_WEIGHTS
-            and not _is_hdr_or_wide_gamut(frame)
+            and get_colour_matrix(frame) in _LUMA_WEIGHTS
+            and not is_hdr_or_wide_gamut(frame)
             and probed.rotation_deg in _LEFT_CHROMA_OFFSETS
             and (size[::-1] if probed.rotation_deg % 180 else size) == (probed.width, probed.height)
             and all(part.aspect == 1 for part in probed.parts)
@@ -144,7 +144,7 @@ def _render_chroma(
         chroma_offset: The x and y offset in px of each sample from the middle of its pixels.
     """
     # Take the chroma samples that the crop touches. ``-(-a // b)`` rounds up.
-    x, y, w, h = window._region
+    x, y, w, h = window.region
     first_sample = x // subsampling[0], y // subsampling[1]
     samples = plane[
         first_sample[1] : -(-(y + h) // subsampling[1]), first_sample[0] : -(-(x + w) // subsampling[0])

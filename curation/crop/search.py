@@ -12,7 +12,7 @@ are avoided:
 The unit of cost is that of showing the likeliest sign.
 
 A subject's ``content`` is the part of the frame that may be shown, as x, y, width and height, and ``avoid`` holds the
-faces on posters and in mirrors. Its ``place`` has boxes around the face and the head over all frames. Its ``_core_box``
+faces on posters and in mirrors. Its ``place`` has boxes around the face and the head over all frames. Its ``core_box``
 is tighter than the head's box, and holds what no crop should cut: face, hair, ears and chin. A *neighbour* is another
 person, whose head is ``large`` if crops must leave it out, and ``small`` if they may show it. A crop's
 ``part_inside(box)`` is the fraction of a box's area that it shows.
@@ -23,20 +23,20 @@ from dataclasses import dataclass
 import numpy as np
 
 from faceloom.curation.crop.composition import (
-    _MAX_ABOVE_HEAD_FRACTION,
-    _OFF_CENTRE_TOLERANCE,
+    MAX_ABOVE_HEAD_FRACTION,
+    OFF_CENTRE_TOLERANCE,
     count_composition_faults,
 )
 from faceloom.curation.crop.export_crop import (
-    _FACE_Y_FRACTION,
-    _HEADROOM_FRACTION,
-    _MIN_WHOLE_FRACTION,
+    FACE_Y_FRACTION,
+    HEADROOM_FRACTION,
+    MIN_WHOLE_FRACTION,
     CropSubject,
     ExportConfig,
-    _overlaps_region,
     choose_export_crop,
+    overlaps_region,
 )
-from faceloom.curation.crop.neighbours import _get_far_half_plane, boxes_to_array
+from faceloom.curation.crop.neighbours import boxes_to_array, get_far_half_plane
 from faceloom.curation.crop.surroundings import Surroundings
 from faceloom.curation.crop.window import CropConfig, CropWindow
 from faceloom.landmarks.landmarker import Box
@@ -109,7 +109,7 @@ def search_crop(
     ]
 
     # A sign that overlaps the core of the head cannot be left out, so it is ignored.
-    signs = [sign for sign in surroundings.signs if not sign.iou(subject._core_box)]
+    signs = [sign for sign in surroundings.signs if not sign.iou(subject.core_box)]
     boxes = [*forbidden, *people, *signs]
     is_good = shows_head(ideal, subject, limits) and not count_composition_faults(ideal, subject.boxes, limits)
     if is_good and not any(map(ideal.part_inside, boxes)):
@@ -133,18 +133,18 @@ def shows_head(crop: CropWindow, subject: CropSubject, limits: CropConfig) -> bo
     """
     is_low = subject.place.head.y0 - crop.y > (limits.max_above_head or np.inf) * crop.h
     return (
-        not is_low and crop.upscale <= limits.max_upscale and crop.part_inside(subject._core_box) >= _MIN_WHOLE_FRACTION
+        not is_low and crop.upscale <= limits.max_upscale and crop.part_inside(subject.core_box) >= MIN_WHOLE_FRACTION
     )
 
 
 def _guess_body_boxes(head: Box, subject: CropSubject) -> list[Box]:
     """Return boxes for where the neighbour with this ``head`` may be: their half of the frame, and their trunk and arms."""
-    if not _overlaps_region(head, subject.content):  # the neighbour is in another panel of a split screen
+    if not overlaps_region(head, subject.content):  # the neighbour is in another panel of a split screen
         return []
     arm_reach = _ARM_REACH * head.width
     trunk_length = _TRUNK_LENGTH * head.height
     return [
-        _get_far_half_plane(subject.place.face, head),
+        get_far_half_plane(subject.place.face, head),
         Box(head.x0 - arm_reach, head.y1, head.x1 + arm_reach, head.y1 + trunk_length),
     ]
 
@@ -174,7 +174,7 @@ class _CropSearch:
     def find_best(self, size: tuple[int, int]) -> tuple[float, CropWindow]:
         """Return the lowest cost of a crop with the output ``size`` (width, height), and that crop."""
         face, head, *_ = self.subject.place
-        core = self.subject._core_box
+        core = self.subject.core_box
         aspect = size[0] / size[1]
         _, _, width, height = self.subject.content
 
@@ -191,7 +191,7 @@ class _CropSearch:
         # would leave too much room above the head.
         x = self._list_positions(0, w, head.centre[0] - w / 2)
         y = self._list_positions(
-            1, h, np.maximum(face.centre[1] - _FACE_Y_FRACTION * h, head.y0 - _HEADROOM_FRACTION * h)
+            1, h, np.maximum(face.centre[1] - FACE_Y_FRACTION * h, head.y0 - HEADROOM_FRACTION * h)
         )
 
         cost = self._compute_box_costs(x, y, w, h) + self._compute_composition_costs(x, y.swapaxes(1, 2), w, h)
@@ -218,7 +218,7 @@ class _CropSearch:
             lengths: The crop's extent along this axis at each scale, ``[S, 1, 1]``.
             preferred: The start that gives the best composition at each scale, ``[S, 1, 1]``.
         """
-        core_start, core_stop = boxes_to_array([self.subject._core_box])[0, axis::2]
+        core_start, core_stop = boxes_to_array([self.subject.core_box])[0, axis::2]
         content_start, content_length = self.subject.content[axis::2]
         starts = np.unique(np.floor(self.boxes[:, axis]))
         stops = np.unique(np.ceil(self.boxes[:, axis + 2]))
@@ -268,18 +268,18 @@ class _CropSearch:
             np.percentile(np.abs((x0 + x1 - w) / 2 - x) / w, 90, axis=2)[..., None] > self.limits.max_off_centre
         )
         lacks_headroom = np.median((y0[:, None] - y) / (y1 - y0)[:, None], axis=1)[:, None] < self.limits.min_headroom
-        core_fraction = fraction_inside(subject._core_box)
+        core_fraction = fraction_inside(subject.core_box)
         bust_fraction = fraction_inside(Box(head.x0, head.y0, head.x1, head.y1 + _SHOULDER_DEPTH * subject.face_px))
         ideal_fraction = fraction_inside(Box(ideal.x, ideal.y, ideal.x + ideal.w, ideal.y + ideal.h))
 
         # The first three terms penalise a cut head and violated limits. The quadratic ones are for a head that is off
         # centre or too low, and for lost headroom and shoulders. The last is one minus the IoU with the ideal crop.
         return np.asarray(
-            _CUT_HEAD_COST * (core_fraction < _MIN_WHOLE_FRACTION) * (2 - core_fraction)
+            _CUT_HEAD_COST * (core_fraction < MIN_WHOLE_FRACTION) * (2 - core_fraction)
             + _AT_EDGE_COST * (is_off_centre | lacks_headroom)
             + _LOW_HEAD_COST * (head.y0 - y > (self.limits.max_above_head or np.inf) * h)
-            + (np.maximum(np.abs(head.centre[0] - x - w / 2) / w - _OFF_CENTRE_TOLERANCE, 0) / _OFF_CENTRE_UNIT) ** 2
-            + (np.maximum((head.y0 - y) / h - _MAX_ABOVE_HEAD_FRACTION, 0) / _SUNK_HEAD_UNIT) ** 2
+            + (np.maximum(np.abs(head.centre[0] - x - w / 2) / w - OFF_CENTRE_TOLERANCE, 0) / _OFF_CENTRE_UNIT) ** 2
+            + (np.maximum((head.y0 - y) / h - MAX_ABOVE_HEAD_FRACTION, 0) / _SUNK_HEAD_UNIT) ** 2
             + (np.maximum(y - head.y0, 0) / subject.face_px / _LOST_HEADROOM_UNIT) ** 2
             + ((1 - bust_fraction) / _LOST_BUST_UNIT) ** 2
             + _DISJOINT_COST * (1 - ideal_fraction / (1 + w * h / (ideal.w * ideal.h) - ideal_fraction))

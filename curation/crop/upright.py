@@ -10,7 +10,7 @@ A crop that is wider than the source has bars at its sides. Its ``pad_share`` is
 from dataclasses import replace
 
 from faceloom.curation.crop.export_crop import CropSubject
-from faceloom.curation.crop.window import _ASPECT, CropConfig, CropWindow, _clamp, _shift_span_inside
+from faceloom.curation.crop.window import ASPECT, CropConfig, CropWindow, clamp, shift_span_inside
 from faceloom.shards.schema import HEIGHT, WIDTH
 
 _MAX_BAR_FRACTION = 0.5
@@ -35,7 +35,7 @@ def narrow_bars(crop: CropWindow, subject: CropSubject, config: CropConfig) -> C
         return crop
 
     # Find the largest crop whose bars are narrow enough. Its height is a multiple of 4, so that 3:2 is exact.
-    height = int(width / (1 - _MAX_BAR_FRACTION) / _ASPECT) // 4 * 4
+    height = int(width / (1 - _MAX_BAR_FRACTION) / ASPECT) // 4 * 4
     room = _FACE_MARGIN * subject.face_px
     top = subject.place.face.y0 - room
     bottom = subject.place.face.y1 + room
@@ -44,7 +44,7 @@ def narrow_bars(crop: CropWindow, subject: CropSubject, config: CropConfig) -> C
 
     # Centre the crop on the box around face, hair and chin, but keep the face and its margin inside. The result also
     # stays within the rows of the original crop.
-    y = _clamp(subject._core_box.centre[1] - height / 2, bottom - height, top)
+    y = clamp(subject.core_box.centre[1] - height / 2, bottom - height, top)
     crop_width = height * WIDTH // HEIGHT
-    x = _shift_span_inside(subject.place.whole_head.centre[0] - crop_width / 2, crop_width, left, width)
-    return replace(crop, x=x, y=_shift_span_inside(y, height, crop.y, crop.h), w=crop_width, h=height)
+    x = shift_span_inside(subject.place.whole_head.centre[0] - crop_width / 2, crop_width, left, width)
+    return replace(crop, x=x, y=shift_span_inside(y, height, crop.y, crop.h), w=crop_width, h=height)

@@ -22,7 +22,7 @@ from faceloom.landmarks.landmarker import Box, Region
 from faceloom.landmarks.percentiles import interpolate_percentile, median
 from faceloom.shards.schema import HEIGHT, WIDTH
 
-_ASPECT = WIDTH / HEIGHT
+ASPECT = WIDTH / HEIGHT
 """A sample's width divided by its height, which is 3:2."""
 
 
@@ -93,7 +93,7 @@ class CropWindow:
         return max(self.x, self.columns[0]), min(self.x + self.w, self.columns[1])
 
     @property
-    def _region(self) -> Region:
+    def region(self) -> Region:
         """The part of the source that the crop shows, without its bars."""
         x0, x1 = self.shown
         return x0, self.y, x1 - x0, self.h
@@ -136,12 +136,12 @@ def choose_window(
         content: The part of the frame that may be shown.
         clip_id: The seed of the random choices.
     """
-    return _choose_crop_around(
+    return choose_crop_around(
         usual_box(head_boxes(boxes)), middle_y(boxes), face_height_px, content, clip_id, config, tallest=None
     )
 
 
-def _choose_crop_around(
+def choose_crop_around(
     head: Box,
     face_y: float,
     face_height_px: float,
@@ -184,8 +184,8 @@ def _choose_crop_around(
 
     # Choose the height. ``wide`` wants the largest crop without bars, and ``portrait`` one of which the face fills a
     # random fraction.
-    min_height = max(_min_crop_height_px(head, face_height_px), min_padded_height)
-    max_unpadded_height = min(height, width / _ASPECT)
+    min_height = max(min_crop_height_px(head, face_height_px), min_padded_height)
+    max_unpadded_height = min(height, width / ASPECT)
     min_face_fraction = config.portrait_min_share
     max_face_fraction = config.portrait_max_share
     wanted_height = (
@@ -204,10 +204,10 @@ def _choose_crop_around(
     # Place the face at 0.42 of the height, but keep the whole head inside if it fits.
     y = face_y - 0.42 * window_h
     if window_h >= bottom - top:
-        y = _clamp(y, bottom - window_h, top)
+        y = clamp(y, bottom - window_h, top)
     return CropWindow(
-        x=_shift_span_inside((left + right) / 2 - window_w / 2, window_w, left_edge, width),
-        y=_shift_span_inside(y, window_h, top_edge, height),
+        x=shift_span_inside((left + right) / 2 - window_w / 2, window_w, left_edge, width),
+        y=shift_span_inside(y, window_h, top_edge, height),
         w=window_w,
         h=window_h,
         mode=mode,
@@ -215,11 +215,11 @@ def _choose_crop_around(
     )
 
 
-def _min_crop_height_px(head: Box, face_height_px: float) -> float:
+def min_crop_height_px(head: Box, face_height_px: float) -> float:
     """Return the height of the smallest 3:2 crop that holds ``head`` with a margin, and that the face fills to at most
     65 %.
     """
-    return max(1.05 * head.height, 1.05 * head.width / _ASPECT, face_height_px / 0.65)
+    return max(1.05 * head.height, 1.05 * head.width / ASPECT, face_height_px / 0.65)
 
 
 def usual_box(boxes: np.ndarray) -> Box:
@@ -269,7 +269,7 @@ def choose_window_without(
     face_extent = Box(*boxes[:, :2].min(axis=0).tolist(), *boxes[:, 2:].max(axis=0).tolist())
     corners = np.array([[box.x0, box.y0, box.x1, box.y1] for box in visible_boxes])
     avoided_extent = Box(*corners[:, :2].min(axis=0).tolist(), *corners[:, 2:].max(axis=0).tolist())
-    for region in _list_regions_beside(avoided_extent, content, face_extent):
+    for region in list_regions_beside(avoided_extent, content, face_extent):
         window = choose_window(boxes, face_height_px, region, clip_id, config)
         is_allowed = window.upscale <= config.max_upscale and window.pad_share <= config.max_pad_share
         if is_allowed and not any(window.part_inside(box) > 0 for box in avoid):
@@ -334,7 +334,7 @@ def _make_release_crop(content: Region) -> CropWindow:
     return CropWindow(x - pad, y, width + 2 * pad, height, "release", columns)
 
 
-def _list_regions_beside(avoid: Box, content: Region, keep: Box) -> list[Region]:
+def list_regions_beside(avoid: Box, content: Region, keep: Box) -> list[Region]:
     """List the parts of ``content`` to the left, right, top and bottom of the box ``avoid``, largest first.
 
     Args:
@@ -343,10 +343,10 @@ def _list_regions_beside(avoid: Box, content: Region, keep: Box) -> list[Region]
     x0, y0, w, h = content
     x1 = x0 + w
     y1 = y0 + h
-    left = floor(_clamp(avoid.x0, x0, x1))
-    right = ceil(_clamp(avoid.x1, x0, x1))
-    above = floor(_clamp(avoid.y0, y0, y1))
-    below = ceil(_clamp(avoid.y1, y0, y1))
+    left = floor(clamp(avoid.x0, x0, x1))
+    right = ceil(clamp(avoid.x1, x0, x1))
+    above = floor(clamp(avoid.y0, y0, y1))
+    below = ceil(clamp(avoid.y1, y0, y1))
     regions = []
     if keep.x1 <= left:
         regions.append((x0, y0, left - x0, h))
@@ -359,15 +359,15 @@ def _list_regions_beside(avoid: Box, content: Region, keep: Box) -> list[Region]
     return sorted(regions, key=lambda region: -region[2] * region[3])
 
 
-def _shift_span_inside(start: float, length: int, low: int, extent: int) -> int:
+def shift_span_inside(start: float, length: int, low: int, extent: int) -> int:
     """Return the rounded start of a span after shifting it into ``[low, low + extent]``. A longer span covers that
     whole range.
     """
     spare = extent - length
-    return round(_clamp(start, low + min(0, spare), low + max(0, spare)))
+    return round(clamp(start, low + min(0, spare), low + max(0, spare)))
 
 
-def _clamp(value: float, low: float, high: float) -> float:
+def clamp(value: float, low: float, high: float) -> float:
     """Limit ``value`` to the range from ``low`` to ``high``."""
     return float(min(max(value, low), high))
 

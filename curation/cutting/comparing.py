@@ -12,7 +12,7 @@ import numpy as np
 
 from faceloom.curation.crop.window import CropWindow, render_window
 from faceloom.shards.schema import HEIGHT, WIDTH
-from faceloom.shards.video import _decode_selected_frames
+from faceloom.shards.video import decode_selected_frames
 from faceloom.video.probe import FrameReader, Probe
 
 _NUM_COMPARED_FRAMES = 7
@@ -43,7 +43,7 @@ def source_matches_sample(probed: Probe, meta: dict[str, Any], video: bytes, crf
     """
     # Spread the compared frames over the first ``n_valid``, because the others are padding.
     try:
-        sample_frames = _decode_selected_frames(
+        sample_frames = decode_selected_frames(
             video, np.linspace(0, meta["n_valid"] - 1, _NUM_COMPARED_FRAMES).astype(int).tolist()
         )
     except av.FFmpegError:

@@ -6,7 +6,7 @@ last frame, and of a longer one only the beginning is used. SMIRK is an optional
 parameters.
 
 The *sampled frames* are the source's frames at the dataset's frame rate. ``sampling.indices`` gives their numbers in
-the source, and ``sampling.times_s`` their times. A window's ``_hearing`` names the audio file, track, channel and gain
+the source, and ``sampling.times_s`` their times. A window's ``hearing`` names the audio file, track, channel and gain
 with which its voice is read. Its ``longer`` is a longer window around it that also passes the filters, if there is one.
 An *export* is a set of clips for another trainer, which may need more frames or another crop than the sample has.
 """
@@ -36,7 +36,7 @@ from faceloom.curation.selection.window import pad_to_window
 from faceloom.landmarks.eyes import SHUT_EYE_THRESHOLD, measure_eye_opening
 from faceloom.landmarks.landmarker import Region
 from faceloom.landmarks.record import LandmarkRecord, dequantise, quantise
-from faceloom.shards.schema import _EYES_OPEN_KEY, FRAMES, HEIGHT, WIDTH, encode_field
+from faceloom.shards.schema import EYES_OPEN_KEY, FRAMES, HEIGHT, WIDTH, encode_field
 from faceloom.video.audio.hearing import read_voice_audio
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
 from faceloom.video.probe import FrameReader, Probe
@@ -57,9 +57,9 @@ class Draft:
 
     fields: dict[str, bytes]
     meta: dict[str, Any]
-    _earlier: Mapping[str, bytes] = field(default_factory=dict)
+    earlier: Mapping[str, bytes] = field(default_factory=dict)
     """If the video was reused from a sample of an earlier build, the fields of that sample that may be reused."""
-    _precut: bytes | None = None
+    precut: bytes | None = None
     """The clip that was cut for the export, until the face worker has stored it."""
 
 
@@ -121,7 +121,7 @@ def cut_draft(
             draft = _assemble_draft(
                 clip, probed, sampling, window, frame_indices, fields["video.mp4"], audio, record, config
             )
-            draft = replace(draft, _earlier=fields)
+            draft = replace(draft, earlier=fields)
         if videos is not None:
             videos.record_video(video_key, clip.clip_id, draft.fields["video.mp4"], draft.meta["audio"])
 
@@ -151,7 +151,7 @@ def video_inputs(window: Candidate, probed: Probe, sampling: Sampling, config: C
         "size": [probed.width, probed.height],
         "crop": _sample_crop(window),
         "audio_moved_ms": get_audio_delay_ms(window, config),
-        **window._hearing.to_meta(),
+        **window.hearing.to_meta(),
         **_make_deinterlacing_meta(probed, *sampling.times_s[frame_indices[[0, -1]]]),
         "settings": config.sample_video.model_dump(mode="json"),
         **({"yuv": True} if config.crop.yuv else {}),
@@ -224,7 +224,7 @@ def draft_of(
         try:
             start_s = float(sampling.times_s[best.start]) - audio_delay_ms / 1000
             duration_s = num_valid / sampling.fps
-            waveform = read_voice_audio(probed, best._hearing, start_s, duration_s)
+            waveform = read_voice_audio(probed, best.hearing, start_s, duration_s)
             if waveform is not None and peak_amplitude(waveform) <= SILENCE_AMPLITUDE:
                 waveform = None
             audio_status = "none" if waveform is None else "kept"
@@ -284,16 +284,16 @@ def _assemble_draft(
         "crop_mode": crop.mode,
         "found": record.found.tolist(),
         "landmark_backend": config.landmarks.backend,
-        **config._head_geometry.tags,
+        **config.head_geometry.tags,
         "audio": audio_status,
-        **window._hearing.to_meta(),
+        **window.hearing.to_meta(),
     }
     if config.face.open_eyes:
         # Measure the landmarks as they are stored, after quantisation.
         opening = measure_eye_opening(dequantise(quantise(record.points)), (probed.width, probed.height))
-        meta[_EYES_OPEN_KEY] = bool((opening[record.found] >= SHUT_EYE_THRESHOLD).any())
-    if window._hearing.from_file and probed._audio_file is not None:
-        meta["audio_file_bytes"] = Path(probed._audio_file.path).stat().st_size
+        meta[EYES_OPEN_KEY] = bool((opening[record.found] >= SHUT_EYE_THRESHOLD).any())
+    if window.hearing.from_file and probed.audio_file is not None:
+        meta["audio_file_bytes"] = Path(probed.audio_file.path).stat().st_size
 
     # The audio was shifted by this much to bring it into sync with the lips.
     if audio_delay_ms and audio_status == "kept":
@@ -319,7 +319,7 @@ def _assemble_draft(
         # use.
         last_s = round(
             float(sampling.times_s[full_window.start])
-            + sampling._span_s(full_window.start, full_window.stop, probed.fps),
+            + sampling.span_s(full_window.start, full_window.stop, probed.fps),
             6,
         )
         if last_s > sampling.times_s[full_window.stop - 1] + 1e-6:
@@ -335,9 +335,9 @@ def _assemble_draft(
     # and logos, things that may be overlays or part of the scene, and areas that passers-by cross.
     avoided_boxes = {
         "others": full_window.others,
-        "overlays": full_window._overlays,
-        "signs": full_window._signs,
-        "passers": full_window._passers,
+        "overlays": full_window.overlays,
+        "signs": full_window.signs,
+        "passers": full_window.passers,
     }
     for kind, boxes in avoided_boxes.items():
         if boxes:
@@ -345,8 +345,8 @@ def _assemble_draft(
 
     # This is the source's rate of distinct frames, without repeated ones. It is infinite if it is unknown, or if
     # ``quality.judge_exports`` is off.
-    if np.isfinite(full_window._pictures_per_s):
-        meta["pictures_per_s"] = round(full_window._pictures_per_s, 3)
+    if np.isfinite(full_window.pictures_per_s):
+        meta["pictures_per_s"] = round(full_window.pictures_per_s, 3)
 
     # ``may_show`` is a person who is named for the whole source, but need not be in this clip. ``hdr`` is the name of
     # an HDR transfer curve, and a ``joined`` file holds several recordings on one continued timeline.
@@ -367,7 +367,7 @@ def _make_deinterlacing_meta(probed: Probe, first_s: float, last_s: float) -> di
 
     Empty if they were not.
     """
-    return probed._combing.to_meta(probed.pts_s, first_s, last_s) if probed._combing else {}
+    return probed.combing.to_meta(probed.pts_s, first_s, last_s) if probed.combing else {}
 
 
 def _trim_to_sample(window: Candidate) -> Candidate:

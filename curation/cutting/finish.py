@@ -27,9 +27,9 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.face_tokens.encoder import (
     FaceEncoder,
-    _choose_open_eyes_frame,
     align_face,
     choose_frame,
+    choose_open_eyes_frame,
     face_encoder,
     fetch_encoder,
 )
@@ -41,8 +41,8 @@ from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.eyes import measure_eye_opening
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.runtime.failures import machine_is_at_fault, message_of
-from faceloom.shards.schema import _TOKENS_FROM_KEY, HEIGHT, WIDTH, decode_field, encode_field
-from faceloom.shards.video import _decode_selected_frames, decode_video
+from faceloom.shards.schema import HEIGHT, TOKENS_FROM_KEY, WIDTH, decode_field, encode_field
+from faceloom.shards.video import decode_selected_frames, decode_video
 from faceloom.weights.models import model_path
 from faceloom.weights.node_models import bring_to_node
 
@@ -182,7 +182,7 @@ def finish(
     num_valid = meta["n_valid"]
 
     # The earlier fields are usable only with their metadata, which says how they were made.
-    earlier_fields = draft._earlier if "meta.json" in draft._earlier else {}
+    earlier_fields = draft.earlier if "meta.json" in draft.earlier else {}
     earlier_meta = decode_field("meta.json", earlier_fields["meta.json"]) if earlier_fields else {}
 
     frames: np.ndarray | Mapping[int, np.ndarray] | None = None
@@ -210,7 +210,7 @@ def finish(
 
         # To save passes of the encoder, samples of one person in one shot may share tokens. This key then names the
         # sample that computes them.
-        borrows_tokens = _TOKENS_FROM_KEY in meta
+        borrows_tokens = TOKENS_FROM_KEY in meta
 
         # Reuse the earlier images and tokens if they come from the same frame, and compute what is still missing.
         reusable_names = ["reference.jpg"] if earlier_meta.get("reference_frame") == meta["reference_frame"] else []
@@ -222,13 +222,13 @@ def finish(
             and earlier_fields.get(_LANDMARKS_FIELD) == fields[_LANDMARKS_FIELD]
         ):
             reusable_names += (
-                ["face.jpg"] if borrows_tokens or _TOKENS_FROM_KEY in earlier_meta else ["face.jpg", "face_tokens.npy"]
+                ["face.jpg"] if borrows_tokens or TOKENS_FROM_KEY in earlier_meta else ["face.jpg", "face_tokens.npy"]
             )
         fields |= {name: earlier_fields[name] for name in reusable_names if name in earlier_fields}
         encoder = None if borrows_tokens or "face_tokens.npy" in fields else tools.encoder
         if encoder is not None or not fields.keys() >= {"face.jpg", "reference.jpg"}:
             if frames is None:
-                frames = _decode_selected_frames(fields["video.mp4"], (meta["face_frame"], meta["reference_frame"]))
+                frames = decode_selected_frames(fields["video.mp4"], (meta["face_frame"], meta["reference_frame"]))
             face = sample_face(frames, meta, decode_field(_LANDMARKS_FIELD, fields[_LANDMARKS_FIELD]))
             if encoder is not None:
                 fields["face_tokens.npy"] = encode_field("face_tokens.npy", encoder(face))
@@ -253,7 +253,7 @@ def _choose_identity_frame(draft: Draft, purpose: str, config: CurationConfig) -
     if not config.face.open_eyes:
         return choose_frame(meta["clip_id"], purpose, face_found, yaw)
     points = dequantise(decode_field(_LANDMARKS_FIELD, draft.fields[_LANDMARKS_FIELD])[valid_frames])
-    return _choose_open_eyes_frame(
+    return choose_open_eyes_frame(
         meta["clip_id"], purpose, face_found, yaw, measure_eye_opening(points, meta["source_wh"])
     )
 

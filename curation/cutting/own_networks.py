@@ -20,11 +20,11 @@ class CustomFlowEstimator(FlowEstimator):
 
     def __init__(self, config: FlowConfig, network: FlowNetwork) -> None:
         # The base class's constructor would load RAFT, so set the attributes that its other methods read instead. The
-        # model's name in `config` is recorded with each sample, and `_quick` would turn on shortcuts for RAFT on a CPU.
+        # model's name in `config` is recorded with each sample, and `quick` would turn on shortcuts for RAFT on a CPU.
         self.config = config.model_copy(update={"model": _name_network(network), "iterations": None})
         self.device = torch.device("cpu")
         self.dtype = "fp32"
-        self._quick = False
+        self.quick = False
         self._network = network
 
     def _run_raft(self, frames: np.ndarray) -> Iterator[np.ndarray]:

@@ -12,8 +12,8 @@ from functools import cache
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.finish import FlowTools, sample_face
 from faceloom.curation.face_tokens.encoder import FaceEncoder
-from faceloom.shards.schema import _EYES_OPEN_KEY, _TOKENS_FROM_KEY, decode_field, encode_field
-from faceloom.shards.video import _decode_selected_frames
+from faceloom.shards.schema import EYES_OPEN_KEY, TOKENS_FROM_KEY, decode_field, encode_field
+from faceloom.shards.video import decode_selected_frames
 
 EncodedFields = Mapping[str, bytes]
 """The encoded fields of one sample, by file name."""
@@ -70,23 +70,23 @@ class SharedTokens:
         yet, or if it has open eyes and the present one does not.
         """
         meta = decode_field("meta.json", fields["meta.json"])
-        if (token_source := meta.get(_TOKENS_FROM_KEY)) is None:
+        if (token_source := meta.get(TOKENS_FROM_KEY)) is None:
             self._token_sources.add(key)
             return fields
         if token_source in self._token_sources:
             tokens = self._fetch(token_source)[_TOKENS_FIELD]
         elif token_source in self._stand_ins and (
-            self._stand_in_has_open_eyes[token_source] or not meta[_EYES_OPEN_KEY]
+            self._stand_in_has_open_eyes[token_source] or not meta[EYES_OPEN_KEY]
         ):
-            meta[_TOKENS_FROM_KEY], tokens = self._stand_ins[token_source]
+            meta[TOKENS_FROM_KEY], tokens = self._stand_ins[token_source]
         else:
-            del meta[_TOKENS_FROM_KEY]
-            frames = _decode_selected_frames(fields["video.mp4"], [meta["face_frame"]])
+            del meta[TOKENS_FROM_KEY]
+            frames = decode_selected_frames(fields["video.mp4"], [meta["face_frame"]])
             face = sample_face(frames, meta, decode_field("landmarks.u16.npy", fields["landmarks.u16.npy"]))
             encoder = self._get_encoder()
             assert encoder is not None
             tokens = encode_field(_TOKENS_FIELD, encoder(face))
             self._stand_ins[token_source] = key, tokens
             # The key exists only if `face.open_eyes` is on. Without it, the first stand-in is never replaced.
-            self._stand_in_has_open_eyes[token_source] = meta.get(_EYES_OPEN_KEY, True)
+            self._stand_in_has_open_eyes[token_source] = meta.get(EYES_OPEN_KEY, True)
         return {**fields, _TOKENS_FIELD: tokens, "meta.json": encode_field("meta.json", meta)}

@@ -10,10 +10,10 @@ from typing import Any
 import cv2
 import ray
 
-from faceloom.curation.config import CurationConfig, _list_pool_measures
+from faceloom.curation.config import CurationConfig, list_pool_measures
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.loading.own import MeasureError
-from faceloom.runtime.failures import _raise_if_machine_fault
+from faceloom.runtime.failures import raise_if_machine_fault
 from faceloom.runtime.nodes.placing import apply_placement
 from faceloom.runtime.pools.gpus import make_gpu_actor
 from faceloom.runtime.pools.pool import PoolSpec
@@ -35,7 +35,7 @@ class MeasureWork:
 
     def __init__(self, config: CurationConfig) -> None:
         cv2.setNumThreads(1)
-        measures = {measure.declaration.name: measure for measure in _list_pool_measures(config)}
+        measures = {measure.declaration.name: measure for measure in list_pool_measures(config)}
 
         # Make the model files available on this node. Each name maps to the setting that asks for it.
         bring_to_node({model: f"measures.{name}" for name, measure in measures.items() for model in measure.models})
@@ -55,7 +55,7 @@ class MeasureWork:
             name, function, *arguments = ray.get(made.request)
             return ServiceReply(function(self._loaded_measures[name], *arguments)), None
         except Exception as error:
-            _raise_if_machine_fault(error)
+            raise_if_machine_fault(error)
             message = str(error) if isinstance(error, MeasureError) else f"{type(error).__name__}: {error}"
             return ServiceReply(error=message), None
 
@@ -107,4 +107,4 @@ def compute_max_wait_s(config: CurationConfig) -> float:
     This covers the time in which the pool replaces workers, before it gives up the request or ends the run. A request
     gets two attempts, and each may wait ``run.wait_s`` for a worker and then run until its deadline.
     """
-    return 2 * (config.run.wait_s + config.run.measure.deadline_s) if _list_pool_measures(config) else 0.0
+    return 2 * (config.run.wait_s + config.run.measure.deadline_s) if list_pool_measures(config) else 0.0

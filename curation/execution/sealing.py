@@ -53,7 +53,7 @@ def seal_dataset(plan: CurationPlan, written: Mapping[int, WrittenBlock]) -> Non
     # If the dataset was complete before, log this run in its history. A *revision* has processed clips again; it is a
     # `recut` if only the windows that reviewers chose by hand have changed. Without one, the run has only added clips.
     new_revisions = sealed_record.revisions[len(old_record.revisions) :]
-    sealed_record = sealed_record._with_history_from(
+    sealed_record = sealed_record.with_history_from(
         old_record, "growth" if not new_revisions else "cut" if new_revisions[-1].recut else "revision"
     )
     # Update the catalogue and the card before saving the record, because no run comes back to a complete dataset.

@@ -37,7 +37,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.manifest.folders.photos import has_animation
 from faceloom.curation.pipeline.allowance import check_clip_duration, compute_extra_deadline_s
 from faceloom.curation.pipeline.clip import ClipPipeline
-from faceloom.curation.pipeline.fetch import FetchError, LocalSource, SourceChangedError, _LastSourceCache
+from faceloom.curation.pipeline.fetch import FetchError, LastSourceCache, LocalSource, SourceChangedError
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.pipeline.reused import ClipReuse
 from faceloom.curation.planning.model_files import face_weights
@@ -46,7 +46,7 @@ from faceloom.curation.rules.outcome import Failed, Kept, Outcome
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
-from faceloom.runtime.failures import _raise_if_machine_fault, message_of
+from faceloom.runtime.failures import message_of, raise_if_machine_fault
 from faceloom.runtime.nodes.placing import apply_placement
 from faceloom.runtime.pools.gpus import make_gpu_actor
 from faceloom.runtime.pools.memory_limit import limit_memory, resident_mib
@@ -69,9 +69,9 @@ class FaceWork:
     Args:
         all_statistics: Measure all statistics even after a clip has failed a filter.
         earlier: An earlier build whose analysis and encoded samples are reused.
-        _mailbox: The actor through which the measures on GPUs are called, if the run has a measure pool.
-        _precutter: Cuts the clips of an export (videos for another trainer) while their frames are still in memory.
-        _make_finisher: Creates the object that finishes drafts in this worker, if the run has no flow pool.
+        mailbox: The actor through which the measures on GPUs are called, if the run has a measure pool.
+        precutter: Cuts the clips of an export (videos for another trainer) while their frames are still in memory.
+        make_finisher: Creates the object that finishes drafts in this worker, if the run has no flow pool.
     """
 
     _opened: tuple[LocalSource, StepClock] | None = None
@@ -95,9 +95,9 @@ class FaceWork:
         config: CurationConfig,
         all_statistics: bool = False,
         earlier: ReusableAnalysis | None = None,
-        _mailbox: Any = None,
-        _precutter: "Precutter | None" = None,
-        _make_finisher: "Callable[[], FlowWork] | None" = None,
+        mailbox: Any = None,
+        precutter: "Precutter | None" = None,
+        make_finisher: "Callable[[], FlowWork] | None" = None,
     ) -> None:
         # Workers already run in parallel. Threads of their own would only compete for the same CPUs.
         cv2.setNumThreads(1)
@@ -109,19 +109,19 @@ class FaceWork:
         self._config = config
         self._all_statistics = all_statistics
         self._earlier = earlier
-        self._precutter = _precutter
+        self._precutter = precutter
         bring_to_node(face_weights(config))
 
         # A measure is a plug-in that scores windows. The lambda reads `self._clip` at each call, to name the current
         # clip.
-        call_pool = None if _mailbox is None else lambda *request: call_measure_pool(_mailbox, self._clip, *request)
+        call_pool = None if mailbox is None else lambda *request: call_measure_pool(mailbox, self._clip, *request)
         self._tools = FaceTools.load(model_path("face_landmarker", "census"), config, call_pool)
-        self._finisher = _make_finisher() if _make_finisher else None
+        self._finisher = make_finisher() if make_finisher else None
 
     @cached_property
-    def _sources(self) -> _LastSourceCache:
+    def _sources(self) -> LastSourceCache:
         """The cache of the last source file, which consecutive clips of one source share."""
-        return _LastSourceCache(self._config.storage)
+        return LastSourceCache(self._config.storage)
 
     def allowance_s(self, clip: Clip) -> float:
         """Open a clip, and return the seconds that :meth:`decide` may take for it on top of the usual deadline.
@@ -150,9 +150,9 @@ class FaceWork:
         A clip that passes gives one pair per chosen window. A rejected or failed clip gives a single pair. The draft is
         None unless the decision is ``kept``.
         """
-        return list(self._decisions(clip))
+        return list(self.decisions(clip))
 
-    def _decisions(self, clip: Clip) -> Generator[tuple[Decision, Draft | None], None, None]:
+    def decisions(self, clip: Clip) -> Generator[tuple[Decision, Draft | None], None, None]:
         """Yield a clip's decisions and drafts, reusing the source that :meth:`allowance_s` has opened for it.
 
         A storage outage that it met there is raised again. If the clip is a whole source, the cached file is released
@@ -172,9 +172,9 @@ class FaceWork:
                 yield decision if decision.window else replace(decision, retries=source.retries), draft
         finally:
             if not clip.t0_s and clip.t1_s is None:  # The clip is the whole source, so no other part will follow.
-                self._close()
+                self.close()
 
-    def _close(self) -> None:
+    def close(self) -> None:
         """Release the cached source file."""
         self._sources.close()
 
@@ -182,7 +182,7 @@ class FaceWork:
         """Finish a draft here if the run has no flow pool. Otherwise, or without a draft, return the arguments unchanged."""
         return (decision, draft) if draft is None or self._finisher is None else self._finisher.finish(decision, draft)
 
-    def _decide_as_stream(self, clip: Clip) -> Iterator[Any]:
+    def decide_as_stream(self, clip: Clip) -> Iterator[Any]:
         """Process a clip, and yield the results for Ray to stream.
 
         Yields:
@@ -190,7 +190,7 @@ class FaceWork:
             ``run.store_analysis`` is set, and finally the list of decisions.
         """
         decisions = []
-        for decision, draft in starmap(self._finish, self._decisions(clip)):
+        for decision, draft in starmap(self._finish, self.decisions(clip)):
             decisions.append(decision)
             yield draft
         for analysis in self._pop_analysis():  # noqa: UP028 - Ray sends values into the generator, which a list refuses
@@ -223,7 +223,7 @@ class FaceWork:
             selection = pipeline.select_windows(probed, self._all_statistics)
             outcome: Outcome | None = selection.rejected  # This is None if windows were chosen.
         except Exception as error:
-            _raise_if_machine_fault(error)
+            raise_if_machine_fault(error)
             selection = self._recover_selection(error, pipeline, source, clock)
             # With --all-statistics, measuring continues after a rule has failed. An error there changes no decision.
             # `source.told` removes secrets and the path of a temporary copy from the message.
@@ -243,13 +243,13 @@ class FaceWork:
         base_decision = Decision(
             clip, Kept(), decoder=pipeline.decoder if pipeline else None, leap_marks=selection.leap_marks
         )
-        base_decision = replace(base_decision, _file_checksum=checksum)
+        base_decision = replace(base_decision, file_checksum=checksum)
         clip_decision = replace(
             base_decision,
             stretches=selection.stretches,
-            _reuse=reuse,
-            _audio_unused=audio_unused_reason,
-            _tried_cuts=selection.tried_cuts,
+            reuse=reuse,
+            audio_unused=audio_unused_reason,
+            tried_cuts=selection.tried_cuts,
         )
         if outcome is not None:
             yield _complete_decision(clip_decision, outcome, selection.statistics, selection.window, clock), None
@@ -267,7 +267,7 @@ class FaceWork:
         """
         config = self._config
         probed = self._sources.probe(path, config.video.salvage, photos=config.people.find)
-        if config.listing.as_shown and probed._photo and has_animation(probed.path):
+        if config.listing.as_shown and probed.photo and has_animation(probed.path):
             raise NotFootageError(f"{path} {ANIMATED_IMAGE_MESSAGE}")
         if config.video.piece_s:
             check_clip_duration(clip, probed)
@@ -328,7 +328,7 @@ class FaceWork:
             # The reuse of the analysis is reported with the first window. In a run that reuses a build, the others
             # start with an empty report, which `_cut_window` fills in.
             window_decision = (
-                replace(base_decision, of_clip=clip.clip_id, window=number, _reuse=clip_decision._reuse and ClipReuse())
+                replace(base_decision, of_clip=clip.clip_id, window=number, reuse=clip_decision.reuse and ClipReuse())
                 if number
                 else clip_decision
             )
@@ -336,12 +336,12 @@ class FaceWork:
                 pipeline, chosen_window, window_decision, StepClock() if number else clock, source.told
             )
             if change_failure := self._fail_if_changed(clip, clock):
-                decision = replace(decision, outcome=change_failure, _file_checksum=None)
+                decision = replace(decision, outcome=change_failure, file_checksum=None)
                 draft = None
 
             # Write the export clip that the draft may carry into the dataset, and take it out of the draft.
             if draft is not None and self._precutter is not None:
-                draft = self._precutter.store(draft, base_decision._file_checksum)
+                draft = self._precutter.store(draft, base_decision.file_checksum)
             yield decision, draft
 
     def _fail_if_changed(self, clip: Clip, clock: StepClock) -> Failed | None:
@@ -416,35 +416,35 @@ class FlowWork:
     Args:
         planned: The fingerprint of the face encoder with which the run was planned, if it is known.
         reusing: Whether the run reuses an earlier build. If so, a model is loaded only when a draft needs it.
-        _tools: Models that are already loaded.
+        tools: Models that are already loaded.
     """
 
     def __init__(
-        self, config: CurationConfig, planned: str | None = None, reusing: bool = False, _tools: FlowTools | None = None
+        self, config: CurationConfig, planned: str | None = None, reusing: bool = False, tools: FlowTools | None = None
     ) -> None:
         self._config = config
-        self._tools = _tools or (LateFlowTools(config, planned) if reusing else FlowTools.for_worker(config, planned))
+        self.tools = tools or (LateFlowTools(config, planned) if reusing else FlowTools.for_worker(config, planned))
 
     def finish(
-        self, decision: Decision, draft: Draft, _share: Callable[[str, EncodedFields], EncodedFields] | None = None
+        self, decision: Decision, draft: Draft, share: Callable[[str, EncodedFields], EncodedFields] | None = None
     ) -> tuple[Decision, dict[str, bytes] | None]:
         """Finish a draft, and return the final decision and the sample's encoded fields, which are None if it failed.
 
         Args:
-            _share: Called with the sample's id and fields, and returns the fields with any shared face tokens added.
+            share: Called with the sample's id and fields, and returns the fields with any shared face tokens added.
         """
         clock = StepClock()
         statistics = dict(decision.statistics)
         outcome = decision.outcome
         fields = None
         try:
-            finished_fields = finish(draft, self._tools, self._config, statistics, clock)
-            fields = dict(_share(decision.clip.clip_id, finished_fields)) if _share else finished_fields
+            finished_fields = finish(draft, self.tools, self._config, statistics, clock)
+            fields = dict(share(decision.clip.clip_id, finished_fields)) if share else finished_fields
         except Exception as error:
-            _raise_if_machine_fault(error)
+            raise_if_machine_fault(error)
             outcome = _make_failure(decision.clip, clock, error)
             if isinstance(error, CannotLoad):
-                decision = replace(decision, _reuse=ClipReuse(cannot_load=str(error)))
+                decision = replace(decision, reuse=ClipReuse(cannot_load=str(error)))
 
         wall_s = decision.wall_s | clock.wall_s
         cpu_s = decision.cpu_s | clock.cpu_s
@@ -493,7 +493,7 @@ def _cut_window(
     try:
         draft = pipeline.cut(chosen_window, clock)
     except Exception as error:
-        _raise_if_machine_fault(error)
+        raise_if_machine_fault(error)
         outcome = _make_failure(chosen_window.clip, clock, error, clean_message)
     decision = replace(
         decision,
@@ -504,8 +504,8 @@ def _cut_window(
     )
 
     # `_earlier` holds the fields of an earlier build's sample if its video was reused, and is otherwise empty.
-    if decision._reuse is not None and draft is not None:
-        decision = replace(decision, _reuse=replace(decision._reuse, video=bool(draft._earlier)))
+    if decision.reuse is not None and draft is not None:
+        decision = replace(decision, reuse=replace(decision.reuse, video=bool(draft.earlier)))
     return _complete_decision(decision, outcome, chosen_window.window.statistics, chosen_window.window, clock), draft
 
 

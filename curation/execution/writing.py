@@ -16,11 +16,11 @@ from typing import Any, NamedTuple
 import ray
 
 from faceloom.curation.cutting.shared_tokens import EncodedFields
-from faceloom.curation.ledger import Decision, _build_fragment_table, write_telemetry
+from faceloom.curation.ledger import Decision, build_fragment_table, write_telemetry
 from faceloom.curation.pipeline.reused import ReuseTally
 from faceloom.curation.rules.outcome import Kept
 from faceloom.curation.rules.statistics import Statistic
-from faceloom.runtime.engine import _WRITER_OPTIONS
+from faceloom.runtime.engine import WRITER_OPTIONS
 from faceloom.runtime.nodes.roster import refuse_unchecked_node
 from faceloom.shards.dataset import LEDGER_FOLDER, LayerFile, ledger_path
 from faceloom.shards.format.writer import write_layer
@@ -30,7 +30,7 @@ from faceloom.shards.side_tables.captions import Caption, write_captions
 from faceloom.shards.side_tables.signatures import Signature, write_signatures
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
-from faceloom.storage.whole_files import _serialise_table, make_folder, write_atomic
+from faceloom.storage.whole_files import make_folder, serialise_table, write_atomic
 
 CaptionFunction = Callable[[Decision, EncodedFields, Callable[[], ClipTables]], Caption | None]
 """Captions a sample, given its decision, its encoded fields, and a function that fetches the analysis of its clip."""
@@ -98,7 +98,7 @@ def write_block_files(
     refuse_unchecked_node()
     kept_decisions = {decision.clip.clip_id: decision for decision in decisions if isinstance(decision.outcome, Kept)}
     analysis_refs = {
-        decision.clip.clip_id: decision._analysis for decision in decisions if decision._analysis is not None
+        decision.clip.clip_id: decision.analysis for decision in decisions if decision.analysis is not None
     }
     folder = location(root)
     sample_refs = dict(zip(kept_decisions, samples, strict=True))
@@ -126,8 +126,8 @@ def write_block_files(
                 captions[key] = caption
 
     # The fragment is written last but serialised first, because the analysis records its checksum.
-    fragment = _serialise_table(
-        _build_fragment_table(decisions, run_fingerprint, added_statistics, text_columns).drop_columns(
+    fragment = serialise_table(
+        build_fragment_table(decisions, run_fingerprint, added_statistics, text_columns).drop_columns(
             list(omitted_columns)
         )
     )
@@ -150,7 +150,7 @@ def write_block_files(
     return WrittenBlock(shard, hashlib.sha256(fragment).hexdigest(), _count_reuse(decisions))
 
 
-write_block: Any = ray.remote(**_WRITER_OPTIONS)(write_block_files)
+write_block: Any = ray.remote(**WRITER_OPTIONS)(write_block_files)
 """:func:`write_block_files` as a Ray task."""
 
 
@@ -158,10 +158,10 @@ def _count_reuse(decisions: list[Decision]) -> ReuseTally:
     """Count the clips and samples of a block by what they reused from an earlier build."""
     tally = ReuseTally()
     for decision in decisions:
-        if decision._reuse is not None and decision.of_clip is None:
-            tally.add(decision._reuse)
-        if decision._reuse is not None and isinstance(decision.outcome, Kept):
-            tally.add_sample(decision._reuse)
+        if decision.reuse is not None and decision.of_clip is None:
+            tally.add(decision.reuse)
+        if decision.reuse is not None and isinstance(decision.outcome, Kept):
+            tally.add_sample(decision.reuse)
     return tally
 
 

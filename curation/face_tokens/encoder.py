@@ -140,11 +140,11 @@ def face_encoder(config: FaceConfig, planned: str | None = None) -> FaceEncoder 
         return PatchTokens() if config.encoder == "patches" else None
     model = config.siglip_model
     encoder = SiglipTokens(model, config.device)
-    if planned is None and _is_paper_model(model):
+    if planned is None and is_paper_model(model):
         planned = _siglip_fingerprint(_PAPER_IMAGE_SIZE, _PAPER_WEIGHTS_DIGEST)
     if planned is not None and encoder.fingerprint != planned:
         raise UserError(
-            f"{_MODEL_KEY}: the weights in {_find_model_folder(model)} on {socket.gethostname()} differ from those "
+            f"{_MODEL_KEY}: the weights in {find_model_folder(model)} on {socket.gethostname()} differ from those "
             "that the run was planned with; delete that copy of the model and download it again"
         )
     return encoder
@@ -163,12 +163,12 @@ def describe_encoder(config: FaceConfig) -> EncoderDescription | None:
     if config.encoder == "patches":
         return EncoderDescription(PatchTokens.name, PatchTokens.shape, PatchTokens.fingerprint)
     model = config.siglip_model
-    if _is_paper_model(model):
+    if is_paper_model(model):
         size = _PAPER_IMAGE_SIZE
         shape = (FACE_TOKENS, FACE_DIM)
         weights_digest = _PAPER_WEIGHTS_DIGEST
     else:
-        folder = _find_model_folder(model)
+        folder = find_model_folder(model)
         with _loading(model):
             size, shape = _get_sizes(siglip_weights.vision_settings(folder))
             weights_digest = _digest_weights(lambda: siglip_weights.vision_tensors(folder))
@@ -212,7 +212,7 @@ def choose_frame(clip_id: str, purpose: str, found: np.ndarray, yaw_deg: np.ndar
     return int(candidates[draw % len(candidates)])
 
 
-def _choose_open_eyes_frame(
+def choose_open_eyes_frame(
     clip_id: str, purpose: str, is_candidate: np.ndarray, yaw_deg: np.ndarray, opening: np.ndarray
 ) -> int:
     """Draw a frame with :func:`choose_frame`, but from the frames with open eyes if there are any.
@@ -369,12 +369,12 @@ def load_siglip(model: str) -> Any:
         UserError: If the model is not available, or if any parameter would keep its random initial value.
     """
     _fetch_model(model)  # before the imports, which take seconds
-    folder = _find_model_folder(model)
+    folder = find_model_folder(model)
 
     import torch
     from transformers import SiglipVisionModel
 
-    with _loading(model), _suppress_load_warnings():
+    with _loading(model), suppress_load_warnings():
         tower, loading_info = SiglipVisionModel.from_pretrained(
             folder, dtype=torch.float32, local_files_only=True, use_safetensors=True, output_loading_info=True
         )
@@ -394,7 +394,7 @@ def _load_weights(model: str) -> tuple[dict[str, Any], dict[str, "Tensor"]]:
         UserError: If the model is not available or is incomplete.
     """
     _fetch_model(model)
-    folder = _find_model_folder(model)
+    folder = find_model_folder(model)
     with _loading(model):
         return siglip_weights.vision_settings(folder), siglip_weights.map_tensors(folder)
 
@@ -420,7 +420,7 @@ def _siglip_fingerprint(size: int, weights_digest: str) -> str:
     return fingerprint(encoder="siglip", version=1, size=size, weights=weights_digest)
 
 
-def _is_paper_model(model: str) -> bool:
+def is_paper_model(model: str) -> bool:
     """Return whether ``model`` is the paper's at the revision in ``models.toml``, or will be once it is fetched."""
     entry = hub.recorded(model)
     if entry is None or model != _PAPER_MODEL or not hub.is_id(model):
@@ -431,7 +431,7 @@ def _is_paper_model(model: str) -> bool:
     return folder is None or folder.name == entry.revision
 
 
-def _is_memory_mapped(model: str) -> bool:
+def is_memory_mapped(model: str) -> bool:
     """Return whether CPU workers share the memory of the weights of ``model``. False if that cannot be known without a
     download.
     """
@@ -454,7 +454,7 @@ def _fetch_model(model: str) -> None:
         raise UserError(f"{error}\n{_format_advice(model)}") from None
 
 
-def _find_model_folder(model: str) -> Path:
+def find_model_folder(model: str) -> Path:
     """Return the local folder of ``model``, which is a folder, a URL or a cached hub id.
 
     The files below a remote URL are downloaded into the cache if necessary. A model on the hub is not.
@@ -481,7 +481,7 @@ def _loading(model: str) -> Iterator[None]:
 
 
 @contextmanager
-def _suppress_load_warnings() -> Iterator[None]:
+def suppress_load_warnings() -> Iterator[None]:
     """Keep transformers from listing all tensors of the published SigLIP's text tower, which are left out on purpose."""
     from transformers.utils import logging
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 from safetensors import safe_open
 
-from faceloom.curation.face_tokens.siglip_weights import _WEIGHTS_FILE, PREFIX, vision_settings
+from faceloom.curation.face_tokens.siglip_weights import PREFIX, WEIGHTS_FILE, vision_settings
 
 _HEAD_PREFIX = f"{PREFIX}head."
 _EPSILON = 1e-6
@@ -22,7 +22,7 @@ class PoolingHead:
     """
 
     def __init__(self, folder: Path) -> None:
-        with safe_open(folder / _WEIGHTS_FILE, "np") as checkpoint:
+        with safe_open(folder / WEIGHTS_FILE, "np") as checkpoint:
             names = [name for name in checkpoint.keys() if name.startswith(_HEAD_PREFIX)]  # noqa: SIM118
             self._weights = weights = {name.removeprefix(_HEAD_PREFIX): checkpoint.get_tensor(name) for name in names}
         num_heads = vision_settings(folder)["num_attention_heads"]

@@ -28,7 +28,7 @@ _DEFAULTS = {
     "layer_norm_eps": 1e-6,
 }
 """The defaults of transformers' ``SiglipVisionConfig``. Published checkpoints omit the settings that equal them."""
-_WEIGHTS_FILE = "model.safetensors"
+WEIGHTS_FILE = "model.safetensors"
 
 
 def vision_settings(folder: Path) -> dict[str, Any]:
@@ -88,9 +88,9 @@ def _locate_tensors(folder: Path) -> dict[str, tuple[Path, str]]:
     Raises:
         ValueError: If a tensor is missing or has the wrong shape.
     """
-    index_file = folder / f"{_WEIGHTS_FILE}.index.json"
-    files = {_WEIGHTS_FILE}
-    if index_file.is_file() and not (folder / _WEIGHTS_FILE).is_file():
+    index_file = folder / f"{WEIGHTS_FILE}.index.json"
+    files = {WEIGHTS_FILE}
+    if index_file.is_file() and not (folder / WEIGHTS_FILE).is_file():
         files = set(json.loads(index_file.read_bytes())["weight_map"].values())
     expected_shapes = dict(sorted(_iter_expected_shapes(vision_settings(folder))))
     locations = {}

@@ -28,7 +28,7 @@ from pydantic import Field
 from faceloom.config import Section
 from faceloom.curation.flow.camera import estimate_camera_flow, undo_camera_motion, zero_border_flow
 from faceloom.curation.flow.pair_flow import iter_pair_flows
-from faceloom.curation.flow.raft import _convolve_in_bfloat16, _optimise_raft_layers, load_raft
+from faceloom.curation.flow.raft import convolve_in_bfloat16, load_raft, optimise_raft_layers
 from faceloom.host.gpu.device import Device, computes_bfloat16, repeatable_inference, torch_device
 from faceloom.host.gpu.torch_defaults import set_cudnn_flags
 
@@ -152,18 +152,18 @@ class FlowEstimator:
             self.dtype = config.dtype
         self._raft = load_raft(config.model, weights).to(self.device)
 
-        # ``_optimise_raft_layers`` folds the batch norms and switches to channels last. ``optimise_raft_for_cpu``
+        # ``optimise_raft_layers`` folds the batch norms and switches to channels last. ``optimise_raft_for_cpu``
         # builds on that, and adds Winograd convolutions.
-        self._quick = config.quick and (self.device.type, self.dtype) == ("cpu", "fp32")
-        if self._quick:
+        self.quick = config.quick and (self.device.type, self.dtype) == ("cpu", "fp32")
+        if self.quick:
             from faceloom.curation.flow.quick_raft import optimise_raft_for_cpu
 
-            _optimise_raft_layers(self._raft, bfloat16=False)
+            optimise_raft_layers(self._raft, bfloat16=False)
             optimise_raft_for_cpu(self._raft)
         elif config.every > 1:  # this changes the last bits, so it is skipped for the settings of older datasets
-            _optimise_raft_layers(self._raft, self.dtype == "bf16")
+            optimise_raft_layers(self._raft, self.dtype == "bf16")
         elif self.dtype == "bf16":
-            _convolve_in_bfloat16(self._raft)
+            convolve_in_bfloat16(self._raft)
 
     def pairs(self, frames: np.ndarray) -> Iterator[np.ndarray]:
         """Yield the optical flow from each frame to the next, including the camera's motion.
@@ -175,12 +175,12 @@ class FlowEstimator:
             T − 1 arrays float32 ``[H, W, 2]``. Each holds (dx, dy) at the pixels of the earlier frame, in px of the
             given frames, with x to the right and y down.
         """
-        for residual_flow, camera_flow in self._split_pairs(frames, None):
+        for residual_flow, camera_flow in self.split_pairs(frames, None):
             yield _to_full_size(
                 residual_flow if camera_flow is None else residual_flow + camera_flow, *frames.shape[1:3]
             )
 
-    def _split_pairs(
+    def split_pairs(
         self, frames: np.ndarray, faces: np.ndarray | None
     ) -> Iterator[tuple[np.ndarray, np.ndarray | None]]:
         """Yield, for each pair of frames, the flow without the camera's motion, and the camera's flow.
@@ -260,7 +260,7 @@ class FlowEstimator:
         height, width = frames.shape[1:3]
         previous_features: torch.Tensor | None = None
         min_batch_size = (
-            _QUICK_BATCH_PX // (_round_up_raft_side(height) * _round_up_raft_side(width)) if self._quick else 1
+            _QUICK_BATCH_PX // (round_up_raft_side(height) * round_up_raft_side(width)) if self.quick else 1
         )
         batch_size = max(self.config.batch_pairs, min_batch_size)
         for start in range(0, len(frames) - 1, batch_size):
@@ -283,7 +283,7 @@ class FlowEstimator:
         import torch
 
         images = torch.from_numpy(np.ascontiguousarray(frames)).to(self.device).permute(0, 3, 1, 2).float() / 127.5 - 1
-        right, bottom = (_round_up_raft_side(side) - side for side in frames.shape[2:0:-1])
+        right, bottom = (round_up_raft_side(side) - side for side in frames.shape[2:0:-1])
         return torch.nn.functional.pad(images, (0, right, 0, bottom), mode="replicate")
 
 
@@ -431,7 +431,7 @@ def _measure_speeds(frames: np.ndarray, faces: np.ndarray | None, estimator: Flo
     height, width = frames.shape[1:3]
     is_builtin = isinstance(estimator, FlowEstimator)  # a caller's own estimator needs only the method `pairs`
     if is_builtin and (estimator.config.subtract_camera or estimator.config.coarse):
-        for residual_flow, _ in estimator._split_pairs(frames, faces):
+        for residual_flow, _ in estimator.split_pairs(frames, faces):
             flow = residual_flow if estimator.config.coarse else _to_full_size(residual_flow, height, width)
             dx = flow[..., 0] * (width / flow.shape[1])
             dy = flow[..., 1] * (height / len(flow))
@@ -442,7 +442,7 @@ def _measure_speeds(frames: np.ndarray, faces: np.ndarray | None, estimator: Flo
         dy = flow[..., 1]
         # The two formulas round differently. The settings of older datasets keep `hypot`, so that their flow stays
         # bit-identical.
-        yield np.sqrt(dx * dx + dy * dy) if is_builtin and estimator._quick else np.hypot(dx, dy)
+        yield np.sqrt(dx * dx + dy * dy) if is_builtin and estimator.quick else np.hypot(dx, dy)
 
 
 def _shrink_frame(frame: np.ndarray, size: tuple[int, int], coarse: bool) -> np.ndarray:
@@ -456,11 +456,11 @@ def _shrink_frame(frame: np.ndarray, size: tuple[int, int], coarse: bool) -> np.
 
 def _pad_for_raft(image: np.ndarray) -> np.ndarray:
     """Repeat the bottom and right edges of an image or flow until it has a size that RAFT accepts."""
-    bottom, right = (_round_up_raft_side(side) - side for side in image.shape[:2])
+    bottom, right = (round_up_raft_side(side) - side for side in image.shape[:2])
     return np.asarray(cv2.copyMakeBorder(image, 0, bottom, 0, right, cv2.BORDER_REPLICATE))
 
 
-def _round_up_raft_side(side: int) -> int:
+def round_up_raft_side(side: int) -> int:
     """Return the smallest side length that RAFT accepts and that is at least ``side``."""
     return max(RAFT_MINIMUM, math.ceil(side / RAFT_MULTIPLE) * RAFT_MULTIPLE)
 

@@ -112,7 +112,7 @@ def _defer_compiler() -> Iterator[None]:
         del sys.modules[_COMPILER_MODULE]
 
 
-def _convolve_in_bfloat16(raft: Any) -> None:
+def convolve_in_bfloat16(raft: Any) -> None:
     """Make the convolutions of ``raft`` compute in bfloat16.
 
     Everything between them stays in float32. Coordinates and correlations need more bits, and so does the state that is
@@ -125,7 +125,7 @@ def _convolve_in_bfloat16(raft: Any) -> None:
             _wrap_in_bfloat16(module)
 
 
-def _optimise_raft_layers(raft: Any, bfloat16: bool) -> None:
+def optimise_raft_layers(raft: Any, bfloat16: bool) -> None:
     """Speed up ``raft`` in place, by using the channels-last layout throughout and folding batch norms into convolutions.
 
     Args:
@@ -148,7 +148,7 @@ def _optimise_raft_layers(raft: Any, bfloat16: bool) -> None:
         if name.endswith("_encoder"):
             _wrap_in_bfloat16(child)
         else:
-            _convolve_in_bfloat16(child)
+            convolve_in_bfloat16(child)
 
 
 def _wrap_in_bfloat16(module: Any) -> None:

@@ -76,7 +76,7 @@ class FrameChanges:
         _, rows, columns = self.change.shape
         return _find_touched_cells(box.y0, box.y1, rows, height), _find_touched_cells(box.x0, box.x1, columns, width)
 
-    def _crop_to_panel(self, panel: Region | None) -> tuple["FrameChanges", Region | None]:
+    def crop_to_panel(self, panel: Region | None) -> tuple["FrameChanges", Region | None]:
         """Crop the grid to the cells that lie entirely in ``panel``, one rectangle of a split screen.
 
         Returns:

@@ -34,7 +34,7 @@ def stretches(found: np.ndarray, starts: np.ndarray, max_gap: int) -> list[tuple
     return spans
 
 
-def _find_enclosing_range(times_s: np.ndarray, start_s: float, stop_s: float) -> range:
+def find_enclosing_range(times_s: np.ndarray, start_s: float, stop_s: float) -> range:
     """Return the smallest range of indices into the ascending ``times_s`` that encloses two times, as far as that is
     possible.
 

@@ -112,14 +112,14 @@ class Clip:
         """A hash of the dataset, source key, span, box and revision, as 16 hex digits. Moving the data does not change
         it.
         """
-        return _make_id(self.dataset, self.source_key, self.t0_s, self.t1_s, self.box, self.revision)
+        return make_id(self.dataset, self.source_key, self.t0_s, self.t1_s, self.box, self.revision)
 
 
-_IDENTITY_COLUMNS = ("dataset", "source_key", "t0_s", "t1_s", "box", "revision")
-"""The columns from which a clip's id is computed, in the order of the parameters of :func:`_make_id`."""
+IDENTITY_COLUMNS = ("dataset", "source_key", "t0_s", "t1_s", "box", "revision")
+"""The columns from which a clip's id is computed, in the order of the parameters of :func:`make_id`."""
 
 
-def _make_id(
+def make_id(
     dataset: str,
     source_key: str,
     t0_s: float,
@@ -135,18 +135,18 @@ def _make_id(
     return hashlib.blake2b(identity.encode(), digest_size=8).hexdigest()
 
 
-def _make_ids(columns: Iterable[pa.Array]) -> pa.Array:
-    """Return the clip id of each row, given the first four or more of the :data:`_IDENTITY_COLUMNS` in order."""
-    return pa.array(list(map(_make_id, *(column.to_pylist() for column in columns))), pa.string())
+def make_ids(columns: Iterable[pa.Array]) -> pa.Array:
+    """Return the clip id of each row, given the first four or more of the :data:`IDENTITY_COLUMNS` in order."""
+    return pa.array(list(map(make_id, *(column.to_pylist() for column in columns))), pa.string())
 
 
-def _with_ids(columns: dict[str, pa.Array]) -> pa.RecordBatch:
+def with_ids(columns: dict[str, pa.Array]) -> pa.RecordBatch:
     """Build a batch of manifest rows from all columns except ``clip_id``, which is computed."""
-    ids = _make_ids(columns[name] for name in _IDENTITY_COLUMNS)
+    ids = make_ids(columns[name] for name in IDENTITY_COLUMNS)
     return pa.RecordBatch.from_arrays([ids, *(columns[name] for name in _CLIP_COLUMNS)], schema=SCHEMA)
 
 
-def _parse_ids(ids: pa.Array | pa.ChunkedArray) -> NDArray[np.uint64]:
+def parse_ids(ids: pa.Array | pa.ChunkedArray) -> NDArray[np.uint64]:
     """Convert hexadecimal clip ids to unsigned 64-bit integers."""
     return np.asarray(pc.binary_replace_slice(ids, 0, 0, "0x").cast(pa.uint64()))
 
@@ -232,7 +232,7 @@ class Manifest:
         """Return the number of clips, capped at ``limit`` unless that is None."""
         return self.clips if limit is None else min(limit, self.clips)
 
-    def _iter_row_batches(
+    def iter_row_batches(
         self, limit: int | None = None, columns: Sequence[str] = SCHEMA.names
     ) -> Iterator[tuple[slice, pa.RecordBatch]]:
         """Yield the first ``limit`` rows (by default all) as pairs of a slice of row indices and a batch with those rows."""
@@ -245,20 +245,19 @@ class Manifest:
                 yield slice(start, min(stop, start + len(batch))), batch.slice(0, stop - start)
                 start += len(batch)
 
-    def _iter_chosen_clips(self, is_selected: NDArray[np.bool_]) -> Iterator[Clip]:
+    def iter_chosen_clips(self, is_selected: NDArray[np.bool_]) -> Iterator[Clip]:
         """Yield the clips that a mask selects, without creating Python objects for the others.
 
         Args:
             is_selected: One flag per row, starting at the first. Rows beyond its end are not selected.
         """
-        for row_slice, batch in self._iter_row_batches(len(is_selected), _CLIP_COLUMNS) if is_selected.any() else ():
+        for row_slice, batch in self.iter_row_batches(len(is_selected), _CLIP_COLUMNS) if is_selected.any() else ():
             yield from (Clip(**row) for row in batch.filter(is_selected[row_slice]).to_pylist())
 
-    def _has_urls(self) -> bool:
+    def has_urls(self) -> bool:
         """Return whether any clip's path is a URL."""
         return any(
-            pc.any(pc.match_substring(rows["path"], "://")).as_py()
-            for _, rows in self._iter_row_batches(None, ["path"])
+            pc.any(pc.match_substring(rows["path"], "://")).as_py() for _, rows in self.iter_row_batches(None, ["path"])
         )
 
     def blocks(self, size: int, limit: int | None = None) -> Iterator[list[Clip]]:
@@ -361,7 +360,7 @@ def _check_rows(path: Path, num_rows: int) -> bool:
                     f"{path}: the path of {key} contains a password or a signature, which would end up in the ledger; "
                     "remove it, and set the credentials in the environment"
                 )
-        ids[start : start + len(normalised_rows)] = _parse_ids(normalised_rows["clip_id"])
+        ids[start : start + len(normalised_rows)] = parse_ids(normalised_rows["clip_id"])
         start += len(normalised_rows)
         is_normalised = is_normalised and all(
             field.name in stored_rows.schema.names and stored_rows[field.name].equals(normalised_rows[field.name])
@@ -403,7 +402,7 @@ def _iter_normalised_batches(path: Path) -> Iterator[tuple[pa.RecordBatch, pa.Re
             columns = {
                 field.name: as_meant(stored_rows, field, describe_row) for field in SCHEMA if field.name != "clip_id"
             }
-            yield stored_rows, _with_ids(columns)
+            yield stored_rows, with_ids(columns)
             start += len(stored_rows)
 
 
@@ -418,7 +417,7 @@ def _refuse_repeats(table: pa.Table, manifest_name: str) -> None:
     """
     # Repeats are rare, so first check for them by sorting integers. That takes a tenth of the memory of grouping a
     # million strings.
-    sorted_ids = np.sort(_parse_ids(table["clip_id"]))
+    sorted_ids = np.sort(parse_ids(table["clip_id"]))
     if not (sorted_ids[1:] == sorted_ids[:-1]).any():
         return
     counts = table.group_by("clip_id").aggregate([("source_key", "min"), ("clip_id", "count")])

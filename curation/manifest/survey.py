@@ -8,7 +8,7 @@ headers in one byte range of a long remote tar, so that several scouts can speed
 
 The cache also carries options to the *adapters*, the functions that turn a folder or a table into clips, and carries
 their findings back to the command. This file only declares those attributes. A *cluster* is a Ray cluster, and
-``_is_url`` is true for archive members as well as for remote files.
+``is_url`` is true for archive members as well as for remote files.
 """
 
 import hashlib
@@ -38,8 +38,8 @@ from faceloom.storage.archives.index import read_index
 from faceloom.storage.archives.names import iter_later_parts, split_member_path
 from faceloom.storage.archives.scouting import ParallelMap, PrefetchedBytes, map_threads
 from faceloom.storage.location import location
-from faceloom.storage.transfers import _walk_remote_files, listing
-from faceloom.storage.urls import _is_url
+from faceloom.storage.transfers import listing, walk_remote_files
+from faceloom.storage.urls import is_url
 from faceloom.storage.versions import get_etag
 
 if TYPE_CHECKING:
@@ -177,7 +177,7 @@ class ListingCache:
         """
         if archive_and_member := split_member_path(root):
             self.open_archives([archive_and_member[0]])
-        elif self._walked_roots.isdisjoint(_iter_path_and_parents(root)):
+        elif self._walked_roots.isdisjoint(iter_path_and_parents(root)):
             self._add_tree(root, _list_tree(root, self._join))
 
         # Descend through the cached listings. A zip member that is cached under two names is yielded under only one of
@@ -249,7 +249,7 @@ class ListingCache:
         if path not in self._folders:
             if archive_and_member := split_member_path(path):
                 self.open_archives([archive_and_member[0]])
-            elif self._walked_roots.isdisjoint(_iter_path_and_parents(path)):
+            elif self._walked_roots.isdisjoint(iter_path_and_parents(path)):
                 self._folders[path] = folder = _list_folder(path, self._join)
                 if path.startswith(_S3_PREFIXES):
                     self._maybe_list_parent_tree(path, len(folder.names) if folder else 0)
@@ -262,7 +262,7 @@ class ListingCache:
         """Return the ``(size, version)`` of a file. For remote files and archive members, it comes from the folder's
         listing.
         """
-        if not _is_url(path):
+        if not is_url(path):
             return _stamp_local(path)
         parent, _, name = path.rpartition("/")
         if (folder := self.list_folder(parent)) is None:
@@ -284,7 +284,7 @@ class ListingCache:
 
         For a local file it includes the ctime, so it changes even if the modification time is set back.
         """
-        if _is_url(path):
+        if is_url(path):
             return str(version) if (version := self.stamp(path)[1]) else None
         try:
             status = os.stat(path)  # noqa: PTH116 - a Path costs more than the call
@@ -319,7 +319,7 @@ class ListingCache:
 
         # List very large remote tars one at a time, so that each can spread its scouts over the cluster.
         for archive, size in sizes.items():
-            if size > large_bytes and _is_url(archive) and not _COMPRESSED_ARCHIVE_PATTERN.search(archive):
+            if size > large_bytes and is_url(archive) and not _COMPRESSED_ARCHIVE_PATTERN.search(archive):
                 read = partial(_list_members, spread=self._map_scouts)
                 yield from self.answers.read_cached(read, {archive: remaining_versions.pop(archive)}, "archive")
         yield from self.answers.read_cached(_list_members, remaining_versions, "archive", is_worth_cluster)
@@ -344,7 +344,7 @@ class ListingCache:
         A table may name a million videos in one folder each, which is slow to list folder by folder. It may also name
         three videos in a bucket of a billion files, so the recursive listing is abandoned beyond a file limit.
         """
-        parents = list(_iter_path_and_parents(listed_folder))[1:]
+        parents = list(iter_path_and_parents(listed_folder))[1:]
         self._num_listed_below.update(parents)
         self._num_files_below.update(dict.fromkeys(parents, num_files))
 
@@ -379,7 +379,7 @@ class ListingCache:
         linked_folders = {root}
         for path in list(listings):
             listings[path].sort()
-            for ancestor in _iter_path_and_parents(path):
+            for ancestor in iter_path_and_parents(path):
                 if ancestor in linked_folders:
                     break
                 linked_folders.add(ancestor)
@@ -419,7 +419,7 @@ def hash_version(*values: object) -> int:
     return int.from_bytes(hashlib.blake2b(ascii(values).encode(), digest_size=8).digest()) >> 1
 
 
-def _iter_path_and_parents(path: str) -> Iterator[str]:
+def iter_path_and_parents(path: str) -> Iterator[str]:
     """Yield ``path`` and then each folder above it, excluding the file system's root and a URL's bare scheme."""
     while path and not path.endswith(":/"):
         yield path
@@ -464,7 +464,7 @@ def _list_tree(root: str, join: Callable[[], object], max_files: float = math.in
     prefix = remote_root.path.rstrip("/") + "/"
     return (
         (key.removeprefix(prefix), _stamp_entry(entry))
-        for key, entry in iter_with_progress(_walk_remote_files(remote_root), None, "file")
+        for key, entry in iter_with_progress(walk_remote_files(remote_root), None, "file")
     )
 
 
@@ -479,7 +479,7 @@ def _list_folder(path: str, join: Callable[[], object]) -> FolderListing | None:
     folder = FolderListing()
     try:
         folder_path = location(f"{path}/" if path else ".")
-        if not _is_url(path):
+        if not is_url(path):
             return FolderListing(sorted(os.listdir(folder_path)))  # noqa: PTH208 - only names are needed
         for page in (
             S3KeyLister(path, _stamp_entry, flat=True).list_pages(join) if path.startswith(_S3_PREFIXES) else ()

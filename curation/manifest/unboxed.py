@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.curation.manifest.clips import _IDENTITY_COLUMNS, Clip, Manifest, _make_ids
+from faceloom.curation.manifest.clips import IDENTITY_COLUMNS, Clip, Manifest, make_ids
 from faceloom.shards.side_tables.receipts import KeptOut
 
 
@@ -30,7 +30,7 @@ def find_curated_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) 
         fragments: Parts of the ledger, with the columns ``clip_id`` and ``outcome``. They are read only if the manifest
             has a box.
     """
-    if all(rows["box"].null_count == len(rows) for _, rows in manifest._iter_row_batches(None, ["box"])):
+    if all(rows["box"].null_count == len(rows) for _, rows in manifest.iter_row_batches(None, ["box"])):
         return []
     if not (tables := list(fragments)):
         return []
@@ -38,10 +38,10 @@ def find_curated_without_box(manifest: Manifest, fragments: Iterable[pa.Table]) 
     # The column "span" holds the id that each clip would have without its box: the hash of its dataset, source key,
     # start and end. Rows with a ``revision`` ask for footage to be curated again under a new id, and are skipped.
     manifest_ids = pa.concat_tables(
-        pa.table({"clip_id": rows["clip_id"], "span": _make_ids(rows[name] for name in _IDENTITY_COLUMNS[:4])}).filter(
+        pa.table({"clip_id": rows["clip_id"], "span": make_ids(rows[name] for name in IDENTITY_COLUMNS[:4])}).filter(
             rows["revision"].is_null()
         )
-        for _, rows in manifest._iter_row_batches(None, ["clip_id", *_IDENTITY_COLUMNS])
+        for _, rows in manifest.iter_row_batches(None, ["clip_id", *IDENTITY_COLUMNS])
     )
 
     # Keep the spans that the ledger knows. The outcome "kept" means that the clip became a sample.
@@ -84,6 +84,6 @@ def find_taken_down(manifest: Manifest, is_requested: NDArray[np.bool_], taken_d
     is_taken_down = np.zeros(len(is_requested), bool)
     if taken_down:
         is_taken_down[is_requested] = [
-            is_clip_taken_down(clip, taken_down) for clip in manifest._iter_chosen_clips(is_requested)
+            is_clip_taken_down(clip, taken_down) for clip in manifest.iter_chosen_clips(is_requested)
         ]
     return is_taken_down

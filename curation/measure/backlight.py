@@ -46,7 +46,7 @@ class Backlight(Measure):
             points = window.record.points[positions, :, :2] * [window.record.width, window.record.height]
             levels = map(measure_highlights, window.source_frames(positions), points)
         else:
-            levels = map(measure_highlights, window._frames(positions), window._landmarks(positions))
+            levels = map(measure_highlights, window.frames_at(positions), window.landmarks_at(positions))
         return {"light": float(np.median(list(levels)).round())}
 
 

@@ -90,13 +90,13 @@ class Measure(Section):
     """The number of seconds that one window may take, if that is more than one or two. Timeouts allow for it."""
     uses_gpu: ClassVar[bool] = False
     """Whether a GPU makes the measure faster. With ``run.measure.gpus``, it then runs in a worker pool of its own."""
-    _noun: ClassVar[str] = "measure"
+    plugin_noun: ClassVar[str] = "measure"
     """The word for this kind of plug-in in messages. Its plural is the section of its settings."""
-    _effects: ClassVar[Mapping[str, tuple[str, Sequence[str]]]] = {}
+    setting_effects: ClassVar[Mapping[str, tuple[str, Sequence[str]]]] = {}
     """For each setting of a built-in measure that is not a threshold, what the setting does and which statistics a
     change of it makes stale. A setting without such statistics affects only the stored samples.
     """
-    _gives_vector: ClassVar[bool] = False
+    returns_packed_vector: ClassVar[bool] = False
     """Whether the measure's only result is a packed vector. Only a finished dataset can store that."""
 
     def fetch(self) -> None:
@@ -122,7 +122,7 @@ class Measure(Section):
         """
         raise NotImplementedError(f"{type(self).__name__} has no __call__(self, window)")
 
-    def _find_word_spans(self, shot: "Shot") -> "np.ndarray | None":
+    def find_word_spans(self, shot: "Shot") -> "np.ndarray | None":
         """Return the start and end of each spoken word in ``shot``, or None if this measure does not know them.
 
         The result is ``[N, 2]``, in seconds on the same time axis as ``shot.times_s``. The measure ``transcript``
@@ -162,7 +162,7 @@ class Measure(Section):
         """
         return vars(self).get("_chosen_versions") or WeightsConfig()
 
-    def _with_versions(self, versions: WeightsConfig) -> Self:
+    def with_weight_versions(self, versions: WeightsConfig) -> Self:
         """Return a copy that loads these versions of Faceloom's own weights, or the measure itself if it already does."""
         if versions == self._own_versions:
             return self
@@ -172,7 +172,9 @@ class Measure(Section):
 
     def __setattr__(self, name: str, value: Any) -> None:
         if not name.startswith("_"):
-            raise AttributeError(f"a {self._noun} cannot set self.{name}; return it from load(), and use self.loaded")
+            raise AttributeError(
+                f"a {self.plugin_noun} cannot set self.{name}; return it from load(), and use self.loaded"
+            )
         super().__setattr__(name, value)
 
 

@@ -61,15 +61,15 @@ class Company(Measure):
         a blurred hand may look like another person. During curation, the result is None unless another face is in the
         frame or, in a split screen, in the same panel.
         """
-        # ``others`` are the other tracked people in the frame. ``_is_alone`` means that the face has a panel of a split
+        # ``others`` are the other tracked people in the frame. ``is_alone`` means that the face has a panel of a split
         # screen to itself.
-        if isinstance(window, SourceWindow) and (window.shot._is_alone or not window.others):
+        if isinstance(window, SourceWindow) and (window.shot.is_alone or not window.others):
             # A draped flag looks like a person's back, so a second face is required as further evidence.
             return {"share": None}
 
         # ``_frames`` returns cropped frames. The two extra ones lie at one sixth and five sixths of the window.
-        (middle_fraction,) = map(self.loaded, window._frames(np.array([window.length // 2])))
-        extra_frames = window._frames(np.array([1, 5]) * window.length // 6) if middle_fraction else ()
+        (middle_fraction,) = map(self.loaded, window.frames_at(np.array([window.length // 2])))
+        extra_frames = window.frames_at(np.array([1, 5]) * window.length // 6) if middle_fraction else ()
         return {"share": float(np.median([middle_fraction, *map(self.loaded, extra_frames)]))}
 
 

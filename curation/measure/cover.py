@@ -94,7 +94,11 @@ class Cover(Measure):
         """
         if not isinstance(window, SourceWindow):
             return [
-                *map(self.loaded.estimate, window._frames(np.array(positions)), window._landmarks(np.array(positions)))
+                *map(
+                    self.loaded.estimate,
+                    window.frames_at(np.array(positions)),
+                    window.landmarks_at(np.array(positions)),
+                )
             ]
         record = window.record
         cache = window.shot.memo.setdefault(self.name, {})
@@ -122,7 +126,7 @@ def _choose_initial_frames(window: Window) -> Iterator[int]:
     NaN where the face was lost.
     """
     interval_frames = max(1, round(_SAMPLING_INTERVAL_S * window.fps))
-    if not isinstance(window, SourceWindow) or (skin := window.shot._skin) is None:
+    if not isinstance(window, SourceWindow) or (skin := window.shot.skin) is None:
         yield from range(0, window.length, interval_frames)
         return
 

@@ -4,7 +4,7 @@ A *measure* is a plug-in that scores *windows*, which are a few seconds of one f
 This one complements :mod:`faceloom.curation.measure.occlusion`, which watches for changes of colour and so misses a
 hand that stays in place.
 
-The :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``_effects`` says
+The :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``setting_effects`` says
 what each other setting does, and which statistics a change of it makes stale. ``exclude_if`` leaves a value out of a
 dataset's record of its settings, so that the record matches those of releases that lacked the setting.
 """
@@ -71,7 +71,7 @@ class Hands(Measure):
         ),
     )
     models = HAND_FILES
-    _effects = {
+    setting_effects = {
         "hands": ("determines whether hands in front of the face are searched for", ("hand_share",)),
         "skim": ("determines in which frames hands are searched for", ("hand_share",)),
     }
@@ -93,7 +93,7 @@ class Hands(Measure):
         # This measure runs only during curation, when a window is read from its source video. ``self.loaded`` is the
         # result of :meth:`load`.
         assert isinstance(window, SourceWindow)
-        sampled_positions = _sample_frame_indices(0, window.length, window.fps)
+        sampled_positions = sample_frame_indices(0, window.length, window.fps)
 
         def count_frames_with_hand(positions: np.ndarray) -> int:
             return _count_frames_with_hand(
@@ -111,7 +111,7 @@ class Hands(Measure):
         }
 
 
-def _sample_frame_indices(start: int, stop: int, fps: float) -> np.ndarray:
+def sample_frame_indices(start: int, stop: int, fps: float) -> np.ndarray:
     """Return the indices of the frames in ``[start, stop)`` that are searched for hands. The audit shows the same frames."""
     return np.arange(start, stop, round(fps / LOOKS_PER_S))
 

@@ -35,7 +35,7 @@ class Layer(Measure):
 
     arrays: ClassVar[Mapping[str, tuple[str, tuple[int | Literal["frames"], ...], str]]] = {}
     """The dtype, shape and description of each array, by its name."""
-    _noun: ClassVar[str] = "layer"
+    plugin_noun: ClassVar[str] = "layer"
 
     def __call__(self, window: "Window") -> Mapping[str, Any] | None:  # type: ignore[override]
         """Compute the arrays of one sample.

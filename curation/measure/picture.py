@@ -132,7 +132,7 @@ class Picture(Measure):
         if not isinstance(window, SourceWindow):
             return {
                 **dict.fromkeys(self.statistics),
-                **self._measure_faces(window._frames(positions), window._landmarks(positions)),
+                **self._measure_faces(window.frames_at(positions), window.landmarks_at(positions)),
             }
         frame_size = window.record.width, window.record.height
         frames = list(window.source_frames(positions))
@@ -142,7 +142,7 @@ class Picture(Measure):
         # Find out whether the video was enlarged from a smaller original.
         greys = [cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY) for frame in frames[::2]]
         enlargement = find_enlargement(greys)
-        if enlargement > 1 and (panel := window.shot._panel):
+        if enlargement > 1 and (panel := window.shot.panel):
             # In a split screen, the face's own panel must show the same enlargement. The rest of the frame is blanked,
             # because cutting the panel out would hide an enlargement of the whole video.
             panel_enlargement = find_enlargement([blank_outside(grey, panel) for grey in greys])

@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from faceloom.curation.face_tokens.encoder import _suppress_load_warnings, siglip_pixels
+from faceloom.curation.face_tokens.encoder import siglip_pixels, suppress_load_warnings
 from faceloom.errors import UserError
 from faceloom.host.gpu.device import repeatable_inference, torch_device
 from faceloom.weights import hub
@@ -49,7 +49,7 @@ def load_model(folder: Path, key: str) -> Any:
     had_progress_bar = logging.is_progress_bar_enabled()
     logging.disable_progress_bar()
     try:
-        with _suppress_load_warnings():
+        with suppress_load_warnings():
             model, loading_info = SiglipModel.from_pretrained(
                 folder, dtype=torch.float32, local_files_only=True, use_safetensors=True, output_loading_info=True
             )

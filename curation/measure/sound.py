@@ -8,12 +8,12 @@ Lips and audio are compared by a small linear model (:class:`LipSync`), or optio
 offset between them, and a score called *gain* for how well they match.
 
 Each :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. A statistic that is
-None passes. ``_effects`` says what each other setting does, and which statistics a change of it makes stale.
+None passes. ``setting_effects`` says what each other setting does, and which statistics a change of it makes stale.
 ``exclude_if`` leaves a value out of a dataset's record of its settings, so that the record matches those of releases
 that lacked the setting.
 
 ``self.loaded`` is the result of ``load``, and ``self._own_versions`` holds the chosen versions of the weights that come
-with Faceloom. ``shot._hearing`` is the file, track and channel that have the voice, and ``shot.memo`` is a cache that
+with Faceloom. ``shot.hearing`` is the file, track and channel that have the voice, and ``shot.memo`` is a cache that
 all windows of the shot share.
 """
 
@@ -142,7 +142,7 @@ class SoundConfig(Measure):
         ),
     )
     models = (SPEECH_FILE,)
-    _effects = {
+    setting_effects = {
         "measure": ("determines whether the audio is measured", tuple(statistics)),
         "required": ("determines whether videos without audio are filtered", ("speech_share", "no_audio")),
         "sync_fit": ("determines how the lips are compared with the audio", ("sync_offset_ms", "sync_gain")),
@@ -164,7 +164,7 @@ class SoundConfig(Measure):
         """
         turns_revision = [f"turns {TURNS_REVISION}"] if self.own_turns or self.allow_silent else []
         if not self.syncnet:
-            return [*super().weight_hashes(), self._read_fit().fingerprint, *turns_revision]
+            return [*super().weight_hashes(), self.read_fit().fingerprint, *turns_revision]
         from faceloom.curation.audio.syncnet import SyncNet
 
         file = user_path(SYNCNET_FILE, SYNCNET_KEY)
@@ -205,7 +205,7 @@ class SoundConfig(Measure):
         )
         return audio is not None and peak_amplitude(audio) > SILENCE_AMPLITUDE
 
-    def _read_fit(self) -> LipSync:
+    def read_fit(self) -> LipSync:
         """Load the lip-sync model from ``sync_fit``, or else Faceloom's own."""
         return LipSync.read(self.sync_fit, self._own_versions.lip_sync)
 
@@ -252,7 +252,7 @@ class SoundTools:
             from faceloom.curation.audio.syncnet import SyncNet
 
             syncnet = SyncNet(user_path(SYNCNET_FILE, SYNCNET_KEY))
-        return cls(SpeechFinder(model_path(SPEECH_FILE, SPEECH_KEY)), config._read_fit(), syncnet)
+        return cls(SpeechFinder(model_path(SPEECH_FILE, SPEECH_KEY)), config.read_fit(), syncnet)
 
 
 def sound_statistics(shot: Shot, start: int, stop: int, tools: SoundTools) -> dict[str, float]:
@@ -326,7 +326,7 @@ def _detect_shot_activity(shot: Shot, tools: SoundTools) -> _ShotActivity | None
     probed = shot.probed
     start_s, stop_s = _get_span_s(shot, 0, len(shot.times_s))
     try:
-        blocks = hearing.iter_voice_blocks(probed, shot._hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
+        blocks = hearing.iter_voice_blocks(probed, shot.hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
         is_speech = tools.speech.probabilities(blocks) >= SPEECH
     except (av.FFmpegError, ValueError):  # Audio that cannot be decoded counts as missing, as it does for the sample.
         return None
@@ -389,7 +389,7 @@ def _sync(
     if is_speech.mean() < min_speech_fraction or has_face.mean() < _MIN_FACE_FRACTION:
         return {}
 
-    audio = hearing.read_voice_audio(probed, shot._hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
+    audio = hearing.read_voice_audio(probed, shot.hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
     if audio is None:
         return {}
     if tools.syncnet is None:

@@ -8,7 +8,7 @@ The text detector also mistakes eyes, teeth and patterns for text, so a detected
 read it. That would miss monograms and unknown scripts or fonts. So an unreadable line outside the face also counts if
 the detector is certain of it, and another sampled frame has a readable or equally certain line in the same place.
 
-Each :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``_effects`` says
+Each :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``setting_effects`` says
 what each other setting does, and which statistics a change of it makes stale.
 """
 
@@ -61,7 +61,7 @@ class TextConfig(Measure):
         ),
     )
     models = TEXT_FILES
-    _effects = {"look": ("determines whether text is searched for", tuple(statistics))}
+    setting_effects = {"look": ("determines whether text is searched for", tuple(statistics))}
 
     @property
     def wanted_by(self) -> str | None:

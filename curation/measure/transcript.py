@@ -94,9 +94,9 @@ class Transcription(Measure):
 
     def load(self, device: str) -> TranscriptionTools:
         """Load the speech detector and Whisper."""
-        return self._make_tools(Whisper(self._fetch_model_folder(), device, keep_signs=self.keep_signs))
+        return self.make_tools(Whisper(self._fetch_model_folder(), device, keep_signs=self.keep_signs))
 
-    def _make_tools(self, whisper: Callable[[np.ndarray, str | None], WhisperResult]) -> TranscriptionTools:
+    def make_tools(self, whisper: Callable[[np.ndarray, str | None], WhisperResult]) -> TranscriptionTools:
         """Load the speech detector, and bundle it with the language setting and a function that runs Whisper."""
         return TranscriptionTools(SpeechFinder(model_path(SPEECH_FILE, "measures.transcript")), whisper, self.language)
 
@@ -108,21 +108,21 @@ class Transcription(Measure):
         """
         # Times are on the source's clock, and allow for any correction of the lip sync. ``clip_span`` is the span of
         # the text, and ``stored_span`` is that of the timed words.
-        start_s = window._audio_start_s()
+        start_s = window.audio_start_s()
         length_s = window.length / window.fps
         clip_span = stored_span = start_s, start_s + length_s
 
-        # ``window._statistics`` holds the results of earlier measures, from which ``describe_other_voice`` tells
+        # ``window.known_statistics`` holds the results of earlier measures, from which ``describe_other_voice`` tells
         # whether somebody else is heard.
         if isinstance(window, SourceWindow):
-            transcriber = None if describe_other_voice(window._statistics) else self._get_transcriber(window.shot)
+            transcriber = None if describe_other_voice(window.known_statistics) else self._get_transcriber(window.shot)
             clip_span = start_s, start_s + (window.clip_s or length_s)
             # Also store the words of any longer window around this one (``window.longer_s``). Such a window has a frame
             # at both of its ends, and its number of frames is rounded.
             extension_s = max(0.0, (round(window.longer_s * window.fps) + 1 - window.length) / window.fps)
             stored_span = start_s - extension_s, max(clip_span[1], stored_span[1] + extension_s)
         else:
-            audio = None if describe_other_voice(window._statistics) else window.audio()
+            audio = None if describe_other_voice(window.known_statistics) else window.audio()
             transcriber = None if audio is None else LazyTranscriber.from_audio(audio, start_s, self.loaded)
         if transcriber is None:
             return dict.fromkeys([*self.statistics, *self.text_columns])
@@ -141,7 +141,7 @@ class Transcription(Measure):
             "words": stored_transcript.to_json(),
         }
 
-    def _find_word_spans(self, shot: Shot) -> np.ndarray | None:
+    def find_word_spans(self, shot: Shot) -> np.ndarray | None:
         """Return the start and end times ``[N, 2]`` of the words in ``shot``, or None if it has no audio that can be
         decoded.
 
@@ -162,9 +162,9 @@ class Transcription(Measure):
         """
         probed = shot.probed
 
-        # Read mono audio from ``shot._hearing``: the file, track and channel that have the voice.
+        # Read mono audio from ``shot.hearing``: the file, track and channel that have the voice.
         def read(start_s: float, duration_s: float) -> Iterator[np.ndarray]:
-            return iter_voice_blocks(probed, shot._hearing, start_s, duration_s, SOUND_RATE, 1)
+            return iter_voice_blocks(probed, shot.hearing, start_s, duration_s, SOUND_RATE, 1)
 
         # ``shot.memo`` is a cache that all windows of the shot share.
         if self.name not in shot.memo:

@@ -32,13 +32,11 @@ def find_shot_turns(window: SourceWindow, finder: SpeechFinder, version: int) ->
     shot = window.shot
     probed = window.shot.probed
 
-    # Read mono audio from ``shot._hearing``: the file, track and channel that have the voice.
+    # Read mono audio from ``shot.hearing``: the file, track and channel that have the voice.
     def read(start_s: float, duration_s: float) -> np.ndarray | None:
         try:
             return (
-                read_voice_audio(probed, shot._hearing, start_s, duration_s, SOUND_RATE, 1)
-                if probed.has_audio
-                else None
+                read_voice_audio(probed, shot.hearing, start_s, duration_s, SOUND_RATE, 1) if probed.has_audio else None
             )
         except (av.FFmpegError, ValueError):
             # Audio that cannot be decoded counts as missing, as it does for the sample.

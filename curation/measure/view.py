@@ -34,7 +34,7 @@ class Window(ABC):
     fps: float
     length: int
     """The number of frames."""
-    _statistics: Mapping[str, float] = MappingProxyType({})
+    known_statistics: Mapping[str, float] = MappingProxyType({})
     """The numeric results that are already known for this window, by ledger column."""
 
     def frames(self, per_s: float | None = 1.0) -> np.ndarray:
@@ -43,13 +43,13 @@ class Window(ABC):
         Where the source is too narrow, the sides are black. During curation with ``export.sizes``, the frames have the
         size of the exported clip instead.
         """
-        return np.stack([*self._frames(self.positions(per_s))])
+        return np.stack([*self.frames_at(self.positions(per_s))])
 
     def landmarks(self, per_s: float | None = 1.0) -> np.ndarray:
         """Return MediaPipe's face landmarks in ``per_s`` frames per second, as float32 ``[T, 478, 2]``, x and y in px
         of the crop.
         """
-        return self._landmarks(self.positions(per_s))
+        return self.landmarks_at(self.positions(per_s))
 
     def faces(self, per_s: float | None = 1.0) -> np.ndarray:
         """Return the face in ``per_s`` frames per second, aligned as in FFHQ, as uint8 RGB ``[T, 512, 512, 3]``."""
@@ -81,18 +81,18 @@ class Window(ABC):
         step = 1 if per_s is None else max(1, min(round(self.fps / per_s), self.length))
         return np.arange(step // 2, self.length, step)
 
-    def _audio_start_s(self) -> float:
+    def audio_start_s(self) -> float:
         """Return the time in the source at which the sample's audio begins, on the time axis of the frame timestamps
         ``pts_s``.
         """
         return 0.0
 
     @abstractmethod
-    def _frames(self, at: np.ndarray) -> Iterable[np.ndarray]:
+    def frames_at(self, at: np.ndarray) -> Iterable[np.ndarray]:
         """Return the cropped frames at the ascending indices ``at`` within the window."""
 
     @abstractmethod
-    def _landmarks(self, at: np.ndarray) -> np.ndarray:
+    def landmarks_at(self, at: np.ndarray) -> np.ndarray:
         """Return the landmarks ``[T, 478, 2]``, in px of the crop, at the indices ``at`` within the window."""
 
 
@@ -115,13 +115,13 @@ class Shot:
     record: LandmarkRecord
     canonical: CanonicalFace
     memo: dict[str, Any] = field(default_factory=dict)
-    _hearing: VoiceSource = field(default_factory=VoiceSource)
+    hearing: VoiceSource = field(default_factory=VoiceSource)
     """The file, audio track and channel that have the voice, and the gain to apply."""
-    _skin: np.ndarray | None = None
+    skin: np.ndarray | None = None
     """The skin colours at P points on nose, cheeks and chin, ``[T, P, 3]``; NaN where the face was lost."""
-    _panel: Region | None = None
+    panel: Region | None = None
     """The split-screen panel that holds the face, in px of the source. Everything outside it is ignored."""
-    _is_alone: bool = False
+    is_alone: bool = False
     """Whether the face is in a panel that shows no other face."""
 
 
@@ -155,7 +155,7 @@ class SourceWindow(Window):
     """The setting ``window.longer_s``: the duration of a longer window that is sought around this one, or 0."""
     audio_moved_s: float = 0.0
     """By how much ``sound.fix_sync`` will delay the sample's audio, relative to the source."""
-    _statistics: dict[str, float] = field(default_factory=dict, init=False)
+    known_statistics: dict[str, float] = field(default_factory=dict, init=False)
     """The numeric results of the measures that have already run, by ledger column."""
 
     def __post_init__(self) -> None:
@@ -178,20 +178,20 @@ class SourceWindow(Window):
         if not probed.has_audio:
             return None
         try:
-            samples = read_voice_audio(probed, self.shot._hearing, start_s, self.length / self.fps, SOUND_RATE, 1)
+            samples = read_voice_audio(probed, self.shot.hearing, start_s, self.length / self.fps, SOUND_RATE, 1)
         except (av.FFmpegError, ValueError):  # the sample will have no audio either
             return None
         return None if samples is None else np.asarray(samples[0], np.float32)
 
-    def _audio_start_s(self) -> float:
+    def audio_start_s(self) -> float:
         """Return the time in the source at which the sample's audio begins, after any correction of the lip sync."""
         return float(self.shot.times_s[self.start]) - self.audio_moved_s
 
-    def _frames(self, at: np.ndarray) -> Iterable[np.ndarray]:
+    def frames_at(self, at: np.ndarray) -> Iterable[np.ndarray]:
         """Decode and crop the frames at the ascending indices ``at`` within the window."""
         return (render_window(frame, self.crop) for frame in self.source_frames(at))
 
-    def _landmarks(self, at: np.ndarray) -> np.ndarray:
+    def landmarks_at(self, at: np.ndarray) -> np.ndarray:
         """Return the landmarks at the indices ``at`` within the window, converted to px of the crop."""
         record = self.record
         crop = self.crop

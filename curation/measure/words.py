@@ -45,7 +45,7 @@ class Phrase(Section):
     """Maximum score. Windows with a higher one are rejected."""
 
 
-_DRAWN_FACE_PHRASE = Phrase(
+DRAWN_FACE_PHRASE = Phrase(
     text=(
         *("a drawing of a face", "a painting of a face", "a digital illustration of a face"),
         *("a cartoon character", "an anime character", "a 3d render of a face"),
@@ -121,7 +121,7 @@ class Words(Measure):
         encoder_info = describe_encoder(FaceConfig(encoder="siglip", siglip_model=self.model))
         assert encoder_info is not None
         texts = [
-            text for phrase in (_DRAWN_FACE_PHRASE, *self.phrases.values()) for text in (*phrase.text, *phrase.against)
+            text for phrase in (DRAWN_FACE_PHRASE, *self.phrases.values()) for text in (*phrase.text, *phrase.against)
         ]
         return _PhraseScorer(fetch_model(self.model, _MODEL_KEY), encoder_info.fingerprint, texts, device)
 
@@ -146,7 +146,7 @@ class Words(Measure):
             embeddings["frame"] = siglip.pool_tokens(siglip.encode_image(window.frames(one_frame_per_s)[0]))
         return {
             name: siglip.score(embeddings[phrase.of], phrase)
-            for name, phrase in {"drawn": _DRAWN_FACE_PHRASE, **self.phrases}.items()
+            for name, phrase in {"drawn": DRAWN_FACE_PHRASE, **self.phrases}.items()
         }
 
 

@@ -2,7 +2,7 @@
 
 New builds measure the head *as seen*, so that its position in the frame does not matter. Datasets that were begun up to
 version 0.6.0, and plain ``curate``, measure it through MediaPipe's *nominal camera*, and must keep their bytes. Code
-that needs a pose takes its :class:`HeadGeometry` from ``CurationConfig._head_geometry``.
+that needs a pose takes its :class:`HeadGeometry` from ``CurationConfig.head_geometry``.
 
 Landmarks are ``[T, 478, 3]``, with x and z as fractions of the frame's width and y of its height. Poses are
 ``[T, 4, 4]``. Both are NaN in frames without a face. A size is a width and a height in px.

@@ -158,7 +158,7 @@ def own_motion(
     pose: np.ndarray,
     face_px: float,
     skin: np.ndarray,
-    _geometry: HeadGeometry = NOMINAL_CAMERA,
+    geometry: HeadGeometry = NOMINAL_CAMERA,
 ) -> dict[str, float]:
     """Return the motion statistics without the camera's motion, and with a guess of the landmarks' noise subtracted.
 
@@ -170,9 +170,9 @@ def own_motion(
         pose: The head's pose matrices, ``[T, 4, 4]``.
         face_px: The height of the face in source px.
         skin: RGB samples of the skin, ``[T, P, 3]``, with NaN in frames without a face.
-        _geometry: The geometry with which the poses were fitted.
+        geometry: The geometry with which the poses were fitted.
     """
-    corrected = _remove_camera_motion(statistics, pose, _geometry)
+    corrected = _remove_camera_motion(statistics, pose, geometry)
     if corrected["lip_gap_range_cm"] < _STILL_LIPS_CM:
         skin_level = median(skin.max(axis=2).astype(np.float32).mean(axis=1))
 
@@ -186,7 +186,7 @@ def own_motion(
 
 
 def keep_own_motion(
-    statistics: Mapping[str, float], pose: np.ndarray, jitter_cm: float, _geometry: HeadGeometry = NOMINAL_CAMERA
+    statistics: Mapping[str, float], pose: np.ndarray, jitter_cm: float, geometry: HeadGeometry = NOMINAL_CAMERA
 ) -> dict[str, float]:
     """Return the motion statistics without the camera's motion, and with 0 for motion that noise alone explains.
 
@@ -197,9 +197,9 @@ def keep_own_motion(
         statistics: The result of :func:`statistics_of_motion`.
         pose: The head's pose matrices, ``[T, 4, 4]``.
         jitter_cm: The result of :func:`measure_jitter_cm`.
-        _geometry: The geometry with which the poses were fitted.
+        geometry: The geometry with which the poses were fitted.
     """
-    corrected = _remove_camera_motion(statistics, pose, _geometry)
+    corrected = _remove_camera_motion(statistics, pose, geometry)
     if corrected["lip_gap_range_cm"] < _STILL_LIPS_CM:
         corrected |= {
             name: 0.0 for name, noise_per_cm in _NOISE_PER_CM.items() if corrected[name] <= noise_per_cm * jitter_cm

@@ -17,7 +17,7 @@ import cv2
 import numpy as np
 import scipy
 
-from faceloom.curation.overlays.lettering import _box_to_slices
+from faceloom.curation.overlays.lettering import box_to_slices
 from faceloom.curation.overlays.views import (
     LIKELY_PROBABILITY,
     POSSIBLE_PROBABILITY,
@@ -206,7 +206,7 @@ class _StaticEdges:
 
                 # Skip a shape that has only moved a little.
                 shape_slices, nearby_slices = (
-                    _box_to_slices(shape.box, 1, is_lost.shape, margin) for margin in (0, 3 * _AROUND_PX)
+                    box_to_slices(shape.box, 1, is_lost.shape, margin) for margin in (0, 3 * _AROUND_PX)
                 )
                 if (
                     correlate(frames.small[other_index][nearby_slices], frames.small[start][shape_slices]).max()
@@ -236,7 +236,7 @@ class _StaticEdges:
             edges = self.is_static & (self._strength >= min_strength)
             for shape in self._split_into_shapes(edges, min_strength):
                 box_edges, padded_edges = (
-                    edges[_box_to_slices(shape.box, 1, edges.shape, margin)] for margin in (0, _AROUND_PX)
+                    edges[box_to_slices(shape.box, 1, edges.shape, margin)] for margin in (0, _AROUND_PX)
                 )
                 is_alone = padded_edges.sum() - box_edges.sum() <= _MAX_MARGIN_EDGE_FRACTION * (
                     padded_edges.size - box_edges.size

@@ -35,7 +35,7 @@ too, and this excludes them.
 """
 _CONTRAST_WINDOW_PX = 17
 """The length of the window, centred on an edge, in which the mean difference is measured."""
-_MIN_EDGE_FRAME_FRACTION = 0.6
+MIN_EDGE_FRAME_FRACTION = 0.6
 """The fraction of the census frames in which a static edge must be visible. An edge vanishes wherever the inset has the
 colour of its border.
 """
@@ -49,36 +49,36 @@ class InsetFinder:
     """Finds horizontal and vertical edges that stay in place over the census frames, which are added one by one."""
 
     def __init__(self) -> None:
-        self._looks = 0
+        self.looks = 0
         """The number of frames added."""
-        self._scale = 1.0
+        self.scale = 1.0
         """The width of the downscaled frames divided by that of the source."""
-        self._grey: np.ndarray | None = None
+        self.grey: np.ndarray | None = None
         """The last frame, grey and downscaled."""
-        self._first: np.ndarray | None = None
+        self.first: np.ndarray | None = None
         """The first frame, grey and downscaled."""
-        self._colour: np.ndarray | None = None
+        self.colour: np.ndarray | None = None
         """The first frame, RGB and downscaled."""
-        self._across: NDArray[np.int32] | None = None
+        self.across: NDArray[np.int32] | None = None
         """For each pixel, the number of frames with a vertical edge there, between one column and the next."""
-        self._along: NDArray[np.int32] | None = None
+        self.along: NDArray[np.int32] | None = None
         """For each pixel, the number of frames with a horizontal edge there, between one row and the next."""
-        self._wall_lines: list[list[int]] = [[], []]
+        self.wall_lines: list[list[int]] = [[], []]
         """The columns and the rows whose edges ``walls.py`` has erased."""
 
     def add(self, frame: np.ndarray) -> None:
         """Add the next census frame, uint8 RGB ``[H, W, 3]``."""
         grey = shrunk(np.asarray(cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY)), _WIDTH)
-        self._scale = grey.shape[1] / frame.shape[1]
-        self._grey = grey
-        if self._first is None:
-            self._first = grey
-            self._colour = shrunk(frame, _WIDTH).copy()
-        vertical_edges = _detect_edges(grey, 1)
-        horizontal_edges = _detect_edges(grey, 0)
-        self._across = vertical_edges if self._across is None else self._across + vertical_edges
-        self._along = horizontal_edges if self._along is None else self._along + horizontal_edges
-        self._looks += 1
+        self.scale = grey.shape[1] / frame.shape[1]
+        self.grey = grey
+        if self.first is None:
+            self.first = grey
+            self.colour = shrunk(frame, _WIDTH).copy()
+        vertical_edges = detect_edges(grey, 1)
+        horizontal_edges = detect_edges(grey, 0)
+        self.across = vertical_edges if self.across is None else self.across + vertical_edges
+        self.along = horizontal_edges if self.along is None else self.along + horizontal_edges
+        self.looks += 1
 
     def support(self, face: Box, content: Region) -> float:
         """Return how clearly a rectangle encloses ``face``, from 0 to 1.
@@ -90,22 +90,22 @@ class InsetFinder:
             face: The face's box, in px of the frames that were added.
             content: The region to search, in the same px.
         """
-        if self._across is None or self._along is None:
+        if self.across is None or self.along is None:
             return 0.0
-        x0, y0, x1, y1 = (round(value * self._scale) for value in (face.x0, face.y0, face.x1, face.y1))
-        content_x, content_y, content_width, content_height = (round(value * self._scale) for value in content)
+        x0, y0, x1, y1 = (round(value * self.scale) for value in (face.x0, face.y0, face.x1, face.y1))
+        content_x, content_y, content_width, content_height = (round(value * self.scale) for value in content)
 
         # List the candidate lines on each side of the face.
-        columns = self._find_static_edges(self._across, 1)
-        rows = self._find_static_edges(self._along, 0).T
+        columns = self.find_static_edges(self.across, 1)
+        rows = self.find_static_edges(self.along, 0).T
         margin_x = max(2, round(_MARGIN * content_width))
         margin_y = max(2, round(_MARGIN * content_height))
-        lefts = _find_candidate_lines(columns, range(content_x + margin_x, min(x0, columns.shape[1])), y0, y1)
-        rights = _find_candidate_lines(
+        lefts = find_candidate_lines(columns, range(content_x + margin_x, min(x0, columns.shape[1])), y0, y1)
+        rights = find_candidate_lines(
             columns, range(max(x1, 0), min(content_x + content_width - margin_x, columns.shape[1])), y0, y1
         )
-        tops = _find_candidate_lines(rows, range(content_y + margin_y, min(y0, rows.shape[1])), x0, x1)
-        bottoms = _find_candidate_lines(
+        tops = find_candidate_lines(rows, range(content_y + margin_y, min(y0, rows.shape[1])), x0, x1)
+        bottoms = find_candidate_lines(
             rows, range(max(y1, 0), min(content_y + content_height - margin_y, rows.shape[1])), x0, x1
         )
 
@@ -119,19 +119,19 @@ class InsetFinder:
             best_support = max(best_support, float(min(visible_fractions)))
         return best_support
 
-    def _find_static_edges(self, edge_counts: NDArray[np.int32], axis: int) -> NDArray[np.int64]:
+    def find_static_edges(self, edge_counts: NDArray[np.int32], axis: int) -> NDArray[np.int64]:
         """Return a 0/1 mask of the edges that occur in most frames, widened by one pixel on either side.
 
         Args:
             edge_counts: For each pixel, the number of frames with an edge there.
             axis: 1 for vertical edges, and 0 for horizontal ones.
         """
-        is_frequent = (edge_counts >= _MIN_EDGE_FRAME_FRACTION * self._looks).astype(np.uint8)
+        is_frequent = (edge_counts >= MIN_EDGE_FRAME_FRACTION * self.looks).astype(np.uint8)
         kernel = np.ones((1, 3) if axis == 1 else (3, 1), np.uint8)
         return np.asarray(cv2.dilate(is_frequent, kernel)).astype(np.int64)
 
 
-def _detect_edges(grey: np.ndarray, axis: int) -> NDArray[np.int32]:
+def detect_edges(grey: np.ndarray, axis: int) -> NDArray[np.int32]:
     """Return a 0/1 mask of the edges in ``grey[h, w]`` between neighbouring columns (``axis`` 1) or rows (``axis`` 0)."""
     shifted = np.hstack([grey[:, :1], grey[:, :-1]]) if axis == 1 else np.vstack([grey[:1], grey[:-1]])
     steps = cv2.absdiff(grey, shifted)
@@ -139,7 +139,7 @@ def _detect_edges(grey: np.ndarray, axis: int) -> NDArray[np.int32]:
     return np.asarray((steps >= _MIN_STEP_LEVELS) & (steps >= _MIN_CONTRAST * mean_steps)).astype(np.int32)
 
 
-def _find_candidate_lines(lines: NDArray[np.int64], positions: range, start: int, stop: int) -> list[int]:
+def find_candidate_lines(lines: NDArray[np.int64], positions: range, start: int, stop: int) -> list[int]:
     """Return the positions of the most visible lines, the best first. Each is visible along at least half of the range.
 
     Args:

@@ -16,7 +16,7 @@ import numpy as np
 
 from faceloom.curation.frames.spans import runs_of
 from faceloom.curation.frames.timed_boxes import enclose_boxes
-from faceloom.curation.overlays.lettering import _box_to_slices, _estimate_shift_px, _find_text_background
+from faceloom.curation.overlays.lettering import box_to_slices, estimate_shift_px, find_text_background
 from faceloom.curation.overlays.text_networks import Line
 from faceloom.curation.overlays.views import (
     LIKELY_PROBABILITY,
@@ -99,7 +99,7 @@ def find_overlaid_text(
 
         # The text cannot be sure if nothing sets it apart from a sign: it does not float, vanish or lie on a person, is
         # not near the frame's edge, and has no flat background. The 1 is the scale of the image.
-        is_flat, banner = _find_text_background(frames.pictures[middle_index], bound_line(line), 1)
+        is_flat, banner = find_text_background(frames.pictures[middle_index], bound_line(line), 1)
         if (
             max(median_features.floating, median_features.gone, median_features.on_person) < 1 - _MIN_MATCH_CORRELATION
             and median_features.outward < _MIN_OUTWARD
@@ -108,7 +108,7 @@ def find_overlaid_text(
             probability = min(probability, LIKELY_PROBABILITY)  # A sign filmed from a tripod behaves the same.
 
         # The detector misses small and faint lines in most frames, so look for the line in every frame by correlation.
-        line_slices = _box_to_slices(bound_line(line), frames.scale, frames.small.shape[1:])
+        line_slices = box_to_slices(bound_line(line), frames.scale, frames.small.shape[1:])
         is_shown = np.array(
             [
                 correlate(small[line_slices], frames.small[middle_index][line_slices]).item() >= _MIN_MATCH_CORRELATION
@@ -133,7 +133,7 @@ def measure_text_features(frames: OverlaySearchFrames, frame_index: int, line: L
         {min(max(frame_index + step, 0), len(frames.greys) - 1) for step in _COMPARISON_OFFSETS} - {frame_index}
     )
     pinned, moved, best_correlations = np.transpose([*_compare_with_frames(frames, box, frame_index, other_indices)])
-    rows, columns = _box_to_slices(box, frames.scale, frames.small.shape[1:])
+    rows, columns = box_to_slices(box, frames.scale, frames.small.shape[1:])
     person_fractions = frames.people[:, rows, columns].mean(axis=(1, 2))
     on_person = person_fractions[frame_index]
 
@@ -158,7 +158,7 @@ def measure_text_features(frames: OverlaySearchFrames, frame_index: int, line: L
     return TextOverlayFeatures(
         long=np.clip(np.log(box.width / box.height) / np.log(6), 0, 1),
         bright=float(
-            np.quantile(frames.pictures[frame_index][_box_to_slices(box, 1, shape)][::2, ::2].max(axis=2), 0.95)
+            np.quantile(frames.pictures[frame_index][box_to_slices(box, 1, shape)][::2, ::2].max(axis=2), 0.95)
         )
         / 255,
         centred=max(0, 1 - off_centre[0] / 0.06),
@@ -200,9 +200,9 @@ def _compare_with_frames(
         For each other frame: how exactly the strongest edges stay in place (0 to 1), whether the content has moved, and
         its best correlation nearby.
     """
-    box_slices = _box_to_slices(box, 1, frames.greys[frame_index].shape)
+    box_slices = box_to_slices(box, 1, frames.greys[frame_index].shape)
     small_slices, nearby_slices = (
-        _box_to_slices(box, frames.scale, frames.small.shape[1:], margin) for margin in (0, _SEARCH_RADIUS_PX)
+        box_to_slices(box, frames.scale, frames.small.shape[1:], margin) for margin in (0, _SEARCH_RADIUS_PX)
     )
     patch = frames.greys[frame_index][box_slices]
     gradients = compute_gradient(patch)
@@ -224,6 +224,6 @@ def _compare_with_frames(
         has_moved = (
             best_correlation >= _MIN_MATCH_CORRELATION
             and unchanged_fraction < 0.6
-            and (best_correlation > in_place_correlation + 0.02 or _estimate_shift_px(patch, other_patch) > 0.2)
+            and (best_correlation > in_place_correlation + 0.02 or estimate_shift_px(patch, other_patch) > 0.2)
         )
         yield float(np.interp(unchanged_fraction, (0.3, 0.8), (0, 1))), bool(has_moved), best_correlation

@@ -13,9 +13,9 @@ import numpy as np
 from faceloom.curation.overlays.text_networks import Line, LineFinder
 from faceloom.landmarks.landmarker import Box
 
-_TEXT_SEARCH_PIXELS = 768 * 432
+TEXT_SEARCH_PIXELS = 768 * 432
 """The number of pixels to which larger frames are downscaled. At this size, subtitles are at least 14 px high."""
-_MIN_SCORE = 0.6
+MIN_SCORE = 0.6
 """The detector's score from which a line is considered at all. Patterns reach it too."""
 _CERTAIN_SCORE = 0.8
 """The detector's score from which a line is certain to be text. Patterns seldom reach it."""
@@ -81,7 +81,7 @@ def track_text_lines(
     tracked_lines: list[TrackedTextLine] = []
     previous_grey: np.ndarray | None = None
     for frame_index, (frame, frame_faces) in enumerate(zip(frames, faces, strict=True)):
-        scale = min(1.0, (_TEXT_SEARCH_PIXELS / (frame.shape[0] * frame.shape[1])) ** 0.5)
+        scale = min(1.0, (TEXT_SEARCH_PIXELS / (frame.shape[0] * frame.shape[1])) ** 0.5)
         image = np.asarray(cv2.resize(frame, None, fx=scale, fy=scale, interpolation=cv2.INTER_AREA))
         grey = np.asarray(cv2.cvtColor(image, cv2.COLOR_RGB2GRAY))
 
@@ -98,14 +98,14 @@ def track_text_lines(
                 continued_lines.append(tracked_line)
 
         # Start tracking the lines that are new in this frame.
-        for line in finder(image, _MIN_SCORE):
+        for line in finder(image, MIN_SCORE):
             box = Box(*(np.concatenate([line.corners.min(axis=0), line.corners.max(axis=0)]) / scale).tolist())
             matching_lines = [tracked_line for tracked_line in continued_lines if box.iou(tracked_line.box) > 0.6]
             for tracked_line in matching_lines:
                 tracked_line.certain |= line.score >= _CERTAIN_SCORE
-            if matching_lines or any(_is_facial_feature(face, box) for face in frame_faces):
+            if matching_lines or any(is_facial_feature(face, box) for face in frame_faces):
                 continue
-            is_flat, background_box = _find_text_background(image, box, scale)
+            is_flat, background_box = find_text_background(image, box, scale)
             new_line = TrackedTextLine(
                 box,
                 background_box,
@@ -123,7 +123,7 @@ def track_text_lines(
     return tracked_lines
 
 
-def _is_facial_feature(face: Box, box: Box) -> bool:
+def is_facial_feature(face: Box, box: Box) -> bool:
     """Return whether a detected text box is probably just the face, or a part of it.
 
     The detector mistakes eyes, teeth and whole faces for text. A real caption across a face is wide and low.
@@ -150,21 +150,21 @@ def _track_line_into(line: TrackedTextLine, grey: np.ndarray, other_grey: np.nda
         other_grey: The grey image in which to look for it.
         scale: The size of these images relative to the source.
     """
-    line_slices = _box_to_slices(line.box, scale, grey.shape)
+    line_slices = box_to_slices(line.box, scale, grey.shape)
     patch = grey[line_slices]
     other_patch = other_grey[line_slices]
     if min(patch.shape) < 4:
         return False
     if float(cv2.matchTemplate(other_patch, patch, cv2.TM_CCOEFF_NORMED)[0, 0]) < _SAME_PLACE_CORRELATION:
-        nearby = other_grey[_box_to_slices(line.box, scale, grey.shape, _SEARCH_RADIUS * max(grey.shape))]
+        nearby = other_grey[box_to_slices(line.box, scale, grey.shape, _SEARCH_RADIUS * max(grey.shape))]
         line.moved |= bool(cv2.matchTemplate(nearby, patch, cv2.TM_CCOEFF_NORMED).max() >= _NEARBY_CORRELATION)
         return False
-    line.pinned.append(_estimate_shift_px(patch, other_patch) <= _PINNED_PX)
+    line.pinned.append(estimate_shift_px(patch, other_patch) <= _PINNED_PX)
 
     # Look for change in two strips, each as high as the line, above and below its banner.
     is_changed = cv2.absdiff(grey, other_grey) > _CHANGE_LEVELS
-    padded_slices = _box_to_slices(line.ground, scale, grey.shape, len(patch))
-    background_slices = _box_to_slices(line.ground, scale, grey.shape)
+    padded_slices = box_to_slices(line.ground, scale, grey.shape, len(patch))
+    background_slices = box_to_slices(line.ground, scale, grey.shape)
     above = is_changed[padded_slices[0].start : background_slices[0].start, background_slices[1]]
     below = is_changed[background_slices[0].stop : padded_slices[0].stop, background_slices[1]]
     # Require a change on both sides, because hands move above a sign on a desk.
@@ -172,7 +172,7 @@ def _track_line_into(line: TrackedTextLine, grey: np.ndarray, other_grey: np.nda
     return True
 
 
-def _estimate_shift_px(patch: np.ndarray, other_patch: np.ndarray) -> float:
+def estimate_shift_px(patch: np.ndarray, other_patch: np.ndarray) -> float:
     """Estimate how far the strongest edges of ``patch`` have moved in ``other_patch``, by one Lucas-Kanade step.
 
     The estimate is valid only for shifts of less than a pixel.
@@ -186,7 +186,7 @@ def _estimate_shift_px(patch: np.ndarray, other_patch: np.ndarray) -> float:
     return float(np.linalg.norm(np.linalg.lstsq(gradients[is_strong], difference[is_strong], rcond=None)[0]))
 
 
-def _find_text_background(image: np.ndarray, box: Box, scale: float) -> tuple[bool, Box]:
+def find_text_background(image: np.ndarray, box: Box, scale: float) -> tuple[bool, Box]:
     """Check whether a text box stands on one flat colour, and find the banner of that colour.
 
     Args:
@@ -199,7 +199,7 @@ def _find_text_background(image: np.ndarray, box: Box, scale: float) -> tuple[bo
         own.
     """
     # The background is flat if 70 % of the pixels just above and below the text have about the same colour.
-    rows, columns = _box_to_slices(box, scale, image.shape, 1)
+    rows, columns = box_to_slices(box, scale, image.shape, 1)
     border_pixels = np.concatenate([image[rows.start, columns], image[rows.stop - 1, columns]]).astype(np.int16)
     colour = np.median(border_pixels, axis=0)
     if np.quantile(np.abs(border_pixels - colour).max(axis=1), 0.7) > _FLAT_LEVELS:
@@ -216,7 +216,7 @@ def _find_text_background(image: np.ndarray, box: Box, scale: float) -> tuple[bo
     return True, Box(x / scale, y / scale, (x + width) / scale, (y + height) / scale) if is_banner else box
 
 
-def _box_to_slices(box: Box, scale: float, shape: tuple[int, ...], margin: float = 0) -> tuple[slice, slice]:
+def box_to_slices(box: Box, scale: float, shape: tuple[int, ...], margin: float = 0) -> tuple[slice, slice]:
     """Return the row and column slices of ``box`` in an image of the given ``shape``. They cover at least one pixel.
 
     The box is first multiplied by ``scale``, and then extended by ``margin`` px of the image.

@@ -16,7 +16,7 @@ import numpy as np
 from faceloom.curation.frames.timed_boxes import TimedBox, enclose_boxes, merge_boxes_during
 from faceloom.curation.overlays.graphics import find_graphics
 from faceloom.curation.overlays.laid_text import bound_line, find_overlaid_text
-from faceloom.curation.overlays.lettering import _MIN_SCORE, _TEXT_SEARCH_PIXELS, _is_facial_feature
+from faceloom.curation.overlays.lettering import MIN_SCORE, TEXT_SEARCH_PIXELS, is_facial_feature
 from faceloom.curation.overlays.new_colours import find_new_colours
 from faceloom.curation.overlays.overlays import ShotOverlays
 from faceloom.curation.overlays.patches import PatchProbe
@@ -154,7 +154,7 @@ class OverlaySearch:
         Yields:
             The index of a batch's first frame, the number of source px per px of the batch, and the batch.
         """
-        downscaled = ((frame.shape[1], shrink_to(frame, _TEXT_SEARCH_PIXELS)) for frame in frames)
+        downscaled = ((frame.shape[1], shrink_to(frame, TEXT_SEARCH_PIXELS)) for frame in frames)
 
         # There is one more boundary than batches. The double negation makes the division round up.
         for start, stop in pairwise(
@@ -182,9 +182,9 @@ class OverlaySearch:
         full_image = batch.pictures[index]
         image = full_image if index % _SHARP_EVERY == 1 else shrink_to(full_image, _QUICK_PIXELS)
         scale = full_image.shape[1] / image.shape[1]
-        lines = (Line(line.corners * scale, line.score) for line in self.finder(image, _MIN_SCORE))
+        lines = (Line(line.corners * scale, line.score) for line in self.finder(image, MIN_SCORE))
         return [
-            line for line in lines if not any(_is_facial_feature(face, bound_line(line)) for face in batch.faces[index])
+            line for line in lines if not any(is_facial_feature(face, bound_line(line)) for face in batch.faces[index])
         ]
 
     def _mask_people(self, image: np.ndarray) -> np.ndarray:

@@ -7,8 +7,8 @@ content if there is no split.
 The search uses the static edges that :class:`InsetFinder` has collected in downscaled frames. Rectangles and face boxes
 in that image are ordered left, right, top, bottom.
 
-The finder has seen ``_looks`` frames of the shot, downscaled by ``_scale``. For each pixel, ``_across`` counts the
-frames with a vertical edge there, and ``_along`` those with a horizontal edge. ``_first`` and ``_grey`` are the first
+The finder has seen ``_looks`` frames of the shot, downscaled by ``_scale``. For each pixel, ``across`` counts the
+frames with a vertical edge there, and ``along`` those with a horizontal edge. ``_first`` and ``grey`` are the first
 and the last frame in grey. These arrays are None if it has seen no frame.
 """
 
@@ -18,7 +18,7 @@ from collections.abc import Iterable
 import numpy as np
 import scipy
 
-from faceloom.curation.overlays.insets import InsetFinder, _detect_edges, _find_candidate_lines
+from faceloom.curation.overlays.insets import InsetFinder, detect_edges, find_candidate_lines
 from faceloom.landmarks.landmarker import Box, Region
 
 _SMEAR_PX = 2
@@ -53,20 +53,20 @@ def find_camera_region(edges: InsetFinder, face: Box, panel: Region, content: Re
         panel: The panel that contains the face.
         content: The frame without its bars.
     """
-    if edges._across is None or edges._along is None or edges._grey is None:
+    if edges.across is None or edges.along is None or edges.grey is None:
         return panel
 
     # Convert everything to the downscaled image.
     source_panel, source_content = (np.array([x, x + width, y, y + height]) for x, y, width, height in (panel, content))
-    max_bounds = np.repeat(edges._grey.shape[::-1], 2)
+    max_bounds = np.repeat(edges.grey.shape[::-1], 2)
     panel_bounds, content_bounds = (
-        np.minimum(np.round(source_bounds * edges._scale), max_bounds).astype(int)
+        np.minimum(np.round(source_bounds * edges.scale), max_bounds).astype(int)
         for source_bounds in (source_panel, source_content)
     )
-    face_bounds = np.round(np.array([face.x0, face.x1, face.y0, face.y1]) * edges._scale).astype(int)
-    columns = edges._find_static_edges(edges._across, 1)
-    rows = edges._find_static_edges(edges._along, 0).T
-    edge_density = (edges._across + edges._along) / edges._looks
+    face_bounds = np.round(np.array([face.x0, face.x1, face.y0, face.y1]) * edges.scale).astype(int)
+    columns = edges.find_static_edges(edges.across, 1)
+    rows = edges.find_static_edges(edges.along, 0).T
+    edge_density = (edges.across + edges.along) / edges.looks
 
     left, right, top, bottom = content_bounds.tolist()  # Search all content, because the panel may end at a seam.
     left, right = _trim_filler(columns[top:bottom], edge_density[top:bottom], left, right, face_bounds[:2])
@@ -74,11 +74,11 @@ def find_camera_region(edges: InsetFinder, face: Box, panel: Region, content: Re
 
     # Look for a static inset, and then for one that moves.
     search_bounds = _clip_bounds((left, right, top, bottom), panel_bounds)
-    bounds = _find_inset(columns, rows, edges._grey, search_bounds, face_bounds)
-    if bounds == search_bounds and edges._first is not None:
+    bounds = _find_inset(columns, rows, edges.grey, search_bounds, face_bounds)
+    if bounds == search_bounds and edges.first is not None:
         bounds = _clip_bounds(
             _find_moving_inset(
-                (edges._first, edges._grey), edges._wall_lines, tuple(content_bounds.tolist()), face_bounds
+                (edges.first, edges.grey), edges.wall_lines, tuple(content_bounds.tolist()), face_bounds
             ),
             np.array(search_bounds),
         )
@@ -86,9 +86,9 @@ def find_camera_region(edges: InsetFinder, face: Box, panel: Region, content: Re
         return panel
 
     # Trim any bars, and convert back to source px. Sides that have not moved keep their exact coordinates.
-    bounds = _trim_black_bars(edges._grey, bounds, face_bounds)
+    bounds = _trim_black_bars(edges.grey, bounds, face_bounds)
     x0, x1, y0, y1 = (
-        np.where(panel_bounds == bounds, source_panel, np.round(np.array(bounds) / edges._scale)).astype(int).tolist()
+        np.where(panel_bounds == bounds, source_panel, np.round(np.array(bounds) / edges.scale)).astype(int).tolist()
     )
     return x0, y0, x1 - x0, y1 - y0
 
@@ -145,7 +145,7 @@ def _find_moving_inset(
     """
     insets = []
     for grey in end_frames:
-        columns, rows = (_detect_edges(grey, axis) for axis in (1, 0))
+        columns, rows = (detect_edges(grey, axis) for axis in (1, 0))
         columns[:, wall_lines[0]] = 0
         rows[wall_lines[1]] = 0
         columns = scipy.ndimage.maximum_filter1d(columns, 3, axis=1)
@@ -176,10 +176,10 @@ def _find_inset(
     margin_x, margin_y = (max(2 * _SMEAR_PX + 1, round(_MARGIN * length)) for length in (right - left, bottom - top))
 
     # The candidates for each side are the search area's own edge, and the clearest lines that run past the face.
-    lefts = [left, *_find_candidate_lines(columns, range(left + margin_x, min(face[0], right)), face[2], face[3])]
-    rights = [right, *_find_candidate_lines(columns, range(max(face[1], left), right - margin_x), face[2], face[3])]
-    tops = [top, *_find_candidate_lines(rows, range(top + margin_y, min(face[2], bottom)), face[0], face[1])]
-    bottoms = [bottom, *_find_candidate_lines(rows, range(max(face[3], top), bottom - margin_y), face[0], face[1])]
+    lefts = [left, *find_candidate_lines(columns, range(left + margin_x, min(face[0], right)), face[2], face[3])]
+    rights = [right, *find_candidate_lines(columns, range(max(face[1], left), right - margin_x), face[2], face[3])]
+    tops = [top, *find_candidate_lines(rows, range(top + margin_y, min(face[2], bottom)), face[0], face[1])]
+    bottoms = [bottom, *find_candidate_lines(rows, range(max(face[3], top), bottom - margin_y), face[0], face[1])]
 
     # Cumulative sums give the visible length of any side by one subtraction.
     column_sums, row_sums = (np.cumsum(np.pad(lines, ((1, 0), (0, 0))), axis=0) for lines in (columns, rows))

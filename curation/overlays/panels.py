@@ -3,8 +3,8 @@
 Panels are separated by *seams*: straight edges that stay in place over a shot, which :class:`InsetFinder` collects in
 downscaled frames. In this module, axis 0 is x (vertical seams) and axis 1 is y (horizontal seams).
 
-The finder has seen ``_looks`` frames, downscaled by ``_scale``. For each pixel, ``_across`` counts the frames with a
-vertical edge there, and ``_along`` those with a horizontal edge. ``_grey`` is the last frame in grey. These arrays are
+The finder has seen ``_looks`` frames, downscaled by ``_scale``. For each pixel, ``across`` counts the frames with a
+vertical edge there, and ``along`` those with a horizontal edge. ``grey`` is the last frame in grey. These arrays are
 None if it has seen no frame.
 """
 
@@ -12,18 +12,18 @@ from collections.abc import Callable, Sequence
 
 import numpy as np
 
-from faceloom.curation.overlays.insets import _MIN_EDGE_FRAME_FRACTION, InsetFinder
+from faceloom.curation.overlays.insets import MIN_EDGE_FRAME_FRACTION, InsetFinder
 from faceloom.landmarks.landmarker import Box, Region
 
-_MIN_LIKELY_SUPPORT = 0.45
+MIN_LIKELY_SUPPORT = 0.45
 """The fraction of a line that must be visible for it to be a seam where one is likely, such as between two faces."""
-_MIN_SUPPORT = 0.85
+MIN_SUPPORT = 0.85
 """The fraction of a line that must be visible elsewhere. It is high so that a door frame or a shelf does not cut the
 image.
 """
 _MAX_NEAR_DISTANCE = 12
 """Between faces that are more than this many face sizes apart, as on a stage, a seam is likely only in the middle half."""
-_MAX_GUTTER_FRACTION = 0.03
+MAX_GUTTER_FRACTION = 0.03
 """The widest border between two panels, as a fraction of the frame's width. Its near edge may be faint."""
 _MAX_GUTTER_STD = 1.5
 """The largest standard deviation along a row or column of a border, in grey levels."""
@@ -51,9 +51,9 @@ def find_panel(
         select_edges: Returns the edges that may be seams within a region. It is called again after each cut. By
             default, all edges may be.
     """
-    if edges._across is None or edges._along is None or edges._grey is None:
+    if edges.across is None or edges.along is None or edges.grey is None:
         return content
-    scale = edges._scale
+    scale = edges.scale
     face_bounds = np.array([[face.x0, face.x1], [face.y0, face.y1]]) * scale
     other_centres = np.array([box.centre for box in other_faces]).reshape(-1, 2) * scale
     source_bounds = np.array([[content[0], content[0] + content[2]], [content[1], content[1] + content[3]]])
@@ -83,11 +83,11 @@ def find_panel(
         first_cuts[axis, side] = np.nan_to_num(first_cuts[axis, side], nan=position)
         # Beside a dark panel, only the far edge of a black border is visible. Also cut off the flat lines on the face's
         # side of the seam.
-        grey_lines = (edges._grey.T if axis == 0 else edges._grey)[:, slice(*bounds[1 - axis])]
+        grey_lines = (edges.grey.T if axis == 0 else edges.grey)[:, slice(*bounds[1 - axis])]
         inner_lines = grey_lines[position - _SMEAR_PX - 1 :: -1] if side else grey_lines[position + _SMEAR_PX - 1 :]
         border_width = int(
             np.cumprod(
-                inner_lines[: int(_MAX_GUTTER_FRACTION * edges._grey.shape[1])].std(axis=1) < _MAX_GUTTER_STD
+                inner_lines[: int(MAX_GUTTER_FRACTION * edges.grey.shape[1])].std(axis=1) < _MAX_GUTTER_STD
             ).sum()
         )
 
@@ -100,9 +100,9 @@ def find_panel(
 
 def _mask_lines(edges: InsetFinder) -> list[np.ndarray]:
     """Return one mask for columns and one for rows. Row i of a mask says where along line i a static edge is visible."""
-    assert edges._across is not None
-    assert edges._along is not None
-    lines = [edge_counts >= _MIN_EDGE_FRAME_FRACTION * edges._looks for edge_counts in (edges._across.T, edges._along)]
+    assert edges.across is not None
+    assert edges.along is not None
+    lines = [edge_counts >= MIN_EDGE_FRAME_FRACTION * edges.looks for edge_counts in (edges.across.T, edges.along)]
     return [is_visible | np.roll(is_visible, 1, axis=0) for is_visible in lines]
 
 
@@ -123,7 +123,7 @@ def _find_clearest_seam(
         other_centres: The centres of the other faces, ``[K, 2]``.
     """
     inside_centres = other_centres[((bounds[:, 0] < other_centres) & (other_centres < bounds[:, 1])).all(axis=1)]
-    max_gutter_px = _MAX_GUTTER_FRACTION * len(lines[0])
+    max_gutter_px = MAX_GUTTER_FRACTION * len(lines[0])
     best_seams = []
     for axis in (0, 1):
         positions = np.arange(bounds[axis, 0] + _SMEAR_PX, min(bounds[axis, 1] - _SMEAR_PX, len(lines[axis])))
@@ -146,7 +146,7 @@ def _find_clearest_seam(
         is_likely = (np.abs(line_offsets - face_offsets / 2) < tolerances).any(axis=1)
         for cut in first_cuts[axis]:
             is_likely |= np.abs(positions - cut) <= max_gutter_px
-        support[support < np.where(is_likely, _MIN_LIKELY_SUPPORT, _MIN_SUPPORT)] = 0
+        support[support < np.where(is_likely, MIN_LIKELY_SUPPORT, MIN_SUPPORT)] = 0
         best_seams.append((float(support.max()), axis, int(positions[support.argmax()])))
     best_support, axis, position = max(best_seams, default=(0.0, 0, 0))
     return (axis, position) if best_support else None

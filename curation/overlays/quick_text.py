@@ -18,7 +18,7 @@ from ai_edge_litert.schema_py_generated import Padding
 
 from faceloom.curation.networks import litert_graph
 from faceloom.curation.networks.litert_graph import GraphTensor, LiteRtGraph
-from faceloom.landmarks.geometry import _iter_protobuf_fields
+from faceloom.landmarks.geometry import iter_protobuf_fields
 from faceloom.landmarks.mediapipe.model_cache import load_generated_model
 
 _STAGES = (range(3), range(3, 5), range(5, 10), range(10, 14))
@@ -260,6 +260,6 @@ def _read_layers(file: Path) -> list[_ConvLayer]:
 def _parse_message(message: bytes) -> dict[int, list[Any]]:
     """Parse a protobuf message into lists of values by field number. An absent field gives an empty list."""
     fields = defaultdict(list)
-    for field_number, value in _iter_protobuf_fields(message):
+    for field_number, value in iter_protobuf_fields(message):
         fields[field_number].append(value)
     return fields

@@ -16,8 +16,8 @@ import numpy as np
 import scipy
 
 from faceloom.curation.frames.regions import is_inside
-from faceloom.curation.overlays.insets import _MIN_EDGE_FRAME_FRACTION, InsetFinder
-from faceloom.curation.overlays.panels import _MAX_GUTTER_FRACTION, _MIN_LIKELY_SUPPORT, _MIN_SUPPORT, find_panel
+from faceloom.curation.overlays.insets import MIN_EDGE_FRAME_FRACTION, InsetFinder
+from faceloom.curation.overlays.panels import MAX_GUTTER_FRACTION, MIN_LIKELY_SUPPORT, MIN_SUPPORT, find_panel
 from faceloom.landmarks.landmarker import Box, Region
 
 _MIN_LINE_SUPPORT = 0.25
@@ -80,25 +80,25 @@ def _erase_wall_lines(edges: InsetFinder, face: Box, other_faces: Sequence[Box],
         other_faces: The other faces, in source px.
         region: The part of the frame to search, in source px.
     """
-    if edges._across is None or edges._along is None or edges._colour is None:
+    if edges.across is None or edges.along is None or edges.colour is None:
         return edges
-    x, y, width, height = (round(value * edges._scale) for value in region)
+    x, y, width, height = (round(value * edges.scale) for value in region)
     inside = np.s_[y : y + height, x : x + width]
-    face_bounds = np.array([[face.x0, face.x1], [face.y0, face.y1]]) * edges._scale - [[x], [y]]
+    face_bounds = np.array([[face.x0, face.x1], [face.y0, face.y1]]) * edges.scale - [[x], [y]]
     source_centres = [box.centre for box in other_faces if is_inside(box, region)]
-    other_centres = np.reshape(source_centres, (-1, 2)) * edges._scale - [x, y]
-    max_gutter_px = _MAX_GUTTER_FRACTION * edges._colour.shape[1]
+    other_centres = np.reshape(source_centres, (-1, 2)) * edges.scale - [x, y]
+    max_gutter_px = MAX_GUTTER_FRACTION * edges.colour.shape[1]
 
     erased = copy.copy(edges)
-    erased._across = edges._across.copy()
-    erased._along = edges._along.copy()
-    erased._wall_lines = [[], []]
+    erased.across = edges.across.copy()
+    erased.along = edges.along.copy()
+    erased.wall_lines = [[], []]
     for axis in (0, 1):
         # In these views, row i is line i.
-        edge_counts = erased._along[inside] if axis else erased._across[inside].T
-        image = edges._colour[inside] if axis else edges._colour[inside].swapaxes(0, 1)
+        edge_counts = erased.along[inside] if axis else erased.across[inside].T
+        image = edges.colour[inside] if axis else edges.colour[inside].swapaxes(0, 1)
         lines = _ParallelLines(
-            edge_counts >= _MIN_EDGE_FRAME_FRACTION * edges._looks,
+            edge_counts >= MIN_EDGE_FRAME_FRACTION * edges.looks,
             image,
             axis,
             face_bounds,
@@ -107,7 +107,7 @@ def _erase_wall_lines(edges: InsetFinder, face: Box, other_faces: Sequence[Box],
         )
         positions = lines.find_wall_positions()
         edge_counts[positions] = 0
-        erased._wall_lines[axis] = (positions + (x, y)[axis]).tolist()
+        erased.wall_lines[axis] = (positions + (x, y)[axis]).tolist()
     return erased
 
 
@@ -224,7 +224,7 @@ class _ParallelLines:
         is_edge = self._is_edge.copy()
         is_edge[self._positions[without]] = False
         support = (is_edge | np.roll(is_edge, 1, axis=0))[self._positions].mean(axis=1)
-        return np.asarray(support >= np.where(self._is_between_faces, _MIN_LIKELY_SUPPORT, _MIN_SUPPORT))
+        return np.asarray(support >= np.where(self._is_between_faces, MIN_LIKELY_SUPPORT, MIN_SUPPORT))
 
     def _find_irregular_stripes(self, is_repeated: np.ndarray) -> np.ndarray:
         """Return which lines are among too many vertical seams beside a lone face, as with boards of many colours."""

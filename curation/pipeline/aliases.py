@@ -55,7 +55,7 @@ def find_aliased_clips(manifest: Manifest, should_check: NDArray[np.bool_], take
     is_alias = np.zeros(len(should_check), bool)
     if should_check.any() and taken_down.knows("size"):
         with use_listing_cache():
-            for rows, batch in manifest._iter_row_batches(len(should_check), _FILE_COLUMNS):
+            for rows, batch in manifest.iter_row_batches(len(should_check), _FILE_COLUMNS):
                 clips = pa.table(batch.filter(should_check[rows]))
                 files = with_columns(clips, size=read_stamps(clips["path"].to_pylist())["size"])
                 is_alias[rows][should_check[rows]] = find_aliases(files, taken_down, SourceChecksumReader())

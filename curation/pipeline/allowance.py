@@ -11,9 +11,9 @@ from faceloom.curation.analysis.sampling import pixels_in_span
 from faceloom.curation.config import CurationConfig, own_measures
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import selects_all_windows
-from faceloom.curation.selection.tiles import _MEASURED_STEP
+from faceloom.curation.selection.tiles import MEASURED_STEP
 from faceloom.shards.schema import HEIGHT, WIDTH
-from faceloom.video.probe import _MAX_CLIP_HOURS, OversizedVideoError, Probe
+from faceloom.video.probe import MAX_CLIP_HOURS, OversizedVideoError, Probe
 
 
 def compute_extra_deadline_s(clip: Clip, probed: Probe, config: CurationConfig) -> float:
@@ -37,9 +37,9 @@ def compute_extra_deadline_s(clip: Clip, probed: Probe, config: CurationConfig) 
 
 def check_clip_duration(clip: Clip, probed: Probe) -> None:
     """Raise :class:`OversizedVideoError` if ``clip`` lasts longer than is supported."""
-    if (hours := _compute_clip_duration_s(clip, probed) / 3600) > _MAX_CLIP_HOURS:
+    if (hours := _compute_clip_duration_s(clip, probed) / 3600) > MAX_CLIP_HOURS:
         raise OversizedVideoError(
-            f"{clip.path} lasts {hours:.1f} hours, but at most {_MAX_CLIP_HOURS} are supported; split it, or list "
+            f"{clip.path} lasts {hours:.1f} hours, but at most {MAX_CLIP_HOURS} are supported; split it, or list "
             "shorter segments of it"
         )
 
@@ -47,7 +47,7 @@ def check_clip_duration(clip: Clip, probed: Probe) -> None:
 def _estimate_measure_time_s(clip: Clip, probed: Probe, config: CurationConfig) -> float:
     """Return how long the user's measures may take for one person. In the worst case, they see and reject every window."""
     # The stride is the number of analysed frames from one measured window to the next.
-    stride = _MEASURED_STEP if selects_all_windows(clip, config) else config.window.stride
+    stride = MEASURED_STEP if selects_all_windows(clip, config) else config.window.stride
     num_windows = 1 + _compute_clip_duration_s(clip, probed) * config.video.fps / stride
     if len(config.export.frames) > 1:
         num_windows *= 2  # Where a longer window is rejected, the shortest one is tried too.

@@ -23,7 +23,7 @@ from itertools import dropwhile
 
 import numpy as np
 
-from faceloom.curation.analysis.combs import InterlacingCheck, _Combed
+from faceloom.curation.analysis.combs import Combed, InterlacingCheck
 from faceloom.curation.analysis.damage import DamageSplitter
 from faceloom.curation.analysis.first_look import SKIPPED_KEY
 from faceloom.curation.analysis.lanes import AnalysedLane, RuleFailure, SegmentAnalyser
@@ -43,7 +43,7 @@ from faceloom.curation.cutting.videos import SampleFieldsLoader, SampleVideoCach
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.view import Shot
 from faceloom.curation.pipeline.skipping import FacelessSpanSkipper, relabel_margins
-from faceloom.curation.planning.model_files import _needs_overlay_probe
+from faceloom.curation.planning.model_files import needs_overlay_probe
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.curation.selection.cuts import ReviewerCutApplier
@@ -58,7 +58,7 @@ from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.shards.decisions.decisions import ReviewDecision
 from faceloom.shards.format.ledger_columns import CUT_COLUMN
-from faceloom.shards.schema import _EYES_OPEN_KEY, _TOKENS_FROM_KEY
+from faceloom.shards.schema import EYES_OPEN_KEY, TOKENS_FROM_KEY
 from faceloom.shards.side_tables.analysis import ClipTables
 from faceloom.video.probe import FrameReader, Probe, VideoError
 from faceloom.video.shared_reader import SharedReader
@@ -72,7 +72,7 @@ def selects_all_windows(clip: Clip, config: CurationConfig) -> bool:
 
     Otherwise, only the best few windows of the main person are selected.
     """
-    return config._fills_shots or clip.box is not None
+    return config.fills_shots or clip.box is not None
 
 
 class ClipPipeline:
@@ -150,7 +150,7 @@ class ClipPipeline:
             probed: The clip's file, with its frame sizes and timestamps.
             all_statistics: Keep computing statistics after a rule has failed. Ignored if :func:`selects_all_windows`.
         """
-        if probed._photo:
+        if probed.photo:
             return self._select_photo(probed)
 
         # ``video.salvage`` keeps the intact parts of a damaged video. Without it, no damage is searched for.
@@ -179,7 +179,7 @@ class ClipPipeline:
             return None
 
         # A clip that fails a rule on its size, length or tags is not decoded at all.
-        config = config._fit_to_take(part.statistics["duration_s"])
+        config = config.fit_to_take(part.statistics["duration_s"])
         statistics = part.statistics | self._get_tag_statistics(part.probed)
         del statistics["repeated_share"]  # This is judged per shot.
         if first_failure(statistics, config):
@@ -235,13 +235,13 @@ class ClipPipeline:
         )
 
         # To save a pass over progressive footage, first check the frames while the analysis decodes them. A watched
-        # part raises ``_Combed`` if it turns out to be interlaced. The results so far then came from the wrong pixels,
+        # part raises ``Combed`` if it turns out to be interlaced. The results so far then came from the wrong pixels,
         # and are discarded. ``watch_parts`` returns None if the check is off or must run beforehand. The analysis is
         # relied on to read every frame only if it searches for jump cuts (``edits.find``) and fills every shot with
         # windows.
         reads_every_frame = self._config.edits.find and selects_all_windows(self._clip, self._config)
         if (watched_parts := check.watch_parts(reads_every_frame)) is not None:
-            with suppress(_Combed):
+            with suppress(Combed):
                 return self.select_from_segments(self._begin_attempt(watched_parts, unread), all_statistics)
             self._store.clear()
 
@@ -277,7 +277,7 @@ class ClipPipeline:
 
     def _get_tag_statistics(self, probed: Probe) -> dict[str, float]:
         """Return the statistics from the file's metadata, such as a slow-motion tag, if ``video.vet`` is on."""
-        return probed._tags if probed._tags and self._config.video.vet else {}
+        return probed.tags if probed.tags and self._config.video.vet else {}
 
     def select_from_segments(self, parts: Sequence[SourceSegment], all_statistics: bool = False) -> WindowSelection:
         """Select the windows of a clip that is already split into ``parts``.
@@ -287,7 +287,7 @@ class ClipPipeline:
         """
         total_s = max(part.end_s for part in parts) - min(part.sampling.times_s[0] for part in parts)
         # A clip that is too short for a full window may be allowed a lower `window.min_frames`.
-        self._config = self._config._fit_to_take(total_s if parts[1:] else parts[0].statistics["duration_s"])
+        self._config = self._config.fit_to_take(total_s if parts[1:] else parts[0].statistics["duration_s"])
         if selects_all_windows(self._clip, self._config):
             self.selection = self._select_all_windows(sorted(parts, key=lambda part: part.sampling.times_s[0]))
         else:
@@ -314,13 +314,13 @@ class ClipPipeline:
             and face_config.encoder != "none"
             and (token_source := self._find_token_source(chosen, draft)) is not chosen
         ):
-            draft.meta[_TOKENS_FROM_KEY] = token_source.clip.clip_id
+            draft.meta[TOKENS_FROM_KEY] = token_source.clip.clip_id
         return draft
 
     def get_reader(self, probed: Probe) -> FrameReader:
         """Return a frame reader for one part. If its reader from the analysis is left, frames may be cached."""
         readers = [*self._piece_readers, *([] if self._footage is None else [self._footage.reader])]
-        return next((reader for reader in readers if reader._probe is probed), None) or FrameReader(probed)
+        return next((reader for reader in readers if reader.probe is probed), None) or FrameReader(probed)
 
     def get_analysis_tables(self) -> ClipTables:
         """Return the analysis tables to save with the dataset.
@@ -347,7 +347,7 @@ class ClipPipeline:
         shot_key = chosen.lane, sum(start <= chosen.window.start for start, _ in shots)
 
         # Register this sample if it is the first of its kind. The second entry of the key is the number of the shot.
-        first_sample = self._first_samples.setdefault((*shot_key, draft.meta.get(_EYES_OPEN_KEY, True)), chosen)
+        first_sample = self._first_samples.setdefault((*shot_key, draft.meta.get(EYES_OPEN_KEY, True)), chosen)
         return self._first_samples.get((*shot_key, True), first_sample)
 
     def _make_draft(
@@ -383,11 +383,11 @@ class ClipPipeline:
             self._tools is None
             or may_change
             or len(self._early_drafts) >= _MAX_EARLY_DRAFTS
-            or reader._has_cached(part_frames)
+            or reader.has_cached(part_frames)
         ):
             return
         # If the window was not decoded at all, cutting it later costs no more than cutting it now.
-        if not reader._has_cached(_get_source_frames(lane, window)[:1]):
+        if not reader.has_cached(_get_source_frames(lane, window)[:1]):
             return
         window = replace(window, statistics={**lane.statistics, **window.statistics})
 
@@ -497,7 +497,7 @@ class ClipPipeline:
         self._footage = SegmentReader(part, self._store, self._tools, self._config, self._clock, export_fps)
 
         # A piece's deinterlacing plan covers only its own frames, so such a piece cannot share a cache.
-        if SKIPPED_KEY in part.statistics and part.probed._combing is None:
+        if SKIPPED_KEY in part.statistics and part.probed.combing is None:
             if self._piece_readers:
                 self._footage.reader.take_over_cache(self._piece_readers[-1])
             self._piece_readers.append(self._footage.reader)
@@ -535,8 +535,8 @@ class ClipPipeline:
         # The prober looks for overlays in the final crop, and may move the crop. It must not move a reviewer's crop,
         # which is judged with `all_statistics`.
         prober = None
-        if _needs_overlay_probe(self._config) and lane.followed.overlays is not None and not all_statistics:
-            overlay_model = None if self._tools is None else self._tools._probe
+        if needs_overlay_probe(self._config) and lane.followed.overlays is not None and not all_statistics:
+            overlay_model = None if self._tools is None else self._tools.probe
             prober = CropProber(lane.followed, self._footage.reader, self._store, overlay_model, self._config)
         return WindowJudge(
             lane.followed,

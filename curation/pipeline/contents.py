@@ -16,7 +16,7 @@ from faceloom.curation.pipeline.fetch import FetchError, read_checksum
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.runtime.tasks import is_connected, map_tasks
 from faceloom.storage.transfers import current
-from faceloom.storage.urls import _is_url
+from faceloom.storage.urls import is_url
 from faceloom.video.probe import VideoError
 
 _SourcePaths = tuple[str, str | None]
@@ -65,7 +65,7 @@ class SourceChecksumReader:
 
 def _make_absolute(path: str) -> str:
     """Return a local path as an absolute one, and a URL unchanged."""
-    return path if _is_url(path) or "://" in path else str(Path(path).absolute())
+    return path if is_url(path) or "://" in path else str(Path(path).absolute())
 
 
 def _read_batch(batch: Sequence[_SourcePaths]) -> list[str | None]:

@@ -33,7 +33,7 @@ from faceloom.storage.location import location
 from faceloom.storage.shared_copies import ensure_shared_copy
 from faceloom.storage.storage_errors import scrubbed
 from faceloom.storage.transfers import Attempts, StorageConfig, TooLarge, download
-from faceloom.storage.urls import _is_url, is_remote
+from faceloom.storage.urls import is_remote, is_url
 from faceloom.video.audio.audio_file import UnpairedError, with_audio_file
 from faceloom.video.photo_file import probe_photo
 from faceloom.video.playlists.assembled import read_identity
@@ -85,8 +85,8 @@ class LocalSource:
         self.clip = clip
 
         # This object retries transfers, and owns the temporary folder that holds the copy.
-        self._attempts = Attempts(config)
-        self._copy: Path | None = None
+        self.attempts = Attempts(config)
+        self.copy: Path | None = None
         self._error: Exception | None = None
         self._version_and_checksum: tuple[_FileVersion, str] | None = None
         """The state of the file at the last call of :meth:`read_checksum`."""
@@ -94,7 +94,7 @@ class LocalSource:
     @property
     def retries(self) -> int:
         """How often fetching the file was retried."""
-        return self._attempts.retries
+        return self.attempts.retries
 
     def path(self, clock: StepClock) -> str:
         """Return the path of the file on this machine.
@@ -107,8 +107,8 @@ class LocalSource:
             FetchError: If the storage refuses the request, or all attempts have failed.
             OSError: If this machine is at fault, for example because it has no room.
         """
-        if self._copy is not None:
-            return str(self._copy)
+        if self.copy is not None:
+            return str(self.copy)
         origin = location(self.clip.path)
         if not is_remote(origin) and not is_composite(self.clip.path):
             return self.clip.path
@@ -116,7 +116,7 @@ class LocalSource:
             if self._error is not None:
                 raise self._error
             try:
-                self._copy = self._fetch(origin)
+                self.copy = self._fetch(origin)
             except Exception as error:
                 self._error = error
                 raise
@@ -126,15 +126,15 @@ class LocalSource:
             if is_connected():
                 from faceloom.runtime.pools.keepers import offer_to_node_cache
 
-                offer_to_node_cache(self.clip.path, self._copy)
-        return str(self._copy)
+                offer_to_node_cache(self.clip.path, self.copy)
+        return str(self.copy)
 
     def read_checksum(self, clock: StepClock) -> str:
         """Return the file's checksum ``size:crc32c``, and remember it for :meth:`refuse_changed`.
 
         A CRC is enough to notice a change, and is as fast as reading. The errors of :meth:`path` are passed on.
         """
-        self._version_and_checksum = _read_version_and_checksum(self.path(clock))
+        self._version_and_checksum = read_version_and_checksum(self.path(clock))
         return self._version_and_checksum[1]
 
     def refuse_changed(self) -> None:
@@ -142,7 +142,7 @@ class LocalSource:
 
         A fetched copy is not checked.
         """
-        if self._version_and_checksum is None or self._copy is not None:
+        if self._version_and_checksum is None or self.copy is not None:
             return
         old_version, checksum = self._version_and_checksum
         new_version = _stat_version(old_version.path)
@@ -162,13 +162,13 @@ class LocalSource:
 
     def told(self, text: str) -> str:
         """Prepare a message for the user: replace the copy's path with the source's, and remove secrets."""
-        if self._copy is not None:
-            text = text.replace(str(self._copy), self.clip.path)
+        if self.copy is not None:
+            text = text.replace(str(self.copy), self.clip.path)
         return scrubbed(text)
 
     def close(self) -> None:
         """Release the copy, if there is one. It is removed unless another worker still needs it."""
-        self._attempts.close()
+        self.attempts.close()
 
     def _fetch(self, origin: Path) -> Path:
         """Download or assemble the source, or share another worker's copy, and return the copy's path."""
@@ -177,10 +177,10 @@ class LocalSource:
         # Keep the suffix, because demuxers and error messages use it.
         suffix = "" if is_joined else PurePosixPath(origin.name).suffix
         name = _make_copy_name(self.clip.path) + (suffix if _SAFE_SUFFIX_PATTERN.fullmatch(suffix) else "")
-        limit_mib = self._attempts.config.source_mib
+        limit_mib = self.attempts.config.source_mib
         try:
-            with self._attempts.in_use():
-                return ensure_shared_copy(self._attempts.scratch, name, lambda copy: write(copy, limit_mib << 20))
+            with self.attempts.in_use():
+                return ensure_shared_copy(self.attempts.scratch, name, lambda copy: write(copy, limit_mib << 20))
         except FileNotFoundError:
             raise NotAFileError(f"{origin} does not exist; restore the file or remove it from the manifest") from None
         except TooLarge:
@@ -201,7 +201,7 @@ def remote_source(clip: Clip) -> str | None:
 
     Return None for a local file or archive.
     """
-    return clip.path if ("://" in clip.path and _is_url(clip.path)) or is_composite(clip.path) else None
+    return clip.path if ("://" in clip.path and is_url(clip.path)) or is_composite(clip.path) else None
 
 
 def list_files(clip: Clip) -> list[str]:
@@ -214,7 +214,7 @@ def read_checksum(clip: Clip, storage: StorageConfig) -> str:
 
     The errors of :meth:`LocalSource.path` are passed on.
     """
-    with closing(_LastSourceCache(storage)) as sources:
+    with closing(LastSourceCache(storage)) as sources:
         return sources.add_audio_checksum(clip, sources.open(clip).read_checksum(StepClock()), StepClock())
 
 
@@ -233,7 +233,7 @@ def _make_copy_name(url: str) -> str:
     ).hexdigest()
 
 
-class _LastSourceCache:
+class LastSourceCache:
     """Keeps the source that a worker used last, with its probe and its audio file.
 
     The worker's next clip often comes from the same source, which then need not be copied or probed again.
@@ -262,12 +262,12 @@ class _LastSourceCache:
         if (
             last_source is not None
             and last_source.clip.path == clip.path
-            and last_source._copy is not None
-            and last_source._copy.exists()
+            and last_source.copy is not None
+            and last_source.copy.exists()
         ):
             last_source.clip = clip
-            last_source._attempts.retries = 0
-            if self._audio is not None and self._audio._copy is None:
+            last_source.attempts.retries = 0
+            if self._audio is not None and self._audio.copy is None:
                 self._close_audio()
             return last_source
         self.close()
@@ -342,7 +342,7 @@ class _LastSourceCache:
     def get_combined_checksum(self, probed: Probe) -> str:
         """Return the checksums of the files that ``probed`` reads, joined by ``+``. An unused audio file is left out."""
         return "+".join(
-            _read_version_and_checksum(file.path)[1] for file in (probed, probed._audio_file) if file is not None
+            read_version_and_checksum(file.path)[1] for file in (probed, probed.audio_file) if file is not None
         )
 
     def refuse_changed(self) -> None:
@@ -367,7 +367,7 @@ class _LastSourceCache:
         if (
             audio_source is None
             or audio_source.clip.path != path
-            or (audio_source._copy is not None and not audio_source._copy.exists())
+            or (audio_source.copy is not None and not audio_source.copy.exists())
         ):
             self._close_audio()
             audio_source = self._audio = LocalSource(replace(clip, path=path), self._config)
@@ -394,7 +394,7 @@ def _stat_version(path: str) -> _FileVersion | None:
     return _FileVersion(path, status.st_size, status.st_mtime_ns, status.st_ino, touched_ns)
 
 
-def _read_version_and_checksum(path: str) -> tuple[_FileVersion, str]:
+def read_version_and_checksum(path: str) -> tuple[_FileVersion, str]:
     """Return the version and the checksum of a local file.
 
     Raises:

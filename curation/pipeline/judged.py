@@ -5,7 +5,7 @@ the number of a block. A source is normally verified by the checksum in its ledg
 checksum is then taken from the block's stored analysis. If that has none either, the source's frames are compared with
 a sample that was cut from it.
 
-A source's *probe* holds its properties, such as frame sizes and timestamps. A :class:`_LastSourceCache` fetches a
+A source's *probe* holds its properties, such as frame sizes and timestamps. A :class:`LastSourceCache` fetches a
 source if it is remote, and keeps the latest copy and probe.
 """
 
@@ -23,7 +23,7 @@ from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.cutting.comparing import source_matches_sample
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.fetch import RESTORE, FetchError, SourceChangedError, _LastSourceCache
+from faceloom.curation.pipeline.fetch import RESTORE, FetchError, LastSourceCache, SourceChangedError
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
@@ -94,7 +94,7 @@ class CuratedSource:
         """Return the checksum from the ledger, or else from the stored analysis, where earlier releases kept it, or None."""
         return self.checksum or (self.traces.find_checksum() if self.traces else None)
 
-    def probe(self, sources: _LastSourceCache, clock: StepClock) -> Probe:
+    def probe(self, sources: LastSourceCache, clock: StepClock) -> Probe:
         """Fetch the file, verify it, and return its probe.
 
         Call ``sources.refuse_changed()`` when you have finished reading.
@@ -178,7 +178,7 @@ class DuplicateSources:
     def __init__(self, root: Path) -> None:
         self._root = root
 
-    def probe(self, curated: CuratedSource, sources: _LastSourceCache, clock: StepClock) -> Probe:
+    def probe(self, curated: CuratedSource, sources: LastSourceCache, clock: StepClock) -> Probe:
         """Fetch and verify a source, or else one of its duplicates, and return the probe.
 
         The ledger is read only if :meth:`CuratedSource.probe` fails for the source itself. If no duplicate works
@@ -215,11 +215,11 @@ class SourceOpener:
     def __init__(self, storage: StorageConfig, copies: int) -> None:
         self._storage = storage
         self._copies = copies
-        self._caches: dict[str, _LastSourceCache] = {}
+        self._caches: dict[str, LastSourceCache] = {}
         """The cache of each recent source by path, with the most recently used one last."""
 
     @contextmanager
-    def open(self, judged: CuratedSource) -> Iterator[tuple[Probe, _LastSourceCache]]:
+    def open(self, judged: CuratedSource) -> Iterator[tuple[Probe, LastSourceCache]]:
         """Fetch and verify a source. Yield its probe, and the cache whose ``with_audio`` attaches its audio file.
 
         The errors of :meth:`CuratedSource.probe` are passed on.
@@ -232,7 +232,7 @@ class SourceOpener:
         # Move this source to the end, as the most recently used. Closing an older cache releases its copy, but keeps
         # its probe.
         sources = self._caches[path] = (
-            self._caches.pop(path) if path in self._caches else _LastSourceCache(self._storage)
+            self._caches.pop(path) if path in self._caches else LastSourceCache(self._storage)
         )
         for older_cache in list(self._caches.values())[: -self._copies]:
             older_cache.close()

@@ -22,10 +22,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.curation.additions import _clip_ids_to_uint64
+from faceloom.curation.additions import clip_ids_to_uint64
 from faceloom.curation.analysis.store.tables import PARTS
 from faceloom.curation.ledger import manifest_rows, read_fragments
-from faceloom.curation.manifest.clips import _IDENTITY_COLUMNS, Clip, _make_id
+from faceloom.curation.manifest.clips import IDENTITY_COLUMNS, Clip, make_id
 from faceloom.curation.pipeline.reused import ClipReuse
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
@@ -93,13 +93,13 @@ class ReusableAnalysis:
         # A clip's further samples have rows too, which name the clip in ``of_clip``, and which ``manifest_rows`` drops.
         # The identity columns are those from which an id is computed. They are needed to find a revised clip's original
         # id.
-        columns = ["clip_id", "of_clip", *(_IDENTITY_COLUMNS if record.revisions else ())]
+        columns = ["clip_id", "of_clip", *(IDENTITY_COLUMNS if record.revisions else ())]
         for rows in map(manifest_rows, read_fragments([ledger_path(dataset, part) for part in parts], columns)):
-            ids_by_part.append(_clip_ids_to_uint64(rows["clip_id"].to_pylist()))
+            ids_by_part.append(clip_ids_to_uint64(rows["clip_id"].to_pylist()))
             if "revision" not in rows.column_names:
                 continue
             for row in rows.filter(pc.is_valid(rows["revision"])).to_pylist():
-                revised[_make_id(**{name: row[name] for name in _IDENTITY_COLUMNS if name != "revision"})] = row[
+                revised[make_id(**{name: row[name] for name in IDENTITY_COLUMNS if name != "revision"})] = row[
                     "clip_id"
                 ]
 
@@ -144,7 +144,7 @@ class ReusableAnalysis:
 
     def part_of(self, clip_id: str) -> int | None:
         """Return the number of the block that has the clip, or None if no block with a stored analysis has it."""
-        numeric_id = _clip_ids_to_uint64([clip_id])[0]
+        numeric_id = clip_ids_to_uint64([clip_id])[0]
         position = int(np.searchsorted(self.ids, numeric_id))
         return int(self.parts[position]) if position < len(self.ids) and self.ids[position] == numeric_id else None
 

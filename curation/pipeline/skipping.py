@@ -84,7 +84,7 @@ class FacelessSpanSkipper:
             first = int(piece.sampling.indices[0])
             last = int(np.searchsorted(part.probed.pts_s, piece.end_s - SAME_INSTANT_S)) - 1
             self._inspections.append(inspection := DamageInspection(part.probed, first, last))
-            self.analysed.append(replace(piece, probed=replace(piece.probed, _lend=inspection.lend_frames)))
+            self.analysed.append(replace(piece, probed=replace(piece.probed, lend=inspection.lend_frames)))
 
     def confirm_clean(self) -> bool:
         """Finish inspecting the analysed pieces, and return whether they are free of damage. If so, store that."""

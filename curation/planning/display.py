@@ -23,7 +23,7 @@ from faceloom.curation.accounting.words import format_footage_duration, format_t
 from faceloom.curation.flow.estimator import FlowConfig
 from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.planning.pieces import compute_piece_s
-from faceloom.curation.preflight import _UNLIMITED_WINDOWS, CurationPlan, PoolSizes
+from faceloom.curation.preflight import UNLIMITED_WINDOWS, CurationPlan, PoolSizes
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.format.photos import PHOTO_OUTCOME_LABEL, PHOTO_RULE
 from faceloom.shards.format.source_identity import format_sources
@@ -55,14 +55,14 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
 
     # `sizes` lists the clips per block if blocks are sized by duration, and is empty if they all have `block_clips`.
     block_size = f"up to {max(manifest.sizes)}" if manifest.sizes else manifest.block_clips
-    flow_workers_text = f", {sizes.flow} {_name_flow_pool(plan.config.flow)}" if sizes.flow else ""
+    flow_workers_text = f", {sizes.flow} {name_flow_pool(plan.config.flow)}" if sizes.flow else ""
     measure_workers_text = f", {sizes.measure} measure" if sizes.measure else ""
 
-    # `_lacking` describes the models that the user must still supply. Without them, the run's fingerprint is not known.
-    model_notes = ["some are missing (see below)"] if plan._lacking else []
+    # `lacking` describes the models that the user must still supply. Without them, the run's fingerprint is not known.
+    model_notes = ["some are missing (see below)"] if plan.lacking else []
     model_notes += [f"to download when the run starts: {', '.join(plan.to_fetch)}"] if plan.to_fetch else []
     return {
-        "manifest": f"{plan.manifest.path} ({pluralize(plan._original_manifest.clips, 'video')})",
+        "manifest": f"{plan.manifest.path} ({pluralize(plan.original_manifest.clips, 'video')})",
         **_describe_footage(plan),
         "clips": f"{manifest.clips} in {pluralize(manifest.blocks, 'block')} of {block_size}{additions_text}",
         "done": f"{len(plan.done)} blocks",
@@ -75,16 +75,16 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
         "face tokens": _FACE_ENCODER_DESCRIPTIONS[plan.config.face.encoder],
         "crop": plan.config.crop.mode,
         "windows": f"up to {max_windows} per video"
-        if (max_windows := plan.config.window.most) < _UNLIMITED_WINDOWS
+        if (max_windows := plan.config.window.most) < UNLIMITED_WINDOWS
         else "all that pass",
         "all statistics": "yes" if plan.all_statistics else "no",
-        "run": "unknown until the missing models are supplied" if plan._lacking else plan.record.config_fingerprint,
+        "run": "unknown until the missing models are supplied" if plan.lacking else plan.record.config_fingerprint,
     }
 
 
 def _describe_footage(plan: CurationPlan) -> dict[str, str]:
     """Return the plan's row on the duration of the footage, or an empty dict if the run does not split clips into pieces."""
-    if (pieces := plan._pieces) is None:
+    if (pieces := plan.pieces) is None:
         return {}
 
     # `unread` counts the clips that were left whole because their files were not read. `seconds` has 0 for them.
@@ -95,7 +95,7 @@ def _describe_footage(plan: CurationPlan) -> dict[str, str]:
     }
 
 
-def _name_flow_pool(flow: FlowConfig) -> str:
+def name_flow_pool(flow: FlowConfig) -> str:
     """Return the flow pool's name for users: ``flow``, or ``token`` if flow is off and the pool only runs SigLIP."""
     return "token" if flow.model == "none" else "flow"
 
@@ -152,7 +152,7 @@ def outcome_table(ledger: pa.Table) -> Table:
     return table
 
 
-def _build_time_table(breakdown: TimeBreakdown) -> Table:
+def build_time_table(breakdown: TimeBreakdown) -> Table:
     """Return a table of the footage's duration by outcome and reason.
 
     Each of ``breakdown.costs`` is one outcome and reason. Its ``seconds`` is its part of the footage's duration, and

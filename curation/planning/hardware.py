@@ -15,14 +15,14 @@ from dataclasses import dataclass
 from typing import Any
 
 from faceloom.config import load
-from faceloom.curation.config import CurationConfig, _list_pool_measures, other_than_default, own_measures
+from faceloom.curation.config import CurationConfig, list_pool_measures, other_than_default, own_measures
 from faceloom.curation.measure.transcript import CPU_MODEL, GPU_MODEL
 from faceloom.curation.planning.worker_memory import (
     estimate_measure_worker_gib,
     estimate_shared_gib,
     estimate_worker_gib,
 )
-from faceloom.curation.preflight import _count_measure_workers
+from faceloom.curation.preflight import count_measure_workers
 from faceloom.errors import UserError
 from faceloom.host import machine
 from faceloom.host.installation import cuda_fault
@@ -30,7 +30,7 @@ from faceloom.runtime.nodes import foreseen
 from faceloom.runtime.nodes.losses import list_lost_gpu_nodes
 from faceloom.runtime.pools.workers import fits
 
-_WHISPER_CPU_S_PER_S = {CPU_MODEL: 0.66, GPU_MODEL: 45 / 20}
+WHISPER_CPU_S_PER_S = {CPU_MODEL: 0.66, GPU_MODEL: 45 / 20}
 """The CPU seconds that each Whisper model takes per second of audio, as measured by ``bench.transcripts``."""
 
 GPU_FLOW_SETTINGS = {"scale": 0.5, "dtype": "tf32"}
@@ -200,7 +200,7 @@ def choose_measure_defaults(config: CurationConfig, hardware: ClusterHardware) -
     # fit on one GPU. There must be room for one, or for two if the flow pool needs the GPU as well.
     workers_per_measure = _estimate_gpu_capacity(hardware) / len(gpu_measures)
     shares_with_flow = uses_gpus(config, hardware)
-    if workers_per_measure < 1 + shares_with_flow or _find_cuda_fault(hardware):
+    if workers_per_measure < 1 + shares_with_flow or find_cuda_fault(hardware):
         return {}
     # If the flow pool does not use the GPU, two workers are enough to keep it busy.
     return {
@@ -231,7 +231,7 @@ def choose_pool_defaults(config: CurationConfig, hardware: ClusterHardware) -> d
     face_gib, flow_gib = estimate_worker_gib(config, on_gpus)
 
     # If another pool uses the GPUs too, a flow worker takes at most half of one by default.
-    has_measure_pool = bool(hardware.total("GPU") and _list_pool_measures(config))
+    has_measure_pool = bool(hardware.total("GPU") and list_pool_measures(config))
     min_workers_per_gpu = 2 if config.run.face.gpus or has_measure_pool else 1
     flow_gpus = config.run.flow.gpus or 1 / max(_choose_workers_per_gpu(hardware, flow_gib), min_workers_per_gpu)
 
@@ -274,7 +274,7 @@ def choose_pool_defaults(config: CurationConfig, hardware: ClusterHardware) -> d
     pools["face"] |= _choose_frame_cache(config, face_hardware, face_cpus * scale, face_gib)
     if not on_gpus:
         return {"run": pools | held_setting}
-    if fault := _find_cuda_fault(hardware):
+    if fault := find_cuda_fault(hardware):
         raise UserError(f"{fault}; or run without the GPU: --set run.flow.gpus=0")
     pools["flow"]["gpus"] = flow_gpus
     return {"run": pools | held_setting, "flow": {"device": "cuda"}, "face": {"device": "cuda"}}
@@ -285,7 +285,7 @@ def describe_memory_shortage(config: CurationConfig, hardware: ClusterHardware) 
     on_gpus = uses_gpus(config, hardware)
     available_gib = hardware.total("memory") / 2**30
     needed_gib = sum(estimate_worker_gib(config, on_gpus)) + estimate_shared_gib(config, on_gpus)
-    needed_gib += estimate_measure_worker_gib(config) if _list_pool_measures(config) else 0
+    needed_gib += estimate_measure_worker_gib(config) if list_pool_measures(config) else 0
     if not hardware.nodes or needed_gib <= available_gib:
         return None
     return (
@@ -312,10 +312,10 @@ def describe_cpu_whisper(config: CurationConfig, hardware: ClusterHardware) -> s
     """
     if "transcript" not in config.measures or config.run.measure.gpus or config.run.face.gpus:
         return None
-    model = _get_whisper_model(config)
-    fault = _find_cuda_fault(hardware)
+    model = get_whisper_model(config)
+    fault = find_cuda_fault(hardware)
     cost = (
-        f"Whisper runs on CPUs, and needs about {_WHISPER_CPU_S_PER_S[model]:.1f} core hours per hour of samples"
+        f"Whisper runs on CPUs, and needs about {WHISPER_CPU_S_PER_S[model]:.1f} core hours per hour of samples"
         if model
         else None
     )
@@ -326,12 +326,12 @@ def _count_measure_workers_beside(config: CurationConfig, hardware: ClusterHardw
     """Return the size that the measure pool will have once each flow worker reserves ``flow_gpus`` of a GPU."""
     flow_pool = config.run.flow.model_copy(update={"gpus": flow_gpus})
     planned_config = config.model_copy(update={"run": config.run.model_copy(update={"flow": flow_pool})})
-    return _count_measure_workers(
+    return count_measure_workers(
         planned_config, {kind: hardware.total(kind) for node in hardware.nodes for kind in node}
     )
 
 
-def _find_cuda_fault(hardware: ClusterHardware) -> str | None:
+def find_cuda_fault(hardware: ClusterHardware) -> str | None:
     """Return why torch cannot use this machine's GPUs, or None if no fault is found.
 
     GPUs without a known driver are not checked. They were either found by torch, or only described for a forecast.
@@ -398,9 +398,9 @@ def _estimate_gpu_capacity(hardware: ClusterHardware) -> float:
     return min([_MAX_WORKERS_PER_GPU, *((gpu.free_mib or 0) / 1024 / GPU_GIB_PER_WORKER for gpu in hardware.gpus)])
 
 
-def _get_whisper_model(config: CurationConfig) -> str | None:
+def get_whisper_model(config: CurationConfig) -> str | None:
     """Return the name of the Whisper model, or None if there are no transcripts or the model's cost is not known."""
     if "transcript" not in config.measures:
         return None
     model = str(config.measures["transcript"].get("model", CPU_MODEL))
-    return model if model in _WHISPER_CPU_S_PER_S else None
+    return model if model in WHISPER_CPU_S_PER_S else None

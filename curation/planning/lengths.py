@@ -28,9 +28,9 @@ from numpy.typing import NDArray
 from faceloom.curation.manifest.clips import Clip
 from faceloom.errors import UserError
 from faceloom.host.messages.progress_hook import iter_with_progress
-from faceloom.runtime.subprocesses import _SubprocessPool
+from faceloom.runtime.subprocesses import SubprocessPool
 from faceloom.runtime.tasks import is_connected, map_tasks
-from faceloom.shards.dataset import _LENGTHS_NAME
+from faceloom.shards.dataset import LENGTHS_NAME
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.photos import is_photo
 from faceloom.storage.archives.index import read_index
@@ -39,14 +39,14 @@ from faceloom.storage.archives.shelf import MemberCache, get_member_cache
 from faceloom.storage.location import location
 from faceloom.storage.runs import find_run
 from faceloom.storage.transfers import StorageConfig, TooLarge, attempts, download
-from faceloom.storage.urls import _is_url, is_remote
+from faceloom.storage.urls import is_remote, is_url
 from faceloom.storage.whole_files import make_folder, read_bytes, write_atomic
 from faceloom.video.files.length import read_local_duration_s
 from faceloom.video.files.remote_length import NoRangeSupport, StorageUnreachable, read_remote_duration_s
 
 CLIP_LENGTH_DTYPE = np.dtype([("clip", "<u8"), ("seconds", "<f8")])
 """A row of a length table: a clip's id, and its duration in seconds or NaN if unknown. Stored tables are sorted by id."""
-_NUM_READERS = 16
+NUM_READERS = 16
 """The maximum number of reader processes on the driver, for local files and for remote files each."""
 _LOCAL_FILES_PER_READER = 64
 """The number of local files for which it pays to start another reader."""
@@ -84,7 +84,7 @@ class LengthReadOptions:
 def load_stored_lengths(out: Path) -> NDArray[Any]:
     """Load the length table of the dataset ``out``. The result is empty if the table is missing or damaged."""
     try:
-        table = np.load(io.BytesIO(read_bytes(out / _LENGTHS_NAME)), allow_pickle=False)
+        table = np.load(io.BytesIO(read_bytes(out / LENGTHS_NAME)), allow_pickle=False)
     except (FileNotFoundError, NotADirectoryError, ValueError, EOFError):
         return np.empty(0, CLIP_LENGTH_DTYPE)
     return np.asarray(table) if table.dtype == CLIP_LENGTH_DTYPE else np.empty(0, CLIP_LENGTH_DTYPE)
@@ -92,7 +92,7 @@ def load_stored_lengths(out: Path) -> NDArray[Any]:
 
 def store_lengths(out: Path, table: NDArray[Any]) -> None:
     """Replace the length table of the dataset ``out`` atomically."""
-    write_atomic(out / _LENGTHS_NAME, lambda stream: np.save(stream, table))
+    write_atomic(out / LENGTHS_NAME, lambda stream: np.save(stream, table))
 
 
 def merge_length_tables(*tables: NDArray[Any]) -> NDArray[Any]:
@@ -113,17 +113,15 @@ class LengthReader:
     """
 
     def __init__(
-        self, storage: StorageConfig, trusted_below_s: float, deadline_s: float, processes: int = _NUM_READERS
+        self, storage: StorageConfig, trusted_below_s: float, deadline_s: float, processes: int = NUM_READERS
     ) -> None:
         self._storage = storage
         self._deadline_s = deadline_s
         self._processes = processes
         self.make_single = partial(LengthReader, storage, trusted_below_s, deadline_s, 1)
         """A function that creates a reader with the same settings and a single process, for use in a Ray task."""
-        self._local = _SubprocessPool(partial(read_local_duration_s, trusted_below_s=trusted_below_s))
-        self._remote = _SubprocessPool(
-            partial(read_remote_duration_s, storage=storage, trusted_below_s=trusted_below_s)
-        )
+        self._local = SubprocessPool(partial(read_local_duration_s, trusted_below_s=trusted_below_s))
+        self._remote = SubprocessPool(partial(read_remote_duration_s, storage=storage, trusted_below_s=trusted_below_s))
 
     def lengths(self, clips: Sequence[Clip]) -> list[float]:
         """Return how many seconds of each clip's time span its file contains, or NaN if the file cannot be read.
@@ -180,7 +178,7 @@ class LengthReader:
             list(threads.map(index, archives))
         # A task on a cluster has a single reader and gets no cache. Its process, and with it the cache, would end
         # before the workers begin. ``kept_mib`` is the disk space for remote sources, and 0 turns the cache off.
-        if self._processes > 1 and self._storage.kept_mib and any(map(_is_url, archives)):
+        if self._processes > 1 and self._storage.kept_mib and any(map(is_url, archives)):
             return get_member_cache(self._storage.scratch, self._storage.kept_mib)
         return None
 
@@ -241,7 +239,7 @@ class LengthReader:
 
 def _make_absolute(path: str) -> str:
     """Make a relative path absolute. URLs and absolute paths, also of archive members, stay as they are."""
-    is_absolute = path.startswith("/") or _is_url(member[0] if (member := split_member_path(path)) else path)
+    is_absolute = path.startswith("/") or is_url(member[0] if (member := split_member_path(path)) else path)
     return path if is_absolute else str(location(path).absolute())
 
 
@@ -252,7 +250,7 @@ def uses_cluster(clips: float, count_cpus: Callable[[], float]) -> bool:
         clips: The number of clips to read.
         count_cpus: Returns the cluster's number of CPUs. It is called only if there are enough clips.
     """
-    return clips >= _CLUSTER_CLIPS and (count_cpus() > _NUM_READERS or (clips >= _WAKING_CLIPS and is_connected()))
+    return clips >= _CLUSTER_CLIPS and (count_cpus() > NUM_READERS or (clips >= _WAKING_CLIPS and is_connected()))
 
 
 def read_lengths(
@@ -302,7 +300,7 @@ def _read_on_cluster(clips: Iterator[Clip], num_clips: int, reader: LengthReader
     task_results = map_tasks(
         partial(_read_in_task, reader.make_single), spans, None, math.ceil(num_clips / clips_per_task)
     )
-    while result_batch := list(islice(task_results, _NUM_READERS)):
+    while result_batch := list(islice(task_results, NUM_READERS)):
         # A task returns the clip itself if its node may be at fault. The driver reads those again, because the split of
         # a clip must not depend on which node read it.
         retried_seconds = iter(

@@ -5,7 +5,7 @@ from functools import partial
 
 from faceloom.curation.character.recognition import MODEL_KEY, NETWORKS, PEOPLE_KEY
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.face_tokens.encoder import _find_model_folder, _is_paper_model
+from faceloom.curation.face_tokens.encoder import find_model_folder, is_paper_model
 from faceloom.curation.measure.sound import SYNCNET_FILE, SYNCNET_KEY
 from faceloom.errors import UserError
 from faceloom.landmarks.smirk.backend import smirk_fingerprint
@@ -33,8 +33,8 @@ def describe_missing_curation_models(config: CurationConfig) -> tuple[str, ...]:
         lookups.append(partial(user_path, SYNCNET_FILE, SYNCNET_KEY))
 
     # The SigLIP model of the SkyReels-A1 paper is downloaded when it is needed. Any other must be there already.
-    if config.face.encoder == "siglip" and not _is_paper_model(config.face.siglip_model):
-        lookups.append(partial(_find_model_folder, config.face.siglip_model))
+    if config.face.encoder == "siglip" and not is_paper_model(config.face.siglip_model):
+        lookups.append(partial(find_model_folder, config.face.siglip_model))
     messages = []
     for lookup in lookups:
         try:

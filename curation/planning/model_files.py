@@ -13,7 +13,7 @@ from faceloom.curation.audio.speech import SPEECH_FILE
 from faceloom.curation.character.dlib_resnet import DLIB_FILE
 from faceloom.curation.character.faces import FULL_RANGE_FILE, MTCNN_FILES
 from faceloom.curation.character.silhouettes import SEGMENTATION_FILE
-from faceloom.curation.config import CurationConfig, _list_packaged_measures, built_in, own_measures
+from faceloom.curation.config import CurationConfig, built_in, list_packaged_measures, own_measures
 from faceloom.curation.face_tokens.encoder import fetch_encoder
 from faceloom.curation.measure.text import TEXT_FILES
 
@@ -42,9 +42,9 @@ def face_weights(config: CurationConfig) -> dict[str, str]:
     """Return the models of the face pool, mapping each name in ``models.toml`` to the setting that asks for it."""
     return {
         **census_weights(config),
-        **_silhouette_weights(config),
-        **_overlay_weights(config),
-        **({DLIB_FILE: "people.find"} if _needs_face_embeddings(config) and config.people.model == "dlib" else {}),
+        **silhouette_weights(config),
+        **list_overlay_weights(config),
+        **({DLIB_FILE: "people.find"} if needs_face_embeddings(config) and config.people.model == "dlib" else {}),
         **({SPEECH_FILE: VOICE_KEY} if config.voice.find else {}),
         **{name: key for measure in built_in(config).values() if (key := measure.wanted_by) for name in measure.models},
         **{
@@ -65,12 +65,12 @@ def census_weights(config: CurationConfig) -> dict[str, str]:
     }
 
 
-def _silhouette_weights(config: CurationConfig) -> dict[str, str]:
+def silhouette_weights(config: CurationConfig) -> dict[str, str]:
     """Return the person segmentation model and the setting that asks for it, if ``character.silhouettes`` is on."""
     return {SEGMENTATION_FILE: "character.silhouettes"} if config.character.silhouettes else {}
 
 
-def _overlay_weights(config: CurationConfig) -> dict[str, str]:
+def list_overlay_weights(config: CurationConfig) -> dict[str, str]:
     """Return the models for finding overlays such as text, each with the setting that asks for it.
 
     Of the text models, only the detector (``TEXT_FILES[0]``) is needed, and not the recogniser.
@@ -79,16 +79,16 @@ def _overlay_weights(config: CurationConfig) -> dict[str, str]:
     return {TEXT_FILES[0]: "overlays.find", **segmentation_weights} if config.overlays.find else {}
 
 
-def _needs_overlay_probe(config: CurationConfig) -> bool:
+def needs_overlay_probe(config: CurationConfig) -> bool:
     """Return whether crops are checked for overlays.
 
     The check uses the model of the packaged measure ``company``. It is off without that measure, so that such a build
     does not need the model.
     """
-    return config.overlays.find and config.overlays.probe and "company" in _list_packaged_measures(config)
+    return config.overlays.find and config.overlays.probe and "company" in list_packaged_measures(config)
 
 
-def _needs_face_embeddings(config: CurationConfig) -> bool:
+def needs_face_embeddings(config: CurationConfig) -> bool:
     """Return whether face embeddings are computed, which happens only if they are wanted and the analysis is stored."""
     return config.people.find and config.run.store_analysis
 

@@ -18,10 +18,10 @@ from faceloom.curation.manifest.clips import Manifest
 from faceloom.curation.preflight import CurationPlan, stand_in_note
 from faceloom.curation.rules.redecide import StatisticColumns
 from faceloom.host.messages.plural import pluralize
-from faceloom.host.messages.terminal import _escape_unprintable
+from faceloom.host.messages.terminal import escape_unprintable
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.schema import HEIGHT
-from faceloom.shards.side_tables.receipts import _PERSON_COLUMNS, KeptOut
+from faceloom.shards.side_tables.receipts import PERSON_COLUMNS, KeptOut
 
 _MAX_NAMED_SOURCES = 10
 """The number of withheld sources that a note names."""
@@ -40,7 +40,7 @@ def plan_notes(plan: CurationPlan, given: CurationConfig) -> Iterator[str]:
     if plan.additions is not None and plan.additions.refused:
         clips_text = pluralize(plan.additions.refused, "video")
         yield f"{plan.out} skips {clips_text} of {plan.manifest.path} because of a full or partial takedown"
-        yield from _describe_withheld_sources(plan._original_manifest, plan.additions.taken_down)
+        yield from _describe_withheld_sources(plan.original_manifest, plan.additions.taken_down)
     if plan.finished:
         return
     if unused_columns := plan.manifest.unused:
@@ -65,14 +65,14 @@ def _describe_withheld_sources(manifest: Manifest, taken_down: KeptOut) -> Itera
     # The dict serves as an ordered set. The person columns hold the names that the manifest gives to a clip's people. A
     # source that was itself taken down (`has`) is not listed.
     withheld_sources: dict[str, None] = {}
-    for _, rows in manifest._iter_row_batches(None, ["dataset", "source_key", *_PERSON_COLUMNS]):
-        for column in _PERSON_COLUMNS:
+    for _, rows in manifest.iter_row_batches(None, ["dataset", "source_key", *PERSON_COLUMNS]):
+        for column in PERSON_COLUMNS:
             taken_down_names = pa.array(
-                filter(taken_down._has_name, rows[column].unique().to_pylist()), rows[column].type
+                filter(taken_down.has_name, rows[column].unique().to_pylist()), rows[column].type
             )
             for row in rows.filter(pc.is_in(rows[column], taken_down_names)).to_pylist():
                 if not taken_down.has({name: row[name] for name in ("dataset", "source_key")}):
-                    withheld_sources[_escape_unprintable(f"{row['source_key']} ({row[column]})")] = None
+                    withheld_sources[escape_unprintable(f"{row['source_key']} ({row[column]})")] = None
     if withheld_sources:
         total_text = f", … {len(withheld_sources):,} in all" if len(withheld_sources) > _MAX_NAMED_SOURCES else ""
         yield (
@@ -88,7 +88,7 @@ def why_not_kept(row: Mapping[str, Any]) -> str:
     return describe_rejection(row, config=None)
 
 
-def _describe_small_faces(dataset: Path, config: CurationConfig) -> str | None:
+def describe_small_faces(dataset: Path, config: CurationConfig) -> str | None:
     """Return a note on the samples whose face fills less of the height than ``character.min_face_window_share``.
 
     That filter judges only the tightest crop, so such samples can pass. The note counts them and suggests a setting.

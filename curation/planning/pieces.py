@@ -28,7 +28,7 @@ from numpy.typing import NDArray
 
 from faceloom.arrow.nulls import null_unless
 from faceloom.curation.config import CurationConfig, recorded_config
-from faceloom.curation.manifest.clips import SCHEMA, Manifest, _parse_ids, _with_ids
+from faceloom.curation.manifest.clips import SCHEMA, Manifest, parse_ids, with_ids
 from faceloom.curation.manifest.unboxed import find_taken_down
 from faceloom.curation.planning.lengths import (
     CLIP_LENGTH_DTYPE,
@@ -39,10 +39,10 @@ from faceloom.curation.planning.lengths import (
     read_lengths,
 )
 from faceloom.curation.planning.revisions import apply_revisions
-from faceloom.shards.dataset import DatasetRecord, _Revision
+from faceloom.shards.dataset import DatasetRecord, Revision
 from faceloom.shards.side_tables.receipts import KeptOut
 from faceloom.storage.transfers import current
-from faceloom.video.probe import _MAX_CLIP_HOURS
+from faceloom.video.probe import MAX_CLIP_HOURS
 
 _MIN_PIECES_TO_SPLIT = 1.5
 """A clip that is shorter than this many pieces stays whole, so that no last piece is shorter than half a piece."""
@@ -131,7 +131,7 @@ def split_long_clips(
     taken_down: KeptOut,
     reading: LengthReadOptions,
     earlier: SplitManifest | None = None,
-    revisions: tuple[_Revision, ...] = (),
+    revisions: tuple[Revision, ...] = (),
 ) -> SplitManifest:
     """Split the long clips among the first ``limit`` of a manifest, reading only the durations that are not known yet.
 
@@ -172,7 +172,7 @@ def split_long_clips(
     reader = LengthReader(config.storage, _MIN_PIECES_TO_SPLIT * piece_s, config.run.face.deadline_s)
     with closing(reader):
         table[should_read] = read_lengths(
-            manifest._iter_chosen_clips(should_read), table["clip"][should_read], reader, reading
+            manifest.iter_chosen_clips(should_read), table["clip"][should_read], reader, reading
         )
     # Store a duration of 0 for a duplicate, so that it stays whole even after its original has left the manifest.
     lengths = merge_length_tables(known, table[should_read | (is_duplicate & (table["seconds"] == 0))])
@@ -199,8 +199,8 @@ def _look_up_lengths(
     table = np.zeros(manifest.count(limit), CLIP_LENGTH_DTYPE)
     is_duplicate = np.zeros(len(table), bool)
     spans_s = np.zeros(len(table))
-    for row_slice, rows in manifest._iter_row_batches(limit, ["clip_id", "t0_s", "t1_s", "duplicate_of"]):
-        table["clip"][row_slice] = _parse_ids(rows["clip_id"])
+    for row_slice, rows in manifest.iter_row_batches(limit, ["clip_id", "t0_s", "t1_s", "duplicate_of"]):
+        table["clip"][row_slice] = parse_ids(rows["clip_id"])
         is_duplicate[row_slice] = np.asarray(rows["duplicate_of"].is_valid())
         spans_s[row_slice] = np.asarray(pc.subtract(rows["t1_s"], rows["t0_s"]).fill_null(math.inf))
     has_length = spans_s < min_split_s
@@ -225,7 +225,7 @@ def _split_manifest(
             0 s.
     """
     # NaN fails both comparisons, and so becomes 0. The number of pieces is rounded to the nearest.
-    seconds = np.where((seconds < _MIN_PIECES_TO_SPLIT * piece_s) | (seconds <= _MAX_CLIP_HOURS * 3600), seconds, 0.0)
+    seconds = np.where((seconds < _MIN_PIECES_TO_SPLIT * piece_s) | (seconds <= MAX_CLIP_HOURS * 3600), seconds, 0.0)
     piece_counts = np.where(seconds < _MIN_PIECES_TO_SPLIT * piece_s, 1, (seconds / piece_s + 0.5).astype(np.int64))
     if (piece_counts == 1).all():
         return manifest, seconds
@@ -236,7 +236,7 @@ def _split_manifest(
     file = current().scratch.file(".parquet")
     ids = []
     with pq.ParquetWriter(file, SCHEMA) as writer:
-        for row_slice, rows in manifest._iter_row_batches(len(seconds)):
+        for row_slice, rows in manifest.iter_row_batches(len(seconds)):
             is_long = piece_counts[row_slice] > 1
             pieces = _split_rows(rows.filter(is_long), piece_counts[row_slice][is_long], piece_s)
 
@@ -245,7 +245,7 @@ def _split_manifest(
             order[is_long[order]] = len(rows) + np.arange(len(pieces))
             original_rows = pa.RecordBatch.from_arrays([rows[name] for name in SCHEMA.names], schema=SCHEMA)
             writer.write_table(table := pa.Table.from_batches([original_rows, pieces]).take(order))
-            ids.append(_parse_ids(table["clip_id"]))
+            ids.append(parse_ids(table["clip_id"]))
     # Time spans in a manifest may overlap and give identical pieces. Keep the first of each.
     is_first = np.zeros(len(piece_seconds), bool)
     is_first[np.unique(np.concatenate(ids), return_index=True)[1]] = True
@@ -276,14 +276,14 @@ def _split_rows(rows: pa.RecordBatch, piece_counts: NDArray[np.int64], piece_s: 
         "person_id": null_unless(keeps_person, pieces["person_id"]),
         "may_show": pc.if_else(keeps_person, pieces["may_show"], pieces["person_id"]),
     }
-    return _with_ids({name: pieces[name] for name in SCHEMA.names} | changed_columns)
+    return with_ids({name: pieces[name] for name in SCHEMA.names} | changed_columns)
 
 
 def _filter_manifest(manifest: Manifest, mask: NDArray[np.bool_]) -> Manifest:
     """Return a manifest with the rows that ``mask`` selects, and delete the scratch file of the one that was passed."""
     file = current().scratch.file(".parquet")
     with pq.ParquetWriter(file, SCHEMA) as writer:
-        for row_slice, rows in manifest._iter_row_batches():
+        for row_slice, rows in manifest.iter_row_batches():
             writer.write_batch(rows.filter(mask[row_slice]))
     manifest.file.unlink()
     return replace(manifest, file=file, clips=int(mask.sum()))

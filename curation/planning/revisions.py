@@ -11,7 +11,7 @@ The *manifest* lists the input clips, and a *piece* is a part of a long one. A *
 of its dataset name and source key.
 
 A clip has one ledger row under its own id, and one for each additional sample, which names the clip in ``of_clip``. A
-``_Revision`` lists the ``sources`` and ``clips`` to process again, the ids of the ``replaced`` rows, and the ``parts``
+``Revision`` lists the ``sources`` and ``clips`` to process again, the ids of the ``replaced`` rows, and the ``parts``
 that hold those rows. It names a clip by the id that it has without any revision, which stays the same in later ones. A
 *takedown* removes footage from a dataset and keeps it out.
 """
@@ -33,12 +33,12 @@ from faceloom.arrow.id_index import IdIndex
 from faceloom.curation.blame import are_defects
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
 from faceloom.curation.ledger import manifest_rows, read_fragments
-from faceloom.curation.manifest.clips import _IDENTITY_COLUMNS, SCHEMA, Clip, Manifest, _make_ids, _parse_ids, _with_ids
+from faceloom.curation.manifest.clips import IDENTITY_COLUMNS, SCHEMA, Clip, Manifest, make_ids, parse_ids, with_ids
 from faceloom.curation.manifest.stamps import read_stamps
 from faceloom.curation.manifest.survey import MISSING_SIZE
 from faceloom.curation.manifest.unboxed import is_clip_taken_down
 from faceloom.host.messages.defects import identify_installation
-from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, _Revision, ledger_path
+from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, Revision, ledger_path
 from faceloom.shards.decisions.places import list_committed_parts
 from faceloom.shards.decisions.replaced import list_replaced_ids
 from faceloom.shards.side_tables.receipts import kept_out
@@ -49,11 +49,11 @@ Hashes = NDArray[np.uint64]
 """An array of 64-bit hashes of sources or clips."""
 _ID_COLUMNS = ["clip_id", "of_clip", "dataset", "source_key"]
 """The ledger columns that identify a row, its clip and its source."""
-_UNREVISED_ID_COLUMNS = _IDENTITY_COLUMNS[:-1]
+_UNREVISED_ID_COLUMNS = IDENTITY_COLUMNS[:-1]
 """The columns from which a clip's id is computed, except ``revision``."""
 
 
-def read_revisions(out: Path) -> tuple[_Revision, ...]:
+def read_revisions(out: Path) -> tuple[Revision, ...]:
     """Return the revisions of the dataset ``out``, including those of an unfinished run."""
     # ``in_work`` gives the record of an unfinished run that adds clips, if there is one.
     if (out / RECORD_NAME).exists():
@@ -61,7 +61,7 @@ def read_revisions(out: Path) -> tuple[_Revision, ...]:
     return recover_revisions(out)
 
 
-def recover_revisions(out: Path) -> tuple[_Revision, ...]:
+def recover_revisions(out: Path) -> tuple[Revision, ...]:
     """Reconstruct the revisions of a dataset from its ledger, after its record was deleted.
 
     A source of which only some clips were revised now counts as revised as a whole.
@@ -84,7 +84,7 @@ def recover_revisions(out: Path) -> tuple[_Revision, ...]:
     )
 
 
-def iter_current_rows(out: Path, revisions: Sequence[_Revision], columns: Sequence[str]) -> Iterator[pa.Table]:
+def iter_current_rows(out: Path, revisions: Sequence[Revision], columns: Sequence[str]) -> Iterator[pa.Table]:
     """Yield the ledger rows that ``revisions`` have not replaced, as one table per committed block.
 
     Each table has ``clip_id``, ``of_clip``, ``dataset``, ``source_key``, the requested ``columns`` and ``part``. A
@@ -110,7 +110,7 @@ def iter_current_rows(out: Path, revisions: Sequence[_Revision], columns: Sequen
         yield rows.append_column("part", [np.full(len(rows), part, np.int32)])
 
 
-def plan_revision(out: Path, sources: Collection[int] = (), clips: Collection[Clip] = ()) -> _Revision | None:
+def plan_revision(out: Path, sources: Collection[int] = (), clips: Collection[Clip] = ()) -> Revision | None:
     """Create the next revision of the dataset ``out``, or return None if there is nothing to process again.
 
     Args:
@@ -124,8 +124,8 @@ def plan_revision(out: Path, sources: Collection[int] = (), clips: Collection[Cl
 
 
 def _make_revision(
-    out: Path, earlier_revisions: Sequence[_Revision], number: int, sources: set[int], clips: Collection[Clip]
-) -> _Revision:
+    out: Path, earlier_revisions: Sequence[Revision], number: int, sources: set[int], clips: Collection[Clip]
+) -> Revision:
     """Create revision ``number``, which replaces the older ledger rows of these sources (by hash) and clips."""
     clip_ids = {clip.clip_id for clip in clips}
     replaced_ids = []
@@ -142,7 +142,7 @@ def _make_revision(
         )
         replaced_ids += replaced_rows["clip_id"].to_pylist()
         parts.update(replaced_rows["part"].to_pylist())
-    return _Revision(
+    return Revision(
         sources=tuple(f"{source:016x}" for source in sorted(sources)),
         clips=tuple(sorted(replace(clip, revision=None).clip_id for clip in clips)),
         replaced=tuple(replaced_ids),
@@ -158,7 +158,7 @@ def _get_parent_clip_ids(rows: pa.Table) -> pa.ChunkedArray:
 def hash_manifest_sources(manifest: Manifest, limit: int | None = None) -> Hashes:
     """Return the hash of the source of each of the manifest's first ``limit`` clips."""
     return np.concatenate(
-        [hash_sources(rows) for _, rows in manifest._iter_row_batches(limit, ["dataset", "source_key"])]
+        [hash_sources(rows) for _, rows in manifest.iter_row_batches(limit, ["dataset", "source_key"])]
     )
 
 
@@ -178,7 +178,7 @@ def find_failed_clips(
     selected_ids = None if only is None else IdIndex(only)
 
     # Collect the failed clips by source. If an additional sample has failed, its whole clip is processed again.
-    for rows in iter_current_rows(out, read_revisions(out), [*_IDENTITY_COLUMNS, "path", "outcome"]):
+    for rows in iter_current_rows(out, read_revisions(out), [*IDENTITY_COLUMNS, "path", "outcome"]):
         failed_rows = rows.filter(pc.equal(rows["outcome"], "failed"))
         failed_clip_ids = _get_parent_clip_ids(
             failed_rows
@@ -186,7 +186,7 @@ def find_failed_clips(
             else failed_rows.filter(selected_ids.find(failed_rows["clip_id"]).is_valid())
         )
         clip_rows = manifest_rows(rows.filter(pc.is_in(rows["clip_id"], failed_clip_ids))).select(
-            [*_IDENTITY_COLUMNS, "path"]
+            [*IDENTITY_COLUMNS, "path"]
         )
         for source, row in zip(hash_sources(clip_rows).tolist(), clip_rows.to_pylist(), strict=True):
             # Skip a file that may show somebody who was taken down.
@@ -197,7 +197,7 @@ def find_failed_clips(
     # clip, so they are matched by span and not by id. A file's stamp gives its size without opening it.
     sources = hash_manifest_sources(manifest, limit)
     has_failed = np.isin(sources, np.fromiter(failed_by_source, np.uint64))
-    manifest_clips = list(manifest._iter_chosen_clips(has_failed))
+    manifest_clips = list(manifest.iter_chosen_clips(has_failed))
     file_sizes = read_stamps(clip.path for clip in manifest_clips)["size"]
     retry_clips = set[Clip]()
     for manifest_clip, source, size in zip(manifest_clips, sources[has_failed].tolist(), file_sizes, strict=True):
@@ -236,7 +236,7 @@ def _is_within(piece: Clip, clip: Clip) -> bool:
 class RevisionIndex:
     """A lookup of the number of the latest revision of each source and clip, which is 0 if there is none."""
 
-    def __init__(self, revisions: Sequence[_Revision]) -> None:
+    def __init__(self, revisions: Sequence[Revision]) -> None:
         numbered_revisions = list(enumerate(revisions, 1))
         self._sources = {
             int(hex_hash, 16): number for number, revision in numbered_revisions for hex_hash in revision.sources
@@ -258,9 +258,7 @@ class RevisionIndex:
         if self._clips:
             numbers = np.maximum(
                 numbers,
-                _look_up_revisions(
-                    self._clips, _parse_ids(_make_ids(rows[column] for column in _UNREVISED_ID_COLUMNS))
-                ),
+                _look_up_revisions(self._clips, parse_ids(make_ids(rows[column] for column in _UNREVISED_ID_COLUMNS))),
             )
         return np.asarray(numbers, np.int32)
 
@@ -270,7 +268,7 @@ def _look_up_revisions(revision_by_hash: dict[int, int], hashes: Hashes) -> NDAr
     return np.array([revision_by_hash.get(key, 0) for key in hashes.tolist()], np.int32)
 
 
-def apply_revisions(manifest: Manifest, revisions: Sequence[_Revision]) -> Manifest:
+def apply_revisions(manifest: Manifest, revisions: Sequence[Revision]) -> Manifest:
     """Return a manifest in which the revised clips have their revision numbers and new ids.
 
     Its ``sha256`` changes with each revision, so that a run treats it as a new manifest.
@@ -280,13 +278,11 @@ def apply_revisions(manifest: Manifest, revisions: Sequence[_Revision]) -> Manif
     file = current().scratch.file(".parquet")
     revision_index = RevisionIndex(revisions)
     with pq.ParquetWriter(file, SCHEMA) as writer:
-        for _, rows in manifest._iter_row_batches():
+        for _, rows in manifest.iter_row_batches():
             revision_numbers = revision_index.of_rows(rows)
             columns = {name: rows[name] for name in SCHEMA.names}
             columns["revision"] = pa.array(revision_numbers, mask=revision_numbers == 0)
-            writer.write_batch(
-                _with_ids(columns) if revision_numbers.any() else pa.record_batch(columns, schema=SCHEMA)
-            )
+            writer.write_batch(with_ids(columns) if revision_numbers.any() else pa.record_batch(columns, schema=SCHEMA))
     return replace(
         manifest, file=file, sha256=hashlib.sha256(f"{manifest.sha256} {len(revisions)}".encode()).hexdigest()
     )
@@ -294,4 +290,4 @@ def apply_revisions(manifest: Manifest, revisions: Sequence[_Revision]) -> Manif
 
 def has_revised_clips(manifest: Manifest) -> bool:
     """Return whether any clip of the manifest has a revision number."""
-    return any(rows["revision"].null_count < len(rows) for _, rows in manifest._iter_row_batches(None, ["revision"]))
+    return any(rows["revision"].null_count < len(rows) for _, rows in manifest.iter_row_batches(None, ["revision"]))

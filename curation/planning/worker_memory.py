@@ -7,8 +7,8 @@ measurements behind the numbers are in docs/guides/building.md.
 
 from collections.abc import Mapping
 
-from faceloom.curation.config import CurationConfig, FacePoolConfig, _list_pool_measures, own_measures
-from faceloom.curation.face_tokens.encoder import _is_memory_mapped
+from faceloom.curation.config import CurationConfig, FacePoolConfig, list_pool_measures, own_measures
+from faceloom.curation.face_tokens.encoder import is_memory_mapped
 from faceloom.video.probe import KEPT_MIB
 
 # The memory of a bare face worker, and what each library or model adds. The figure for CUDA is a guess.
@@ -64,7 +64,7 @@ def estimate_shared_gib(config: CurationConfig, on_gpus: bool) -> float:
     """
     return (
         _SIGLIP_WEIGHTS_GIB
-        if config.face.encoder == "siglip" and not on_gpus and _is_memory_mapped(config.face.siglip_model)
+        if config.face.encoder == "siglip" and not on_gpus and is_memory_mapped(config.face.siglip_model)
         else 0.0
     )
 
@@ -90,7 +90,7 @@ def needs_flow_pool(config: CurationConfig) -> bool:
 
 def estimate_measure_worker_gib(config: CurationConfig) -> float:
     """Return the host memory in GiB of one worker of the measure pool."""
-    return _WORKER_GIB / 2 + _CUDA_GIB + sum(measure.memory_gib for measure in _list_pool_measures(config))
+    return _WORKER_GIB / 2 + _CUDA_GIB + sum(measure.memory_gib for measure in list_pool_measures(config))
 
 
 def size_face_pool(config: CurationConfig) -> FacePoolConfig:
@@ -114,5 +114,5 @@ def _estimate_extra_face_gib(config: CurationConfig) -> float:
     """
     frame_cache_gib = max(0, config.run.face.kept_mib - KEPT_MIB) / 1024
     return frame_cache_gib + sum(
-        measure.memory_gib for measure in own_measures(config) if measure not in _list_pool_measures(config)
+        measure.memory_gib for measure in own_measures(config) if measure not in list_pool_measures(config)
     )

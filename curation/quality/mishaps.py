@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 import cv2
 import numpy as np
 
-from faceloom.curation.character.faces import FaceFinder, _detect_in_regions
+from faceloom.curation.character.faces import FaceFinder, detect_in_regions
 from faceloom.landmarks.landmarker import Face
 from faceloom.landmarks.topology import (
     BELOW_NOSE_TIP,
@@ -68,7 +68,7 @@ def find_conversion_errors(looks: Iterable[tuple[np.ndarray, Sequence[Face]]], f
     """
     votes = Counter[str | None]()
     for frame, faces in looks:
-        if _is_rotated(frame, faces, finder):
+        if is_rotated(frame, faces, finder):
             votes["sideways"] += 1
         else:
             votes["swapped_colours" if faces and is_swapped(frame, faces[0]) else None] += 1
@@ -77,7 +77,7 @@ def find_conversion_errors(looks: Iterable[tuple[np.ndarray, Sequence[Face]]], f
     return {name: float(votes[name] >= max(2, votes.total() - 1)) for name in CONVERSION_ERROR_NAMES}
 
 
-def _is_rotated(frame: np.ndarray, faces: Sequence[Face], finder: FaceFinder) -> bool:
+def is_rotated(frame: np.ndarray, faces: Sequence[Face], finder: FaceFinder) -> bool:
     """Return whether the face detector is more confident after the frame is rotated by a multiple of 90°.
 
     Landmarks cannot decide this, because they fit an upside-down face as an upright one.
@@ -91,7 +91,7 @@ def _is_rotated(frame: np.ndarray, faces: Sequence[Face], finder: FaceFinder) ->
         if (num_turns := num_turns + 1) == 4:
             return False
         rotated = cv2.rotate(rotated, cv2.ROTATE_90_COUNTERCLOCKWISE)
-        faces = finder.census(rotated) if num_turns == 2 else finder._detect_large_faces(rotated)
+        faces = finder.census(rotated) if num_turns == 2 else finder.detect_large_faces(rotated)
 
     # Score the first two faces. Rotations are counted from the original frame, so the turns made above are subtracted.
     # The detector reports nothing below a score of 0.5, which therefore also stands for no detection.
@@ -101,8 +101,7 @@ def _is_rotated(frame: np.ndarray, faces: Sequence[Face], finder: FaceFinder) ->
     def score_rotation(turns: int) -> float:
         images = (np.ascontiguousarray(np.rot90(crop, turns - num_turns)) for crop in crops)
         detections_per_image = (
-            _detect_in_regions(finder._landmarker.detector, image, [(0, 0, _SIDE_PX, _SIDE_PX)], 0.5)
-            for image in images
+            detect_in_regions(finder.landmarker.detector, image, [(0, 0, _SIDE_PX, _SIDE_PX)], 0.5) for image in images
         )
         return max((score for detections in detections_per_image for score, _ in detections), default=0.5)
 

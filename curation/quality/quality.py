@@ -74,7 +74,7 @@ def picture_change(before: np.ndarray, after: np.ndarray) -> float:
     return float(cv2.resize(np.abs(change), _GRID, interpolation=cv2.INTER_AREA).max())
 
 
-def _measure_head_change(face: Box, before: np.ndarray, after: np.ndarray) -> float:
+def measure_head_change(face: Box, before: np.ndarray, after: np.ndarray) -> float:
     """Return the :func:`picture_change` of the head alone between two uint8 RGB frames, measured in the green channel.
 
     The head may freeze while the rest of the image keeps moving.

@@ -198,11 +198,11 @@ def load_damaged_blocks(
 
         # Select the manifest's clips that are in no intact block. ``ids[0]`` is the batch's only column.
         is_lost = [
-            np.asarray(intact_ids.find(ids[0]).is_null()) for _, ids in manifest._iter_row_batches(None, ["clip_id"])
+            np.asarray(intact_ids.find(ids[0]).is_null()) for _, ids in manifest.iter_row_batches(None, ["clip_id"])
         ]
         lost_clips = (
             clip
-            for clip in manifest._iter_chosen_clips(np.concatenate(is_lost))
+            for clip in manifest.iter_chosen_clips(np.concatenate(is_lost))
             if not is_clip_taken_down(clip, taken_down)
         )
         _assign_clips(

@@ -19,14 +19,14 @@ from faceloom.curation.ledger import write_fragment, write_telemetry
 from faceloom.curation.manifest.clips import Clip, Manifest, open_manifest, write_manifest
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.planning.model_files import fetch_large_models, weights
-from faceloom.curation.preflight import CurationPlan, PoolSizes, _compute_fingerprints, pool_sizes
+from faceloom.curation.preflight import CurationPlan, PoolSizes, compute_fingerprints, pool_sizes
 from faceloom.curation.repair.blocks import DamagedBlock, load_damaged_blocks
 from faceloom.curation.rules.statistics import own_statistics, own_texts
 from faceloom.curation.run import Runner
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize
-from faceloom.host.messages.terminal import _escape_unprintable
+from faceloom.host.messages.terminal import escape_unprintable
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.progress import Progress
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
@@ -69,7 +69,7 @@ def repair_blocks(
     # Apply the defaults with which the dataset was begun, and attach its measures (plug-ins that score samples). The
     # fingerprints identify the weights, settings and code that made the samples.
     fetch_large_models(config := with_measures(as_begun(config, record.config)))
-    if _compute_fingerprints(config) != record.fingerprints:
+    if compute_fingerprints(config) != record.fingerprints:
         raise UserError(
             f"{root} is damaged, but was built with different settings; to repair it, run the command that built it"
         )
@@ -144,14 +144,14 @@ class _RepairRunner(Runner):
 
         # Redirect the output only now, because the base class has just set up the lease for ``plan.out``, which must be
         # the dataset itself.
-        self._plan = replace(plan, out=plan.out / NEXT_FOLDER)
+        self.plan = replace(plan, out=plan.out / NEXT_FOLDER)
 
     def _run(self) -> None:
         """Rebuild the damaged blocks, and swap them into the dataset.
 
         The base class calls this while it holds the lease. Its ``_process_blocks`` curates what :meth:`_blocks` returns.
         """
-        _rebuild_and_swap(self._root, self._plan.record, self._damaged, self._process_blocks)
+        _rebuild_and_swap(self._root, self.plan.record, self._damaged, self._process_blocks)
 
     def _blocks(self) -> Iterator[tuple[int, list[Clip]]]:
         """Return the part number and the clips of each damaged block that has clips to curate."""
@@ -207,7 +207,7 @@ def _raise_if_sources_lacking(root: Path, sources: set[str]) -> None:
     if sources:
         raise UserError(
             f"{root} is damaged, and cannot be repaired without "
-            f"{_join_abridged(sorted(map(_escape_unprintable, sources)))} (missing, changed, unreadable or partly "
+            f"{_join_abridged(sorted(map(escape_unprintable, sources)))} (missing, changed, unreadable or partly "
             "taken down); put the footage back or restore a backup, and run this command again; to continue without "
             f"these samples, first run: faceloom verify {quote_path(root)} --forget {SHARD_FOLDER}"
         )

@@ -94,7 +94,7 @@ def _iter_built_in_effects(section: str, measure: Measure) -> Iterator[Effect]:
     yield Effect(tuple(f"{section}.{limit.setting}" for limit in measure.limits), "threshold", _THRESHOLD_EXPLANATION)
 
     # Besides its limits, a measure declares what its other settings do, and which statistics each makes stale.
-    for name, (why, stale) in measure._effects.items():
+    for name, (why, stale) in measure.setting_effects.items():
         yield Effect((f"{section}.{name}",), "measurement" if stale else "sample", why, frozenset(stale))
 
 

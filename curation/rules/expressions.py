@@ -42,7 +42,7 @@ _OPERATIONS: dict[str, np.ufunc] = {
 class Expression:
     """A node of an expression tree. Create nodes with this module's functions, and combine them with operators."""
 
-    def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
+    def compute(self, statistics: Mapping[str, Number], settings: Section) -> Any:
         """Compute the node's value. Unlike :func:`evaluate`, this may trigger NumPy's warnings and return a NumPy scalar."""
         raise TypeError(f"{self!r} is not an expression")
 
@@ -86,7 +86,7 @@ class Constant(Expression):
 
     value: float
 
-    def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
+    def compute(self, statistics: Mapping[str, Number], settings: Section) -> Any:
         """Return the number."""
         return self.value
 
@@ -97,7 +97,7 @@ class Measured(Expression):
 
     name: str
 
-    def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
+    def compute(self, statistics: Mapping[str, Number], settings: Section) -> Any:
         """Look up the statistic, or return NaN if it is missing."""
         return statistics.get(self.name, np.nan)
 
@@ -108,7 +108,7 @@ class Setting(Expression):
 
     path: str
 
-    def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
+    def compute(self, statistics: Mapping[str, Number], settings: Section) -> Any:
         """Look up the setting as a float, or return NaN if it is None."""
         setting_value = read_setting(settings, self.path)
         return np.nan if setting_value is None else float(setting_value)
@@ -121,9 +121,9 @@ class Applied(Expression):
     operation: str
     operands: tuple[Expression, ...]
 
-    def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
+    def compute(self, statistics: Mapping[str, Number], settings: Section) -> Any:
         """Evaluate the operands, and apply the operation to them."""
-        return _OPERATIONS[self.operation](*[operand._value(statistics, settings) for operand in self.operands])
+        return _OPERATIONS[self.operation](*[operand.compute(statistics, settings) for operand in self.operands])
 
 
 @dataclass(frozen=True)
@@ -151,9 +151,9 @@ class Where(Expression):
     then: Expression
     otherwise: Expression
 
-    def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
+    def compute(self, statistics: Mapping[str, Number], settings: Section) -> Any:
         """Evaluate the comparison and both branches, and select between them element by element."""
-        low, high, then, otherwise = (part._value(statistics, settings) for part in _get_children(self))
+        low, high, then, otherwise = (part.compute(statistics, settings) for part in _get_children(self))
         selected = np.where(low < high, then, otherwise)
 
         # Indexing with ``()`` turns an array without dimensions into a scalar, and leaves any other array as it is.
@@ -172,9 +172,9 @@ class Choice(Expression):
     path: str
     options: tuple[tuple[str, Expression], ...]
 
-    def _value(self, statistics: Mapping[str, Number], settings: Section) -> Any:
+    def compute(self, statistics: Mapping[str, Number], settings: Section) -> Any:
         """Evaluate the option that the setting selects."""
-        return dict(self.options)[read_setting(settings, self.path)]._value(statistics, settings)
+        return dict(self.options)[read_setting(settings, self.path)].compute(statistics, settings)
 
 
 def constant(value: float) -> Expression:
@@ -231,7 +231,7 @@ def evaluate(expression: Expression, statistics: Mapping[str, Number], settings:
     statistic that is an array.
     """
     with np.errstate(divide="ignore", invalid="ignore", over="ignore"):
-        value = expression._value(statistics, settings)
+        value = expression.compute(statistics, settings)
     return value if isinstance(value, np.ndarray) else float(value)
 
 

@@ -5,7 +5,7 @@ and a *window* is a range of frames that can become a sample.
 
 Two modes explain most of the causes:
 
-- With ``window.tile`` or ``character.each``, as in a build, each shot is filled with windows (``_fills_shots``).
+- With ``window.tile`` or ``character.each``, as in a build, each shot is filled with windows (``fills_shots``).
   Otherwise only the best windows of a clip's main person are taken. A clip with a *box*, a rectangle that selects its
   person, uses the settings of the first mode in either case.
 - The section ``export`` describes clips for another trainer, and ``build --for`` fills it in. With ``export.sizes``,
@@ -80,11 +80,11 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
     is_searched = config.crop.search and export.framing == "auto" and bool(export.sizes)
     return {
         "with window.tile or character.each, as in a build": (
-            config._fills_shots,
+            config.fills_shots,
             ("window.stride", "window.avoid_extremes"),
         ),
         "without window.tile or character.each, except on manifest entries with a face box": (
-            not config._fills_shots,
+            not config.fills_shots,
             _TILING_SETTINGS,
         ),
         "on curation with character.each, which crops other people out; character.each=false rejects such footage": (
@@ -96,7 +96,7 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
         "on curation without export.sizes": (not export.sizes, ("export.small_size", "crop.search")),
         "without export.framing=auto": (export.framing != "auto", ("crop.search", *_COMPOSITION_SETTINGS)),
         "on curation without export.sizes, window.tile or character.each, except on manifest entries with a face box": (
-            not (export.sizes or config._fills_shots),
+            not (export.sizes or config.fills_shots),
             ("export.framing", *_COMPOSITION_SETTINGS),
         ),
         "on curation without crop.search, export.sizes and export.framing=auto": (not is_searched, "crop.max_above_"),
@@ -117,7 +117,7 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
             "identity_check.min_similarity",
         ),
         "without edits.find": (not config.edits.find, ("edits.min_", "edits.recheck")),
-        "without overlays.find": (config._fills_shots and not config.overlays.find, "overlays."),
+        "without overlays.find": (config.fills_shots and not config.overlays.find, "overlays."),
         "without occlusion.hands": (not config.occlusion.hands, ("occlusion.max_hand_share", "occlusion.skim")),
         "without people.find": (not config.people.find, ("people.max_distance", "people.strict", "people.model")),
         "without voice.find": (not config.voice.find, "voice."),

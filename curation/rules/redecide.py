@@ -100,7 +100,7 @@ def recorded(ledger: pa.Table, config: CurationConfig | None = None) -> Decision
     )
 
 
-def _mask_reviewer_cuts(
+def mask_reviewer_cuts(
     statistics: Mapping[str, npt.NDArray[np.float64]], ledger: pa.Table
 ) -> Mapping[str, npt.NDArray[np.float64]]:
     """Return the statistics with NaN in the rows of samples that a reviewer cut by hand, so that those fail no rule."""

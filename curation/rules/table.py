@@ -707,9 +707,9 @@ def rules_under(config: CurationConfig | None) -> tuple[Rule, ...]:
     )
     allow_silent = config is not None and config.sound.allow_silent
 
-    # ``_min_take_frames`` is None unless the setting applies and lowers the minimum. ``statistics`` maps each name to
+    # ``min_take_frames`` is None unless the setting applies and lowers the minimum. ``statistics`` maps each name to
     # its unit and meaning, and ``column_name("")`` gives the measure's prefix.
-    return (_RULES_WITH_SHORT_TAKES if config is not None and config._min_take_frames else RULES) + tuple(
+    return (_RULES_WITH_SHORT_TAKES if config is not None and config.min_take_frames else RULES) + tuple(
         _make_limit_rule(
             limit,
             declared.statistics[limit.statistic][0],
@@ -740,9 +740,9 @@ def first_failure(statistics: Mapping[str, float], config: CurationConfig) -> Re
     """
     with np.errstate(divide="ignore", invalid="ignore", over="ignore"):
         for rule in rules_under(config):
-            if isnan(value := float(rule.value._value(statistics, config))):
+            if isnan(value := float(rule.value.compute(statistics, config))):
                 continue
-            threshold = float(rule.threshold._value(statistics, config))
+            threshold = float(rule.threshold.compute(statistics, config))
             if value > threshold if rule.at_most else value < threshold:  # A NaN threshold never fails.
                 return Rejected(rule.name, value, threshold)
     return None

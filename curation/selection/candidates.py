@@ -42,12 +42,12 @@ class Candidate:
         longer: A longer window around this one, if ``window.longer_s`` asks for one and it passes every rule.
         texts: The text results of the measures, by ledger column.
         others: The head boxes of the neighbouring people that the crop had to leave out, in source pixels.
-        _overlays: The boxes of overlays, such as captions and logos, in source pixels.
-        _signs: The boxes of things that may be overlays, but may also be part of the scene.
-        _passers: The areas that are crossed by people who walk past.
-        _pictures_per_s: The rate of distinct frames in the source. It is infinite if it is unknown, or if
+        overlays: The boxes of overlays, such as captions and logos, in source pixels.
+        signs: The boxes of things that may be overlays, but may also be part of the scene.
+        passers: The areas that are crossed by people who walk past.
+        pictures_per_s: The rate of distinct frames in the source. It is infinite if it is unknown, or if
             ``quality.judge_exports`` is off.
-        _hearing: The audio file, track, channel and gain with which the shot's voice is read.
+        hearing: The audio file, track, channel and gain with which the shot's voice is read.
     """
 
     start: int
@@ -59,11 +59,11 @@ class Candidate:
     longer: "Candidate | None" = None
     texts: Mapping[str, str] = field(default_factory=dict)
     others: Sequence[Box] = ()
-    _overlays: Sequence[Box] = ()
-    _signs: Sequence[Box] = ()
-    _passers: Sequence[Box] = ()
-    _pictures_per_s: float = inf
-    _hearing: VoiceSource = field(default_factory=VoiceSource)
+    overlays: Sequence[Box] = ()
+    signs: Sequence[Box] = ()
+    passers: Sequence[Box] = ()
+    pictures_per_s: float = inf
+    hearing: VoiceSource = field(default_factory=VoiceSource)
 
 
 def candidates(clip: FollowedClip, config: CurationConfig) -> list[Candidate]:
@@ -72,7 +72,7 @@ def candidates(clip: FollowedClip, config: CurationConfig) -> list[Candidate]:
     all_candidates = []
     for shot in clip.shots(config.character.max_gap):
         windows = candidate_windows(shot, is_usable, config.window, config.character)
-        all_candidates += _build_candidates(clip, shot, windows, config)
+        all_candidates += build_candidates(clip, shot, windows, config)
     return all_candidates
 
 
@@ -96,22 +96,22 @@ def longer_candidates(clip: FollowedClip, sample: Candidate, config: CurationCon
                 if followed(is_usable[start : start + length], config.character)
             ]
             for window in windows:
-                yield from _build_candidates(clip, (shot_start, shot_stop), [window], config)
+                yield from build_candidates(clip, (shot_start, shot_stop), [window], config)
 
 
-def _build_candidates(clip: FollowedClip, shot: Span, windows: list[Span], config: CurationConfig) -> list[Candidate]:
+def build_candidates(clip: FollowedClip, shot: Span, windows: list[Span], config: CurationConfig) -> list[Candidate]:
     """Build a candidate for each window of one shot, but skip the windows that show a second person for too long.
 
     Such a window is skipped even if the second person is tolerated in the clip as a whole.
     """
     return [
-        _build_candidate(clip, WindowTrial(clip, shot, window, config), config)
+        build_candidate(clip, WindowTrial(clip, shot, window, config), config)
         for window in windows
-        if _is_alone_in_window(clip, window, config)
+        if is_alone_in_window(clip, window, config)
     ]
 
 
-def _build_candidate(clip: FollowedClip, trial: WindowTrial, config: CurationConfig) -> Candidate:
+def build_candidate(clip: FollowedClip, trial: WindowTrial, config: CurationConfig) -> Candidate:
     """Turn a trial into a candidate, which computes all its statistics and interpolates short gaps in its landmarks."""
     record = interpolate_missing(clip.track.record.frames(slice(*trial.window)), config.character.max_gap)
 
@@ -124,14 +124,14 @@ def _build_candidate(clip: FollowedClip, trial: WindowTrial, config: CurationCon
         record,
         trial.statistics(),
         others=[*(surroundings.large or ())],
-        _overlays=surroundings.overlays or (),
-        _signs=surroundings.signs,
-        _passers=surroundings.passers or (),
-        _pictures_per_s=trial.effective_fps if config.quality.judge_exports else inf,
+        overlays=surroundings.overlays or (),
+        signs=surroundings.signs,
+        passers=surroundings.passers or (),
+        pictures_per_s=trial.effective_fps if config.quality.judge_exports else inf,
     )
 
 
-def _is_alone_in_window(clip: FollowedClip, window: Span, config: CurationConfig) -> bool:
+def is_alone_in_window(clip: FollowedClip, window: Span, config: CurationConfig) -> bool:
     """Return whether at most ``character.max_contested_run`` census frames within the window show a second person."""
     times_s = clip.sampling.times_s
 

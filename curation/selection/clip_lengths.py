@@ -13,7 +13,7 @@ WINDOW_SLACK_S = 0.04
 """How much longer a window is than its clip, because the source frames at its two ends may be a little closer together
 than the analysis rate suggests.
 """
-_TIMESTAMP_ERROR_S = 0.002
+TIMESTAMP_ERROR_S = 0.002
 """The possible error of the time between two frames, in files whose timestamps are rounded to milliseconds."""
 
 
@@ -72,6 +72,6 @@ def compute_export_duration_s(frames: int, span_s: float, config: CurationConfig
     durations_by_time = [
         round(clip_frames / export.fps, 4)
         for clip_frames in export.frames
-        if (clip_frames - 1) / export.fps <= span_s + _TIMESTAMP_ERROR_S
+        if (clip_frames - 1) / export.fps <= span_s + TIMESTAMP_ERROR_S
     ]
     return max(durations_by_frames + durations_by_time, default=0.0)

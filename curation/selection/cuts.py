@@ -22,8 +22,8 @@ from faceloom.curation.analysis.per_frame import Span
 from faceloom.curation.character.likeness import signature
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.view import Shot
-from faceloom.curation.selection.candidates import Candidate, _build_candidate
-from faceloom.curation.selection.clip_lengths import _TIMESTAMP_ERROR_S
+from faceloom.curation.selection.candidates import Candidate, build_candidate
+from faceloom.curation.selection.clip_lengths import TIMESTAMP_ERROR_S
 from faceloom.curation.selection.every_second import TiledLane
 from faceloom.curation.selection.judging import WindowJudge
 from faceloom.curation.selection.snapping import UNCUTTABLE_REASONS, CutBounds, fit_crop
@@ -168,7 +168,7 @@ def _make_window(
 
     # If the reviewer drew no box, the crop is chosen automatically.
     crop = None if cut.crop is None else fit_crop(cut.crop, (record.width, record.height), bounds.sizes)
-    window = _build_candidate(clip, WindowTrial(clip, shot, (start, stop), config, crop), config)
+    window = build_candidate(clip, WindowTrial(clip, shot, (start, stop), config, crop), config)
 
     # Interpolate the landmarks across gaps of any length, because the rules do not limit them here.
     window = replace(window, record=interpolate_missing(window.record, stop - start))
@@ -190,12 +190,12 @@ def _find_frames(lane: AnalysedLane, bounds: CutBounds, place: FaceSpan, config:
     t0_s, frames = bounds.fit(place)
     sampling = lane.sampling
     num_lane_frames = len(sampling.indices)
-    min_span_s = (frames - 1) / bounds.fps - _TIMESTAMP_ERROR_S
+    min_span_s = (frames - 1) / bounds.fps - TIMESTAMP_ERROR_S
 
     def holds_clip(start: int, stop: int) -> bool:
         if not config.export.frames:
             return stop - start >= frames
-        return sampling._span_s(start, stop, lane.statistics["source_fps"]) >= min_span_s
+        return sampling.span_s(start, stop, lane.statistics["source_fps"]) >= min_span_s
 
     # ``times_s`` is on the file's clock, whereas ``t0_s`` counts from the source's first frame, ``pts_s[0]``.
     nearest_frame = int(np.abs(sampling.times_s - lane.part.probed.pts_s[0] - t0_s).argmin())

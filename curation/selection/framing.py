@@ -45,16 +45,16 @@ def frame_window(clip: FollowedClip, shot: Span, window: Span, config: CurationC
     """
     export = config.export
     if export.framing == "auto" and len(export.sizes) > 1:
-        if shot not in clip._crop_size_by_shot:
-            clip._crop_size_by_shot[shot] = _choose_shot_crop_size(clip, shot, config)
-        export = export.with_sizes(clip._crop_size_by_shot[shot])
+        if shot not in clip.crop_size_by_shot:
+            clip.crop_size_by_shot[shot] = choose_shot_crop_size(clip, shot, config)
+        export = export.with_sizes(clip.crop_size_by_shot[shot])
 
     # If a searched crop fails, but one that is enlarged beyond ``crop.max_upscale`` would be good, that one is
     # returned. The rejection then names the limit that the user could raise.
     return blame_enlargement(_frame_with_sizes(clip, window, export, config), config.export, config)
 
 
-def _choose_shot_crop_size(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[int, int]:
+def choose_shot_crop_size(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[int, int]:
     """Return the export size, ``(width, height)``, in which the most trial windows of a shot have a good crop.
 
     A good crop passes the rules and, with ``crop.search``, shows the whole head. Further criteria break ties, such as
@@ -118,7 +118,7 @@ def _choose_shot_crop_size(clip: FollowedClip, shot: Span, config: CurationConfi
 def _frame_with_sizes(clip: FollowedClip, window: Span, export: ExportConfig, config: CurationConfig) -> SubjectCrop:
     """Crop a window in one of the sizes of ``export``, which is used in place of ``config.export``."""
     frames = slice(*window)
-    per_frame = clip._per_frame
+    per_frame = clip.per_frame
     surroundings = _find_surroundings(
         clip, (float(clip.sampling.times_s[frames][0]), float(clip.sampling.times_s[frames][-1])), config
     )
@@ -179,12 +179,12 @@ def _find_surroundings(clip: FollowedClip, span_s: tuple[float, float], config: 
     # The crop search can handle overlapping boxes, whereas the other methods get them merged.
     get_boxes = _list_boxes_during if surroundings.searched else merge_boxes_during
 
-    # ``clip.overlays`` comes from the analysis, and is None if overlays were not searched for. ``_probed_overlays``
+    # ``clip.overlays`` comes from the analysis, and is None if overlays were not searched for. ``probed_overlays``
     # holds those that were found later, in the crops of the windows tried so far. Doubtful ones, the *signs*, may be
     # things in the room, so they can move a crop but do not reject it.
-    overlays = None if clip.overlays is None else get_boxes(clip._probed_overlays.sure + clip.overlays.sure, *span_s)
-    signs = [] if clip.overlays is None else get_boxes(clip._probed_overlays.doubtful + clip.overlays.doubtful, *span_s)
-    passers = None if config.character.max_passer_share is None else merge_boxes_during(clip._passers, *span_s)
+    overlays = None if clip.overlays is None else get_boxes(clip.probed_overlays.sure + clip.overlays.sure, *span_s)
+    signs = [] if clip.overlays is None else get_boxes(clip.probed_overlays.doubtful + clip.overlays.doubtful, *span_s)
+    passers = None if config.character.max_passer_share is None else merge_boxes_during(clip.passers, *span_s)
     return replace(surroundings, overlays=overlays, signs=signs, passers=passers)
 
 

@@ -16,7 +16,7 @@ import numpy as np
 from faceloom.curation.analysis.followed import FollowedClip
 from faceloom.curation.audio.roles import SPEAKER_MEASURE, describe_other_voice
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import CurationConfig, _list_packaged_measures
+from faceloom.curation.config import CurationConfig, list_packaged_measures
 from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
@@ -99,7 +99,7 @@ class WindowJudge:
         defers_others = config.analysis.defer_others
         costly_names = {*_COSTLY_MEASURES, SPEAKER_MEASURE} if defers_others else _COSTLY_MEASURES
         first_names, self._costly = (
-            _list_packaged_measures(config) & names for names in (_FIRST_MEASURES, costly_names)
+            list_packaged_measures(config) & names for names in (_FIRST_MEASURES, costly_names)
         )
         self._measures = sorted(measures, key=lambda measure: measure.name not in first_names)
         self._all_statistics = all_statistics
@@ -127,7 +127,7 @@ class WindowJudge:
         # ``export.seconds``.
         if len(self.config.export.frames) < 2:
             return self.config.export.seconds
-        span_s = self.clip.sampling._span_s(window.start, window.stop, self.statistics["source_fps"])
+        span_s = self.clip.sampling.span_s(window.start, window.stop, self.statistics["source_fps"])
         return compute_export_duration_s(window.stop - window.start, span_s, self.config)
 
     def run_measures(self, window: Candidate) -> dict[str, float]:
@@ -139,7 +139,7 @@ class WindowJudge:
         """
         # The view is the object through which measures read the window. With ``voice.find``, creating the first view of
         # a shot also searches for the audio file, track and channel that carry the voice, and for the gain that it
-        # needs. The result is the shot's ``_hearing``.
+        # needs. The result is the shot's ``hearing``.
         with self.clock.step("sound") if self.config.voice.find else nullcontext():
             config = self.config
             view = self._shots.get_source_window(window, self._reader)
@@ -152,7 +152,7 @@ class WindowJudge:
         # The voice may come from a separate audio file, so with ``voice.find`` the presence of audio is checked here.
         if config.voice.find and config.sound.required:
             statistics["no_audio"] = float(not view.shot.probed.has_audio)
-        if gain_db := view.shot._hearing.gain_db:
+        if gain_db := view.shot.hearing.gain_db:
             statistics["audio_gain_db"] = gain_db
 
         for measure in self._measures:
@@ -171,9 +171,7 @@ class WindowJudge:
     def attach_annotations(self, window: Candidate) -> Candidate:
         """Return ``window`` with its text boxes, text results and voice source. :meth:`run_measures` must have run on it."""
         text_boxes, texts = self._notes[window.start, window.stop]
-        return replace(
-            window, text_boxes=text_boxes, texts=texts, _hearing=self._shots.locate_window(window)[0]._hearing
-        )
+        return replace(window, text_boxes=text_boxes, texts=texts, hearing=self._shots.locate_window(window)[0].hearing)
 
     def measure_and_reframe(self, window: Candidate) -> Candidate:
         """Return ``window`` with the results of the measures added.

@@ -31,9 +31,9 @@ from faceloom.curation.measure.view import Shot, SourceWindow
 from faceloom.landmarks.topology import BELOW_NOSE_TIP
 from faceloom.weights.own import WeightsConfig, list_measure_weights
 
-_NOSE_LANDMARK = BELOW_NOSE_TIP
+NOSE_LANDMARK = BELOW_NOSE_TIP
 """The index of the landmark on the nose, whose position tells the faces in a frame apart."""
-_MAX_NOSE_DISTANCE = 0.05
+MAX_NOSE_DISTANCE = 0.05
 """Two results belong to the same face if their noses are at most this far apart in x and y, as a fraction of the frame."""
 
 
@@ -187,7 +187,7 @@ class StoredMeasure:
 
         t0_s = float(window.shot.times_s[window.start])
         t1_s = t0_s + window.length / window.fps
-        nose = window.record.points[:, _NOSE_LANDMARK, :2].mean(axis=0).tolist()
+        nose = window.record.points[:, NOSE_LANDMARK, :2].mean(axis=0).tolist()
 
         def compute_result() -> StoredMeasureResult:
             assert self.ready is not None
@@ -220,7 +220,7 @@ class StoredMeasure:
         # A measure that really runs records these on the window, where later measures and the caller read them. Do the
         # same for a stored or guessed result.
         window.texts.update(result.texts)
-        window._statistics.update(result.numbers)
+        window.known_statistics.update(result.numbers)
         if result.text_boxes is not None:
             window.text_boxes = result.text_boxes
         return dict(result.numbers)
@@ -275,11 +275,11 @@ class StoredMeasure:
         # These measures depend on neither the crop nor the audio. ``picture`` also depends on the face's panel, its
         # rectangle in a split screen.
         if self.kind.is_ours and self.name in ("hands", "backlight", "cover", "picture"):
-            return [*frames_key, window.shot._panel] if self.name == "picture" and window.shot._panel else frames_key
+            return [*frames_key, window.shot.panel] if self.name == "picture" and window.shot.panel else frames_key
 
         # ``company`` looks for people in the crop's background, and depends on whether the shot has other people. They
-        # do not count if the face has a panel to itself (``_is_alone``).
-        if self.kind.is_ours and self.name == "company" and window.shot._is_alone:
+        # do not count if the face has a panel to itself (``is_alone``).
+        if self.kind.is_ours and self.name == "company" and window.shot.is_alone:
             return [*frames_key, False, window.crop]
         if self.kind.is_ours and self.name == "company" and isinstance(window.others, OtherPeople):
             # This avoids tracking the other people just for the key.
@@ -324,7 +324,7 @@ class StoredMeasure:
 
         overlapping = (result for result in self._earlier if 2 * overlap_s(result) >= t1_s - t0_s)
         same_face = (
-            result for result in overlapping if np.abs(np.subtract(result.nose, nose)).max() <= _MAX_NOSE_DISTANCE
+            result for result in overlapping if np.abs(np.subtract(result.nose, nose)).max() <= MAX_NOSE_DISTANCE
         )
         return max(same_face, key=overlap_s, default=StoredMeasureResult(self.name, t0_s, t1_s, nose, {}, {}, None))
 
@@ -349,13 +349,13 @@ def _iter_measure_specs(config: CurationConfig) -> Iterator[_MeasureSpec]:
 
     Thresholds are left out of the identity, so that stored results stay valid when only a limit changes.
     """
-    # ``wanted_by`` is the config key that enables a measure, or None if it is off. ``_effects`` gives, for each
+    # ``wanted_by`` is the config key that enables a measure, or None if it is off. ``setting_effects`` gives, for each
     # setting, the statistics that become stale when it changes, so a setting without any does not affect the results.
     # ``hash_refits`` hashes those of Faceloom's fitted weights that are not at their first version.
     for measure in built_in(config).values():
         if measure.wanted_by:
             settings = values(measure)
-            result_settings = {name: settings[name] for name, (_, stale) in measure._effects.items() if stale}
+            result_settings = {name: settings[name] for name, (_, stale) in measure.setting_effects.items() if stale}
             identity: list[object] = [
                 measure.name,
                 measure.revision,
@@ -396,7 +396,7 @@ def _hash_weights(kind: type[Measure], settings_json: str, versions: WeightsConf
     """Return the hashes of the weights that a measure uses. Its settings are passed as JSON so that the call can be
     cached.
     """
-    return kind.model_validate_json(settings_json)._with_versions(versions).weight_hashes()
+    return kind.model_validate_json(settings_json).with_weight_versions(versions).weight_hashes()
 
 
 def _get_voice_source_key(shot: Shot) -> list[object]:
@@ -404,7 +404,7 @@ def _get_voice_source_key(shot: Shot) -> list[object]:
 
     It is empty for audio that is read unchanged, so that results stored by earlier releases remain valid.
     """
-    return [voice_source] if (voice_source := shot._hearing.to_meta()) else []
+    return [voice_source] if (voice_source := shot.hearing.to_meta()) else []
 
 
 def _hash_shot(shot: Shot) -> str:

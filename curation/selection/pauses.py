@@ -9,8 +9,8 @@ import numpy as np
 
 from faceloom.curation.analysis.followed import FollowedClip
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.selection.candidates import Candidate, _build_candidates
-from faceloom.curation.selection.window import _MAX_OVERLAP_FRACTION, _count_overlapping_frames, followed
+from faceloom.curation.selection.candidates import Candidate, build_candidates
+from faceloom.curation.selection.window import MAX_OVERLAP_FRACTION, count_overlapping_frames, followed
 from faceloom.shards.schema import FRAMES
 
 _MAX_SHIFT_S = 1.0
@@ -81,14 +81,14 @@ def shift_windows_to_pauses(
             if cuts_by_start[start] < cuts_by_start[window.start]
             and followed(is_usable[start : start + length], config.character)
             and all(
-                _count_overlapping_frames((start, start + length), other) <= _MAX_OVERLAP_FRACTION * FRAMES
+                count_overlapping_frames((start, start + length), other) <= MAX_OVERLAP_FRACTION * FRAMES
                 for other in other_spans
             )
         ]
         attempts = (
             accept_if_passing(moved)
             for span in better_spans[:_MAX_ATTEMPTS]
-            for moved in _build_candidates(clip, shot, [span], config)
+            for moved in build_candidates(clip, shot, [span], config)
         )
         shifted_windows[index] = next(filter(None, attempts), window)
     return shifted_windows

@@ -5,8 +5,8 @@ features, which finds overlays such as logos in cropped frames. Its detections a
 so later windows avoid them too. They are cached in the *store*, the stored analysis of the clip.
 
 A detection is *sure* (confident), in which case it can reject a window, or *doubtful*, in which case it can only move
-the crop. Both kinds are collected in ``clip._probed_overlays``, which :class:`WindowTrial` reads when it chooses a
-crop. If several export sizes are possible, ``clip._crop_size_by_shot`` holds the one that a shot's windows share.
+the crop. Both kinds are collected in ``clip.probed_overlays``, which :class:`WindowTrial` reads when it chooses a
+crop. If several export sizes are possible, ``clip.crop_size_by_shot`` holds the one that a shot's windows share.
 """
 
 from collections.abc import Iterable
@@ -23,8 +23,8 @@ from faceloom.curation.crop.window import render_window
 from faceloom.curation.overlays.overlays import ShotOverlays
 from faceloom.curation.overlays.patches import PatchProbe
 from faceloom.curation.rules.table import first_failure
-from faceloom.curation.selection.candidates import Candidate, _build_candidate
-from faceloom.curation.selection.framing import _choose_shot_crop_size
+from faceloom.curation.selection.candidates import Candidate, build_candidate
+from faceloom.curation.selection.framing import choose_shot_crop_size
 from faceloom.curation.selection.measures import UnmeasuredSpan
 from faceloom.curation.selection.trial import WindowTrial
 from faceloom.video.probe import FrameReader
@@ -70,15 +70,15 @@ class CropProber:
             # The result is a pair of lists, the sure and the doubtful detections.
             if not any(overlays := self._find_overlays(window)):
                 break
-            clip._probed_overlays.sure.extend(overlays.sure)
-            clip._probed_overlays.doubtful.extend(overlays.doubtful)
-            if overlays.sure and shot in clip._crop_size_by_shot and shot not in self._settled:
-                clip._crop_size_by_shot[shot] = _choose_shot_crop_size(clip, span, config)
+            clip.probed_overlays.sure.extend(overlays.sure)
+            clip.probed_overlays.doubtful.extend(overlays.doubtful)
+            if overlays.sure and shot in clip.crop_size_by_shot and shot not in self._settled:
+                clip.crop_size_by_shot[shot] = choose_shot_crop_size(clip, span, config)
 
             # Keep the crop in the last round, because a new one would pass without being checked.
             fixed_crop = window.crop if num_moves == _MAX_CROP_MOVES else None
             previous = window
-            window = _build_candidate(clip, WindowTrial(clip, shot, span, config, fixed_crop), config)
+            window = build_candidate(clip, WindowTrial(clip, shot, span, config, fixed_crop), config)
             if first_failure(window.statistics, config):
                 return window
             if window.crop == previous.crop:
@@ -101,11 +101,11 @@ class CropProber:
         # If the window has known overlays, the probe starts near its two ends instead of its middle. Once it has had a
         # sure detection for this face, it is stricter about the border around an inset image, whose remains are less
         # obvious.
-        options = {"is_edited": bool(window._overlays), "is_strict": bool(self.clip._probed_overlays.sure)}
+        options = {"is_edited": bool(window.overlays), "is_strict": bool(self.clip.probed_overlays.sure)}
 
         # Remove the crop's black padding, which the probe could mistake for the border around an inset image.
-        # ``_region`` is the ``(x, y, w, h)`` of the source that the crop really shows.
-        crop_without_bars = replace(crop, x=crop._region[0], w=crop._region[2])
+        # ``region`` is the ``(x, y, w, h)`` of the source that the crop really shows.
+        crop_without_bars = replace(crop, x=crop.region[0], w=crop.region[2])
 
         def render_frames(positions: np.ndarray) -> Iterable[np.ndarray]:
             return (
@@ -115,7 +115,7 @@ class CropProber:
 
         def run_probe() -> ShotOverlays:
             assert self.probe is not None
-            return self.probe.find(render_frames, times_s, crop._region, **options)
+            return self.probe.find(render_frames, times_s, crop.region, **options)
 
         try:
             return self.store.get(
@@ -128,4 +128,4 @@ class CropProber:
             stored_boxes = {
                 box: None for result in self.store.list_earlier_results(PATCHES_TABLE) for box in result.sure
             }
-            return ShotOverlays([box for box in stored_boxes if box not in self.clip._probed_overlays.sure], [])
+            return ShotOverlays([box for box in stored_boxes if box not in self.clip.probed_overlays.sure], [])

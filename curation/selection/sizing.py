@@ -109,12 +109,12 @@ def blame_enlargement(framed: SubjectCrop, export: ExportConfig, config: Curatio
         return framed
     subject = framed.subject
     max_upscale = config.crop.max_upscale
-    # Skip the sizes in which the head is so large that no crop around it could exceed the limit. ``_core_box`` is the
+    # Skip the sizes in which the head is so large that no crop around it could exceed the limit. ``core_box`` is the
     # part of the head that no crop should cut, in source pixels.
     sizes = [
         (w, h)
         for w, h in export.all_sizes
-        if w > max_upscale * subject._core_box.width and h > max_upscale * subject._core_box.height
+        if w > max_upscale * subject.core_box.width and h > max_upscale * subject.core_box.height
     ]
 
     @cache

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.window import CropWindow
-from faceloom.curation.selection.clip_lengths import _TIMESTAMP_ERROR_S
+from faceloom.curation.selection.clip_lengths import TIMESTAMP_ERROR_S
 from faceloom.errors import UserError
 from faceloom.shards.decisions.cuts import Row, SourcePieceIndex
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
@@ -65,7 +65,7 @@ class CutBounds:
         export = config.export
 
         # Footage that is too short for a full sample may be allowed a lower ``window.min_frames``.
-        window = config._fit_to_take(t1_s - t0_s).window
+        window = config.fit_to_take(t1_s - t0_s).window
 
         # With ``export.frames``, the cut becomes a clip for another trainer, with one of those lengths at the export's
         # frame rate. Otherwise it becomes a training sample, with any allowed window length at the rate of the
@@ -75,7 +75,7 @@ class CutBounds:
 
         # This is the time that the span must still have after the clip's last frame begins. It is half a frame, or a
         # whole analysed frame (less the rounding error of timestamps) if the clip must end by the last analysed frame.
-        last_frame_s = 1 / config.video.fps - _TIMESTAMP_ERROR_S if export.frames and not whole else 0.5 / fps
+        last_frame_s = 1 / config.video.fps - TIMESTAMP_ERROR_S if export.frames and not whole else 0.5 / fps
         if not (
             fitting_lengths := tuple(length for length in lengths if (length - 1) / fps + last_frame_s <= t1_s - t0_s)
         ):

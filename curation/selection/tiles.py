@@ -16,7 +16,7 @@ from faceloom.curation.analysis.lanes import reject_too_short
 from faceloom.curation.analysis.per_frame import Span
 from faceloom.curation.frames.spans import runs_of
 from faceloom.curation.rules.outcome import Rejected
-from faceloom.curation.selection.candidates import Candidate, _build_candidate, _is_alone_in_window
+from faceloom.curation.selection.candidates import Candidate, build_candidate, is_alone_in_window
 from faceloom.curation.selection.clip_lengths import compute_export_duration_s, map_window_frames_to_seconds
 from faceloom.curation.selection.judging import WindowJudge
 from faceloom.curation.selection.pauses import count_cut_words
@@ -25,7 +25,7 @@ from faceloom.curation.selection.window import followed
 
 _STEP = 3
 """How many frames the search advances after a window fails a cheap rule."""
-_MEASURED_STEP = 12
+MEASURED_STEP = 12
 """How many frames the search advances after a measure rejects a window. It is larger because each attempt is expensive."""
 _OCCLUSION_RULE = "cover_on_face"
 """This rule reports how long the face is covered, so the next attempt can start as soon as the occlusion ends."""
@@ -137,7 +137,7 @@ def _get_clip_durations(judge: WindowJudge, shot: Span) -> _ClipDurations:
         length: seconds for length, seconds in map_window_frames_to_seconds(config).items() if length <= shot_length
     }
     shot_clip_s = compute_export_duration_s(
-        shot_length, judge.clip.sampling._span_s(*shot, judge.statistics["source_fps"]), config
+        shot_length, judge.clip.sampling.span_s(*shot, judge.statistics["source_fps"]), config
     )
     return durations | {shot_length: shot_clip_s} if shot_clip_s > max(durations.values(), default=0.0) else durations
 
@@ -145,7 +145,7 @@ def _get_clip_durations(judge: WindowJudge, shot: Span) -> _ClipDurations:
 def _make_short_export_rejection(judge: WindowJudge, shot: Span, rule: str, statistic: str) -> FrameRejection:
     """Create the rejection of a shot that has enough frames for a window, but is shorter than the shortest export clip."""
     export = judge.config.export
-    span_s = judge.clip.sampling._span_s(*shot, judge.statistics["source_fps"])
+    span_s = judge.clip.sampling.span_s(*shot, judge.statistics["source_fps"])
     return FrameRejection(Rejected(rule, span_s, (export.frames[0] - 1) / export.fps), {statistic: span_s})
 
 
@@ -189,7 +189,7 @@ def _fill_span(
             lengths = durations or (range(min_length, full_length, _STEP) if has_fixes else ())
             window_stop = result.stop
             result = _run_measures(judge, result)
-            step = _MEASURED_STEP
+            step = MEASURED_STEP
             if isinstance(result, FrameRejection) and (
                 shorter := _shorten_window(judge, shot, (start, window_stop), lengths)
             ):
@@ -339,7 +339,7 @@ def _check_cheap_rules(judge: WindowJudge, shot: Span, span: Span, brief: bool) 
     # The face must be found in enough frames, and a second person may be in view only briefly.
     if not followed(clip.track.record.found[slice(*span)], config.character):
         return FrameRejection(Rejected("no_window", 0.0, 1.0), {"windows": 0.0})
-    if not _is_alone_in_window(clip, span, config):
+    if not is_alone_in_window(clip, span, config):
         return FrameRejection(
             *reject_too_short("second_face_in_shot", "single_run_s", 0, clip.sampling.fps, config.window.min_frames)
         )
@@ -348,7 +348,7 @@ def _check_cheap_rules(judge: WindowJudge, shot: Span, span: Span, brief: bool) 
     trial = WindowTrial(clip, shot, span, config)
     if brief and (failed_rule := trial.find_failed_rule(judge.statistics)):
         return FrameRejection(failed_rule, {})
-    window = _build_candidate(clip, trial, config)
+    window = build_candidate(clip, trial, config)
     failed_rule = judge.find_failed_rule(window)
     return window if failed_rule is None else _make_window_rejection(judge, failed_rule, window)
 

@@ -2,7 +2,7 @@
 
 A *window* is a range of analysed frames of one tracked face that could become a sample. Many windows are tried and
 rejected, so stopping at the first failed rule saves time. The statistics here need no pixels, only the results of the
-analysis. Those are in a :class:`FollowedClip`, whose ``track`` and ``_per_frame`` hold arrays over its T frames.
+analysis. Those are in a :class:`FollowedClip`, whose ``track`` and ``per_frame`` hold arrays over its T frames.
 
 The rules (filters) *judge the crop* if ``export.sizes`` is set, or if the other people in the shot are known, as they
 are when every shot is filled with windows. The face's position and pose are then measured as the crop shows them.
@@ -99,7 +99,7 @@ class WindowTrial:
     @property
     def judged_region(self) -> Region:
         """The region of the source that the rules judge, in pixels: either the crop, or the whole image without its bars."""
-        return self.crop._region if self._judged_in_crop else self._framed.subject.content
+        return self.crop.region if self._judged_in_crop else self._framed.subject.content
 
     @property
     def pose(self) -> np.ndarray:
@@ -115,10 +115,10 @@ class WindowTrial:
         track = self._clip.track
         frames = self._frames
 
-        # ``_face_change`` covers only the area around the face, so a frozen face counts as frozen even if the rest
+        # ``face_change`` covers only the area around the face, so a frozen face counts as frozen even if the rest
         # moves.
-        if self._judged_in_crop and track._face_change is not None:
-            return np.asarray(np.minimum(track.change[frames], track._face_change[frames]))
+        if self._judged_in_crop and track.face_change is not None:
+            return np.asarray(np.minimum(track.change[frames], track.face_change[frames]))
         return track.change[frames]
 
     @property
@@ -141,14 +141,14 @@ class WindowTrial:
         clip = self._clip
         frames = self._frames
         statistics = {}
-        if self._config.quality.max_held_s is not None and clip._freeze_durations_s is not None:
-            statistics["held_s"] = float(clip._freeze_durations_s[frames].max())
+        if self._config.quality.max_held_s is not None and clip.freeze_durations_s is not None:
+            statistics["held_s"] = float(clip.freeze_durations_s[frames].max())
 
-        # ``_shown_before_s`` says when each frame's footage was last shown, as in a loop. A frame counts as replayed if
+        # ``shown_before_s`` says when each frame's footage was last shown, as in a loop. A frame counts as replayed if
         # that was within this window, or if it plays backwards, for which the value is infinite.
-        if self._config.edits.replays and clip._shown_before_s is not None:
+        if self._config.edits.replays and clip.shown_before_s is not None:
             statistics["replayed_share"] = float(
-                np.mean(clip._shown_before_s[frames] >= clip.sampling.times_s[frames.start])
+                np.mean(clip.shown_before_s[frames] >= clip.sampling.times_s[frames.start])
             )
         return statistics
 
@@ -162,7 +162,7 @@ class WindowTrial:
 
         # These are, per frame, the overexposed fraction of the skin, the contrast, and the change of colour over the
         # next ``COLOUR_JUMP_FRAMES`` frames. Only jumps that end inside the window count.
-        clipped, contrast, jumps = self._clip._per_frame.light
+        clipped, contrast, jumps = self._clip.per_frame.light
         return {
             "clipped_share": percentile(clipped[frames], 75),
             "contrast": median(contrast[frames]),
@@ -197,7 +197,7 @@ class WindowTrial:
     def _identity(self) -> dict[str, float]:
         """The statistics that tell whether the face stays the same person's, without those that are unknown."""
         clip = self._clip
-        statistics = clip._per_frame.compute_identity_statistics(self.window, self._shot)
+        statistics = clip.per_frame.compute_identity_statistics(self.window, self._shot)
         statistics = {name: value for name, value in statistics.items() if not isnan(value)}
 
         # Without a recognition model of the check's own, use the few embeddings that cluster faces by identity. A build
@@ -214,8 +214,8 @@ class WindowTrial:
         """The head poses ``[T, 4, 4]`` and the gaps between the lips ``[T]`` in cm, as seen in the judged region."""
         clip = self._clip
         if self._judged_in_crop:
-            return clip._per_frame.estimate_pose_in_crop(self.crop, self.window)
-        return clip.track.record.pose[self._frames], clip._per_frame.lip_gaps_cm[self._frames]
+            return clip.per_frame.estimate_pose_in_crop(self.crop, self.window)
+        return clip.track.record.pose[self._frames], clip.per_frame.lip_gaps_cm[self._frames]
 
     @cached_property
     def _motion(self) -> dict[str, float]:
@@ -223,7 +223,7 @@ class WindowTrial:
         clip = self._clip
         frames = self._frames
         (pose, lip_gaps_cm) = self._head
-        aspects = clip._per_frame.mouth_aspects[frames]
+        aspects = clip.per_frame.mouth_aspects[frames]
         blendshapes = clip.track.record.blendshapes[frames]
         statistics = statistics_of_motion(pose, aspects, lip_gaps_cm, blendshapes, clip.sampling.fps)
 
@@ -232,7 +232,7 @@ class WindowTrial:
             statistics["yaw_p10_deg"] = measure_held_yaw_deg(pose)
 
         # A dataset that was begun without this statistic must continue without it.
-        if self._config._has_expression_strength:
+        if self._config.has_expression_strength:
             statistics["expression_strength"] = measure_expression_strength(blendshapes)
 
         # With `motion.own`, camera motion and landmark noise do not count as motion of the person.
@@ -241,7 +241,7 @@ class WindowTrial:
 
         # Either measure the noise from the jitter of ``rigid``, the landmarks that no expression moves, or guess it
         # from the face's height and the colours of its skin.
-        geometry = clip.track._geometry
+        geometry = clip.track.geometry
         if self._config.motion.measure_noise:
             return keep_own_motion(statistics, pose, measure_jitter_cm(clip.track.rigid[frames]), geometry)
         return own_motion(statistics, pose, self._framed.subject.face_px, clip.track.skin[frames], geometry)

@@ -48,20 +48,20 @@ class ShotViews:
             duration_s = float(times_s[-1] - times_s[0]) + 1 / clip.sampling.fps
             hearing = VoiceSource() if self._hear is None else self._hear(self._probed, start_s, duration_s)
 
-            panel = clip.census._panel
+            panel = clip.census.panel
 
-            # `_panel` is the face's rectangle in a split screen, and `_is_alone` tells the measures that it shows no
-            # other face. `_skin` holds the colours at fixed points of the face in each frame.
+            # `panel` is the face's rectangle in a split screen, and `is_alone` tells the measures that it shows no
+            # other face. `skin` holds the colours at fixed points of the face in each frame.
             self._shots_by_start[shot_start] = Shot(
                 self._probed,
                 times_s,
                 clip.sampling.fps,
                 record,
                 clip.canonical,
-                _hearing=hearing,
-                _skin=clip.track.skin[frames],
-                _panel=panel,
-                _is_alone=bool(panel) and clip._is_alone,
+                hearing=hearing,
+                skin=clip.track.skin[frames],
+                panel=panel,
+                is_alone=bool(panel) and clip.is_alone,
             )
         return self._shots_by_start[shot_start], window.start - shot_start
 

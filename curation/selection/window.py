@@ -18,7 +18,7 @@ from faceloom.shards.schema import FRAMES
 
 _MAX_WINDOW_FRAMES = 256
 """The upper bound of the settings for a window's length."""
-_MAX_OVERLAP_FRACTION = 0.5
+MAX_OVERLAP_FRACTION = 0.5
 """The largest fraction of a sample's frames that it may share with another sample of the same clip."""
 
 
@@ -104,7 +104,7 @@ def top_windows(windows: Sequence[tuple[int, int]], scores: Sequence[float], mos
         if len(chosen) == most:
             break
         if all(
-            _count_overlapping_frames(windows[index], windows[other]) <= _MAX_OVERLAP_FRACTION * FRAMES
+            count_overlapping_frames(windows[index], windows[other]) <= MAX_OVERLAP_FRACTION * FRAMES
             for other in chosen
         ):
             chosen.append(index)
@@ -116,7 +116,7 @@ def pad_to_window(indices: np.ndarray) -> np.ndarray:
     return np.concatenate([indices, np.repeat(indices[-1:], FRAMES - len(indices), axis=0)])
 
 
-def _count_overlapping_frames(a: tuple[int, int], b: tuple[int, int]) -> int:
+def count_overlapping_frames(a: tuple[int, int], b: tuple[int, int]) -> int:
     """Return the number of frames that two ``(start, stop)`` windows have in common."""
     return max(0, min(a[1], b[1]) - max(a[0], b[0]))
 

@@ -53,7 +53,7 @@ class EditConfig(Section):
 
 _HEAD_MARGINS = np.array([-0.25, -0.4, 0.25, 0.2])
 """The offsets from a face box ``(x0, y0, x1, y1)`` to the box of the head, in face widths and heights."""
-_BODY_MARGINS = np.array([-1.0, -0.4, 1.0, 1.3])
+BODY_MARGINS = np.array([-1.0, -0.4, 1.0, 1.3])
 """The offsets from a face box ``(x0, y0, x1, y1)`` to the box of head and body, in face widths and heights."""
 _MAX_BODY_TO_HEAD_RATIO = 1.5
 """The body's jump score is capped at this multiple of the head's. If the head stays still, a change in front of the
@@ -91,7 +91,7 @@ def find_edits(
     faces: np.ndarray,
     picture: Region,
     config: EditConfig,
-    _paced: bool = False,
+    paced: bool = False,
 ) -> np.ndarray:
     """Return which analysed frames follow a jump cut, or a frame of a flash or transition, as bool ``[T]``.
 
@@ -100,17 +100,17 @@ def find_edits(
         faces: The face box ``(x0, y0, x1, y1)`` in each analysed frame, ``[T, 4]``, in source pixels. NaN if there is
             none.
         picture: The region of the source that holds the image, in pixels.
-        _paced: Detect repeated frames, so that they do not count as calm ones.
+        paced: Detect repeated frames, so that they do not count as calm ones.
     """
     changes = changes.between(times_s[0], times_s[-1])
 
     # Give each source frame the box of the first analysed frame at or after it.
     faces = faces[times_s.searchsorted(changes.times_s)]
-    repeats = FrameRepeats.measure(changes, picture) if _paced else FrameRepeats.assume_new(changes)
-    is_transition = (_detect_bursts(changes, picture, config, repeats) & repeats.is_new) | _detect_wipes(
+    repeats = FrameRepeats.measure(changes, picture) if paced else FrameRepeats.assume_new(changes)
+    is_transition = (detect_bursts(changes, picture, config, repeats) & repeats.is_new) | detect_wipes(
         changes, faces, config
     )
-    return _mark_frames_after_edits(
+    return mark_frames_after_edits(
         changes.times_s[is_transition | (compute_jump_scores(changes, faces) >= config.min_jump)], times_s
     )
 
@@ -126,10 +126,10 @@ def compute_jump_scores(changes: FrameChanges, faces: np.ndarray, span_s: float 
         span_s: Let the cells jump one after another within this much time, as they do in a wipe.
     """
     head_boxes, body_boxes = (
-        faces + np.tile(faces[:, 2:] - faces[:, :2], 2) * margins for margins in (_HEAD_MARGINS, _BODY_MARGINS)
+        faces + np.tile(faces[:, 2:] - faces[:, :2], 2) * margins for margins in (_HEAD_MARGINS, BODY_MARGINS)
     )
     scores = np.zeros(len(faces))
-    num_neighbours = _count_neighbour_frames(changes)
+    num_neighbours = count_neighbour_frames(changes)
 
     # Dilating with this kernel takes each cell's maximum over `span_s`. The `| 1` makes its length odd.
     kernel = np.ones((round(span_s * changes.fps) | 1, 1), np.uint8)
@@ -161,7 +161,7 @@ def iter_excess_surprise(changes: FrameChanges) -> Iterator[tuple[slice, np.ndar
         The slice of source frames in the chunk, and their excess ``[n, R, C]``. The excess is the logarithm of the
         ratio of the two surprises, or 0 if that would be negative.
     """
-    num_neighbours = _count_neighbour_frames(changes)
+    num_neighbours = count_neighbour_frames(changes)
 
     # Dilating with this kernel takes each cell's maximum over the neighbouring frames, without the frame itself.
     neighbour_kernel = np.ones((2 * num_neighbours + 1, 1), np.uint8)
@@ -186,31 +186,31 @@ def iter_excess_surprise(changes: FrameChanges) -> Iterator[tuple[slice, np.ndar
         yield slice(start, start + _FRAMES_PER_CHUNK), excess[start - padded_start :][:_FRAMES_PER_CHUNK]
 
 
-def measure_global_change(changes: FrameChanges, picture: Region, _pace: FrameRepeats | None = None) -> np.ndarray:
+def measure_global_change(changes: FrameChanges, picture: Region, pace: FrameRepeats | None = None) -> np.ndarray:
     """Return the change that two thirds of the image reach in each source frame, ``[N]``, in grey levels.
 
     Above 30 fps, the change is scaled up to what it would be per frame at 30 fps.
 
     Args:
         picture: The region of the source that holds the image, in pixels.
-        _pace: The repeated frames. If given, only distinct frames count towards the frame rate, and a repeat gets the
+        pace: The repeated frames. If given, only distinct frames count towards the frame rate, and a repeat gets the
             change of the frame that it repeats.
     """
     x, y, width, height = picture
     rows, columns = changes.box_to_cells(Box(x, y, x + width, y + height))
     global_change = to_grey_levels(np.quantile(changes.change[:, rows, columns], 1 / 3, axis=(1, 2)))
-    repeats = _pace or FrameRepeats.assume_new(changes)
+    repeats = pace or FrameRepeats.assume_new(changes)
     return np.asarray(
         global_change[repeats.first] * np.maximum(1.0, changes.fps * repeats.new_share / 30).astype(global_change.dtype)
     )
 
 
-def _count_neighbour_frames(changes: FrameChanges) -> int:
+def count_neighbour_frames(changes: FrameChanges) -> int:
     """Return the number of source frames on each side with which a frame is compared."""
     return max(_MIN_NEIGHBOUR_FRAMES, round(_NEIGHBOURHOOD_S * changes.fps))
 
 
-def _mark_frames_after_edits(edits_s: np.ndarray, times_s: np.ndarray) -> np.ndarray:
+def mark_frames_after_edits(edits_s: np.ndarray, times_s: np.ndarray) -> np.ndarray:
     """Mark the first analysed frame at or after each of the times ``edits_s``, as bool ``[T]``. Frame 0 is never marked."""
     follows_edit = np.zeros(len(times_s), bool)
     follows_edit[times_s.searchsorted(edits_s)] = True
@@ -218,7 +218,7 @@ def _mark_frames_after_edits(edits_s: np.ndarray, times_s: np.ndarray) -> np.nda
     return follows_edit
 
 
-def _detect_wipes(changes: FrameChanges, faces: np.ndarray, config: EditConfig) -> np.ndarray:
+def detect_wipes(changes: FrameChanges, faces: np.ndarray, config: EditConfig) -> np.ndarray:
     """Return the source frames in which the head and body are replaced bit by bit, as bool ``[N]``."""
     wipe_scores = compute_jump_scores(changes, faces, _WIPE_S)
     is_wipe = np.asarray(wipe_scores >= _WIPE_SCORE_FACTOR * config.min_jump)
@@ -231,7 +231,7 @@ def _detect_wipes(changes: FrameChanges, faces: np.ndarray, config: EditConfig) 
     return is_wipe
 
 
-def _detect_bursts(changes: FrameChanges, picture: Region, config: EditConfig, repeats: FrameRepeats) -> np.ndarray:
+def detect_bursts(changes: FrameChanges, picture: Region, config: EditConfig, repeats: FrameRepeats) -> np.ndarray:
     """Return the source frames in which most of the image changes far more than usual, as bool ``[N]``.
 
     The frames that lead into and out of such a burst are included.

@@ -17,7 +17,7 @@ from pathlib import Path
 import numpy as np
 
 from faceloom.curation.frames.changes import FrameChanges
-from faceloom.curation.shots.edits import _BODY_MARGINS, _count_neighbour_frames, iter_excess_surprise
+from faceloom.curation.shots.edits import BODY_MARGINS, count_neighbour_frames, iter_excess_surprise
 from faceloom.curation.shots.steps import CHANGE_CHANNEL, DETAIL_CHANNEL, FLOW, RESIDUAL_CHANNEL, FrameStepMaps
 from faceloom.landmarks.landmarker import Box
 
@@ -55,7 +55,7 @@ def predict_jump_log_odds(
     log_odds = np.full(len(faces), -np.inf)
     for frame, features in extract_jump_features(changes, steps, faces).items():
         # This is the fraction of the neighbouring frames that are missing on the side of the nearer end.
-        missing_fraction = max(0, 1 - min(frame - 1, len(faces) - 1 - frame) / _count_neighbour_frames(changes))
+        missing_fraction = max(0, 1 - min(frame - 1, len(faces) - 1 - frame) / count_neighbour_frames(changes))
         is_key = steps.keys[steps.times_s.searchsorted(changes.times_s[frame])]
         log_odds[frame] = (
             run_jump_model(features, _load_weights(weights_file))
@@ -86,7 +86,7 @@ def extract_jump_features(changes: FrameChanges, steps: FrameStepMaps, faces: np
                 face_size = np.tile(face[2:] - face[:2], 2)
                 regions = [
                     changes.box_to_cells(Box(*(face + face_size * margins)))
-                    for margins in (_FACE_MARGINS, _BODY_MARGINS)
+                    for margins in (_FACE_MARGINS, BODY_MARGINS)
                 ]
                 maps = steps.maps[suspects_by_time[changes.times_s[frame]]].astype(np.float64)
                 features_by_frame[frame] = _compute_step_features(

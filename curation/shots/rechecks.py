@@ -25,11 +25,11 @@ from faceloom.curation.frames.changes import FrameChanges, to_grey_levels
 from faceloom.curation.frames.spans import runs_of
 from faceloom.curation.shots.edits import (
     EditConfig,
-    _count_neighbour_frames,
-    _detect_bursts,
-    _detect_wipes,
-    _mark_frames_after_edits,
     compute_jump_scores,
+    count_neighbour_frames,
+    detect_bursts,
+    detect_wipes,
+    mark_frames_after_edits,
 )
 from faceloom.curation.shots.jumps import MIN_JUMP_LOG_ODDS, fit_camera, predict_jump_log_odds
 from faceloom.curation.shots.repeats import FrameRepeats, estimate_unique_fps
@@ -129,7 +129,7 @@ class EditVerifier:
         def read_maps(start: int, stop: int) -> np.ndarray:
             """Return the maps of the steps in and near a range of source frames."""
             nearby_times_s = changes.times_s[
-                max(1, start - _count_neighbour_frames(changes)) : stop + _count_neighbour_frames(changes)
+                max(1, start - count_neighbour_frames(changes)) : stop + count_neighbour_frames(changes)
             ]
             return self.steps.get_maps_between(nearby_times_s[0], nearby_times_s[-1])
 
@@ -152,14 +152,14 @@ class EditVerifier:
         # A burst counts only if a camera could not have caused it.
         repeats = self._find_repeats(changes)
         is_effect = self._find_effects(changes, repeats)
-        for start, stop in runs_of(_detect_bursts(changes, self.picture, config, repeats)):
+        for start, stop in runs_of(detect_bursts(changes, self.picture, config, repeats)):
             is_effect[start:stop] |= self._exceeds_camera(read_maps(start, stop), repeats.new_share[start])
         is_edit |= is_effect & repeats.is_new
 
         # A wipe counts only if it replaces the content of the face's box.
-        for start, stop in runs_of(_detect_wipes(changes, faces, config)):
+        for start, stop in runs_of(detect_wipes(changes, faces, config)):
             is_edit[start:stop] |= _is_replaced(read_maps(start, stop)[:, :, *changes.box_to_cells(Box(*faces[start]))])
-        return _mark_frames_after_edits(changes.times_s[is_edit], times_s)
+        return mark_frames_after_edits(changes.times_s[is_edit], times_s)
 
     @cached_property
     def _scale_to_30_fps(self) -> float:
@@ -188,7 +188,7 @@ class EditVerifier:
         The burst detector misses these in front of a plain wall, or with a shaky camera.
         """
         mean_change = changes.change.mean(axis=(1, 2))[repeats.first]
-        num_neighbours = _count_neighbour_frames(changes)
+        num_neighbours = count_neighbour_frames(changes)
         is_effect = np.zeros(len(mean_change), bool)
         is_new = repeats.is_new
 

@@ -12,7 +12,7 @@ import cv2
 import numpy as np
 
 from faceloom.curation.frames.changes import ChangeFinder, FrameChanges, to_grey_levels
-from faceloom.curation.shots.edits import _count_neighbour_frames, iter_excess_surprise, measure_global_change
+from faceloom.curation.shots.edits import count_neighbour_frames, iter_excess_surprise, measure_global_change
 
 FLOW = slice(0, 2)
 """The two channels of a step's maps that hold the optical flow."""
@@ -114,7 +114,7 @@ class FrameStepFinder:
         changes = self._change_finder.changes(last=len(self._greys))
         excess = np.concatenate([chunk_excess for _, chunk_excess in iter_excess_surprise(changes)])
         global_change = measure_global_change(changes, (0, 0, *changes.size))
-        num_neighbours = _count_neighbour_frames(changes)
+        num_neighbours = count_neighbour_frames(changes)
 
         # This reaches 1 where either threshold for a longer change is met. Only its local maxima are examined.
         relative_change = np.maximum(

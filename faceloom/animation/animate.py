@@ -157,7 +157,7 @@ class Prepared:
     drawings: Drawings
     sound: bool
     notes: tuple[str, ...]
-    _is_sample: bool = False
+    is_sample: bool = False
     """Whether the pair is an evaluation sample from a held-out dataset. As in training, the portrait then takes the
     place of driving frame 0, instead of preceding it (see :mod:`faceloom.animation.windows`).
     """
@@ -199,7 +199,7 @@ def prepare(
         portrait, driving, reader.backend, config.motion, inertia, model.robust_pupils, has_head_translation
     )
 
-    notes = [*portrait.notes, *([driving.note] if driving.note else []), *driving._cut_notes]
+    notes = [*portrait.notes, *([driving.note] if driving.note else []), *driving.cut_notes]
 
     # Relative motion measures head turns from the first driving frame, so tell the user if a later frame matches the
     # portrait's pose much better.
@@ -240,7 +240,7 @@ def _generate_and_write(prepared: Prepared, model: Animator, config: AnimateConf
     portrait = prepared.portrait
     driving = prepared.driving
     # Pass this keyword only if it is needed, because a user's own model may not accept it.
-    timing_kwargs: dict[str, Any] = {"_is_sample": True} if prepared._is_sample else {}
+    timing_kwargs: dict[str, Any] = {"is_sample": True} if prepared.is_sample else {}
     frames = model(
         portrait.canvas,
         portrait.face,
@@ -274,7 +274,7 @@ def _generate_and_write(prepared: Prepared, model: Animator, config: AnimateConf
         sound=prepared.sound,
         portrait=portrait.picture if portrait.stitched else portrait.canvas,
         side_by_side=pair.side_by_side,
-        _model_note=get_preview_note(_has_trait(model, "is_warp")) if _has_trait(model, "is_preview") else None,
+        model_note=get_preview_note(_has_trait(model, "is_warp")) if _has_trait(model, "is_preview") else None,
     )
 
     height, width = (portrait.picture if portrait.stitched else portrait.canvas).shape[:2]

@@ -42,7 +42,7 @@ from faceloom.training.config import Layout, RenderConfig, TrainConfig
 from faceloom.training.cpu_models.preview import get_preview_note
 from faceloom.training.encoding.latents import CHANNELS
 from faceloom.training.networks.pretrained import CONFIG, Weights, find_part, read_json
-from faceloom.training.run_folder import _FROM_RELEASE_KEY, BASE, CHECKPOINT_RECORD, CHECKPOINTS, EXPORT_RECORD
+from faceloom.training.run_folder import BASE, CHECKPOINT_RECORD, CHECKPOINTS, EXPORT_RECORD, FROM_RELEASE_KEY
 from faceloom.training.run_folder import RECORD as RUN_RECORD
 from faceloom.weights.models import file_sha256
 
@@ -89,7 +89,7 @@ class TrainedOn:
         """Whether the drawn head starts at the portrait's head, and then changes position and size as the driving head
         does.
         """
-        return self.render._has_head_translation
+        return self.render.has_head_translation
 
     @property
     def style(self) -> str:
@@ -161,7 +161,7 @@ class Found:
         return self.parameters < _MIN_REAL_MODEL_PARAMETERS
 
     @property
-    def _note(self) -> str | None:
+    def note(self) -> str | None:
         """The warning for users if this is a toy model, and otherwise None."""
         return self.described if self.is_toy else None
 
@@ -374,7 +374,7 @@ def _read_input_format(path: Path) -> TrainedOn:
 
         # A model that consists of the release with merged adapters gets the head smoothing and pupil placement of the
         # release's inference code, unless it was trained in the mode ``first``, whose drawings have neither.
-        is_like_release = bool(record.get(_FROM_RELEASE_KEY)) and drawings.get("mode") != "first"
+        is_like_release = bool(record.get(FROM_RELEASE_KEY)) and drawings.get("mode") != "first"
 
         # Only latents of the codec ``pixels`` can be pooled. The loss weight ``landmarks`` gives black bars no weight.
         return TrainedOn(

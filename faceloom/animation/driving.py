@@ -62,7 +62,7 @@ class DrivingVideo:
     """The landmarks in the T frames. Gaps of up to three frames are filled, and in longer ones the landmarks are NaN."""
     note: str | None = None
     """A note for the user on whose face is tracked, if the video shows several people."""
-    _cut_notes: Sequence[str] = ()
+    cut_notes: Sequence[str] = ()
     """A note for the user on where the video has cuts or jumps. It is empty if there are none."""
 
     def __len__(self) -> int:
@@ -186,9 +186,9 @@ def drive(
     for chunk in pieces(len(points)):
         points_px[chunk] = portrait.in_canvas(points[source_indices[chunk]])
 
-    # This modifies ``points_px`` in place. ``_face_bounds`` is the part of the canvas within which the face may move.
+    # This modifies ``points_px`` in place. ``face_bounds`` is the part of the canvas within which the face may move.
     if travels and motion == "relative":
-        add_head_translation(points_px, record, source_indices, backend, portrait._face_bounds)
+        add_head_translation(points_px, record, source_indices, backend, portrait.face_bounds)
     if record.smirk is not None and robust_pupils:
         _place_pupils(points_px, record, source_indices)
     return points_px, int((~has_face).sum())

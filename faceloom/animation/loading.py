@@ -41,7 +41,7 @@ def load_pipeline(checkpoint: str | Path, config: LoadConfig, gpu_share: float =
     default_dtype = choose_dtype(torch.device("cpu" if plan.cpu else "cuda"))
 
     with telling_remedy(plan):
-        pipeline = PortraitAnimationPipeline._load(
+        pipeline = PortraitAnimationPipeline.load_checkpoint(
             checkpoint_info, torch.float32 if config.dtype == "fp32" else default_dtype
         )
         # Offloading brings the parts to the GPU one by one, so that they never have to fit into its memory together.

@@ -130,13 +130,13 @@ class MemoryPlan:
         # Offer the first and the last of the smaller plans: the one that would be tried first, and the last resort.
         # They may be the same.
         options_text = ", or ".join(
-            f"{plan._settings_text} ({gib(plan.needed)})"
+            f"{plan.settings_text} ({gib(plan.needed)})"
             for plan in dict.fromkeys((smaller_plans[0], smaller_plans[-1]))
         )
         return f"the model needs {gib(self.needed)}; set {options_text}"
 
     @property
-    def _settings_text(self) -> str:
+    def settings_text(self) -> str:
         """The config settings that select this plan, as text for the user."""
         offload_settings = {False: [], True: ["load.offload=true"], "blocks": ["load.offload=blocks"]}[self.offload]
         return " and ".join([*offload_settings, *(["load.tiling=true"] if self.tiling else [])])

@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 from faceloom.animation.driving import DrivingVideo
 from faceloom.curation.landmark_videos import scaled
 from faceloom.errors import UserError
-from faceloom.shards.video import _GENERATED_COMMENT
+from faceloom.shards.video import GENERATED_COMMENT
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import replacement
 from faceloom.video.files.given_files import Picture
@@ -28,7 +28,7 @@ def write_videos(
     sound: bool,
     portrait: Picture,
     side_by_side: AnyPath | None = None,
-    _model_note: str | None = None,
+    model_note: str | None = None,
 ) -> None:
     """Write the generated frames to ``out`` as H.264 in MP4, with the pixel format yuv420p.
 
@@ -42,14 +42,14 @@ def write_videos(
         portrait: The image to show in the side-by-side video.
         side_by_side: The path of a second video that shows the portrait, the driving video and the result, each 480 px
             high.
-        _model_note: A remark about the model, to append to the comment.
+        model_note: A remark about the model, to append to the comment.
 
     Raises:
         UserError: If a file cannot be written.
     """
     out = location(out)
     side_by_side = None if side_by_side is None else location(side_by_side)
-    comment = f"{_GENERATED_COMMENT} Note: {_model_note}." if _model_note else _GENERATED_COMMENT
+    comment = f"{GENERATED_COMMENT} Note: {model_note}." if model_note else GENERATED_COMMENT
     with ExitStack() as stack:
         result_writer = stack.enter_context(_open_video_writer(out, driving, sound, config, comment))
         if side_by_side is None:
@@ -106,7 +106,7 @@ def _open_video_writer(
                 crf=config.crf,
                 preset=config.preset,
                 faststart=True,
-                _comment=comment,
+                comment=comment,
             ) as writer,
         ):
             yield writer

@@ -122,12 +122,12 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         target_device = torch_device(device, "device")
         if dtype is None:
             dtype = choose_dtype(target_device)
-        pipeline = cls._load(find_checkpoint(checkpoint, siglip_model, adapter), dtype)
+        pipeline = cls.load_checkpoint(find_checkpoint(checkpoint, siglip_model, adapter), dtype)
         return pipeline.to(target_device)  # type: ignore[no-any-return]
 
     @classmethod
     @use_torch_defaults()
-    def _load(cls, checkpoint: Found, dtype: torch.dtype) -> Self:
+    def load_checkpoint(cls, checkpoint: Found, dtype: torch.dtype) -> Self:
         """Load all parts of a checkpoint into main memory, and assemble the pipeline."""
         model = load_model(checkpoint, dtype)
         assert model.guider is not None
@@ -201,7 +201,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         overlap: int = 8,
         seams: Seams = "faded",
         on_step: OnStep | None = None,
-        _is_sample: bool = False,
+        is_sample: bool = False,
     ) -> Iterator[np.ndarray]:
         """Return an iterator over the generated frames, uint8 ``[H, W, 3]``, one for each drawing.
 
@@ -229,7 +229,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
             seams: How neighbouring windows are joined. ``faded`` cross-fades their shared latents and frames.
                 ``release`` blends the latents in the middle steps only, and then cuts from one window to the next.
             on_step: Called with the number of finished steps, and the total number over all windows.
-            _is_sample: Whether the input is an evaluation sample from a held-out dataset. In the layout ``ref1+48``,
+            is_sample: Whether the input is an evaluation sample from a held-out dataset. In the layout ``ref1+48``,
                 the portrait then takes the place of drawing 0, as in training, if there are at most 49 drawings.
 
         Raises:
@@ -243,7 +243,7 @@ class PortraitAnimationPipeline(DiffusionPipeline):  # type: ignore[misc]
         if self.trained_on.is_preview:
             preview_model = assemble_preview(self.transformer, self.face_projector, self.guider)
             return animate_portrait(preview_model, canvas, reference_drawing, drawings, on_step)
-        window_plan = windows(len(drawings), self.layout, overlap, _is_sample)
+        window_plan = windows(len(drawings), self.layout, overlap, is_sample)
         return self._generate_frames(
             window_plan, canvas, face, drawings, reference_drawing, steps, guidance, seed, seams, on_step
         )

@@ -37,7 +37,7 @@ _MAX_SIDE = 4096
 """The longest side in px of a video that players can be expected to decode (H.264 level 5.2)."""
 _MAX_PIXELS = 36_864 * 256
 """The most pixels per frame that players can be expected to decode (H.264 level 5.2)."""
-_FEATHER_FRACTION = 0.08
+FEATHER_FRACTION = 0.08
 """The width of the band in which a generated frame is blended into the image, as a fraction of the window's height."""
 _HAIR_MARGIN_SCALE = 4 / 3
 """The factor by which a window is enlarged to include the hair.
@@ -88,7 +88,7 @@ class Portrait:
     """Whether the generated frames are blended back into the full image."""
     notes: tuple[str, ...]
     """Remarks about the image, for the user."""
-    _keeps_look: bool = False
+    keeps_look: bool = False
     """The value of :attr:`PortraitConfig.keep_look`."""
 
     @cached_property
@@ -113,26 +113,26 @@ class Portrait:
         return landmark_box(self.record.points[0], self.record.width, self.record.height)
 
     @property
-    def _seams(self) -> tuple[bool, bool, bool, bool]:
+    def seams(self) -> tuple[bool, bool, bool, bool]:
         """Whether the image continues beyond the window's left, top, right and bottom edge."""
         window = self.window
         (height, width) = self.picture.shape[:2]
         return window.x > 0, window.y > 0, window.x + window.w < width, window.y + window.h < height
 
     @property
-    def _face_bounds(self) -> Box:
+    def face_bounds(self) -> Box:
         """The box within which the face may move, in px of the canvas.
 
         It excludes the black bars. For a stitched portrait with ``keep_look``, it also keeps the head away from the
         seams.
         """
         left, right = self.window.valid_x0x1
-        if not (self.stitched and self._keeps_look):
+        if not (self.stitched and self.keeps_look):
             return Box(left, 0, right, HEIGHT)
 
         # Leave room for the head on the left, top, right and bottom, in face heights, wherever that edge is a seam.
         head_margins_px = np.array([0.4, 0.7, 0.4, 0.3]) * face_height_px(self.record) * self.window.upscale
-        margins = (head_margins_px + _FEATHER_FRACTION * HEIGHT) * self._seams
+        margins = (head_margins_px + FEATHER_FRACTION * HEIGHT) * self.seams
 
         # Move each of the four edges inwards by its margin, which is 0 where there is no seam.
         return Box(*(margins * (1, 1, -1, -1) + (left, 0, right, HEIGHT)).tolist())

@@ -16,7 +16,7 @@ import cv2
 import numpy as np
 from numpy.typing import NDArray
 
-from faceloom.animation.portrait import _FEATHER_FRACTION, Portrait
+from faceloom.animation.portrait import FEATHER_FRACTION, Portrait
 from faceloom.shards.schema import HEIGHT, WIDTH
 
 _GRID_SIZE = (WIDTH // 8, HEIGHT // 8)
@@ -42,8 +42,8 @@ def stitch(frames: Iterable[NDArray[np.uint8]], portrait: Portrait) -> Iterator[
     x0, x1 = window.shown
     y0 = window.y
     y1 = window.y + window.h
-    has_left_seam, has_top_seam, has_right_seam, has_bottom_seam = portrait._seams
-    ramp_px = max(1, round(_FEATHER_FRACTION * window.h))
+    has_left_seam, has_top_seam, has_right_seam, has_bottom_seam = portrait.seams
+    ramp_px = max(1, round(FEATHER_FRACTION * window.h))
     weight = np.outer(
         edge_weight(y1 - y0, ramp_px, has_top_seam, has_bottom_seam),
         edge_weight(x1 - x0, ramp_px, has_left_seam, has_right_seam),
@@ -51,18 +51,18 @@ def stitch(frames: Iterable[NDArray[np.uint8]], portrait: Portrait) -> Iterator[
     weighted_background = portrait.picture[y0:y1, x0:x1] * (1 - weight)
     interpolation = cv2.INTER_AREA if window.h < HEIGHT else cv2.INTER_CUBIC
 
-    for frame in _match_frames_to_image(frames, portrait) if portrait._keeps_look else frames:
+    for frame in _match_frames_to_image(frames, portrait) if portrait.keeps_look else frames:
         patch = cv2.resize(frame, (window.w, window.h), interpolation=interpolation)[:, x0 - window.x : x1 - window.x]
         composite = portrait.picture.copy()
-        composite[y0:y1, x0:x1] = np.rint(weighted_background + patch * weight) if any(portrait._seams) else patch
+        composite[y0:y1, x0:x1] = np.rint(weighted_background + patch * weight) if any(portrait.seams) else patch
         yield composite
 
 
 def _match_frames_to_image(frames: Iterable[NDArray[np.uint8]], portrait: Portrait) -> Iterator[NDArray[np.uint8]]:
     """Yield the frames with their black bars filled in, and their colours matched to the portrait along the seams."""
-    has_left_seam, has_top_seam, has_right_seam, has_bottom_seam = portrait._seams
+    has_left_seam, has_top_seam, has_right_seam, has_bottom_seam = portrait.seams
     num_columns, num_rows = _GRID_SIZE
-    ramp_cells = round(_FEATHER_FRACTION * num_rows)
+    ramp_cells = round(FEATHER_FRACTION * num_rows)
 
     # Compare colours in the cells that are feathered, which have a weight below 1, but not in those of the bars.
     seam_mask = (

@@ -65,14 +65,14 @@ class Window:
     """The index of the first latent that may be shared: 1 if latent 0 holds the reference, and otherwise 0."""
 
 
-def windows(frames: int, layout: Layout, overlap: int, _is_sample: bool = False) -> list[Window]:
+def windows(frames: int, layout: Layout, overlap: int, is_sample: bool = False) -> list[Window]:
     """Split a driving video into overlapping windows.
 
     Args:
         frames: The number of driving frames.
         overlap: The minimum number of frames that each window shares with the next. It is extended by up to three
             frames, so that it ends between latents.
-        _is_sample: Whether the video is a held-out sample, whose frame 0 the reference replaces in the layout
+        is_sample: Whether the video is a held-out sample, whose frame 0 the reference replaces in the layout
             ``ref1+48``.
 
     Raises:
@@ -87,7 +87,7 @@ def windows(frames: int, layout: Layout, overlap: int, _is_sample: bool = False)
     frames_per_window = FRAMES - lead
     # A held-out sample that fits into one window has a lead of 0, so the reference overwrites its frame 0. A sample has
     # more than 49 frames if the model's frame rate is higher than the dataset's.
-    if lead and _is_sample and frames <= FRAMES:
+    if lead and is_sample and frames <= FRAMES:
         return [Window(0, frames, 0, 0, 1)]
 
     # A short video has a lead of 2: the reference, and the extra copy of its first frame.

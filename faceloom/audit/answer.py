@@ -21,7 +21,7 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from faceloom.audit.explain import Story, _name_source
+from faceloom.audit.explain import Story, name_source
 from faceloom.audit.thresholds.limits import rounded
 from faceloom.audit.watermarks import WITHOUT_WATERMARKS, find_watermarked
 from faceloom.curation.accounting.words import describe_stretch_outcome, format_video_time, label_outcome
@@ -70,7 +70,7 @@ def render_short_explanation(
         if kept_stretches
         else "no samples"
     )
-    yield Text(f"{_name_source(dataset, clip['dataset'], clip['source_key'])}: {sample_summary}", style="bold")
+    yield Text(f"{name_source(dataset, clip['dataset'], clip['source_key'])}: {sample_summary}", style="bold")
 
     if outcome["outcome"] == "failed":
         yield Text(f"failed in {outcome['stage']}: {outcome['error']}: {outcome['message']}")

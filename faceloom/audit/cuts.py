@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from faceloom.audit.prediction.block import _CLIP_COLUMNS, _load_canonical_face
+from faceloom.audit.prediction.block import CLIP_COLUMNS, load_canonical_face
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON
 from faceloom.curation.accounting.words import CUT_TIMES_KEY, JUMP_CUT_TIMES_KEY, SHORT_SHOT_RULE
 from faceloom.curation.analysis.lanes import NOT_ANALYSED, AnalysedLane, RuleFailure, SegmentAnalyser
@@ -145,9 +145,9 @@ def add_cut_times(
     """
     stretches = list(stretches)
 
-    # `_fills_shots` is False if only the best windows (the frame ranges that become samples) of each clip were taken.
+    # `fills_shots` is False if only the best windows (the frame ranges that become samples) of each clip were taken.
     wanted_clip_ids = {
-        stretch["clip_id"] for stretch in stretches if stretch["rule"] in REASONS_WITH_CUTS and config._fills_shots
+        stretch["clip_id"] for stretch in stretches if stretch["rule"] in REASONS_WITH_CUTS and config.fills_shots
     }
     rows_by_part: defaultdict[int, dict[str, _Row]] = defaultdict(dict)
     for row in clips:
@@ -158,7 +158,7 @@ def add_cut_times(
         with suppress(AnalysisError, UserError):  # The ledger's description then has to do.
             record = read_record(dataset, part)
             for clip_id, tables in read_clip_analyses(dataset, part, record, record.tables, rows).items():
-                shots = list(_read_shots(rows[clip_id], tables, config))
+                shots = list(read_shots(rows[clip_id], tables, config))
                 indices = [index for index, stretch in enumerate(stretches) if stretch["clip_id"] == clip_id]
                 clip_stretches = [stretches[index] for index in indices]
                 for index, stretch in zip(indices, clip_stretches, strict=True):
@@ -203,7 +203,7 @@ def look_up_cut_times(dataset: Path, config: CurationConfig, stretch: _Row) -> _
     return add_cut_times(dataset, config, [stretch], clips.to_pylist())[0]
 
 
-def _read_shots(
+def read_shots(
     row: _Row, tables: ClipTables, config: CurationConfig, *, with_tracks: bool = True
 ) -> Iterator[Sequence[AnalysedLane]]:
     """Yield the lanes of each shot of a clip, rebuilt from its stored analysis.
@@ -215,7 +215,7 @@ def _read_shots(
         tables: The clip's stored analysis.
         with_tracks: Whether to restore the landmarks and jump cuts of each lane, which takes most of the time.
     """
-    clip = Clip(**{name: row[name] for name in _CLIP_COLUMNS if name in row})
+    clip = Clip(**{name: row[name] for name in CLIP_COLUMNS if name in row})
     stored_parts = list(iter_stored_results(tables, PARTS))
 
     # The analyser does not track a lane for which a failure is predicted.
@@ -227,7 +227,7 @@ def _read_shots(
             continue
 
         # A clip that as a whole is too short for a full sample may have a lower minimum length.
-        clip_config = config._fit_to_take(part.statistics["duration_s"]) if len(stored_parts) == 1 else config
+        clip_config = config.fit_to_take(part.statistics["duration_s"]) if len(stored_parts) == 1 else config
         clock = StepClock()
 
         # This reader has no models (the first None), no export frame rate (the second) and no video, so it raises
@@ -236,7 +236,7 @@ def _read_shots(
             part, AnalysisStore(row["clip_id"], source, tables, footage=False), None, clip_config, clock, None
         )
         analyser = SegmentAnalyser(
-            clip, reader, _load_canonical_face(), clip_config, clock, lambda *_: predicted_failures
+            clip, reader, load_canonical_face(), clip_config, clock, lambda *_: predicted_failures
         )
         with suppress(NotAnalysed):
             yield from (shot.lanes for shot in analyser.analyse_shots())

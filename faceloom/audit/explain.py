@@ -39,7 +39,7 @@ from faceloom.exports.updates.differences import describe_differences
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.contents.looking_up import ClipFinder, find_source_rows
-from faceloom.shards.dataset import _TELEMETRY_FOLDER, DatasetRecord, index_path, part_name, tar_path
+from faceloom.shards.dataset import TELEMETRY_FOLDER, DatasetRecord, index_path, part_name, tar_path
 from faceloom.shards.decisions.left_out import REPLACED_REASON
 from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.format.finding import find_dataset
@@ -163,7 +163,7 @@ def _build_story(dataset: Path, clip_name: str) -> Story:
     statistics = {
         name: row[name] for name in statistics_under(config) if row.get(name) is not None and not isnan(row[name])
     }
-    telemetry_rows = _read_rows(dataset, f"{_TELEMETRY_FOLDER}/{part_name(part)}.parquet", "clip_id", row["clip_id"])
+    telemetry_rows = _read_rows(dataset, f"{TELEMETRY_FOLDER}/{part_name(part)}.parquet", "clip_id", row["clip_id"])
 
     # Find all rows of the manifest clip: its own, and those of its further windows.
     clip_rows = finder.find_rows([row["of_clip"] or row["clip_id"]], "clip_id", "of_clip")
@@ -210,16 +210,16 @@ def source_text(source_key: str, t0_s: float, t1_s: float | None) -> str:
     return f"{source_key} [{t0_s:.6g} s to {'the end' if t1_s is None else f'{t1_s:.6g} s'}]"
 
 
-def _resolve_name(dataset: Path, name: str) -> str:
+def resolve_name(dataset: Path, name: str) -> str:
     """Return the unambiguous name of the dataset's video with the path ``name``. Any other name is returned unchanged."""
     if "/" not in name and not os.path.lexists(name):
         return name
     rows = _find_rows(ClipFinder(dataset, DatasetRecord.load(dataset), SCHEMA), dataset, name)
     sources = {(row["dataset"], row["source_key"]) for row in rows if row["clip_id"] != name}
-    return _name_source(dataset, *sources.pop()) if len(sources) == 1 else name
+    return name_source(dataset, *sources.pop()) if len(sources) == 1 else name
 
 
-def _name_source(dataset: Path, corpus: str, source_key: str) -> str:
+def name_source(dataset: Path, corpus: str, source_key: str) -> str:
     """Return the name to print for a source: its key, or ``corpus/key`` if another corpus of the dataset has that key."""
     namesakes = find_source_rows(dataset, [source_key])
     return str(format_sources(pa.table({"dataset": [corpus], "source_key": [source_key]}), namesakes)[0])

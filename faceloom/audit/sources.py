@@ -12,7 +12,7 @@ import cv2
 
 from faceloom.host.machine import cores
 from faceloom.host.stderr import silence_stderr
-from faceloom.runtime.subprocesses import _SubprocessPool, apart
+from faceloom.runtime.subprocesses import SubprocessPool, apart
 from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.location import location
 from faceloom.storage.urls import is_remote
@@ -47,7 +47,7 @@ def get_container_path(path: str) -> str:
     return str(location(path).parent) if split_fps_suffix(path) else path
 
 
-class ReaderProcessPool(_SubprocessPool[Any, Any]):
+class ReaderProcessPool(SubprocessPool[Any, Any]):
     """A pool of up to ``count`` processes that several calls of :func:`read_in_subprocesses` can share.
 
     Sharing saves time, because starting a process takes seconds.

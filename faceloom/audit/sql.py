@@ -23,7 +23,7 @@ import pyarrow as pa
 import pyarrow.dataset as ds
 import pyarrow.parquet as pq
 
-from faceloom.audit.views import _BESIDE_LEDGER_TABLE, _join_added_columns, _open_parquet_dataset, views
+from faceloom.audit.views import BESIDE_LEDGER_TABLE, join_added_columns, open_parquet_dataset, views
 from faceloom.curation.accounting.reading import iter_stretch_batches
 from faceloom.curation.accounting.table import SCHEMA as STRETCH_SCHEMA
 from faceloom.errors import UserError
@@ -78,12 +78,12 @@ def ask(dataset: AnyPath, query: str, manifest: AnyPath | None = None) -> Answer
     """
     dataset = find_dataset(dataset)
     manifest = None if manifest is None else location(manifest)
-    with _execute_query(dataset, query, manifest) as relation:
+    with execute_query(dataset, query, manifest) as relation:
         return Answer(tuple(str(column[0]) for column in relation.description or ()), tuple(relation.fetchall()))
 
 
 @contextmanager
-def _execute_query(dataset: Path, query: str, manifest: Path | None = None) -> Iterator[duckdb.DuckDBPyRelation]:
+def execute_query(dataset: Path, query: str, manifest: Path | None = None) -> Iterator[duckdb.DuckDBPyRelation]:
     """Prepare the views that :func:`ask` describes, and yield the query's result, to be fetched within the ``with``
     block.
 
@@ -99,13 +99,13 @@ def _execute_query(dataset: Path, query: str, manifest: Path | None = None) -> I
     # A clip that was curated again has a revision, whose rows replace its earlier ones. Hide the people of those
     # earlier rows.
     if has_people(dataset):
-        tables["people"] = _open_parquet_dataset([dataset / people.PEOPLE_NAME], people.SCHEMA)
+        tables["people"] = open_parquet_dataset([dataset / people.PEOPLE_NAME], people.SCHEMA)
         if sample_table.sources.replaced and "people" in query.lower():
             tables["people"] = ds.dataset(sample_table.sources.replaced.drop_replaced(tables["people"].to_table()))
 
     # `ledger` becomes a view that joins the ledger's files with the columns that are stored elsewhere, such as
     # captions.
-    registered_tables, view_definitions = _join_added_columns(sample_table, tables, query)
+    registered_tables, view_definitions = join_added_columns(sample_table, tables, query)
     if "outcomes" in query.lower():
         registered_tables["replaced"] = pa.table({"clip_id": read_replaced(dataset).ids})
         view_definitions["outcomes"] = "SELECT * FROM ledger ANTI JOIN replaced USING (clip_id)"
@@ -126,7 +126,7 @@ def _execute_query(dataset: Path, query: str, manifest: Path | None = None) -> I
             raise UserError(f"{error}\navailable views: {', '.join(tables)}, stretches, outcomes{hint}") from None
         except (duckdb.Error, pa.ArrowException, OSError) as error:
             # If reading the joined columns has failed, prefer that error, which DuckDB buries in one of its own.
-            raise registered_tables[_BESIDE_LEDGER_TABLE].error or UserError(
+            raise registered_tables[BESIDE_LEDGER_TABLE].error or UserError(
                 f"the query failed: {error}{format_people_hint(sample_table, query)}"
             ) from None
 

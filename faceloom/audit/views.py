@@ -25,7 +25,7 @@ from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.errors import UserError
 from faceloom.shards.contents.table import SampleTable
-from faceloom.shards.dataset import _TELEMETRY_FOLDER, LEDGER_FOLDER, SHARD_FOLDER, DatasetRecord
+from faceloom.shards.dataset import LEDGER_FOLDER, SHARD_FOLDER, TELEMETRY_FOLDER, DatasetRecord
 from faceloom.shards.index import INDEX_SCHEMA
 from faceloom.shards.query.sample_view import SampleView, list_visible_columns
 from faceloom.shards.side_tables import captions, relations
@@ -34,7 +34,7 @@ from faceloom.storage.location import AnyPath, location
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import is_temporary, parquet_source
 
-_BESIDE_LEDGER_TABLE = "beside_ledger"
+BESIDE_LEDGER_TABLE = "beside_ledger"
 """The name of the table with the columns that are stored outside the ledger, and joined to it."""
 _DEFAULT_LEDGER_SCHEMA = pa.schema(
     [*LEDGER_SCHEMA, *(pa.field(name, pa.string()) for name in relations.COLUMNS + captions.COLUMNS)]
@@ -57,29 +57,29 @@ def views(dataset: AnyPath, manifest: AnyPath | None = None) -> dict[str, ds.Dat
     manifest = None if manifest is None else location(manifest)
     record = DatasetRecord.load(dataset)
     ledger_files, telemetry_files, index_files = (
-        _list_part_files(dataset / name) for name in (LEDGER_FOLDER, _TELEMETRY_FOLDER, SHARD_FOLDER)
+        _list_part_files(dataset / name) for name in (LEDGER_FOLDER, TELEMETRY_FOLDER, SHARD_FOLDER)
     )
 
     # An index file has the name of its layer between the part and the suffix.
     layer_column = (pa.field("layer", pa.string()), [path.stem.partition(".")[2] for path in index_files])
     tables = {
-        "ledger": _open_parquet_dataset(
+        "ledger": open_parquet_dataset(
             ledger_files, _read_schema(ledger_files, _DEFAULT_LEDGER_SCHEMA), _make_part_column(ledger_files)
         ),
-        "samples": _open_parquet_dataset(index_files, INDEX_SCHEMA, _make_part_column(index_files), layer_column),
-        "telemetry": _open_parquet_dataset(telemetry_files, TELEMETRY_SCHEMA, _make_part_column(telemetry_files)),
+        "samples": open_parquet_dataset(index_files, INDEX_SCHEMA, _make_part_column(index_files), layer_column),
+        "telemetry": open_parquet_dataset(telemetry_files, TELEMETRY_SCHEMA, _make_part_column(telemetry_files)),
     }
     if manifest is not None:
         manifest_file = open_manifest(manifest)
         if manifest_file.sha256 != record.manifest.sha256:
             raise UserError(f"{manifest} is not the manifest that {dataset} was curated from; pass that one")
-        tables["manifest"] = _open_parquet_dataset(
+        tables["manifest"] = open_parquet_dataset(
             [manifest_file.file], _read_schema([manifest_file.file], MANIFEST_SCHEMA)
         )
     return tables
 
 
-def _join_added_columns(
+def join_added_columns(
     table: SampleTable, tables: Mapping[str, ds.Dataset], query: str = ""
 ) -> tuple[dict[str, Any], dict[str, str]]:
     """Define the view ``ledger`` as a join of the ledger's fragments and the columns that are stored outside them.
@@ -102,18 +102,18 @@ def _join_added_columns(
     appended_sql = "".join(f', b."{name}"' for name in added_columns if name not in stored_columns)
     select = (
         f"SELECT f.* REPLACE ({replaced_sql}){appended_sql} FROM fragments f "  # noqa: S608
-        f"LEFT JOIN {_BESIDE_LEDGER_TABLE} b USING (part, clip_id)"
+        f"LEFT JOIN {BESIDE_LEDGER_TABLE} b USING (part, clip_id)"
     )
 
     registered_tables = {name: arrow_table for name, arrow_table in tables.items() if name != "ledger"}
     registered_tables |= {
         "fragments": tables["ledger"],
-        _BESIDE_LEDGER_TABLE: SampleView(table, added_columns, None, on=("part", "clip_id")),
+        BESIDE_LEDGER_TABLE: SampleView(table, added_columns, None, on=("part", "clip_id")),
     }
     if (not query or mentions_columns(query, ["relations"])) and table.sources.relations is not None:
         registered_tables["relations"] = table.sources.relations
     if not query or mentions_columns(query, ["captions"]):
-        registered_tables["captions"] = _open_parquet_dataset(
+        registered_tables["captions"] = open_parquet_dataset(
             _list_part_files(table.root / captions.CAPTIONS_FOLDER), captions.SCHEMA
         )
     return registered_tables, {"ledger": select}
@@ -163,7 +163,7 @@ def _read_schema(paths: Sequence[Path], default: pa.Schema) -> pa.Schema:
     return pa.schema([*schema, *missing_fields])
 
 
-def _open_parquet_dataset(paths: Sequence[Path], schema: pa.Schema, *constants: _ConstantColumn) -> ds.Dataset:
+def open_parquet_dataset(paths: Sequence[Path], schema: pa.Schema, *constants: _ConstantColumn) -> ds.Dataset:
     """Open Parquet files as one lazy table.
 
     Args:

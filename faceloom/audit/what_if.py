@@ -38,14 +38,14 @@ from faceloom.curation.rules.redecide import (
     REJECTED,
     UNKNOWN,
     Decisions,
-    _mask_reviewer_cuts,
+    mask_reviewer_cuts,
     recorded,
     redecide,
     statistic_columns,
     statistics_of_rules,
 )
 from faceloom.curation.rules.table import Rule, rules_under
-from faceloom.shards.contents import clips as _clips
+from faceloom.shards.contents import clips
 from faceloom.shards.contents.batches import NameFactorizer
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord
@@ -171,8 +171,8 @@ def what_if(ledger: pa.Table, was: CurationConfig, config: CurationConfig) -> Wh
         was: The configuration with which the ledger was written.
         config: The new configuration.
     """
-    batches = [ledger.slice(start, _clips.BATCH_ROWS) for start in range(0, len(ledger), _clips.BATCH_ROWS)]
-    evaluator = _WhatIfEvaluator(was, config, batches)
+    batches = [ledger.slice(start, clips.BATCH_ROWS) for start in range(0, len(ledger), clips.BATCH_ROWS)]
+    evaluator = WhatIfEvaluator(was, config, batches)
     for batch in batches:
         evaluator.add(batch)
     return evaluator.finish()
@@ -194,10 +194,10 @@ def what_if_of(dataset: AnyPath, source: str | None = None, overrides: Sequence[
     dataset = find_dataset(dataset)
     old_config = recorded_config(DatasetRecord.load(dataset).config)
     clip_table = ClipTable(dataset)
-    evaluator = _WhatIfEvaluator(
-        old_config, reconfigured(old_config, source, overrides), _iter_ledger_batches(clip_table, old_config)
+    evaluator = WhatIfEvaluator(
+        old_config, reconfigured(old_config, source, overrides), iter_ledger_batches(clip_table, old_config)
     )
-    for batch in _iter_ledger_batches(clip_table, old_config):
+    for batch in iter_ledger_batches(clip_table, old_config):
         evaluator.add(batch)
     return evaluator.finish()
 
@@ -221,7 +221,7 @@ def ledger_columns(config: CurationConfig | None = None) -> list[str]:
     ]
 
 
-def _iter_ledger_batches(clip_table: ClipTable, old_config: CurationConfig, *extra_columns: str) -> Iterator[pa.Table]:
+def iter_ledger_batches(clip_table: ClipTable, old_config: CurationConfig, *extra_columns: str) -> Iterator[pa.Table]:
     """Yield the ledger in batches, with the :func:`ledger_columns` and any extra columns."""
     leap_marks_field = SCHEMA.field("leap_marks")
     # The column `leap_marks` records jumps between frames, and early versions did not write it. If a later version
@@ -237,7 +237,7 @@ def _iter_ledger_batches(clip_table: ClipTable, old_config: CurationConfig, *ext
 
 
 @dataclass(frozen=True)
-class _WhatIfBatch:
+class WhatIfBatch:
     """The fields of a :class:`WhatIf` that can be computed from one batch of rows alone."""
 
     before: Decisions
@@ -246,7 +246,7 @@ class _WhatIfBatch:
     config: CurationConfig
 
 
-class _WhatIfEvaluator:
+class WhatIfEvaluator:
     """Evaluates the rules on a ledger under a new configuration, batch by batch.
 
     Call :meth:`add` for every batch, and then :meth:`finish`, which computes what depends on other rows.
@@ -281,7 +281,7 @@ class _WhatIfEvaluator:
         """The per-row results by name, with one array per batch."""
         self._has_unmeasured_rule = self._detect_unmeasured_rule(lookahead_batches)
 
-    def add(self, batch: pa.Table) -> _WhatIfBatch:
+    def add(self, batch: pa.Table) -> WhatIfBatch:
         """Evaluate the next batch of ledger rows, and return its old and new decisions."""
         old_config = self._old_config
         config = self._config
@@ -299,7 +299,7 @@ class _WhatIfEvaluator:
         )
 
         # Samples that a reviewer cut by hand are exempt from the rules, so their statistics are hidden.
-        now = redecide(_mask_reviewer_cuts(valid_statistics, batch), base_outcomes, config)
+        now = redecide(mask_reviewer_cuts(valid_statistics, batch), base_outcomes, config)
 
         # Record what `finish` needs.
         self._is_recorded |= [name in statistics for name in self._names]
@@ -336,7 +336,7 @@ class _WhatIfEvaluator:
                 )
         for name, column in columns.items():
             self._columns[name].append(column)
-        return _WhatIfBatch(before, now, is_manifest_clip, config)
+        return WhatIfBatch(before, now, is_manifest_clip, config)
 
     def finish(self) -> WhatIf:
         """Return the result for all batches that were added. Call this only once."""
@@ -485,10 +485,10 @@ def _mark_window_rejections(decisions: Decisions, config: CurationConfig) -> Fla
 
 def _is_any_window_rule_looser(statistics: Columns, old_config: CurationConfig, config: CurationConfig) -> bool:
     """Return whether a rule on windows is on under both configurations, and now more lenient towards some row."""
-    return any(rule.scope == "window" for rule in _find_looser_rules(statistics, old_config, config))
+    return any(rule.scope == "window" for rule in find_looser_rules(statistics, old_config, config))
 
 
-def _find_looser_rules(statistics: Columns, old_config: CurationConfig, config: CurationConfig) -> Iterator[Rule]:
+def find_looser_rules(statistics: Columns, old_config: CurationConfig, config: CurationConfig) -> Iterator[Rule]:
     """Yield the rules that are more lenient towards at least one row under ``config`` than under ``old_config``.
 
     A rule that is off under either configuration has no margin to compare, and is not yielded.

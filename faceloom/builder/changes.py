@@ -25,8 +25,8 @@ from faceloom.builder.reuse import EarlierBuild
 from faceloom.config import leaves, load, values
 from faceloom.curation.config import (
     CurationConfig,
-    _attach_measures,
-    _list_packaged_measures,
+    attach_measures,
+    list_packaged_measures,
     own_measures,
     reconfigured,
 )
@@ -149,7 +149,7 @@ def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
         for name in default_config.measures
         if name not in (*config.measures, *_TRAINER_MEASURES)
     ]
-    if "transcript" in _list_packaged_measures(config) and "keep_signs" not in config.measures["transcript"]:
+    if "transcript" in list_packaged_measures(config) and "keep_signs" not in config.measures["transcript"]:
         overrides.append(_NO_SIGNS_OVERRIDE)
     return replace(recipe, overrides=overrides, measures=[_MEASURE_PLACEHOLDER] * len(_list_custom_measures(config)))
 
@@ -167,13 +167,13 @@ def override_recipe(
     A different ``target`` resets the export options except the framing, so that it gets its own default length and
     size. It also drops the overrides of flow and face tokens, which no trainer reads.
     """
-    # A target that is None, or the same as before, resets nothing. `_has_transcripts` says whether a target uses the
+    # A target that is None, or the same as before, resets nothing. `has_transcripts` says whether a target uses the
     # spoken words.
     if target not in (None, recipe.target):
         unused_prefixes = "flow.", "face.encoder", "face.siglip_model", "face.device", "face.per"
         kept_overrides = [override for override in recipe.overrides if not override.startswith(unused_prefixes)]
         transcript_overrides = [override for override in kept_overrides if override.startswith("measures.transcript.")]
-        if target and transcript_overrides == [_NO_SIGNS_OVERRIDE] and not target_of(target, None)._has_transcripts:
+        if target and transcript_overrides == [_NO_SIGNS_OVERRIDE] and not target_of(target, None).has_transcripts:
             kept_overrides.remove(_NO_SIGNS_OVERRIDE)  # Any setting of the measure would turn transcripts on.
         recipe = BuildRecipe(
             target, framing=recipe.framing, config=recipe.config, overrides=kept_overrides, measures=recipe.measures
@@ -242,7 +242,7 @@ def resolve_recipe_config(recipe: BuildRecipe, existing_config: CurationConfig) 
     }
     measures_by_name = {measure.declaration.name: measure for measure in (*own_measures(config), *custom_measures)}
     measures = [measures_by_name[name] for name in sorted(settings)]
-    return _attach_measures(config, settings, measures)
+    return attach_measures(config, settings, measures)
 
 
 def format_rebuild_command(

@@ -5,7 +5,7 @@ hardware. The user's config and ``--set`` overrides go on top. A *tree* is a nes
 is a range of analysed frames that can become a sample, and a *measure* is a plug-in that scores windows.
 
 A *target* is a trainer with one of its models. ``target.hears`` says that the model trains on audio, and
-``target._has_transcripts`` that it uses the spoken words. In the names of settings, ``sound`` means audio. A setting is
+``target.has_transcripts`` that it uses the spoken words. In the names of settings, ``sound`` means audio. A setting is
 in ``model_fields_set`` if it was set explicitly.
 """
 
@@ -14,14 +14,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from faceloom.config import _packaged_settings, load, values
+from faceloom.config import load, packaged_settings, values
 from faceloom.curation.audio.roles import MAX_LISTENING_S, MAX_OVERLAP_S
 from faceloom.curation.config import (
     CurationConfig,
-    _keep_weight_versions,
-    _list_packaged_measures,
-    _read_weight_versions,
-    _restore_recipe,
+    keep_weight_versions,
+    list_packaged_measures,
+    read_weight_versions,
+    restore_recipe,
     with_measures,
 )
 from faceloom.curation.crop.export_crop import ExportConfig
@@ -94,16 +94,16 @@ class BuildRecipe:
             """Load the user's settings on top of the build's defaults and these further trees."""
             config = self._load_config(defaults, *hardware_defaults)
             if begun is not None:  # A user's config that extends the packaged one would bring newer defaults.
-                config = _keep_weight_versions(config, _read_weight_versions(begun))
+                config = keep_weight_versions(config, read_weight_versions(begun))
                 if self.config is not None:
-                    config = _restore_recipe(config, load(CurationConfig, None, defaults=[begun]))
+                    config = restore_recipe(config, load(CurationConfig, None, defaults=[begun]))
             return with_measures(config, self.measures)
 
         requested_config = load_with()
 
         # `keep_signs` keeps a sign such as the `%` of `50 %` in the transcript, with the word before it. Only new
         # builds turn it on.
-        if begun is None and "transcript" in _list_packaged_measures(requested_config):
+        if begun is None and "transcript" in list_packaged_measures(requested_config):
             defaults["measures"].setdefault("transcript", {})["keep_signs"] = True
             requested_config = load_with()
         if hardware is None:
@@ -159,7 +159,7 @@ class BuildRecipe:
 
     def _make_defaults(self) -> dict[str, Any]:
         """Return the packaged config as a settings tree, adapted to the user's settings and to what the trainer reads."""
-        tree = _packaged_settings(NAME, CurationConfig.part)
+        tree = packaged_settings(NAME, CurationConfig.part)
         del tree["face"]["per"]  # The hardware chooses this, and also most flow settings.
         tree["flow"] = {"subtract_camera": tree["flow"]["subtract_camera"]}
 
@@ -168,14 +168,14 @@ class BuildRecipe:
         sound = tree.pop("sound")
 
         user_config = self._load_config(tree, {"sound": {"measure": True}})
-        if not (user_config.run.store_analysis and user_config._fills_shots):
+        if not (user_config.run.store_analysis and user_config.fills_shots):
             del tree["people"]  # Face embeddings belong to tracked faces, and are kept in the analysis.
         if "max_hand_share" in user_config.occlusion.model_fields_set and user_config.occlusion.max_hand_share < 1:
             del tree["occlusion"]["hands"]  # The user's limit needs the search for hands.
         user_encoder_fields = user_config.sample_video.model_fields_set
         if user_encoder_fields & {"crf", "preset"} and "constant_qp" not in user_encoder_fields:
             # The user's values keep x264's usual meaning.
-            tree["sample_video"] = _packaged_settings("quick", CurationConfig.part)["sample_video"]
+            tree["sample_video"] = packaged_settings("quick", CurationConfig.part)["sample_video"]
         if self.target is not None:
             return self._adapt_to_trainer(self.target, tree, sound)
 
@@ -204,7 +204,7 @@ class BuildRecipe:
 
         # The small size is a fallback for videos in which the regular sizes give no clean crop. There is none if the
         # user has chosen sizes.
-        small_size = None if self.size or user_config.export.sizes else target._choose_small_size(lengths, crops.sizes)
+        small_size = None if self.size or user_config.export.sizes else target.choose_small_size(lengths, crops.sizes)
         if user_config.export.small_size not in (None, small_size):
             choices = f"{list(small_size)} or null" if small_size else "null with this trainer, length and size"
             raise UserError(f"export.small_size must be {choices}; use --size to choose other sizes")
@@ -214,7 +214,7 @@ class BuildRecipe:
         for frames in lengths:
             target.refuse_length(frames)
             frames_of(name, target, frames, _MAX_CLIP_S)
-        target._trainer.validate_buckets(lengths, crops.sizes)
+        target.trainer.validate_buckets(lengths, crops.sizes)
 
         # A video may need more frames than the trainer uses of it. Convert the longest and the shortest length (the
         # lengths ascend) from the trainer's frame rate to analysed frames. `later_by` adds the frames for the clip's
@@ -245,7 +245,7 @@ class BuildRecipe:
             tree["measures"]["acoustics"] = {}
             if not self.other_voices:  # Clips that the export would leave out are not worth encoding.
                 tree["measures"]["speaker"] = dict(SPEAKER_LIMITS)
-        if target._has_transcripts:
+        if target.has_transcripts:
             tree["measures"]["transcript"] = {}
             tree["measures"] |= choose_transcript_defaults(self._load_config(tree)).get("measures", {})
         return tree

@@ -4,7 +4,7 @@ A *target* is the trainer that clips are exported for (``--for``). An export sav
 run inherits them, and is refused if it asks for conflicting ones.
 
 ``target.hears`` says that the target's model trains on audio. ``config.export`` describes the clips that the dataset
-was curated for, and its ``seconds`` is 0 if it was curated for no trainer. :class:`_OtherRunError` is a
+was curated for, and its ``seconds`` is 0 if it was curated for no trainer. :class:`OtherRunError` is a
 :class:`UserError` for a conflict with what the output folder was begun with. The caller adds a command for a new folder
 to it.
 """
@@ -18,10 +18,10 @@ from faceloom.builder.recipe import SPEAKER_LIMITS, BuildRecipe
 from faceloom.curation.config import CurationConfig, other_than_default, recorded_config
 from faceloom.curation.crop.export_crop import ExportConfig
 from faceloom.curation.measure.base import Measure
-from faceloom.curation.preflight import _OtherRunError
+from faceloom.curation.preflight import OtherRunError
 from faceloom.errors import UserError
 from faceloom.exports.checks.folders import exported_frames
-from faceloom.exports.plan import _resolve_export_lengths, refuse_unpaired
+from faceloom.exports.plan import refuse_unpaired, resolve_export_lengths
 from faceloom.exports.record import RECORD, ExportRecord, read_record
 from faceloom.exports.references.voices import VOICE_REFERENCES_OPTION, validate_voice_references
 from faceloom.exports.registry import target_of
@@ -214,13 +214,13 @@ class BuildRequest:
                 saved_options = (
                     f"--control {','.join(export_record.control)}" if export_record.control else "no --control"
                 )
-                raise _OtherRunError(
+                raise OtherRunError(
                     f"{self.export} already contains an export with {export_record.target.fps} frames per second and "
                     f"{saved_options}; move it away, or choose another --out"
                 )
             fps = export_record.fps
             control = export_record.control
-        elif fps is None and target._packed and config.export.seconds and config.export.fps != target.fps:
+        elif fps is None and target.packed and config.export.seconds and config.export.fps != target.fps:
             # For a new export that packs its clips into tars, use the rate that the build began with. Released versions
             # export a folder at 24 fps from any build.
             fps = config.export.fps or None
@@ -234,7 +234,7 @@ class BuildRequest:
         # Requested lengths need only fit into a window, or into ``window.longer_s``. The default length also stays
         # within the clips that the dataset was curated for.
         requested_frames = self.frames or (export_record and export_record.lengths) or None
-        frames = _resolve_export_lengths(
+        frames = resolve_export_lengths(
             self.target,
             target,
             requested_frames,
@@ -242,7 +242,7 @@ class BuildRequest:
             window_seconds(config) if requested_frames else max_duration_s,
         )
         crops = self.recipe.make_crops(target, (export_record and export_record.crops) or config.export, frames)
-        target._trainer.validate_buckets(frames, crops.sizes)
+        target.trainer.validate_buckets(frames, crops.sizes)
 
         # An existing export without `crops` uses the samples' own crops. It keeps doing so unless a size or a framing
         # is passed.
@@ -258,14 +258,14 @@ class BuildRequest:
         )
         if not is_same_format and (existing_files := exclude_job_files(file_names(self.export))):
             contents = "an export for another trainer, length or size" if RECORD in existing_files else "other files"
-            raise _OtherRunError(f"{self.export} already contains {contents}; move it away, or choose another --out")
+            raise OtherRunError(f"{self.export} already contains {contents}; move it away, or choose another --out")
         if export_record is not None and self.selection not in (None, export_record.selection):
             saved_options = (
                 f"with {export_record.selection}"
                 if export_record.selection
                 else "without --max-per-person, --max-per-source or --take"
             )
-            raise _OtherRunError(
+            raise OtherRunError(
                 f"{self.export} already contains an export {saved_options}; move it away, or choose another --out"
             )
 
@@ -275,7 +275,7 @@ class BuildRequest:
         if self.voice_references:
             validate_voice_references(self.target, self.dataset, config)
             if export_record is not None and not export_record.voice_references:
-                raise _OtherRunError(
+                raise OtherRunError(
                     f"{self.export} already contains an export without {VOICE_REFERENCES_OPTION}; move it away, or "
                     "choose another --out"
                 )
@@ -312,7 +312,7 @@ class BuildRequest:
             return export_record.silent_share if export_record else None
         validate_silent_share(self.silent_share, self.target, self.dataset, config, has_voices=has_voices)
         if export_record is not None and export_record.silent_share is None:
-            raise _OtherRunError(
+            raise OtherRunError(
                 f"{self.export} already contains an export without --silent-share; move it away, or choose another "
                 "--out"
             )
@@ -333,12 +333,12 @@ class BuildRequest:
         if self.read_stored_settings() is not None and all(
             speaker_limits.get(name) is not None for name in SPEAKER_LIMITS
         ):
-            raise _OtherRunError(
+            raise OtherRunError(
                 f"--other-voices: {self.dataset} was started without this option, and rejects such footage; choose "
                 "another --out"
             )
         if export_record is not None and not export_record.other_voices:
-            raise _OtherRunError(
+            raise OtherRunError(
                 f"{self.export} already contains an export without --other-voices; move it away, or choose another "
                 "--out"
             )

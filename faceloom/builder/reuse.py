@@ -30,7 +30,7 @@ from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.format.finding import find_dataset
 from faceloom.shards.format.leases import lease_for_writing
-from faceloom.shards.layers import LAYERS_FOLDER, _is_made_by_add
+from faceloom.shards.layers import LAYERS_FOLDER, is_made_by_add
 from faceloom.shards.side_tables.analysis import list_analysed_parts
 from faceloom.shards.side_tables.derivatives import Derivative, register_derivative
 from faceloom.shards.side_tables.people import has_person_choice, read_people
@@ -208,7 +208,7 @@ class EarlierBuild:
         Call this before the new dataset's first block is written, and again when it is complete and has an id.
         """
         record = DatasetRecord.load(self.new) if RECORD_NAME in file_names(self.new) else None
-        new_id = record._id if record and record.complete else None
+        new_id = record.id if record and record.complete else None
         register_derivative(self.dataset, Derivative.from_output(self.dataset, "second cut", self.new, new_id))
         record_origin(self.new, self.dataset)
 
@@ -243,7 +243,7 @@ class EarlierBuild:
         # subcommand that makes one. Some layers (groups of sample fields) are made by `faceloom add` instead.
         for kind in (kind for kind in DATASET_FILE_KINDS if kind.reuse == "left" and kind.command):
             for name in sorted(_list_entries(self.dataset, kind.name) - _list_entries(self.new, kind.name)):
-                command = "add" if _is_made_by_add(name.removeprefix(f"{LAYERS_FOLDER}/")) else kind.command
+                command = "add" if is_made_by_add(name.removeprefix(f"{LAYERS_FOLDER}/")) else kind.command
                 notes.append(
                     f"note: {self.dataset / name} was not copied; run `faceloom {command}` to create it for this build"
                 )

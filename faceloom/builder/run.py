@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from rich.console import Console
 
-from faceloom.builder.forecast import plan as _preview
+from faceloom.builder.forecast import plan
 from faceloom.builder.job import make_build_job
 from faceloom.builder.progress import BuildStep, StepDisplay
 from faceloom.builder.request import BuildRequest
@@ -58,7 +58,7 @@ class BuildRunner:
     def __init__(self, request: BuildRequest, console: Console, limits: BuildSuccessLimits | None = None) -> None:
         self._setup = BuildSetup(request, console)
         self._limits = limits or BuildSuccessLimits()
-        self._log = logs._DeferredFileHandler(logs.default_file(request.dataset, "build"), "build")
+        self._log = logs.DeferredFileHandler(logs.default_file(request.dataset, "build"), "build")
         self.summary: dict[str, Any] = {}
         """The output of ``--json``, which :meth:`run` fills in. Its ``error`` says why the build as a whole has failed."""
 
@@ -71,12 +71,12 @@ class BuildRunner:
         """
         if machine is None:
             refuse_external_driver(self._setup.request.address)
-        _preview.show_plan(self._setup, machine, hours)
+        plan.show_plan(self._setup, machine, hours)
 
     def estimate(self, clips: int) -> "Budget":
         """Print the plan, and estimate the cost of :meth:`run` from a trial on a random sample of size ``clips``."""
         refuse_external_driver(self._setup.request.address)
-        return _preview.estimate_build_cost(self._setup, clips)
+        return plan.estimate_build_cost(self._setup, clips)
 
     def run(self) -> BuildResult:
         """Do all work that is not done yet, print the summary, and return the build's paths and counts."""

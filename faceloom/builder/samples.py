@@ -33,7 +33,7 @@ from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.lengths import CLIP_LENGTH_DTYPE, LengthReadOptions
 from faceloom.curation.planning.model_files import fetch_large_models
 from faceloom.curation.planning.pieces import split_long_clips
-from faceloom.curation.preflight import _check_people, _refuse_name_clashes, tokens_fingerprint
+from faceloom.curation.preflight import check_people, refuse_name_clashes, tokens_fingerprint
 from faceloom.curation.rules.idle import describe_ineffective_settings
 from faceloom.errors import UserError
 from faceloom.host.gpu.torch_defaults import use_torch_defaults
@@ -89,8 +89,8 @@ def make_samples(
     curation_config = recipe.make_config(ClusterHardware([{"CPU": 1, "GPU": int(torch.cuda.is_available())}]))
 
     # Check the settings as a build does: the measures must have distinct names, and `people.find` must be able to work.
-    _refuse_name_clashes(curation_config)
-    _check_people(curation_config)
+    refuse_name_clashes(curation_config)
+    check_people(curation_config)
     _print_to_stderr(describe_ineffective_settings(recipe.make_config(), BuildRecipe().make_config()))
 
     clips = [clip for path in list_paths(footage) for clip in _list_pieces(expand_path(path), curation_config)]
@@ -110,7 +110,7 @@ def make_samples(
                         yielded_ids.add(decision.clip.clip_id)
                         yield decision, sample
     finally:
-        face_work._close()
+        face_work.close()
 
 
 def _list_pieces(footage: Path, config: CurationConfig) -> list[Clip]:
@@ -158,7 +158,7 @@ def _load_flow_work(config: CurationConfig, flow: FlowNetwork | None, encoder: F
     if encoder is not None:
         tools = FlowTools(tools.estimator, custom_encoder := CustomFaceEncoder(encoder))
         config = _replace_setting(config, "face", "encoder", custom_encoder.name)
-    return FlowWork(config, _tools=tools)
+    return FlowWork(config, tools=tools)
 
 
 def _replace_setting(config: CurationConfig, section: str, key: str, value: str) -> CurationConfig:
@@ -173,7 +173,7 @@ def _curate_piece(
     # With `face.per=shot`, the samples of a person in one shot borrow the face tokens of an earlier one. These are the
     # samples that can lend theirs, by id.
     token_sources: dict[str, EncodedFields] = {}
-    shared_tokens = SharedTokens(token_sources.__getitem__, lambda: flow_work._tools.encoder)
+    shared_tokens = SharedTokens(token_sources.__getitem__, lambda: flow_work.tools.encoder)
 
     def share_tokens(key: str, fields: EncodedFields) -> EncodedFields:
         """Remember a sample that has its own face tokens, and fill in the tokens of one that borrows them."""
@@ -181,7 +181,7 @@ def _curate_piece(
             token_sources[key] = fields
         return shared_tokens.add_tokens(key, fields)
 
-    with closing(face_work._decisions(clip)) as drafts:
+    with closing(face_work.decisions(clip)) as drafts:
         # Advance the generator by hand, so that the caller gets its settings back, and the lock is released,
         # whenever this function yields.
         while True:

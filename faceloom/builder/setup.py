@@ -33,23 +33,23 @@ from faceloom.curation.manifest.clips import is_manifest
 from faceloom.curation.manifest.survey import use_listing_cache
 from faceloom.curation.planning.hardware import (
     ClusterHardware,
-    _find_cuda_fault,
     describe_cpu_whisper,
     describe_memory_shortage,
     describe_slower_config,
+    find_cuda_fault,
 )
 from faceloom.curation.planning.lengths import LengthReadOptions
 from faceloom.curation.planning.model_files import flow_weights, weights
 from faceloom.curation.planning.notes import plan_notes
 from faceloom.curation.preflight import (
     CurationPlan,
+    OtherRunError,
     PoolSizes,
-    _OtherRunError,
-    _prepare_plan,
     inside_noise,
     large_block,
     measures_on_cpus,
     pool_sizes,
+    prepare_plan,
 )
 from faceloom.curation.rules.idle import describe_ineffective_settings
 from faceloom.errors import UserError
@@ -169,14 +169,14 @@ class BuildSetup:
         footage = self.request.footage
         with (
             attempts(self.config.storage) as transfers,
-            use_listing_cache(self.request.dataset, self._join_running_cluster),
+            use_listing_cache(self.request.dataset, self.join_running_cluster),
             ExitStack() as self._exit_stack,
         ):
             manifest = transfers.scratch.file(".parquet")
             try:
                 self._list_footage(manifest)
                 self.sources = compare_sources(
-                    self.request, manifest, self.reused, self._join_running_cluster, self._parts
+                    self.request, manifest, self.reused, self.join_running_cluster, self._parts
                 )
                 self.print_lines(self.sources.lines)
                 for earlier_build in self.earlier:
@@ -189,7 +189,7 @@ class BuildSetup:
                     is_manifest=is_ready_manifest,
                     listing=self.config.listing,
                     dataset=self.request.dataset,
-                    join=self._join_running_cluster,
+                    join=self.join_running_cluster,
                 )
                 self.print_lines(advise_ingest(self.neighbours.corpora))
                 self.wanted = PersonQuery.from_request(
@@ -254,7 +254,7 @@ class BuildSetup:
         """
         request = self.request
         length_options = LengthReadOptions(
-            max_files_read, request.dataset if stores else None, self._join_running_cluster
+            max_files_read, request.dataset if stores else None, self.join_running_cluster
         )
         # With --plan, the receipts of the reused builds are not copied to the dataset, so pass their keys explicitly.
         inherited_takedowns = KeptOut(frozenset().union(*(build.read_takedowns().keys for build in self.earlier)))
@@ -262,7 +262,7 @@ class BuildSetup:
         # `sources.revision` names the clips that must be processed again. `sources.continues` says that the footage
         # belongs to this dataset, even if none of its clips is there yet.
         with self.console.status("reading the lengths of the videos"), self._suggest_rebuild_on_conflict():
-            plan = _prepare_plan(
+            plan = prepare_plan(
                 config,
                 manifest,
                 request.dataset,
@@ -286,7 +286,7 @@ class BuildSetup:
         """
         try:
             yield
-        except _OtherRunError as error:
+        except OtherRunError as error:
             from faceloom.builder.changes import suggest_rebuild_command  # slow to import
 
             if self._stored_settings is None:
@@ -297,7 +297,7 @@ class BuildSetup:
                 f"{command}"
             ) from None
 
-    def _join_running_cluster(self) -> float:
+    def join_running_cluster(self) -> float:
         """Join the build's cluster if one is already running, and return its number of CPUs. Otherwise return 0."""
         resources = foreseen.predict_total_resources(self.request.address)
         return resources.get("CPU", 0.0) if is_connected() else 0.0
@@ -348,7 +348,7 @@ class BuildSetup:
         ]
         notes += [
             describe_cpu_whisper(config, hardware),
-            None if _find_cuda_fault(hardware) else measures_on_cpus(config, resources),
+            None if find_cuda_fault(hardware) else measures_on_cpus(config, resources),
         ]
         if not is_begun:
             notes.append(describe_slower_config(self.request.config, plan.config, hardware))
@@ -370,11 +370,11 @@ class BuildSetup:
 
         # Let a node work only if it can read the files of the first remaining clip.
         if is_checking_nodes():
-            require_on_nodes("source", *plan._list_first_files())
+            require_on_nodes("source", *plan.list_first_files())
 
         # The export reads the source videos again, so let each node keep up to `kept_mib` of the remote ones that it
         # has fetched.
-        if self.request.target is not None and plan.config.storage.kept_mib and plan._original_manifest._has_urls():
+        if self.request.target is not None and plan.config.storage.kept_mib and plan.original_manifest.has_urls():
             self._exit_stack.enter_context(cache_sources_on_nodes(plan.config.storage))
         plan, sizes = self.fit_plan(manifest, plan)
         bring_to_node(flow_weights(plan.config))

@@ -11,12 +11,12 @@ import torch
 from transformers import MODEL_FOR_IMAGE_TEXT_TO_TEXT_MAPPING, AutoConfig, AutoModelForImageTextToText, AutoProcessor
 
 from faceloom.captions.sources import (
-    _TOKEN_LIMITS,
     MOST_TOKENS,
+    TOKEN_LIMITS,
     CaptionSource,
     Sample,
-    _find_model,
     caption_in,
+    find_model,
     pictures_of,
 )
 from faceloom.errors import UserError
@@ -40,7 +40,7 @@ def of_local_model(model: str, prompt: str, max_tokens: int | None = None) -> Ca
         UserError: If there is no such model, if it lacks weights, if transformers cannot load it without custom code,
             or if it does not fit into the GPU's memory.
     """
-    name, folder = _find_model(model)
+    name, folder = find_model(model)
     device = torch_device("auto", "")
     # CPUs compute most 16-bit types slowly.
     dtype = "auto" if device.type == "cuda" else torch.float32
@@ -63,16 +63,16 @@ def of_local_model(model: str, prompt: str, max_tokens: int | None = None) -> Ca
     end_of_reasoning_id = processor.tokenizer.get_vocab().get("</think>")
 
     # A chat template with `<think>` marks a reasoning model, which gets the highest of the default limits.
-    token_limit = max_tokens or (_TOKEN_LIMITS[-1] if "<think>" in str(processor.chat_template) else MOST_TOKENS)
+    token_limit = max_tokens or (TOKEN_LIMITS[-1] if "<think>" in str(processor.chat_template) else MOST_TOKENS)
 
     @torch.inference_mode()
     def caption_sample(sample: Sample) -> str:
-        # A sample may bring its own images instead of its frames. `_question` then puts their accompanying text before
+        # A sample may bring its own images instead of its frames. `question` then puts their accompanying text before
         # the prompt.
         image_parts = [{"type": "image", "image": image} for image in pictures_of(sample)]
         with _report_out_of_memory(model):
             inputs = processor.apply_chat_template(
-                [{"role": "user", "content": [*image_parts, {"type": "text", "text": sample._question(prompt)}]}],
+                [{"role": "user", "content": [*image_parts, {"type": "text", "text": sample.question(prompt)}]}],
                 add_generation_prompt=True,
                 tokenize=True,
                 return_dict=True,
@@ -95,7 +95,7 @@ def of_local_model(model: str, prompt: str, max_tokens: int | None = None) -> Ca
     return CaptionSource(name, caption_sample, question=prompt)
 
 
-def _refuse_unusable_model(folder: Path, model_label: str) -> None:
+def refuse_unusable_model(folder: Path, model_label: str) -> None:
     """Raise :class:`UserError` if the model in ``folder`` cannot be used, as far as that shows without loading its
     weights.
 

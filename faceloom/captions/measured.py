@@ -21,23 +21,23 @@ _MIN_MEDIAN_SMILE = 0.5
 """The median that the smile blendshape must reach over the whole sample, for the person to be called smiling."""
 _EYES_CLOSED_SCORE = 0.7
 """The minimum blink blendshape for closed eyes. It is high because eyes that look down score as half closed."""
-_MIN_TALKING_HZ = 1.25
+MIN_TALKING_HZ = 1.25
 """How often per second the lips must open for a person to count as talking.
 
 Ten people who talked had 1.5 to 2.4. Eight others had up to 1.0, and only grimaces had more.
 """
 _MIN_LIP_MOVE = 0.03
 """The smallest change of the gap between the lips that counts, as a fraction of the distance between the eyes."""
-_MIN_SPEECH_FRACTION = 0.2
+MIN_SPEECH_FRACTION = 0.2
 """The fraction of the time in which speech must be heard for a person to count as talking, if speech was measured."""
-_MAX_HEAD_TRAVEL = 1.5
+MAX_HEAD_TRAVEL = 1.5
 """No head turn is claimed once the face moves this far, in units of the distance between the eyes.
 
 Such a head is seen from another side even if it does not turn.
 """
 
 
-class _FaceMotion(NamedTuple):
+class FaceMotion(NamedTuple):
     """The tracked face of a sample in T frames.
 
     Attributes:
@@ -52,7 +52,7 @@ class _FaceMotion(NamedTuple):
     fps: float
 
     @classmethod
-    def from_fields(cls, field: Callable[[str], Any]) -> "_FaceMotion":
+    def from_fields(cls, field: Callable[[str], Any]) -> "FaceMotion":
         """Read the face of a sample, without the frames that pad it. ``field`` returns a decoded field by name."""
         meta = field("meta.json")
         num_valid_frames = int(meta["n_valid"])
@@ -64,9 +64,9 @@ class _FaceMotion(NamedTuple):
         points = dequantise(field("landmarks.u16.npy")[:num_valid_frames])[..., :2] * meta["source_wh"]
         return cls(points, blendshapes, pose, float(meta["fps"]))
 
-    def first(self, frames: int) -> "_FaceMotion":
+    def first(self, frames: int) -> "FaceMotion":
         """Return the motion cut down to the given number of frames from its start."""
-        return _FaceMotion(self.points_px[:frames], self.blendshapes[:frames], self.pose[:frames], self.fps)
+        return FaceMotion(self.points_px[:frames], self.blendshapes[:frames], self.pose[:frames], self.fps)
 
     @property
     def lips_hz(self) -> float:
@@ -109,7 +109,7 @@ def describe(field: Callable[[str], Any]) -> str:
         field: Returns one of the sample's decoded :data:`FIELDS` by name.
     """
     meta: Mapping[str, Any] = field("meta.json")
-    motion = _FaceMotion.from_fields(field)
+    motion = FaceMotion.from_fields(field)
     statistics = meta["statistics"]
     blendshapes = motion.blendshapes
     fps = motion.fps
@@ -119,22 +119,22 @@ def describe(field: Callable[[str], Any]) -> str:
     smile, blink = (blendshapes[:, pair].mean(axis=1) for pair in (SMILE_BLENDSHAPES, BLINK_BLENDSHAPES))
 
     # If speech was not measured, the lips alone decide.
-    has_speech = statistics.get("speech_share", 1.0) >= _MIN_SPEECH_FRACTION
+    has_speech = statistics.get("speech_share", 1.0) >= MIN_SPEECH_FRACTION
 
     actions = [
-        *(["talks"] if has_speech and motion.lips_hz >= _MIN_TALKING_HZ else []),
+        *(["talks"] if has_speech and motion.lips_hz >= MIN_TALKING_HZ else []),
         *(["smiles"] if np.median(smile) >= _MIN_MEDIAN_SMILE and is_smile(smile, blink, fps) else []),
         *(["keeps the eyes closed"] if smooth_by_median(blink, fps).min() >= _EYES_CLOSED_SCORE else []),
     ]
-    if motion.travel < _MAX_HEAD_TRAVEL:
+    if motion.travel < MAX_HEAD_TRAVEL:
         actions += _describe_turn(yaw, "turns the head to the right", "turns the head to the left")
         actions += _describe_turn(pitch, "lowers the head", "raises the head")
 
     framing = motion.classify_framing(statistics["face_height_px"], meta["crop_xywh"])
-    return f"A {framing or 'video'} of a person{' who ' + _join_with_and(actions) if actions else ''}."
+    return f"A {framing or 'video'} of a person{' who ' + join_with_and(actions) if actions else ''}."
 
 
-def _join_with_and(phrases: Sequence[str]) -> str:
+def join_with_and(phrases: Sequence[str]) -> str:
     """Join phrases as in "a, b and c"."""
     return " and ".join(filter(None, [", ".join(phrases[:-1]), *phrases[-1:]]))
 

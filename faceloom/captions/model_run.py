@@ -16,7 +16,7 @@ from typing import Any
 import ray
 
 from faceloom.captions.selection import CaptionAnswer, CaptionWorkload, DatasetCaptioning, request_caption
-from faceloom.captions.sources import Sample, _find_model
+from faceloom.captions.sources import Sample, find_model
 from faceloom.host.messages.cpu_time import LARGE_MODEL_PARAMETERS, warn_about_cpu_time
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.nodes.needs import NodeRequirement
@@ -57,7 +57,7 @@ class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
 
     The base class creates the engine, which calls :meth:`decided` with each answer, and ``write`` for each finished
     part. ``write`` checks that the run still holds its lease (lock file), and calls :meth:`_commit`. The base's
-    ``_watch`` is the context that holds this lease, and its ``_output`` is the dataset's folder.
+    ``_watch`` is the context that holds this lease, and its ``output`` is the dataset's folder.
 
     Args:
         root: The folder of the dataset.
@@ -82,10 +82,10 @@ class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
         # The arguments are the command's name, and the share of the dataset that is locked.
         lease = lease_for_writing(root, "captions", "captions")
         super().__init__("captions", lease, root, report, Progress(sum(self._samples.values())))
-        self._name, self._folder = _find_model(model)
+        self._name, self._folder = find_model(model)
         # By default, every node must be able to write to the output. Here only the driver writes, so seeing it is
         # enough.
-        self._watch._needs = [NodeRequirement.from_path("folder", root)]
+        self._watch.needs = [NodeRequirement.from_path("folder", root)]
         self._prompt = prompt
         self._actor_arguments = str(Path(model).absolute()) if Path(model).is_dir() else model, prompt, max_tokens
 
@@ -96,7 +96,7 @@ class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
             The number of samples by the source of their caption. The key "" counts those without a caption.
         """
         with self._watch:
-            work = DatasetCaptioning(self._output, self._name, self._prompt, replace=replace)
+            work = DatasetCaptioning(self.output, self._name, self._prompt, replace=replace)
             self._run_workers(work)
             return work.finish()
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from faceloom.captions.sources import _ORIGINAL_PROMPTS
+from faceloom.captions.sources import ORIGINAL_PROMPTS
 from faceloom.fingerprint import fingerprint
 from faceloom.shards.dataset import part_name
 from faceloom.shards.side_tables.captions import PROGRESS_FOLDER
@@ -27,7 +27,7 @@ class ReplacementProgress:
 
         # The default prompt is hashed in its earlier wording, so that progress which was saved with that wording still
         # counts.
-        self._metadata = {b"by": fingerprint(name=name, question=_ORIGINAL_PROMPTS.get(question, question)).encode()}
+        self._metadata = {b"by": fingerprint(name=name, question=ORIGINAL_PROMPTS.get(question, question)).encode()}
         """The Parquet metadata that identifies the source and the question."""
 
     def read(self, part: int) -> set[str]:

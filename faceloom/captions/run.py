@@ -47,17 +47,17 @@ def give_captions(
     # The arguments are the command's name, and the share of the dataset that is locked.
     with lease_for_writing(root, "captions", "captions") as lease:
         work = DatasetCaptioning(root, source.name, source.question, replace=replace)
-        _request_captions(source, work, lease, report)
+        request_captions(source, work, lease, report)
         return work.finish()
 
 
-def _request_captions(
+def request_captions(
     source: CaptionSource, work: CaptionWorkload, lease: Lease, report: Callable[[int, int], None]
 ) -> None:
     """Ask a source for the captions of a workload in threads, and save each part, even if it is interrupted."""
     # Setting this event ends the calls that are waiting for a model's endpoint. It is set whenever a part ends, so that
     # an error or Ctrl-C need not wait for them. It is cleared for the next part once the pool's threads have finished.
-    stopping = source._stopping or Event()
+    stopping = source.stopping or Event()
     for part, samples in work.parts():
         # Use threads rather than Ray, because these sources take milliseconds, or only wait for a server.
         with ExitStack() as stack, ThreadPoolExecutor(source.at_once) as pool:

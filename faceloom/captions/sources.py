@@ -31,18 +31,18 @@ _PROMPT_TEMPLATE = (
 )
 PROMPT = _PROMPT_TEMPLATE.format("the framing, what the person looks like (give no name)")
 """The default prompt for a vision-language model."""
-_ORIGINAL_PROMPTS = {PROMPT: _PROMPT_TEMPLATE.format("who is seen and how")}
+ORIGINAL_PROMPTS = {PROMPT: _PROMPT_TEMPLATE.format("who is seen and how")}
 """Maps the default prompt to its earlier wording. Fingerprints use that, so that nobody pays for the same answers again."""
 _NUM_FRAMES = 4
 """The number of frames of a sample that a model sees."""
 MOST_TOKENS = 1024
 """The default limit on the tokens of an answer, including any reasoning before it."""
-_TOKEN_LIMITS = (MOST_TOKENS, 4096, 16384)
+TOKEN_LIMITS = (MOST_TOKENS, 4096, 16384)
 """The ascending token limits that make room for a reasoning model, unless the user sets a limit."""
 _REASONING_START_PATTERN = re.compile(r"<(?:think|thinking|thought|reasoning)>|◁think▷|\[THINK\]")
 
 
-class _CaptionImages(NamedTuple):
+class CaptionImages(NamedTuple):
     """The images that a model sees instead of frames of the sample's video.
 
     Attributes:
@@ -66,12 +66,12 @@ class Sample:
     clip_id: str
     source_key: str
     field: Callable[[str], Any]
-    _shown: _CaptionImages | None = None
+    shown: CaptionImages | None = None
     """Images that replace the frames of the sample's video, if any, as when a still picture is captioned."""
 
-    def _question(self, prompt: str) -> str:
+    def question(self, prompt: str) -> str:
         """Return the prompt for this sample, preceded by the text that comes with its replacement images, if any."""
-        return prompt if self._shown is None else f"{self._shown.told} {prompt}".lstrip()
+        return prompt if self.shown is None else f"{self.shown.told} {prompt}".lstrip()
 
 
 @dataclass(frozen=True)
@@ -91,7 +91,7 @@ class CaptionSource:
     """What determines the captions besides ``name``, such as the prompt. An interrupted run with ``--replace`` resumes
     only if this is unchanged.
     """
-    _stopping: threading.Event | None = None
+    stopping: threading.Event | None = None
     """An event that, when set, ends the calls of ``caption`` that are waiting."""
 
 
@@ -99,7 +99,7 @@ MEASURED = CaptionSource("measured", lambda sample: describe(sample.field))
 """The source that generates a sentence from a sample's landmarks and statistics."""
 
 
-def _make_table_source(captions: dict[str, str]) -> CaptionSource:
+def make_table_source(captions: dict[str, str]) -> CaptionSource:
     """Return the source ``table``, which looks a sample up in ``captions`` by its clip id, or else by its source key."""
     return CaptionSource(
         "table",
@@ -120,18 +120,18 @@ def of_model(
         max_tokens: The maximum length of an answer. By default, an answer that is cut off is requested again with more
             tokens.
     """
-    endpoint = ChatEndpoint(url, model, key, (max_tokens,) if max_tokens else _TOKEN_LIMITS)
+    endpoint = ChatEndpoint(url, model, key, (max_tokens,) if max_tokens else TOKEN_LIMITS)
 
     def caption_sample(sample: Sample) -> str:
-        answer, cut_at = endpoint.ask(_make_message_content(pictures_of(sample), sample._question(prompt)))
+        answer, cut_at = endpoint.ask(_make_message_content(pictures_of(sample), sample.question(prompt)))
         return caption_in(answer, cut_at=cut_at)
 
     return CaptionSource(model, caption_sample, at_once, prompt, endpoint.stopping)
 
 
-def _try_model(source: CaptionSource) -> None:
+def try_model(source: CaptionSource) -> None:
     """Test a source on grey images, and raise :class:`UserError` unless it gives a complete answer or a refusal."""
-    grey_images = _CaptionImages(lambda: [Image.new("RGB", (224, 224), "grey")] * _NUM_FRAMES)
+    grey_images = CaptionImages(lambda: [Image.new("RGB", (224, 224), "grey")] * _NUM_FRAMES)
     try:
         source.caption(Sample("", "", lambda _: None, grey_images))
     except UserError as error:
@@ -151,12 +151,12 @@ def pictures_of(sample: Sample) -> list[Image.Image]:
 
     These are four evenly spaced frames from the first to the last, unless the sample brings its own images.
     """
-    if sample._shown is not None:
-        return sample._shown.pictures()
-    return [Image.fromarray(frame) for frame in _sample_frames_evenly(decode_video(sample.field("video.mp4")))]
+    if sample.shown is not None:
+        return sample.shown.pictures()
+    return [Image.fromarray(frame) for frame in sample_frames_evenly(decode_video(sample.field("video.mp4")))]
 
 
-def _sample_frames_evenly(frames: np.ndarray) -> np.ndarray:
+def sample_frames_evenly(frames: np.ndarray) -> np.ndarray:
     """Return four evenly spaced frames of a video, including the first and the last."""
     return np.asarray(frames[np.linspace(0, len(frames) - 1, _NUM_FRAMES).round().astype(int)])
 
@@ -183,7 +183,7 @@ def caption_in(answer: str, *, cut_at: int | None = None) -> str:
     return caption
 
 
-def _find_model(model: str) -> tuple[str, Path]:
+def find_model(model: str) -> tuple[str, Path]:
     """Return the name that is stored with a local model's captions, and the model's folder.
 
     Args:

@@ -55,7 +55,7 @@ from faceloom.host.system import WINDOWS, refuse_windows
 from faceloom.host.system_libraries import missing_library
 from faceloom.host.text_encoding import escape_unprintable, restart_in_utf8
 from faceloom.runtime import logs
-from faceloom.runtime.jobs import termination as _termination
+from faceloom.runtime.jobs.termination import SIGTERM_EXIT_CODE, SigtermHandler
 from faceloom.runtime.nodes.needs import requirement_scope
 from faceloom.storage.storage_errors import is_of_storage, reason, remedy
 
@@ -135,7 +135,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     escape_unprintable()
     logs.set_up()
     interrupting.install_interrupt_handler()
-    with _termination.SigtermHandler() as termination:
+    with SigtermHandler() as termination:
         try:
             _run(arguments)
         except BaseException as exception:
@@ -148,7 +148,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
                 raise
             if arguments is None and (resume_command := interrupting.format_resume_command()):
                 _report_problem("stopped", f"to continue, run: {resume_command}")
-            sys.exit(_termination.SIGTERM_EXIT_CODE if termination.received else _SIGINT_EXIT_CODE)
+            sys.exit(SIGTERM_EXIT_CODE if termination.received else _SIGINT_EXIT_CODE)
 
 
 def _run(arguments: Sequence[str] | None) -> None:
@@ -181,7 +181,7 @@ def _run(arguments: Sequence[str] | None) -> None:
         # An error that no storage library raised is unexpected, so it keeps its traceback. It is logged for JSON logs
         # only, because people will see the traceback anyway.
         if not is_of_storage(error):
-            logger.exception("%s: %s", type(error).__name__, error, extra=logs._JSON_ONLY)
+            logger.exception("%s: %s", type(error).__name__, error, extra=logs.JSON_ONLY)
             raise
         storage_message = reason(error)
         _report_problem(
@@ -252,7 +252,7 @@ def _report_problem(label: str, message: str) -> None:
 
     The label ``stopped`` is logged as a warning, and any other as an error.
     """
-    if logs._wants_json():
+    if logs.wants_json():
         logger.log(logging.WARNING if label == "stopped" else logging.ERROR, "%s: %s", label, message)
         return
     console = PlainConsole(stderr=True, soft_wrap=True, highlight=False, markup=False, emoji=False)

@@ -152,7 +152,7 @@ def animate(
     }
     option_values |= {"load.device": device, "load.offload": offload, "load.tiling": tiling}
     option_overrides = [f"{key}={value}" for key, value in option_values.items() if value is not None]
-    settings = config.load(AnimateConfig, source, [*(overrides or ()), *option_overrides, *_adapter_setting(adapter)])
+    settings = config.load(AnimateConfig, source, [*(overrides or ()), *option_overrides, *adapter_setting(adapter)])
 
     if batch is not None:
         from faceloom.evaluation.held_out.folder import FOLDER
@@ -160,7 +160,7 @@ def animate(
 
         if portrait or driving or side_by_side:
             raise UserError("--batch reads its inputs from the table; remove --portrait, --driving and --side-by-side")
-        _animate_batch(checkpoint, batch, out, settings, address, log_file, as_json)
+        animate_batch(checkpoint, batch, out, settings, address, log_file, as_json)
         # A table at this path comes from `faceloom evaluate --held-out`, so the next step is to score the results.
         if not as_json and batch.parts[-2:] == (FOLDER, TABLE):
             input_options = (
@@ -228,7 +228,7 @@ def animate(
             typer.echo(format_next(format_command("evaluate", *file_options, "--out", scores_folder)))
 
 
-def _animate_batch(
+def animate_batch(
     checkpoint: str,
     table: Path,
     out: Path,
@@ -297,10 +297,10 @@ def _animate_batch(
 
 def _get_toy_model_fields(model_info: "Found") -> dict[str, object]:
     """Return the JSON fields that say whether a model is too small to draw faces, with the warning for users if it is."""
-    return {"toy_model": model_info.is_toy, "model_note": model_info._note}
+    return {"toy_model": model_info.is_toy, "model_note": model_info.note}
 
 
-def _adapter_setting(adapter: str | None) -> list[str]:
+def adapter_setting(adapter: str | None) -> list[str]:
     """Return the value of ``--adapter`` as a list of one config override, or an empty list if it is None."""
     # The value is quoted, because YAML would read a folder named 500 as a number.
     return [] if adapter is None else [f"load.adapter={json.dumps(adapter, ensure_ascii=False)}"]
@@ -333,7 +333,7 @@ def serve_app(
     from faceloom.animation.checkpoint import check_steps, find_checkpoint
     from faceloom.landmarks.landmarker import landmarker_file
 
-    settings = config.load(AnimateConfig, source, [*(overrides or ()), *_adapter_setting(adapter)])
+    settings = config.load(AnimateConfig, source, [*(overrides or ()), *adapter_setting(adapter)])
     model_info = find_checkpoint(checkpoint, settings.load.siglip_model, settings.load.adapter)
     check_steps(settings.steps, model_info.scheduler)
     landmarker_file("faceloom app")  # Fetch or report a missing model before the first upload.

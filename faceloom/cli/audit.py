@@ -101,7 +101,7 @@ def audit_page(
             frames_of=frames_of or (),
             export=find_build_export(dataset),
             # The page suggests these commands for building the dataset again with other settings.
-            _second_cuts=lambda count: list_rebuild_commands(dataset, count),
+            second_cuts=lambda count: list_rebuild_commands(dataset, count),
         )
     typer.echo(
         f"{out}: {pluralize(page.rows, 'ledger row', grouped=True)}, {pluralize(page.previews, 'preview')}, "
@@ -171,9 +171,9 @@ def calibrate(
         raise UserError("--out names the file that --sync writes; add --sync, or remove --out")
     from faceloom.audit.calibrate import calibrate as calibrate_dataset
     from faceloom.audit.thresholds.calibrate_display import (
-        _format_brief_calibration,
         calibration_json,
         calibration_lines,
+        format_brief_calibration,
     )
 
     if quantile is not None and labels is not None:
@@ -184,7 +184,7 @@ def calibrate(
         return
 
     # Unless the user has named statistics, omit those whose limits reject no clip and have no proposed change.
-    for line in (calibration_lines if statistic else _format_brief_calibration)(calibration):
+    for line in (calibration_lines if statistic else format_brief_calibration)(calibration):
         typer.echo(line)
 
 
@@ -258,7 +258,7 @@ def what_if(
     """
     from faceloom.audit.display import moves_table, what_if_as_json, what_if_tables
     from faceloom.audit.prediction.from_ledger import make_what_if_report
-    from faceloom.audit.prediction.moves import _move_to_json
+    from faceloom.audit.prediction.moves import move_to_json
     from faceloom.curation.config import reconfigured, recorded_config
     from faceloom.curation.rules.idle import describe_ineffective_settings
     from faceloom.shards.dataset import DatasetRecord
@@ -305,7 +305,7 @@ def what_if(
         if ledger_report:
             answer |= {
                 **what_if_as_json(ledger_report.result),
-                "moved_clips": list(map(_move_to_json, ledger_report.first)),
+                "moved_clips": list(map(move_to_json, ledger_report.first)),
             }
         if ledger_report and ledger_report.time:
             # If all clips were selected again, the exact totals replace the ledger's estimates.

@@ -316,8 +316,8 @@ def build(
 
     # If the environment asks for JSON logs, the text on standard error is wrapped in JSON lines too, so that a log
     # collector can parse every line.
-    if as_json and logs._wants_json():
-        console = PlainConsole(file=logs._JsonTextStream(), markup=False, emoji=False, force_terminal=False)
+    if as_json and logs.wants_json():
+        console = PlainConsole(file=logs.JsonTextStream(), markup=False, emoji=False, force_terminal=False)
     # Keep the JSON clean, even if a library or a user's plug-in prints.
     with redirect_stdout(sys.stderr) if as_json else nullcontext():
         runner = BuildRunner(request, console, success_limits)

@@ -123,7 +123,7 @@ def captions(
             from faceloom.captions.user_table import match_caption_table
 
             table_match = match_caption_table(table, dataset)
-            source = sources._make_table_source(table_match.texts)
+            source = sources.make_table_source(table_match.texts)
         if endpoint is not None and model is not None:
             source = sources.of_model(endpoint, model, prompt, api_key, at_once, max_tokens)
         with console.status("writing captions") as status:

@@ -120,9 +120,9 @@ def verify(
 def _is_export(folder: Path) -> bool:
     """Return whether a folder is an export: it has an ``export.json``, and no dataset record."""
     from faceloom.shards.dataset import RECORD_NAME
-    from faceloom.shards.format.finding import _lacks_file
+    from faceloom.shards.format.finding import lacks_file
 
-    return not _lacks_file(folder, "export.json") and _lacks_file(folder, RECORD_NAME)
+    return not lacks_file(folder, "export.json") and lacks_file(folder, RECORD_NAME)
 
 
 def _verify_export(export_folder: Path, prefix: str) -> tuple[list["Problem"], str | None]:
@@ -247,7 +247,7 @@ def status(
     The state is running, stopped, failed or complete. For a dataset, this also shows how many videos were kept,
     rejected or could not be processed. For a training run, it shows the step, the loss and the latest validation.
     """
-    from faceloom.curation.planning.display import _build_time_table, outcome_table, print_clips
+    from faceloom.curation.planning.display import build_time_table, outcome_table, print_clips
     from faceloom.curation.status import status_of
     from faceloom.shards.contents.clips import ClipTable
     from faceloom.training.runs.known import find_run_unless_dataset
@@ -277,14 +277,14 @@ def status(
     # The tables need at least one committed block. `_videos` is the ledger without its photos, and `time` is the
     # duration of the processed footage by outcome.
     if dataset_status.blocks:
-        if len(videos := dataset_status._videos):
+        if len(videos := dataset_status.videos):
             console.print(outcome_table(videos))
         if "failed" in dataset_status.ledger["outcome"].unique().to_pylist():
             console.print(
                 "to retry the failed videos, run `build` or `curate` again with --retry-failed", soft_wrap=True
             )
         if dataset_status.time.seconds:
-            console.print(_build_time_table(dataset_status.time))
+            console.print(build_time_table(dataset_status.time))
     if clips:
         print_clips(ClipTable(dataset).read(), console)
 
@@ -296,9 +296,9 @@ def _show_status_without_dataset(folder: Path, as_json: bool) -> bool:
         Whether a status was printed. It is False for a dataset, for any other folder, and if the storage cannot be read.
     """
     from faceloom.shards.dataset import RECORD_NAME
-    from faceloom.shards.format.finding import _lacks_file
+    from faceloom.shards.format.finding import lacks_file
 
-    if not _lacks_file(folder, RECORD_NAME):
+    if not lacks_file(folder, RECORD_NAME):
         return False
     from faceloom.exports.job import find_export_jobs
     from faceloom.runtime.jobs.state import find_unfinished_jobs, summarise_jobs

@@ -24,7 +24,7 @@ from faceloom import config
 from faceloom.cli.answers import text_console
 from faceloom.cli.build import build
 from faceloom.cli.dataset import verify
-from faceloom.cli.runs import _encode
+from faceloom.cli.runs import encode_dataset
 from faceloom.cli.train import train
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host.messages.advice import hide_advice
@@ -255,14 +255,14 @@ def _animate_astronaut(folder: Path, videos: Path, settings: "AnimateConfig", co
     from faceloom.animation.animate import Pair, animate, prepare
     from faceloom.animation.checkpoint import find_checkpoint
     from faceloom.animation.loading import load_pipeline
-    from faceloom.ingest.corpora.demo import _is_outdated
+    from faceloom.ingest.corpora.demo import is_outdated
     from faceloom.landmarks.face_reader import FaceReader
     from faceloom.training.export import export
     from faceloom.training.run_folder import CHECKPOINT_RECORD, CHECKPOINTS, EXPORT_RECORD
 
     run = folder / "run"
     model = folder / "model"
-    if model.exists() and _is_outdated(model / EXPORT_RECORD, *(run / CHECKPOINTS).glob(f"*/{CHECKPOINT_RECORD}")):
+    if model.exists() and is_outdated(model / EXPORT_RECORD, *(run / CHECKPOINTS).glob(f"*/{CHECKPOINT_RECORD}")):
         _set_aside(model, console)
     if not model.exists():
         export(run, "diffusers", model)
@@ -273,7 +273,7 @@ def _animate_astronaut(folder: Path, videos: Path, settings: "AnimateConfig", co
     if not settings_file.is_file() or settings_file.read_text("utf-8") != settings.model_dump_json():
         write_atomic(settings_file, settings.model_dump_json().encode())
     if any(
-        _is_outdated(video, model / EXPORT_RECORD, settings_file) for video in (pair.out, folder / _SIDE_BY_SIDE_NAME)
+        is_outdated(video, model / EXPORT_RECORD, settings_file) for video in (pair.out, folder / _SIDE_BY_SIDE_NAME)
     ):
         console.print("animating the astronaut", highlight=False)
         with FaceReader(
@@ -288,7 +288,7 @@ def _evaluate_astronaut(folder: Path, videos: Path) -> Path:
 
     The scores are not printed, because they would look like evidence of learning. The page shows the model's note.
     """
-    from faceloom.cli.evaluate import _score
+    from faceloom.cli.evaluate import score
     from faceloom.evaluation.config import EvaluateConfig
     from faceloom.evaluation.page import PAGE_FILE
     from faceloom.evaluation.pairs import Pair
@@ -296,7 +296,7 @@ def _evaluate_astronaut(folder: Path, videos: Path) -> Path:
     pair = Pair("astronaut", folder / _RESULT_NAME, videos / _PORTRAIT_NAME, videos / _DRIVING_NAME, None)
     model_note = get_preview_note(_is_warp_run(folder / "run"))
     with redirect_stdout(io.StringIO()):
-        _score([pair], ["v2"], EvaluateConfig(), folder / "scores", model_note)
+        score([pair], ["v2"], EvaluateConfig(), folder / "scores", model_note)
     return folder / "scores" / PAGE_FILE
 
 
@@ -320,7 +320,7 @@ def _make_dataset(out: Path, settings: str, curating: list[str], encoding: list[
         _set_aside(dataset, console)
     build(footage=[manifest], out=out, source=settings, overrides=curating)
     verify(dataset)
-    _encode(dataset=dataset, source="demo", overrides=encoding)
+    encode_dataset(dataset=dataset, source="demo", overrides=encoding)
 
 
 def can_resume_demo(

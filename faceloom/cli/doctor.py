@@ -200,7 +200,7 @@ def _iter_advice(gpus: Sequence[Gpu]) -> Iterator[str]:
     """Yield a message, with its remedy, for each problem that keeps the machine from being used fully."""
     if gpus and (fault := installation.cuda_fault(gpus[0].driver)):
         yield fault
-    if gpus and (fault := installation._check_conv3d_bug()):
+    if gpus and (fault := installation.check_conv3d_bug()):
         yield fault
     if gpus and os.environ.get("CUDA_VISIBLE_DEVICES", "0") in ("", "-1"):
         yield "CUDA_VISIBLE_DEVICES hides the GPU from all programs; unset it"

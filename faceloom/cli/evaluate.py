@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 import typer
 
 from faceloom import config
-from faceloom.cli.animate import AdapterOption, _adapter_setting, _animate_batch
+from faceloom.cli.animate import AdapterOption, adapter_setting, animate_batch
 from faceloom.cli.answers import print_json, text_console, warn_ignored_options
 from faceloom.cli.options import AsJson, ConfigSource, Overrides, RayAddress, locate_dataset
 from faceloom.errors import CheckFailed, UserError
@@ -185,7 +185,7 @@ def evaluate(
             )
         if checkpoint:
             results = out / "results"
-            model_overrides = [*config.by_part(animate_overrides)["animate"], *_adapter_setting(adapter)]
+            model_overrides = [*config.by_part(animate_overrides)["animate"], *adapter_setting(adapter)]
             model_note = _animate_held_out(
                 checkpoint, out / FOLDER / TABLE, results, source, model_overrides, run_record, motion, address
             )
@@ -205,12 +205,12 @@ def evaluate(
     else:
         raise UserError("faceloom evaluate needs --results, --references and --driving, or --pairs, or --held-out")
     modes: tuple[Mode, ...] = ("v2", "legacy") if mode == "both" else (mode,)
-    _score(evaluation_pairs, modes, settings, out, model_note, as_json, concludes=True, num_people=num_people)
+    score(evaluation_pairs, modes, settings, out, model_note, as_json, concludes=True, num_people=num_people)
     if checkpoint and not as_json:
         typer.echo(format_next(suggest_animating(checkpoint, adapter)))
 
 
-def _score(
+def score(
     pairs: Sequence["Pair"],
     modes: Sequence["Mode"],
     settings: "EvaluateConfig",
@@ -234,7 +234,7 @@ def _score(
         CheckFailed: If no video could be measured. The files are written nevertheless.
     """
     from faceloom.evaluation.conclusion import conclude
-    from faceloom.evaluation.display import _list_remarks, absent_lines, summary_table
+    from faceloom.evaluation.display import absent_lines, list_remarks, summary_table
     from faceloom.evaluation.output import check_folder, write_tables
     from faceloom.evaluation.page import PAGE_FILE, write_page
     from faceloom.evaluation.run import evaluate as measure
@@ -246,7 +246,7 @@ def _score(
 
     evaluation = measure(pairs, modes, settings, print_progress)
     conclusion = conclude(evaluation.reports, num_people) if concludes else None
-    evaluation = replace(evaluation, model_note=model_note, _conclusion=conclusion)
+    evaluation = replace(evaluation, model_note=model_note, conclusion=conclusion)
     summary = write_tables(evaluation, settings, out)
     write_page(evaluation, summary, settings, out / PAGE_FILE, print_progress)
 
@@ -257,7 +257,7 @@ def _score(
     else:
         if has_scores:
             text_console().print(summary_table(summary))
-        for line in (*absent_lines(summary), *_list_remarks(summary)):
+        for line in (*absent_lines(summary), *list_remarks(summary)):
             typer.echo(line)
         typer.echo(f"{out / PAGE_FILE}")
         if conclusion:
@@ -301,8 +301,8 @@ def _animate_held_out(
     settings = config.load(AnimateConfig, config_source, overrides, defaults=[defaults])
     # Standard output is reserved for the scores. A failed pair gets a row there, so the batch's exit code is ignored.
     with redirect_stdout(sys.stderr), suppress(typer.Exit):
-        _animate_batch(checkpoint, table, out, settings, address=address, log_file=None, as_json=False)
-    return find_checkpoint(checkpoint, settings.load.siglip_model, settings.load.adapter)._note
+        animate_batch(checkpoint, table, out, settings, address=address, log_file=None, as_json=False)
+    return find_checkpoint(checkpoint, settings.load.siglip_model, settings.load.adapter).note
 
 
 def _print_next_steps(

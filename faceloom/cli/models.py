@@ -20,8 +20,7 @@ from faceloom import config
 from faceloom.cli.answers import print_json, text_console
 from faceloom.cli.options import AsJson, ConfigSource, MeasuresOption, Overrides
 from faceloom.errors import CheckFailed, UserError
-from faceloom.weights import hub, models
-from faceloom.weights import own as _own
+from faceloom.weights import hub, models, own
 
 group = typer.Typer(
     name="models",
@@ -223,16 +222,16 @@ def _fetch_for_run(
 
 def _iter_own_weights() -> Iterator[dict[str, Any]]:
     """Yield a JSON entry for each version of each of Faceloom's own weights, including its provenance."""
-    for setting in config.settings_of(_own.WeightsConfig()):
-        for version in _own.list_versions(setting.key):
+    for setting in config.settings_of(own.WeightsConfig()):
+        for version in own.list_versions(setting.key):
             yield {
                 "name": f"weights.{setting.key}",
                 "version": version,
                 "state": "ready",
                 "licence": "Apache-2.0",
                 "note": setting.meaning,
-                "path": str(_own.locate_weights(setting.key, version)),
-                **vars(_own.read_provenance(setting.key, version)),
+                "path": str(own.locate_weights(setting.key, version)),
+                **vars(own.read_provenance(setting.key, version)),
             }
 
 

@@ -94,9 +94,9 @@ def curate(
     from faceloom.curation.manifest.clips import open_manifest
     from faceloom.curation.planning.display import outcome_table, plan_rows, plan_table
     from faceloom.curation.planning.model_files import fetch_large_models, weights
-    from faceloom.curation.planning.notes import _describe_small_faces, plan_notes
+    from faceloom.curation.planning.notes import describe_small_faces, plan_notes
     from faceloom.curation.planning.revisions import find_failed_clips, plan_revision
-    from faceloom.curation.preflight import _prepare_plan, advice, pool_sizes
+    from faceloom.curation.preflight import advice, pool_sizes, prepare_plan
     from faceloom.curation.repair.run import repair_blocks
     from faceloom.curation.rules.idle import describe_ineffective_settings
     from faceloom.curation.run import Runner
@@ -135,7 +135,7 @@ def curate(
 
         # Clips are retried in a *revision*, whose new results replace their old ones. Without any, there is none.
         failed_clips = find_failed_clips(out, open_manifest(manifest), limit) if retry_failed else []
-        curation_plan = _prepare_plan(
+        curation_plan = prepare_plan(
             settings, manifest, out, limit, all_statistics, revision=plan_revision(out, clips=failed_clips)
         )
         for note in plan_notes(curation_plan, settings):
@@ -153,7 +153,7 @@ def curate(
             # Only nodes that can reach the output may work. A plan also checks the files of the first remaining clip.
             require_on_nodes("folder", out)
             if plan:
-                require_on_nodes("source", *curation_plan._list_first_files())
+                require_on_nodes("source", *curation_plan.list_first_files())
             resources = foreseen.predict_total_resources(address) if plan and not sample else connect(address)
             workers_per_pool = pool_sizes(settings.run, resources, settings)
             for note in advice(curation_plan.config, resources):
@@ -185,7 +185,7 @@ def curate(
                 Runner(curation_plan, workers_per_pool, report_progress).run()
 
         console.print(outcome_table(ClipTable(out).read(["of_clip", "outcome", "rule", "error"])))
-        if small_faces_note := _describe_small_faces(out, curation_plan.config):
+        if small_faces_note := describe_small_faces(out, curation_plan.config):
             console.print(f"note: {small_faces_note}", highlight=False, soft_wrap=True)
 
 
@@ -210,11 +210,11 @@ def encode(
     Encodes each sample's video, landmark drawings and reference frame, and stores the result in the dataset as a layer (a
     set of extra tar files). Pass the same --config that you will train with.
     """
-    if suggested_command := _encode(dataset, source, overrides, layer, plan, address, log_file):
+    if suggested_command := encode_dataset(dataset, source, overrides, layer, plan, address, log_file):
         typer.echo(format_next(suggested_command))
 
 
-def _encode(
+def encode_dataset(
     dataset: Path,
     source: str | None,
     overrides: list[str] | None,
@@ -234,9 +234,9 @@ def _encode(
     """
     from faceloom.shards.format.unfinished import make_layer_job
     from faceloom.shards.layers import layer_record_path
-    from faceloom.training.encoding.plan import _check_layer_name
+    from faceloom.training.encoding.plan import check_layer_name
 
-    _check_layer_name(layer)
+    check_layer_name(layer)
     with nullcontext() if plan else make_layer_job(dataset, "encode", layer, layer_record_path(dataset, layer)):
         return _encode_layer(dataset, source, overrides, layer, plan, address, log_file)
 
@@ -271,13 +271,13 @@ def _encode_layer(
     from faceloom.splits.next_steps import find_layer, find_split_halves
     from faceloom.training.config import EncodeConfig
     from faceloom.training.encoding.display import (
-        _describe_kept_settings,
+        describe_kept_settings,
         next_command,
         outcome_lines,
         plan_table,
         stand_in_note,
     )
-    from faceloom.training.encoding.plan import _prepare_encode_plan, pool_size
+    from faceloom.training.encoding.plan import pool_size, prepare_encode_plan
     from faceloom.training.encoding.run import EncodeRunner
     from faceloom.training.encoding.vae import fetch_vae
     from faceloom.training.estimates.surplus import describe_surplus
@@ -293,13 +293,13 @@ def _encode_layer(
         refuse_external_driver(address)
         fetch_vae(settings.codec)
 
-    # With `is_shown`, missing models are listed in the plan's `_lacking` instead of raising an error. The plan's `base`
+    # With `is_shown`, missing models are listed in the plan's `lacking` instead of raising an error. The plan's `base`
     # is the dataset's record. Its `config` may differ from `settings`, because a layer that was begun earlier keeps its
     # layout and landmark mode.
-    encode_plan = _prepare_encode_plan(settings, dataset, layer, is_shown=plan)
+    encode_plan = prepare_encode_plan(settings, dataset, layer, is_shown=plan)
     if note := SampleTable(dataset, encode_plan.base).describe_training_subset():
         print_note(f"{note}; all samples are encoded anyway, because the selection can change later")
-    for note in _describe_kept_settings(encode_plan, settings):
+    for note in describe_kept_settings(encode_plan, settings):
         print_note(note)
     if encode_plan.finished and not plan:
         console.print(f"nothing to do: layer {layer} of {dataset} is complete", highlight=False, soft_wrap=True)
@@ -324,7 +324,7 @@ def _encode_layer(
             time_text = describe_encoding_time(
                 encode_plan.config, encode_plan.samples - encode_plan.samples_done, resources, num_workers
             )
-            for line in (f"time: {time_text}", *(f"missing: {model}" for model in encode_plan._lacking)):
+            for line in (f"time: {time_text}", *(f"missing: {model}" for model in encode_plan.lacking)):
                 console.print(line, highlight=False, soft_wrap=True)
             return None
         if settings.codec.codec == "vae" and not encode_plan.config.run.gpus:

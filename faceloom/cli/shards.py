@@ -370,7 +370,7 @@ def export_clips(
     from faceloom.exports.plan import prepare
     from faceloom.exports.refusing import remove_export_on_refusal
     from faceloom.exports.registry import TARGETS
-    from faceloom.exports.run import ExportRunner, _finish_without_cutting
+    from faceloom.exports.run import ExportRunner, finish_without_cutting
     from faceloom.exports.storage import ExportSettings
     from faceloom.exports.targets.target import CAPTION
     from faceloom.runtime import logs
@@ -429,7 +429,7 @@ def export_clips(
         warn_of_missing_steps(dataset_root, plan.record.dataset)
 
         # If no clip has to be cut from its source, the export is completed here, without a cluster.
-        if not _finish_without_cutting(plan):
+        if not finish_without_cutting(plan):
             resources = connect(address)
             log_path = logs.default_file(out, "export")
             with logs.log_file(log_path, command="export"), progress_display(console, "exporting") as report_progress:
@@ -460,7 +460,7 @@ def _check_trainer_folder(
     Raises:
         CheckFailed: If a row has a fault.
     """
-    from faceloom.exports.checks.folders import _read_exported_control, exported_frames
+    from faceloom.exports.checks.folders import exported_frames, read_exported_control
     from faceloom.exports.checks.run import check, wants_decord
     from faceloom.exports.checks.voice_faults import prepare_speech_check
     from faceloom.exports.display import tell_faults
@@ -472,7 +472,7 @@ def _check_trainer_folder(
     recorded_frames, recorded_fps = exported_frames(folder, trainer)
     target = target_of(trainer, fps or recorded_fps)
     training_frames = frames or recorded_frames
-    target = add_control_columns(trainer, target, parse_control(control or _read_exported_control(folder, trainer)))
+    target = add_control_columns(trainer, target, parse_control(control or read_exported_control(folder, trainer)))
 
     # If the trainer reads videos with the library decord, so does the check. Speech is looked for if the model trains
     # on audio. Each of these is skipped with a note if its library or model is unavailable.

@@ -243,7 +243,7 @@ def _iter_dataset_lines(takedown_plan: "TakedownPlan", findings: "Found", *, is_
             f"{pluralize(findings.analysed_clips, 'manifest entry', 'manifest entries')}, including that of everybody "
             "else in them"
         )
-    for layer, parts in findings._stray_parts.items():
+    for layer, parts in findings.stray_parts.items():
         yield (
             f"  also covers {pluralize(len(parts), 'whole shard')} of the layer {layer}, because the layer's record "
             "is missing, unusable or out of date"
@@ -355,7 +355,7 @@ def _iter_person_lines(findings: "Found", *, is_dry_run: bool) -> Iterator[str]:
         if len(lines) > _MAX_LISTED:
             yield f"  and {pluralize(len(lines) - _MAX_LISTED, 'more track')}, which --json lists"
 
-    if unsure_tracks := findings._unsure if is_dry_run else []:
+    if unsure_tracks := findings.unsure if is_dry_run else []:
         tracks_text = pluralize(len(unsure_tracks), "unsure track would be removed", "unsure tracks would be removed")
         yield f"{tracks_text}; if one of them shows somebody else, first split it off in `faceloom review`:"
         yield from truncate_list([f"  {describe_track(track)} (unsure)" for track in unsure_tracks])

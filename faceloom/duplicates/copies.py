@@ -30,7 +30,7 @@ from faceloom.shards.side_tables.signatures import LOOKS_PER_S, LOST, MIRRORED, 
 
 _MAX_MEETING_BITS = 5
 """The maximum number of bits, out of 64, in which the hashes of two looks may differ for their clips to be compared."""
-_MAX_DIFFERING_BITS = 12
+MAX_DIFFERING_BITS = 12
 """The number of bits by which the hashes of one moment usually differ at most between copies. Those of two people
 mostly differ by more.
 """
@@ -49,7 +49,7 @@ _QUICK_TEST_BATCH = 1 << 12
 """The number of meetings that the quick test handles at once."""
 _COMPARISON_BATCH = 1 << 7
 """The number of pairs that are compared in detail at once, which takes 50 MB."""
-_MOTION_NOISE = np.array([2, 2, 2, 4, 4, 4, 4, 5, 4], np.float32)
+MOTION_NOISE = np.array([2, 2, 2, 4, 4, 4, 4, 5, 4], np.float32)
 """How much each motion value varies on a still face. A value that varies less than this gets less weight in a
 correlation.
 """
@@ -65,7 +65,7 @@ _OFFSET_BIN_LOOKS = 4
 """The width of the bins into which the offsets of two clips' meetings are grouped. One meeting per bin is tested."""
 _LAGS = np.arange(-3, 4)
 """The numbers of looks by which the true offset may differ from that of a meeting."""
-_HALF_HASH_BITS = np.uint64(32)
+HALF_HASH_BITS = np.uint64(32)
 
 Ints = npt.NDArray[np.int64]
 Floats = npt.NDArray[np.float32]
@@ -198,7 +198,7 @@ def _iter_meetings(
     portion_size = max(1, len(signatures.faces)) if pairwise else _PORTION
     num_portions = -(-len(signatures.faces) // portion_size)
     for half, portion in iter_with_progress(product((0, 1), range(num_portions)), 2 * num_portions, "portion"):
-        codes, looks = _select_portion(signatures, half, portion, portion_size)
+        codes, looks = select_portion(signatures, half, portion, portion_size)
         clips = np.searchsorted(signatures.starts, looks, "right") - 1
 
         # Sort the looks. Look `first[i]` is then compared with the looks from `second[i]` on.
@@ -214,13 +214,13 @@ def _iter_meetings(
             order = np.concatenate([query_looks, other_looks])
             first = np.arange(len(query_looks))
             second = len(query_looks) + np.searchsorted(
-                codes[other_looks], codes[query_looks] >> _HALF_HASH_BITS << _HALF_HASH_BITS
+                codes[other_looks], codes[query_looks] >> HALF_HASH_BITS << HALF_HASH_BITS
             )
         codes, looks, clips = codes[order], looks[order], clips[order]
 
         meeting_batches = [np.empty((0, 5), np.int64)]
         for near_pairs in islice(
-            _iter_near_pairs(codes, first, second), None if pairwise or is_query is not None else _MAX_NEIGHBOURS
+            iter_near_pairs(codes, first, second), None if pairwise or is_query is not None else _MAX_NEIGHBOURS
         ):
             # Drop the pairs within one source, and put the clip with the lower index first. A look is flipped if its
             # code came from its mirror image, so two clips are mirrored if just one of the looks is.
@@ -252,7 +252,7 @@ def _iter_meetings(
         yield meetings[ranked_candidates[best]]
 
 
-def _iter_near_pairs(
+def iter_near_pairs(
     codes: npt.NDArray[np.uint64], first: npt.NDArray[np.int64], second: npt.NDArray[np.int64]
 ) -> Iterator[npt.NDArray[np.int64]]:
     """Yield the pairs of looks whose codes have the same high half and differ in only a few bits, in ``[2, n]`` batches
@@ -266,7 +266,7 @@ def _iter_near_pairs(
     """
     while len(first):
         differing_bits = codes[first] ^ codes.take(second, mode="clip")
-        has_same_half = (differing_bits >> _HALF_HASH_BITS == 0) & (second < len(codes))
+        has_same_half = (differing_bits >> HALF_HASH_BITS == 0) & (second < len(codes))
         near_indices = np.flatnonzero(has_same_half & (np.bitwise_count(differing_bits) <= _MAX_MEETING_BITS))
         yield np.stack([first[near_indices], second[near_indices]])
         first = first[has_same_half]
@@ -330,7 +330,7 @@ def _gather_motion(
 
 
 def _compute_correlation(
-    mask: npt.NDArray[np.bool_], a: Floats, b: Floats, noise: npt.NDArray[np.float32] | float = _MOTION_NOISE
+    mask: npt.NDArray[np.bool_], a: Floats, b: Floats, noise: npt.NDArray[np.float32] | float = MOTION_NOISE
 ) -> Floats:
     """Return how similarly the time series ``a`` and ``b``, ``[..., T, C]``, change, from -1 to 1.
 
@@ -352,7 +352,7 @@ def _compute_correlation(
     return np.asarray((covariance / scale).sum(axis=-1) / np.maximum((max_variance / scale).sum(axis=-1), 1e-9))
 
 
-def _select_portion(
+def select_portion(
     signatures: Signatures, half: int, portion: int, portion_size: int
 ) -> tuple[npt.NDArray[np.uint64], npt.NDArray[np.int64]]:
     """Return the codes of the looks that belong to one portion, and their positions in ``signatures.faces``.
@@ -378,7 +378,7 @@ def _select_portion(
         clip_starts = starts[np.searchsorted(starts, start) : np.searchsorted(starts, start + len(faces))] - start
         is_new[clip_starts] = True
         selected_looks = np.flatnonzero(
-            is_new & (faces != 0) & ((code >> _HALF_HASH_BITS) % np.uint64(num_portions) == portion)
+            is_new & (faces != 0) & ((code >> HALF_HASH_BITS) % np.uint64(num_portions) == portion)
         )
         codes.append(code[selected_looks])
         looks.append(selected_looks + start)
@@ -387,7 +387,7 @@ def _select_portion(
 
 def _rotate_hashes(faces: npt.NDArray[np.uint64], half: int) -> npt.NDArray[np.uint64]:
     """Return the hashes with the given half in the high bits. Half 0 holds the lowest frequencies."""
-    return faces if half else faces << _HALF_HASH_BITS | faces >> _HALF_HASH_BITS
+    return faces if half else faces << HALF_HASH_BITS | faces >> HALF_HASH_BITS
 
 
 def _iter_comparison_batches(
@@ -445,11 +445,11 @@ def _compare_in_detail(
     offset = np.take_along_axis(offsets, best_lag % len(_LAGS), axis=1)
 
     # At the best lag, also correlate the changes of the hash bits.
-    bits = _unpack_hash_bits(_gather_hashes(signatures, b, looks + offset, mirrored))
-    next_bits = _unpack_hash_bits(_gather_hashes(signatures, b, looks + offset + (best_lag >= len(_LAGS)), mirrored))
+    bits = unpack_hash_bits(_gather_hashes(signatures, b, looks + offset, mirrored))
+    next_bits = unpack_hash_bits(_gather_hashes(signatures, b, looks + offset + (best_lag >= len(_LAGS)), mirrored))
     shared_looks = np.take_along_axis(is_similar, best_lag[..., None], axis=1)[:, 0]
     hash_correlation = _compute_correlation(
-        shared_looks, _unpack_hash_bits(hashes_a), (bits + next_bits) / np.float32(2), noise=1.0
+        shared_looks, unpack_hash_bits(hashes_a), (bits + next_bits) / np.float32(2), noise=1.0
     )
     motion_correlation = np.take_along_axis(correlation, best_lag, axis=1)[:, 0]
     return (motion_correlation >= _MIN_MOTION_CORRELATION) & (
@@ -499,10 +499,10 @@ def _match_hashes(
     is_similar = np.zeros(looks.shape, bool)
     for shift in (-1, 0, 1):
         other_faces = _gather_hashes(signatures, clips, looks + shift, mirrored)
-        is_similar |= (np.bitwise_count(faces ^ other_faces) <= _MAX_DIFFERING_BITS) & (faces != 0) & (other_faces != 0)
+        is_similar |= (np.bitwise_count(faces ^ other_faces) <= MAX_DIFFERING_BITS) & (faces != 0) & (other_faces != 0)
     return is_similar
 
 
-def _unpack_hash_bits(faces: npt.NDArray[np.uint64]) -> Floats:
+def unpack_hash_bits(faces: npt.NDArray[np.uint64]) -> Floats:
     """Return the bits of the hashes ``[..., T]`` as zeros and ones, ``[..., T, 64]``."""
     return np.unpackbits(np.ascontiguousarray(faces)[..., None].view(np.uint8), axis=-1).astype(np.float32)

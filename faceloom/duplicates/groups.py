@@ -75,11 +75,11 @@ def clip_of(rows: pa.Table) -> pa.Array:
     return pc.coalesce(rows["of_clip"], rows["clip_id"]).combine_chunks()
 
 
-def kept_clips(root: AnyPath, *, _select: Callable[[pa.Table], pa.Table] | None = None) -> pa.Table:
+def kept_clips(root: AnyPath, *, select: Callable[[pa.Table], pa.Table] | None = None) -> pa.Table:
     """Return one row for each clip of a dataset that has samples, sorted by id. Each track counts as a clip.
 
     Args:
-        _select: Filters each fragment (file) of the ledger. By default, rows that newer ones have replaced are dropped.
+        select: Filters each fragment (file) of the ledger. By default, rows that newer ones have replaced are dropped.
 
     Returns:
         A table with ``clip_id``, ``source``, ``person``, ``may_show``, the number of ``samples``, and the maxima
@@ -94,7 +94,7 @@ def kept_clips(root: AnyPath, *, _select: Callable[[pa.Table], pa.Table] | None 
 
     root = location(root)
     tables = []
-    select = _select or read_replaced(root).drop_replaced
+    select = select or read_replaced(root).drop_replaced
     parts_without_checksums = []
     for part, fragment in iter_ledger_fragments(root, list(_LEDGER_COLUMN_TYPES)):
         table = select(fragment)

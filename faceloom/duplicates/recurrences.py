@@ -23,7 +23,7 @@ import pyarrow.compute as pc
 import scipy
 from numpy.lib.stride_tricks import sliding_window_view
 
-from faceloom.duplicates.copies import _MAX_DIFFERING_BITS, _MOTION_NOISE, Floats, Ints, _unpack_hash_bits
+from faceloom.duplicates.copies import MAX_DIFFERING_BITS, MOTION_NOISE, Floats, Ints, unpack_hash_bits
 from faceloom.duplicates.tracks import SignatureTrack, factorize_sources, join_signatures, parse_tracks
 from faceloom.shards.side_tables.signatures import LOOKS_PER_S, LOST, Signatures
 
@@ -194,7 +194,7 @@ def _match_passages(signatures: Signatures, track_of_look: Ints, times: np.ndarr
         return
 
     # Divide each motion value by how much it varies on a still face, so that mere noise gets little weight.
-    motion = _standardise(signatures.motion[looks] / _MOTION_NOISE)
+    motion = _standardise(signatures.motion[looks] / MOTION_NOISE)
     # A repeat's looks may fall halfway between those of the original, so also compare with the mean of two neighbouring
     # passages.
     next_passage = np.arange(len(passage_starts)) + (np.diff(passage_starts, append=0) == 1)
@@ -210,7 +210,7 @@ def _match_passages(signatures: Signatures, track_of_look: Ints, times: np.ndarr
                 np.abs(times[passage_starts[query]] - times[passage_starts[candidates]]) >= _PASSAGE_LOOKS
             ]
             for candidate in candidates[np.argsort(-row[candidates], kind="stable")[:_MAX_CANDIDATES]]:
-                if _hashes_match(*_unpack_hash_bits(faces[looks[[query, candidate, next_passage[candidate]]]])):
+                if _hashes_match(*unpack_hash_bits(faces[looks[[query, candidate, next_passage[candidate]]]])):
                     yield passage_starts[query], passage_starts[candidate]
                     break
 
@@ -223,7 +223,7 @@ def _hashes_match(bits: Floats, other_bits: Floats, next_bits: Floats) -> bool:
     """
     vector, *other_vectors = _standardise(np.stack([bits, other_bits, (other_bits + next_bits) / 2]))
     return bool(
-        np.abs(bits - other_bits).sum(axis=1).mean() <= _MAX_DIFFERING_BITS
+        np.abs(bits - other_bits).sum(axis=1).mean() <= MAX_DIFFERING_BITS
         and (other_vectors @ vector).max() >= _MIN_HASH_CORRELATION
     )
 

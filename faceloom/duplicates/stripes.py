@@ -23,11 +23,11 @@ import numpy as np
 import pyarrow as pa
 
 from faceloom.duplicates.copies import (
-    _HALF_HASH_BITS,
+    HALF_HASH_BITS,
     Ints,
-    _iter_near_pairs,
-    _select_portion,
     find_alignments,
+    iter_near_pairs,
+    select_portion,
     to_array,
 )
 from faceloom.duplicates.exchange import (
@@ -97,11 +97,11 @@ class StripedSearch:
         for half in (0, 1):
             # Ask for portion 0 of a size that holds all looks. This skips only those without a face, and repeats of the
             # previous hash.
-            codes, looks = _select_portion(signatures, half, 0, max(1, len(signatures.faces)))
+            codes, looks = select_portion(signatures, half, 0, max(1, len(signatures.faces)))
             tracks = self.starts[stripe] + np.searchsorted(signatures.starts, looks, "right") - 1
 
             # Each half of the hash has its own partitions: the even or the odd ones.
-            partitions = ((codes >> _HALF_HASH_BITS) * _HASH_MULTIPLIER >> _HALF_HASH_BITS).astype(np.int64) % (
+            partitions = ((codes >> HALF_HASH_BITS) * _HASH_MULTIPLIER >> HALF_HASH_BITS).astype(np.int64) % (
                 len(self.parts) // 2
             ) * 2 + half
             yield from partition_by_receiver(pa.table({"code": codes, "track": tracks.astype(np.uint32)}), partitions)
@@ -115,7 +115,7 @@ class StripedSearch:
         num_stripes = len(self.parts)
         # Among the looks that agree in one half, sort those of earlier stripes last, so that a look's possible guests
         # follow it.
-        keys = codes >> _HALF_HASH_BITS << _HALF_HASH_BITS | (num_stripes - stripes).astype(np.uint64)
+        keys = codes >> HALF_HASH_BITS << HALF_HASH_BITS | (num_stripes - stripes).astype(np.uint64)
         order = np.argsort(keys)
         keys = keys[order]
         codes = codes[order]
@@ -127,7 +127,7 @@ class StripedSearch:
 
         # Compare each look of a new stripe with the looks of earlier stripes that share its half. A visit packs the
         # guest's track and the host's stripe into one number.
-        for host, guest in _iter_near_pairs(codes, new_looks, keys.searchsorted(keys[new_looks], "right")):
+        for host, guest in iter_near_pairs(codes, new_looks, keys.searchsorted(keys[new_looks], "right")):
             visits.append(tracks[guest].astype(np.int64) * num_stripes + stripes[host])
             # Remove duplicates from time to time, because a common face meets the same stripe again and again.
             if (num_pending := num_pending + len(guest)) > len(codes):

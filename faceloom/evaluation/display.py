@@ -30,7 +30,7 @@ def summary_table(summary: Mapping[str, Any]) -> Table:
     return table
 
 
-def _list_remarks(summary: Mapping[str, Any]) -> list[str]:
+def list_remarks(summary: Mapping[str, Any]) -> list[str]:
     """Return the lines to print for the first notes, the first failed videos, and any note about the model."""
     notes = [f"note: {note}" for note in dict.fromkeys(entry["note"] for entry in summary["notes"])]
     failures = [

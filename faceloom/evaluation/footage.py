@@ -23,7 +23,7 @@ class Footage:
     Attributes:
         name: How messages refer to the video. For a file, this is its path.
         _count: The number of frames.
-        _read: Returns a new iterator over the frames.
+        read_frames: Returns a new iterator over the frames.
     """
 
     name: str
@@ -31,13 +31,13 @@ class Footage:
     width: int
     height: int
     _count: int
-    _read: Callable[[], Iterator[Frame]]
+    read_frames: Callable[[], Iterator[Frame]]
 
     def __len__(self) -> int:
         return self._count
 
     def __iter__(self) -> Iterator[Frame]:
-        return self._read()
+        return self.read_frames()
 
 
 def of_frames(frames: NDArray[np.uint8], fps: float, name: str = "frames") -> Footage:

@@ -3,7 +3,7 @@
 Their aspect ratios can differ because the model sees a centre crop of a wide portrait, and pads a narrow one with black
 bars.
 
-A :class:`Footage` yields a video's frames each time it is iterated, by calling its ``_read``. A :class:`FaceTrack`
+A :class:`Footage` yields a video's frames each time it is iterated, by calling its ``read_frames``. A :class:`FaceTrack`
 holds one face per frame, and its ``found`` says which frames show that face.
 """
 
@@ -58,7 +58,7 @@ def _centre_crop(footage: Footage, template: Footage) -> Footage:
     x = (footage.width - width) // 2
     y = (footage.height - height) // 2
     crop_slices = np.s_[y : y + height, x : x + width]
-    return replace(footage, width=width, height=height, _read=lambda: (frame[crop_slices] for frame in footage))
+    return replace(footage, width=width, height=height, read_frames=lambda: (frame[crop_slices] for frame in footage))
 
 
 def _locate_face(face: FaceTrack, footage: Footage, cropped: Footage) -> np.ndarray:

@@ -43,8 +43,8 @@ def since(pose: Floats, frame: int) -> NDArray[np.float64]:
     """Return head poses ``[T, 4, 4]`` whose rotations are relative to that in one frame: ``A_frame⁻¹ · A_i``.
 
     ``A`` is the rotation as the camera sees it. These relative rotations are what
-    :func:`faceloom.landmarks.retargeting.transfer.transfer_rotation` transfers, and they are all that two people in two places can
-    have in common.
+    :func:`faceloom.landmarks.retargeting.transfer.transfer_rotation` transfers, and they are all that two people in
+    two places can have in common.
 
     Args:
         frame: The index of the frame whose rotation becomes the identity.

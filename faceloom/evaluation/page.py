@@ -82,7 +82,7 @@ def write_page(
 
     contents = {
         **summary,
-        "conclusion": evaluation._conclusion,
+        "conclusion": evaluation.conclusion,
         "rows": [_make_table_row(report) for report in evaluation.reports if not report.failure],
         "shown": video_entries,
     }

@@ -57,13 +57,13 @@ def from_folders(results: AnyPath, references: AnyPath, driving: AnyPath, truth:
     references = location(references)
     driving = location(driving)
     truth = None if truth is None else location(truth)
-    result_paths = {results.stem: results} if results.is_file() else _list_files_by_stem(results, "--results", VIDEOS)
+    result_paths = {results.stem: results} if results.is_file() else list_files_by_stem(results, "--results", VIDEOS)
     if not result_paths:
         raise UserError(f"--results: {results} contains no video ({', '.join(VIDEOS)})")
 
     inputs = (references, "--references", IMAGES), (driving, "--driving", VIDEOS), (truth, "--truth", VIDEOS)
     listings = [
-        _list_files_by_stem(path, option, suffixes) if path and not path.is_file() else {}
+        list_files_by_stem(path, option, suffixes) if path and not path.is_file() else {}
         for path, option, suffixes in inputs
     ]
 
@@ -127,7 +127,7 @@ def from_table(table: AnyPath, say: Callable[[str], None] = lambda _note: None) 
     return list(pairs.values())
 
 
-def _list_files_by_stem(folder: Path, option: str, suffixes: Sequence[str]) -> dict[str, Path]:
+def list_files_by_stem(folder: Path, option: str, suffixes: Sequence[str]) -> dict[str, Path]:
     """Return the files in ``folder`` that have one of these suffixes, keyed by their names without the suffix.
 
     Args:

@@ -15,7 +15,7 @@ from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.frechet import frechet_distance
 from faceloom.evaluation.measure import LEAST_FRAMES, Measure, absent
 from faceloom.evaluation.metrics import METRICS, Metric, Mode
-from faceloom.evaluation.networks.loading import _fetch_dlib, load_networks, present, why_absent
+from faceloom.evaluation.networks.loading import fetch_dlib, load_networks, present, why_absent
 from faceloom.evaluation.pairs import Pair
 from faceloom.evaluation.video import VideoReport, measure, start
 from faceloom.host.gpu.errors import GpuError
@@ -41,7 +41,7 @@ class Evaluation:
     pooled: Mapping[str, Measure]
     model_note: str | None = None
     """What readers should know about the model that generated the videos, if anything is known."""
-    _conclusion: str | None = None
+    conclusion: str | None = None
     """The sentences that sum up the scores, to be shown on the page."""
 
 
@@ -70,7 +70,7 @@ def evaluate(
     available_models = present(metrics)
     task_file = landmarker_file("faceloom evaluate")
     if "v2" in modes:
-        available_models |= _fetch_dlib()
+        available_models |= fetch_dlib()
     # Load the models once in this process, so that a bad file raises an error instead of crashing the workers.
     load_networks(available_models, config.device)
 

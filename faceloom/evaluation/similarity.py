@@ -36,7 +36,7 @@ def face_similarity(network: Embedder, reference: Frame | None, faces: Sequence[
     return _average_scores(network.embed_aligned, np.dot, reference, faces, looked_at)
 
 
-def _measure_distance(network: DlibResnet, reference: Frame | None, chips: Sequence[Frame], looked_at: int) -> Measure:
+def measure_distance(network: DlibResnet, reference: Frame | None, chips: Sequence[Frame], looked_at: int) -> Measure:
     """Return the mean Euclidean distance between dlib's embedding of the portrait's face and those of a video's faces.
 
     dlib's model was trained for this distance, not for the cosine.

@@ -46,12 +46,12 @@ class PortraitFace:
         # The face comes as a track of one frame. ``_people`` is the number of faces in the portrait, and ``_box`` is
         # the box of the animated one.
         if portrait is not None:
-            face_track, self._people = faces._find_portrait(portrait)
+            face_track, self._people = faces.find_portrait(portrait)
             self._box = face_track.box(0) if face_track.found[0] else None
 
     def make_casting(self, footage: Footage) -> DrivingFaceSelector:
         """Choose the person to track in a video, preferring the one who is where the portrait has its face."""
-        return self._faces._make_casting(footage, self._map_box(self._box, footage) if self._box else None)
+        return self._faces.make_casting(footage, self._map_box(self._box, footage) if self._box else None)
 
     def describe_panels(self, result: Footage, casting: DrivingFaceSelector) -> str:
         """Return a message if the result seems to have panels that make the animated face ambiguous, or else an empty

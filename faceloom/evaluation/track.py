@@ -19,7 +19,7 @@ from faceloom.evaluation.footage import Footage, Frame
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks
 from faceloom.landmarks.landmarker import Box, landmark_box
-from faceloom.landmarks.mediapipe.backend import _measure_centred_faces
+from faceloom.landmarks.mediapipe.backend import measure_centred_faces
 from faceloom.landmarks.mouth import lip_gap_cm
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
 from faceloom.storage.location import AnyPath, location
@@ -82,16 +82,16 @@ class FaceTracker:
     """
 
     def __init__(self, task_file: AnyPath) -> None:
-        self._reader = FaceReader("mediapipe", "faceloom evaluate", _task_file=location(task_file))
+        self._reader = FaceReader("mediapipe", "faceloom evaluate", task_file=location(task_file))
 
     def track(self, footage: Footage) -> FaceTrack:
         """Track a face through all frames, starting with the largest face in the first frame that has one.
 
         If that face is lost, the largest one in the frame takes over, whoever's it is. Gaps are not filled.
         """
-        return self._read_track(len(footage), lambda: self._reader.moving(lambda: footage, _max_gap=0))
+        return self._read_track(len(footage), lambda: self._reader.moving(lambda: footage, max_gap=0))
 
-    def _find_portrait(self, picture: Frame) -> tuple[FaceTrack, int]:
+    def find_portrait(self, picture: Frame) -> tuple[FaceTrack, int]:
         """Return the face that ``faceloom animate`` would animate in an image, as a one-frame track, and the number of
         faces.
 
@@ -103,13 +103,13 @@ class FaceTracker:
             return _make_empty_track(1), 0
 
         # The reader may find a face that the separate search for all faces has missed, so count at least one.
-        return track_of(record, self._reader._canonical), max(1, len(faces))
+        return track_of(record, self._reader.canonical), max(1, len(faces))
 
-    def _make_casting(self, footage: Footage, place: Box | None = None) -> DrivingFaceSelector:
+    def make_casting(self, footage: Footage, place: Box | None = None) -> DrivingFaceSelector:
         """Scan a video and choose the person to track, preferring the one in the box ``place`` if it is passed."""
         return DrivingFaceSelector(lambda: footage, footage.fps, self._reader, place)
 
-    def _track_person(self, footage: Footage, casting: DrivingFaceSelector) -> FaceTrack:
+    def track_person(self, footage: Footage, casting: DrivingFaceSelector) -> FaceTrack:
         """Track the person whom ``casting`` has chosen, and their head pose, as ``faceloom animate`` does, but fill no
         gaps.
         """
@@ -118,14 +118,14 @@ class FaceTracker:
             record = casting.read(max_gap=0)
             # Compute the pose as if the face were in the frame's centre. Otherwise, the same head would seem turned by
             # up to 15° at another place in the frame.
-            return replace(record, pose=_measure_centred_faces(record, self._reader._canonical)[0].pose)
+            return replace(record, pose=measure_centred_faces(record, self._reader.canonical)[0].pose)
 
         return self._read_track(len(footage), read_centred_record)
 
     def _read_track(self, num_frames: int, read_record: Callable[[], LandmarkRecord]) -> FaceTrack:
         """Call ``read_record`` and convert its record to a track, which is all NaN if no face is found."""
         try:
-            return track_of(read_record(), self._reader._canonical)
+            return track_of(read_record(), self._reader.canonical)
         except UserError:  # No frame shows a face.
             return _make_empty_track(num_frames)
 

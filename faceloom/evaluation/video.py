@@ -29,7 +29,7 @@ from faceloom.evaluation.metrics import Mode
 from faceloom.evaluation.networks.loading import Networks, load_networks
 from faceloom.evaluation.pairs import Pair
 from faceloom.evaluation.paper_scripts.video import legacy_measures
-from faceloom.evaluation.similarity import _measure_distance, face_similarity
+from faceloom.evaluation.similarity import face_similarity, measure_distance
 from faceloom.evaluation.subject import PortraitFace
 from faceloom.evaluation.track import FaceTrack, FaceTracker
 from faceloom.host.gpu.errors import GpuError, is_caused_by_gpu, summarise_gpu_error
@@ -111,7 +111,7 @@ class Measurer:
         if "v2" in self._modes or pair.truth is not None:
             # The metrics of ``v2``, and those against a ground truth, need the tracked face. The legacy metrics detect
             # faces by themselves.
-            result_face = self._faces._track_person(result, result_casting)
+            result_face = self._faces.track_person(result, result_casting)
             notes += (
                 portrait_face.describe_ambiguity(result, result_casting)
                 if result_face.found.any()
@@ -119,13 +119,13 @@ class Measurer:
             )
             driving_video = truth_video = None
             if "v2" in self._modes:
-                measures |= self._measure_similarities(result, result_face, reference)
+                measures |= self.measure_similarities(result, result_face, reference)
 
             if "v2" in self._modes and pair.driving is not None:
                 # Read a few frames beyond the result's end, because the comparison searches for the best time offset.
                 driving_video = of_file(pair.driving, result.fps, len(result) + self._config.max_offset)
-                driving_casting = self._faces._make_casting(driving_video)
-                driving_face = self._faces._track_person(driving_video, driving_casting)
+                driving_casting = self._faces.make_casting(driving_video)
+                driving_face = self._faces.track_person(driving_video, driving_casting)
                 notes += driving_casting.describe_people(pair.driving, "the result is compared with")
                 notes += _compare_lengths(pair.result, pair.driving)
                 if not driving_face.found.any():
@@ -140,7 +140,7 @@ class Measurer:
 
             if pair.truth is not None:
                 truth_video = of_file(pair.truth, result.fps, len(result))
-                truth_face = self._faces._track_person(truth_video, portrait_face.make_casting(truth_video))
+                truth_face = self._faces.track_person(truth_video, portrait_face.make_casting(truth_video))
                 notes += _compare_lengths(pair.result, pair.truth)
                 comparison = against_truth(result, result_face, truth_video, truth_face)
                 measures |= comparison.measures
@@ -162,7 +162,7 @@ class Measurer:
             (*dict.fromkeys(notes),),
         )
 
-    def _measure_similarities(self, result: Footage, face: FaceTrack, reference: Frame | None) -> dict[str, Measure]:
+    def measure_similarities(self, result: Footage, face: FaceTrack, reference: Frame | None) -> dict[str, Measure]:
         """Compare the faces in sampled frames with the portrait's face, with each recognition model that is loaded."""
         embedders = {"facesim_arc": self._networks.arcface, "facesim_cur": self._networks.curricularface}
         scorers: dict[str, tuple[_AlignFace, Callable[..., Measure]]] = {
@@ -171,7 +171,7 @@ class Measurer:
             if network is not None
         }
         if self._networks.dlib is not None:
-            scorers["identity_distance"] = extract_face_chip, partial(_measure_distance, self._networks.dlib)
+            scorers["identity_distance"] = extract_face_chip, partial(measure_distance, self._networks.dlib)
         if not scorers or reference is None:
             return dict.fromkeys(scorers, absent("there is no reference image"))
 
@@ -179,7 +179,7 @@ class Measurer:
         reference_face = self._faces.track(of_frames(reference[None], 1))
         # Use the more thorough search only as a fallback, so that it does not change the scores of other portraits.
         if not reference_face.found[0]:
-            reference_face, _ = self._faces._find_portrait(reference)
+            reference_face, _ = self._faces.find_portrait(reference)
 
         # Align each face once per alignment function, because ArcFace and CurricularFace share theirs.
         aligned_faces: dict[_AlignFace, list[Frame]] = {align_fn: [] for align_fn, _ in scorers.values()}

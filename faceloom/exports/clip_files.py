@@ -26,7 +26,7 @@ import pyarrow.compute as pc
 from faceloom.exports.clip_ids import ClipIds
 from faceloom.exports.clips.cutting import Cut
 from faceloom.exports.mirror import OUTCOMES
-from faceloom.exports.outcomes import _find_clips, _read_fragments
+from faceloom.exports.outcomes import find_clips, read_fragments
 from faceloom.exports.s3 import remove_many
 from faceloom.exports.states import LOST, SET_ASIDE_STATES, ClipExportState
 from faceloom.exports.stills import list_stills
@@ -41,7 +41,7 @@ Move = tuple[str, str | None]
 """The path of a file within the export, and its new path. A new path of None deletes the file."""
 _CLIP_FILE_PATTERN = re.compile(r"([0-9a-f]{16})[._]")
 """Matches the start of a file name that belongs to a clip. The first group is the clip's id."""
-_DIRTY_MARKER = f"{OUTCOMES}/.changing"
+DIRTY_MARKER = f"{OUTCOMES}/.changing"
 _FILES_PER_TASK = 1024
 _FOLDERS_PER_TASK = 16
 
@@ -50,9 +50,9 @@ def clip_folders(root: Path, target: Target) -> list[str]:
     """Return the folders within the local ``root`` whose files are named after clips, including the trainer's caches."""
     top_folders = [*target.folders, *target.caches]
 
-    # With `_digits`, the files are spread over subfolders that are named after the first digits of their ids. Otherwise
+    # With `digits`, the files are spread over subfolders that are named after the first digits of their ids. Otherwise
     # only the caches may have subfolders.
-    parents, pattern = (top_folders, "**/") if target._digits else (target.caches, "*/")
+    parents, pattern = (top_folders, "**/") if target.digits else (target.caches, "*/")
     subfolders = (str(folder.relative_to(root)) for parent in parents for folder in (root / parent).glob(pattern))
     return list(dict.fromkeys([*top_folders, *subfolders]))
 
@@ -77,7 +77,7 @@ def list_possible_files(root: Path, target: Target, clip_ids: Collection[str]) -
 
     Only the trainer's caches are listed. The other paths are derived from the ids, so these files need not exist.
     """
-    yield from ((clip_id, name) for clip_id in clip_ids for name in target._list_clip_files(clip_id))
+    yield from ((clip_id, name) for clip_id in clip_ids for name in target.list_clip_files(clip_id))
     video_folders = {target.file("video", clip_id).rpartition("/")[0] for clip_id in clip_ids}
     caches = {
         f"{video_folder}/{name}" if (name := _get_inner_cache_name(target, cache)) else cache
@@ -137,8 +137,8 @@ def remove_stale_attempt_files(out: Path, target: Target, cuts: Iterable[Cut]) -
     names = []
     for cut in cuts if is_remote(out) else ():
         if cut.failure or cut.unfit:
-            names += target._list_clip_files(cut.clip.clip_id)
-        elif "voice" in target.parts and "voice" not in cut._origins:
+            names += target.list_clip_files(cut.clip.clip_id)
+        elif "voice" in target.parts and "voice" not in cut.origins:
             names.append(target.file("voice", cut.clip.clip_id))
     remove_many([out / name for name in names])
 
@@ -151,17 +151,17 @@ def mark_files_dirty(out: Path, target: Target) -> Iterator[None]:
     """
     recover_dirty_files(out, target)
     if is_remote(out):
-        storage.write_atomic(out / _DIRTY_MARKER, b"\n")
+        storage.write_atomic(out / DIRTY_MARKER, b"\n")
     yield
     if is_remote(out):
-        delete_file(out / _DIRTY_MARKER)
+        delete_file(out / DIRTY_MARKER)
 
 
 def recover_dirty_files(out: Path, target: Target) -> None:
     """Make all files of a remote export agree with their rows if it has the dirty marker, and then remove the marker."""
-    if is_remote(out) and read_bytes_if_exists(out / _DIRTY_MARKER):
+    if is_remote(out) and read_bytes_if_exists(out / DIRTY_MARKER):
         sync_files_with_rows(out, target)
-        delete_file(out / _DIRTY_MARKER)
+        delete_file(out / DIRTY_MARKER)
 
 
 def sync_files_with_rows(
@@ -181,9 +181,9 @@ def sync_files_with_rows(
     """
     # Stills, the single training images, count too, because their cached latents are named like those of clips.
     exported_ids = ClipIds(
-        chain(_find_clips(out, outcome=ClipExportState.EXPORTED), (still.still_id for still in list_stills(out)))
+        chain(find_clips(out, outcome=ClipExportState.EXPORTED), (still.still_id for still in list_stills(out)))
     )
-    obsolete_ids = {*_find_clips(out, stage=ClipExportState.WAITING), *(changed or ())}
+    obsolete_ids = {*find_clips(out, stage=ClipExportState.WAITING), *(changed or ())}
     set_aside_files = {name: clip_id for clip_id, name in list_files(out / ASIDE, target)}
     set_aside_ids, should_keep = _read_set_aside_state(out, target, set(set_aside_files.values()))
     duplicate_names = set()
@@ -248,7 +248,7 @@ def _read_set_aside_state(
 
     # A clip is bereft if its references may come from footage that the dataset has lost. The message `LOST` means that
     # it waits for new references. `voice_sample` is the sample that provides its reference voice, if it has one.
-    for _, rows in _read_fragments(out, None, ["clip_id", "stage", "message", "voice_sample"]):
+    for _, rows in read_fragments(out, None, ["clip_id", "stage", "message", "voice_sample"]):
         for row in rows.filter(pc.is_valid(rows["stage"])).to_pylist():
             if row["stage"] in SET_ASIDE_STATES:
                 set_aside_ids.add(row["clip_id"])
@@ -264,19 +264,19 @@ def _read_set_aside_state(
 
     def should_keep(clip_id: str, name: str) -> bool:
         if clip_id in bereft_ids:  # It must not keep files that may come from other footage.
-            return name in target._list_own_files(clip_id)
+            return name in target.list_own_files(clip_id)
         if clip_id in voiceless_ids and name == target.file("voice", clip_id):
             return False
         # If the clip waits for a new reference, the trainer's cached files contain the old one.
-        return clip_id not in awaiting_reference_ids or name in target._list_clip_files(clip_id)
+        return clip_id not in awaiting_reference_ids or name in target.list_clip_files(clip_id)
 
     return set_aside_ids, should_keep
 
 
 def remove_superseded_files(out: Path, target: Target, cuts: Iterable[Cut]) -> None:
     """Delete the set-aside files of those clips that have been written again. Call this after their new rows are stored."""
-    rewritten_ids = (cut.clip.clip_id for cut in cuts if cut.clip._aside and not (cut.failure or cut.unfit))
-    remove_many([out / ASIDE / name for clip_id in rewritten_ids for name in target._list_clip_files(clip_id)])
+    rewritten_ids = (cut.clip.clip_id for cut in cuts if cut.clip.aside and not (cut.failure or cut.unfit))
+    remove_many([out / ASIDE / name for clip_id in rewritten_ids for name in target.list_clip_files(clip_id)])
 
 
 def _get_inner_cache_name(target: Target, cache: str) -> str | None:

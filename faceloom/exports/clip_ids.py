@@ -14,15 +14,15 @@ class ClipIds:
     """
 
     def __init__(self, ids: Iterable[str]) -> None:
-        self._sorted = np.fromiter(ids, "S16")
-        self._sorted.sort()
+        self.sorted = np.fromiter(ids, "S16")
+        self.sorted.sort()
 
     def __len__(self) -> int:
-        return len(self._sorted)
+        return len(self.sorted)
 
     def __contains__(self, clip_id: str) -> bool:
-        index = int(np.searchsorted(self._sorted, key := clip_id.encode()))
-        return index < len(self) and bool(self._sorted[index] == key)
+        index = int(np.searchsorted(self.sorted, key := clip_id.encode()))
+        return index < len(self) and bool(self.sorted[index] == key)
 
     def exclude_files(self, files: Iterator[tuple[str, str]]) -> Iterator[tuple[str, str]]:
         """Yield the ``(clip id, path)`` pairs whose id is not in this set."""
@@ -30,10 +30,10 @@ class ClipIds:
             keys = np.array([clip_id for clip_id, _ in batch], "S16")
 
             # An id is absent exactly when its left and right insertion points are equal.
-            yield from compress(batch, self._sorted.searchsorted(keys) == self._sorted.searchsorted(keys, "right"))
+            yield from compress(batch, self.sorted.searchsorted(keys) == self.sorted.searchsorted(keys, "right"))
 
     def count_outside(self, other: "ClipIds") -> int:
         """Return how many ids of this set are not in ``other``."""
-        left = other._sorted.searchsorted(self._sorted)
-        right = other._sorted.searchsorted(self._sorted, "right")
+        left = other.sorted.searchsorted(self.sorted)
+        right = other.sorted.searchsorted(self.sorted, "right")
         return int(np.count_nonzero(left == right))

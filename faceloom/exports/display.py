@@ -103,10 +103,10 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         f"{pluralize(outcome_counts['exported'], 'clip')} of {describe_lengths(clip_lengths)} frames at {fps} fps, "
         f"{outcome_counts['left out']} excluded, {outcome_counts['failed']} failed"
     )
-    if num_stills := len(plan.target._list_stills(plan.out)):
+    if num_stills := len(plan.target.list_stills(plan.out)):
         summary = f"{pluralize(num_stills, 'still')} and {summary if outcome_counts else 'no clips'}"
     yield f"{plan.out}: {summary}"
-    yield from (f"  {note}" for note in (plan._followed.format_summary(), *plan.notes) if note)
+    yield from (f"  {note}" for note in (plan.followed.format_summary(), *plan.notes) if note)
     if array_names := ", ".join(array.name for array in list_dataset_arrays(plan.dataset)):
         yield (
             f"  note: the export does not include {array_names}, because its clips do not have the same frames as "
@@ -150,7 +150,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     elif failed_rows:
         folder = fragment_path(plan.out, 0).parent
         yield f"to retry these clips, delete the tables that list them in {folder}, and run the same command again"
-    yield from plan._followed.iter_notes(plan.target)
+    yield from plan.followed.iter_notes(plan.target)
 
     # Say how to train on the export.
     has_data = outcome_counts["exported"] or num_stills
@@ -163,7 +163,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
                 "note: this export was started by an earlier version, so it has no skeletons; export to another "
                 "folder to get them"
             )
-        if plan.target._packed:
+        if plan.target.packed:
             yield from _describe_shards(plan.out)
         elif is_remote(plan.out):
             yield _describe_download(plan.out)

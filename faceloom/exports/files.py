@@ -54,7 +54,7 @@ def find_exported_file(export: Path, part: Part, clip_id: str, block: int | None
         return None
 
     # If no shard has the clip, it may still be a loose file, because clips are packed only after they have been cut.
-    if target._packed and block is not None and (data := read_packed_video(export, block, clip_id, part)):
+    if target.packed and block is not None and (data := read_packed_video(export, block, clip_id, part)):
         (local_copy := current().scratch.file(".mp4")).write_bytes(data)
         return local_copy
 

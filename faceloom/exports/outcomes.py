@@ -58,7 +58,7 @@ SPOKEN = [pa.field("description", pa.string()), pa.field("words", pa.string())]
 """The columns for prompts that quote speech: the caption from which each prompt was built, and the words that were
 recognised.
 """
-_STATE_COLUMNS = ["clip_id", "outcome", "stage", "message"]
+STATE_COLUMNS = ["clip_id", "outcome", "stage", "message"]
 _SIZE_COLUMNS = ("width", "height")
 
 
@@ -76,7 +76,7 @@ def without_files(row: Mapping[str, object], reason: str) -> dict[str, object]:
     return dict.fromkeys(row) | kept_cells | {"outcome": "left out", "message": reason}
 
 
-def _list_settled(fragment: pa.Table) -> set[str]:
+def list_settled(fragment: pa.Table) -> set[str]:
     """Return the ids of a fragment's clips that are not waiting to be cut or given new references."""
     left_out_rows = fragment.filter(pc.equal(fragment["outcome"], "left out")).to_pylist()
     return set(fragment["clip_id"].to_pylist()) - {row["clip_id"] for row in left_out_rows if is_waiting(row)}
@@ -119,7 +119,7 @@ def write_fragment(
         silence: Store whether the person is silent or listens. This is for exports with ``--silent-share``.
     """
     out = location(out)
-    old_fragment = _find_fragment(out, part)
+    old_fragment = find_fragment(out, part)
     rows = {row["clip_id"]: row for row in old_fragment.to_pylist()}
     for cut in cuts:
         failure = cut.failure
@@ -128,7 +128,7 @@ def write_fragment(
         # Record why the attempt did not succeed, so that a later run can decide whether to repeat it. A clip with the
         # state `WAITING` has not been attempted.
         if old_row and is_set_aside(old_row) and (failure or cut.unfit):
-            if cut.clip._state is not ClipExportState.WAITING:
+            if cut.clip.state is not ClipExportState.WAITING:
                 old_row["error"] = failure.error if failure else ClipExportState.UNFIT
                 old_row["message"] = failure.message if failure else cut.unfit
             continue
@@ -136,17 +136,17 @@ def write_fragment(
             "clip_id": cut.clip.clip_id,
             "source_key": cut.clip.clip.source_key,
             "outcome": "failed" if failure else "left out" if cut.unfit else "exported",
-            "stage": failure.stage if failure else cut.clip._state if cut.unfit else None,
+            "stage": failure.stage if failure else cut.clip.state if cut.unfit else None,
             "error": failure.error if failure else None,
             "message": failure.message if failure else cut.unfit,
             "caption": cut.clip.caption,
             **dict(zip(_SIZE_COLUMNS, cut.size or (), strict=False)),
             "frames": cut.frames,
-            "silence": cut.clip._silence,
-            CUT_COLUMN: cut.clip._cut,
-            **origins.origins_to_cells(cut._origins),
-            "description": cut._description,
-            "words": cut.clip.said.reliable_text if cut._description is not None and cut.clip.said else None,
+            "silence": cut.clip.silence,
+            CUT_COLUMN: cut.clip.cut,
+            **origins.origins_to_cells(cut.origins),
+            "description": cut.description,
+            "words": cut.clip.said.reliable_text if cut.description is not None and cut.clip.said else None,
         }
 
     # Choose the columns. Cells of other columns are dropped when the table is built. `CUT_COLUMN` holds the id of the
@@ -162,20 +162,20 @@ def write_fragment(
 
     # A fragment of a released version has no such metadata (None). It gets none now, because it would be incomplete.
     old_drivers = drivers_of(old_fragment) if len(old_fragment) else {}
-    _store_fragment(out, part, table if old_drivers is None else with_drivers(table, old_drivers | drivers))
+    store_fragment(out, part, table if old_drivers is None else with_drivers(table, old_drivers | drivers))
 
 
-def _store_fragment(out: Path, part: int, fragment: pa.Table) -> None:
+def store_fragment(out: Path, part: int, fragment: pa.Table) -> None:
     """Write a table as the fragment of ``part``, replacing any existing one."""
     write_table(fragment_path(out, part), fragment)
 
 
-def _remove_fragments(out: Path, parts: Iterable[int]) -> None:
+def remove_fragments(out: Path, parts: Iterable[int]) -> None:
     """Delete the fragments of ``parts``."""
     remove_files([fragment_path(out, part) for part in parts])
 
 
-def _store_record(out: Path, record: ExportRecord) -> None:
+def store_record(out: Path, record: ExportRecord) -> None:
     """Write the export's ``export.json``."""
     record.write(out / RECORD)
 
@@ -207,22 +207,22 @@ def read_outcomes(out: AnyPath, parts: int) -> Iterator[pa.Table]:
     Raises:
         UserError: If a fragment is missing or cannot be read. The message names it.
     """
-    for _, table in _read_fragments(location(out), range(parts)):
+    for _, table in read_fragments(location(out), range(parts)):
         yield table
 
 
 def read_fragment(out: AnyPath, part: int) -> pa.Table:
     """Read the fragment of one part. Raise :class:`UserError` if it is missing or cannot be read."""
-    return _parse_fragment(location(out), part, None)
+    return parse_fragment(location(out), part, None)
 
 
-def _find_fragment(out: Path, part: int) -> pa.Table:
+def find_fragment(out: Path, part: int) -> pa.Table:
     """Read the fragment of one part, or return an empty table if it has none. Raise :class:`UserError` if it is damaged."""
     data = read_bytes_if_exists(fragment_path(out, part))
-    return SCHEMA.empty_table() if data is None else _parse_fragment(out, part, io.BytesIO(data))
+    return SCHEMA.empty_table() if data is None else parse_fragment(out, part, io.BytesIO(data))
 
 
-def _open_fragments(out: Path, columns: list[str] | None = None) -> Callable[[int], pa.Table]:
+def open_fragments(out: Path, columns: list[str] | None = None) -> Callable[[int], pa.Table]:
     """Return a function that reads the fragment of a part.
 
     The fragments of a remote export are copied in advance, so the function makes no request for a committed part.
@@ -231,10 +231,10 @@ def _open_fragments(out: Path, columns: list[str] | None = None) -> Callable[[in
         columns: The columns to read, as far as the fragment has them. None reads all.
     """
     local_copies = _mirror_or_refuse(out) if is_remote(out) else {}
-    return lambda part: _parse_fragment(out, part, local_copies.get(part), columns)
+    return lambda part: parse_fragment(out, part, local_copies.get(part), columns)
 
 
-def _read_fragments(
+def read_fragments(
     out: Path, parts: Iterable[int] | None = None, columns: list[str] | None = None
 ) -> Iterator[tuple[int, pa.Table]]:
     """Yield the number and the fragment of each part, and show the progress.
@@ -248,12 +248,12 @@ def _read_fragments(
     if part_list is None:
         part_list = sorted(local_copies) if is_remote(out) else part_numbers(out / OUTCOMES)
     for part in iter_with_progress(part_list, len(part_list), "block"):
-        yield part, _parse_fragment(out, part, local_copies.get(part), columns)
+        yield part, parse_fragment(out, part, local_copies.get(part), columns)
 
 
-def _find_clips(out: Path, **cells: str) -> Iterator[str]:
+def find_clips(out: Path, **cells: str) -> Iterator[str]:
     """Yield the ids of the clips whose rows match at least one of the ``column=value`` arguments."""
-    for _, rows in _read_fragments(out, None, ["clip_id", *cells]):
+    for _, rows in read_fragments(out, None, ["clip_id", *cells]):
         is_match = reduce(pc.or_kleene, (pc.equal(rows[name], value) for name, value in cells.items()))
         yield from rows["clip_id"].filter(is_match).to_pylist()
 
@@ -268,7 +268,7 @@ def _mirror_or_refuse(out: Path) -> dict[int, Path]:
         raise UserError(f"{out / OUTCOMES} cannot be read ({error}); run the same command again") from None
 
 
-def _parse_fragment(out: Path, part: int, source: Path | BinaryIO | None, columns: list[str] | None = None) -> pa.Table:
+def parse_fragment(out: Path, part: int, source: Path | BinaryIO | None, columns: list[str] | None = None) -> pa.Table:
     """Parse the fragment of one part. Raise :class:`UserError` if it cannot be read.
 
     Args:
@@ -285,14 +285,14 @@ def _parse_fragment(out: Path, part: int, source: Path | BinaryIO | None, column
 
 def exported_clips(out: AnyPath, parts: Iterable[int]) -> Iterator[tuple[str, str]]:
     """Yield the id and prompt of each exported clip in ``parts``."""
-    for _, table in _read_fragments(location(out), parts, ["clip_id", "outcome", "caption"]):
+    for _, table in read_fragments(location(out), parts, ["clip_id", "outcome", "caption"]):
         rows = table.filter(pc.equal(table["outcome"], "exported"))
         yield from zip(rows["clip_id"].to_pylist(), rows["caption"].to_pylist(), strict=True)
 
 
-def _list_clips(out: Path, parts: Iterable[int]) -> Iterator[TrainerListEntry]:
+def list_clips(out: Path, parts: Iterable[int]) -> Iterator[TrainerListEntry]:
     """Yield the entry for the trainer's lists of each exported clip in ``parts``."""
-    for _, table in _read_fragments(
+    for _, table in read_fragments(
         out, parts, ["clip_id", "outcome", "caption", *_SIZE_COLUMNS, "frames", "voice_sample"]
     ):
         columns = table.filter(pc.equal(table["outcome"], "exported")).drop_columns("outcome").to_pydict()

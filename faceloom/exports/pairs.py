@@ -46,13 +46,13 @@ SCHEMA = pa.schema(
         ],
         # The face boxes, a flattened [T, 4] of (x0, y0, x1, y1) in pixels. NaN where there is no face.
         *[pa.field(f"{side}_boxes", pa.list_(pa.float32())) for side in SIDES],
-        # The size and modification time of each file, by which a resumed run detects a change. See `_split_state`.
+        # The size and modification time of each file, by which a resumed run detects a change. See `split_state`.
         *[pa.field(f"{side}_state", pa.string()) for side in SIDES],
     ]
 )
 
 
-def _split_state(row: Mapping[str, Any], side: str) -> tuple[str, str]:
+def split_state(row: Mapping[str, Any], side: str) -> tuple[str, str]:
     """Split the stored state of one video of a pair into its two components.
 
     Args:

@@ -32,17 +32,17 @@ from typing import Any
 from faceloom.curation.config import CurationConfig, recorded_config
 from faceloom.curation.pipeline import judged
 from faceloom.errors import UserError
-from faceloom.exports.clips.cutting import _REFERENCE_META
+from faceloom.exports.clips.cutting import REFERENCE_META
 from faceloom.exports.clips.drivers import Drivers
 from faceloom.exports.clips.spoken import read_single_voice_transcripts
 from faceloom.exports.clips.takes import KeptClip
 from faceloom.exports.outcomes import (
     SCHEMA,
-    _find_fragment,
-    _list_settled,
-    _store_record,
     committed_parts,
+    find_fragment,
     is_set_aside,
+    list_settled,
+    store_record,
 )
 from faceloom.exports.record import RECORD, ExportRecord, read_record
 from faceloom.exports.references.choosing import ReferenceChooser
@@ -124,11 +124,11 @@ class ExportPlan:
     """The maximum fraction of an exported clip's frames that may repeat, or None if the dataset's settings do not check
     that.
     """
-    _left_out: ExportExclusions = field(default_factory=ExportExclusions)
+    left_out: ExportExclusions = field(default_factory=ExportExclusions)
     """The samples that the dataset leaves out, each with the reason."""
-    _followed: ExportChanges = field(default_factory=ExportChanges)
+    followed: ExportChanges = field(default_factory=ExportChanges)
     """What planning has changed in an existing export."""
-    _refused: Mapping[int, set[str]] = field(default_factory=dict)
+    refused: Mapping[int, set[str]] = field(default_factory=dict)
     """The ids of the failed clips that are tried again even if their part is done, by part."""
 
     @property
@@ -146,27 +146,27 @@ class ExportPlan:
 
         Raises :class:`UserError` if the dataset is damaged.
         """
-        return self._plan_blocks(on_cluster=False)
+        return self.plan_blocks(on_cluster=False)
 
     @property
-    def _parts_left(self) -> list[int]:
+    def parts_left(self) -> list[int]:
         """The parts that are not done, or that have failed clips to retry."""
-        return [part for part in range(self.parts) if part not in self.done or part in self._refused]
+        return [part for part in range(self.parts) if part not in self.done or part in self.refused]
 
     @property
-    def _brief_record(self) -> ExportRecord:
+    def brief_record(self) -> ExportRecord:
         """The record without its hash for every block, which keeps it small enough to send to tasks."""
         return self.record.model_copy(update={"shards": ()})
 
-    def _make_planner(self) -> "_ExportPartPlanner":
+    def make_planner(self) -> "ExportPartPlanner":
         """Create the object that lists the remaining clips of a part. It uses absolute paths, so it can run on any node."""
         config = recorded_config(DatasetRecord.load(dataset := self.dataset.absolute()).config)
         reader = _ClipReader(dataset, self.record.caption, self.drivers, config)
-        return _ExportPartPlanner(reader, self.out.absolute(), self._brief_record, config)
+        return ExportPartPlanner(reader, self.out.absolute(), self.brief_record, config)
 
-    def _make_part_request(
+    def make_part_request(
         self, part: int, hidden_ids: Collection[str] | None = None, *, has_fragment: bool = True
-    ) -> "_ExportPartRequest":
+    ) -> "ExportPartRequest":
         """Collect what the part planner needs to know about one part.
 
         Args:
@@ -174,23 +174,23 @@ class ExportPlan:
             has_fragment: Pass False if the part is known to have no fragment, to save the request for it.
         """
         chosen_ids = None if self.chosen is None else self.chosen[part]
-        return _ExportPartRequest(
+        return ExportPartRequest(
             part,
             chosen_ids,
             hidden_ids,
-            self._left_out.get_part_reasons(part),
-            self._refused.get(part, set()),
+            self.left_out.get_part_reasons(part),
+            self.refused.get(part, set()),
             has_fragment,
         )
 
-    def _plan_blocks(self, *, on_cluster: bool) -> Iterator[tuple[int, list[KeptClip]]]:
+    def plan_blocks(self, *, on_cluster: bool) -> Iterator[tuple[int, list[KeptClip]]]:
         """Yield each part that has work left, with its remaining clips and their candidates for references.
 
         Args:
             on_cluster: Whether the parts are read by Ray tasks, instead of in this process.
         """
-        parts = self._parts_left
-        planner = self._make_planner()
+        parts = self.parts_left
+        planner = self.make_planner()
         chooser = None
 
         # If references may come from any part, they are chosen here, in the main process. Otherwise the reader of each
@@ -199,7 +199,7 @@ class ExportPlan:
             chooser = ReferenceChooser(planner.reader.dataset, self.parts, planner.config, self.target, self.chosen)
         committed_set = set(committed_parts(self.out, self.parts))
         requests = (
-            self._make_part_request(
+            self.make_part_request(
                 part, chooser.list_barred_samples(part) if chooser else None, has_fragment=part in committed_set
             )
             for part in parts
@@ -212,12 +212,12 @@ class ExportPlan:
                 yield part, clips
             else:
                 candidates = chooser.choose_candidates(part)
-                yield part, [replace(clip, _candidates=candidates.get(clip.clip_id)) for clip in clips]
+                yield part, [replace(clip, candidates=candidates.get(clip.clip_id)) for clip in clips]
 
 
 @dataclass(frozen=True)
-class _ExportPartRequest:
-    """What the main process knows about one part, and passes to :class:`_ExportPartPlanner`.
+class ExportPartRequest:
+    """What the main process knows about one part, and passes to :class:`ExportPartPlanner`.
 
     Attributes:
         only: The ids of the chosen clips, or None for all.
@@ -236,7 +236,7 @@ class _ExportPartRequest:
 
 
 @dataclass(frozen=True)
-class _ExportPartPlanner:
+class ExportPartPlanner:
     """Lists the remaining clips of a part from its files, on any node. It holds what is the same for all parts."""
 
     reader: "_ClipReader"
@@ -244,13 +244,13 @@ class _ExportPartPlanner:
     record: ExportRecord
     config: CurationConfig
 
-    def plan(self, request: _ExportPartRequest) -> list[KeptClip]:
+    def plan(self, request: ExportPartRequest) -> list[KeptClip]:
         """Return the clips of a part that have no final outcome yet, or that are tried again.
 
         A clip that is already known to be left out has its ``unfit`` set to the reason.
         """
-        fragment = _find_fragment(self.out, request.part) if request.has_fragment else SCHEMA.empty_table()
-        settled_ids = _list_settled(fragment) - request.refused
+        fragment = find_fragment(self.out, request.part) if request.has_fragment else SCHEMA.empty_table()
+        settled_ids = list_settled(fragment) - request.refused
         set_aside_rows = {
             row["clip_id"]: row
             for row in fragment.to_pylist()
@@ -263,13 +263,13 @@ class _ExportPartPlanner:
         clips = []
         for clip in self._read_clips(request):
             if clip.clip_id in set_aside_rows:
-                clips.append(replace(clip, _aside=set_aside_rows[clip.clip_id]))
+                clips.append(replace(clip, aside=set_aside_rows[clip.clip_id]))
             elif clip.clip_id not in settled_ids:
                 reason = None if clip.unfit else request.left_out.get(clip.clip_id)
-                clips.append(clip if reason is None else replace(clip, unfit=reason.message, _state=reason.state))
+                clips.append(clip if reason is None else replace(clip, unfit=reason.message, state=reason.state))
         return clips
 
-    def _read_clips(self, request: _ExportPartRequest) -> list[KeptClip]:
+    def _read_clips(self, request: ExportPartRequest) -> list[KeptClip]:
         """Read the requested clips of a part, and annotate them with what is known about their audio.
 
         For a model that trains on audio, a clip with unsuitable audio is marked as unfit, unless a reviewer has cut it
@@ -288,7 +288,7 @@ class _ExportPartPlanner:
         silent_roles = find_silent(dataset, part) if has_silent_share or self.config.sound.allow_silent else {}
         if has_silent_share:
             clips = [
-                replace(clip, _silence=silent_roles[clip.clip_id], said=None) if clip.clip_id in silent_roles else clip
+                replace(clip, silence=silent_roles[clip.clip_id], said=None) if clip.clip_id in silent_roles else clip
                 for clip in clips
             ]
 
@@ -300,7 +300,7 @@ class _ExportPartPlanner:
         unfit_reasons = find_unfit_audio(dataset, part, self.config) | (
             find_other_voices(dataset, part) if needs_single_voice else {}
         )
-        # Without --silent-share, there is no room for a silent person. With it, `_silence` exempts the clip below.
+        # Without --silent-share, there is no room for a silent person. With it, `silence` exempts the clip below.
         unfit_reasons = {
             clip: SURPLUS_SILENCE_MESSAGE for clip, role in silent_roles.items() if role == "silent"
         } | unfit_reasons
@@ -308,9 +308,9 @@ class _ExportPartPlanner:
         return [
             replace(
                 clip,
-                unfit=None if clip._cut or clip._silence else unfit_reasons.get(clip.clip_id),
+                unfit=None if clip.cut or clip.silence else unfit_reasons.get(clip.clip_id),
                 one_voice=needs_single_voice,
-                _has_music=clip.clip_id in ids_with_music,
+                has_music=clip.clip_id in ids_with_music,
             )
             for clip in clips
         ]
@@ -372,13 +372,13 @@ def prepare(
         if silent_share is not None:
             validate_silent_share(silent_share, trainer, dataset, config, has_voices=voice_references)
 
-        lengths = _resolve_export_lengths(trainer, target, frames, config, window_seconds(config))
+        lengths = resolve_export_lengths(trainer, target, frames, config, window_seconds(config))
         if not frames and lengths[1:] and read_bytes_if_exists(out / RECORD) and not read_record(out).shorter:
             # Released versions exported only the longest length for DiffSynth-Studio, and such an export must resume.
             lengths = (frames_of(trainer, target, None, config.window.longer_s, window_seconds(config)),)
         crops = resolve_export_crops(target, size, framing, config.export, lengths)
         if crops is not None:
-            target._trainer.validate_buckets(lengths, crops.sizes)
+            target.trainer.validate_buckets(lengths, crops.sizes)
         if not caption.strip():
             raise UserError(
                 "--caption is empty, and some trainers fail on an empty caption; remove the option, or pass some text"
@@ -386,7 +386,7 @@ def prepare(
 
         record = ExportRecord(
             dataset="", trainer=trainer, frames=lengths[-1], caption=caption, fps=fps
-        )._with_dataset_state(base)
+        ).with_dataset_state(base)
         record = record.model_copy(update={"shorter": lengths[:-1], "where": where, "control": control})
         record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & {"pose", "points"})})
         record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.hears})
@@ -395,7 +395,7 @@ def prepare(
         records_origins = voice_references or ("reference" in target.parts and has_people(dataset))
         record = record.model_copy(update={"references": records_origins, "voice_references": voice_references})
         record = record.model_copy(update={"silent_share": None if silent_share is None else float(silent_share)})
-        record = record.model_copy(update={"licences": target._packed, "revision": target._revision})
+        record = record.model_copy(update={"licences": target.packed, "revision": target.revision})
         if "control" in target.parts:
             record = record.model_copy(update={"line_thickness": choose_thickness(crops.sizes if crops else ())})
         if drivers is not None:
@@ -403,7 +403,7 @@ def prepare(
         return _make_plan(dataset, base, out, record, drivers, retry=True)
 
 
-def _plan_resumed_export(dataset: Path, out: Path) -> ExportPlan:
+def plan_resumed_export(dataset: Path, out: Path) -> ExportPlan:
     """Update an existing export and plan its remaining work, with the options that it was begun with.
 
     The plan has no video pairs, so it cannot cut clips for a model that needs them. Failed clips are not retried.
@@ -427,7 +427,7 @@ def _apply_takedowns_on_refusal(dataset: Path, out: Path) -> Iterator[None]:
         if _has_missed_takedowns(dataset, out):
             try:
                 with Lease(lease_path(out), "export"):
-                    _sync_with_dataset(dataset, out, "takedowns")
+                    sync_with_dataset(dataset, out, "takedowns")
             except (UserError, OSError):
                 raise UserError(f"{refusal}\nuntil then, {out} may still hold footage that was taken down") from None
         raise
@@ -445,7 +445,7 @@ def _has_missed_takedowns(dataset: Path, out: Path) -> bool:
         num_takedowns = len(read_receipts(dataset))
     except (UserError, OSError):
         return False
-    return record.takedowns < num_takedowns and record._is_from_dataset(base) and not record._find_stale_parts(base)
+    return record.takedowns < num_takedowns and record.is_from_dataset(base) and not record.find_stale_parts(base)
 
 
 def _make_plan(
@@ -471,12 +471,12 @@ def _make_plan(
         # `kept_out` is what the dataset's takedowns have removed. Applying them rewrites the record, so it is read
         # again.
         if not is_new and kept_out(dataset):
-            applied_changes = _sync_with_dataset(dataset, out, "takedowns")
+            applied_changes = sync_with_dataset(dataset, out, "takedowns")
             record = _reconcile_record(dataset, base, out, record.model_copy(update={"complete": False}))
 
         # Work out what must change, without writing anything.
         chosen, choice = _choose_clips(dataset, base, out, record, config)
-        stale_parts = () if is_new else read_record(out)._find_stale_parts(base)
+        stale_parts = () if is_new else read_record(out).find_stale_parts(base)
         update_plan = plan_changes(dataset, out, record, "all", chosen, stale_parts)
         num_samples_by_part = _count_samples_by_part(base, chosen)
         num_parts = base.manifest.blocks
@@ -500,7 +500,7 @@ def _make_plan(
             applied_changes = apply_changes(dataset, out, record, update_plan, relist=not retry and is_moved(out))
             applied_changes.unknown += num_unknown
             # The update marks an export as incomplete if its tar shards still have to change.
-            record = read_record(out) if record.target._packed else record
+            record = read_record(out) if record.target.packed else record
 
     return ExportPlan(
         dataset=dataset,
@@ -515,9 +515,9 @@ def _make_plan(
         samples_done=sum(num_samples_by_part[part] for part in done_parts),
         notes=choice.notes if choice else (),
         max_repeated_share=config.video.max_repeated_share if config.quality.judge_exports else None,
-        _left_out=update_plan.left_out,
-        _followed=applied_changes,
-        _refused=retry_ids,
+        left_out=update_plan.left_out,
+        followed=applied_changes,
+        refused=retry_ids,
     )
 
 
@@ -538,11 +538,11 @@ def _create_export(dataset: Path, out: Path, record: ExportRecord, num_samples: 
     Returns:
         The stored record, which also has the layout of the subfolders and the dataset's number of takedowns.
     """
-    record = record.model_copy(update={"subfolder_digits": record.target._choose_subfolder_digits(num_samples)})
+    record = record.model_copy(update={"subfolder_digits": record.target.choose_subfolder_digits(num_samples)})
     record = record.model_copy(update={"takedowns": len(read_receipts(dataset))})
     make_folder(out)
     # The record comes first, because without it the folder's contents would count as somebody else's.
-    _store_record(out, record)
+    store_record(out, record)
     return record
 
 
@@ -595,7 +595,7 @@ def _find_matching_clips(dataset: Path, base: DatasetRecord, where: str, out: Pa
     return tuple(matching_ids.intersection(rows["clip_id"].to_pylist()) for rows in blocks)
 
 
-def _sync_with_dataset(dataset: Path, out: Path, scope: Scope, *, looks: bool = False) -> ExportChanges:
+def sync_with_dataset(dataset: Path, out: Path, scope: Scope, *, looks: bool = False) -> ExportChanges:
     """Update an export as far as that needs no cutting, and return what has changed. The caller must hold its lease.
 
     Whatever the scope, the export loses the clips that the dataset no longer has, and all clips of the parts that were
@@ -613,14 +613,14 @@ def _sync_with_dataset(dataset: Path, out: Path, scope: Scope, *, looks: bool = 
         # Only the chosen clips count towards the fraction of silent clips.
         previous_choice = read_previous_choice(out, committed_parts(out, base.manifest.blocks))
         chosen = tuple(previous_choice.get(part, frozenset()) for part in range(base.manifest.blocks))
-    stale_parts = record._find_stale_parts(base)
+    stale_parts = record.find_stale_parts(base)
     is_repair = looks and scope != "takedowns"
     if looks:  # An older backup, with fewer parts, may have been copied over the dataset.
         stale_parts += [part for part in committed_parts(out, sys.maxsize) if part >= base.manifest.blocks]
     update_plan = plan_changes(dataset, out, record, scope, chosen, stale_parts, looks=is_repair)
     if scope == "takedowns":
         num_takedowns = max(record.takedowns, len(read_receipts(dataset)))
-        record = record._with_dataset_state(update_plan.base).model_copy(update={"takedowns": num_takedowns})
+        record = record.with_dataset_state(update_plan.base).model_copy(update={"takedowns": num_takedowns})
     return apply_changes(dataset, out, record, update_plan, relist=is_repair, looks=looks and not is_repair)
 
 
@@ -634,7 +634,7 @@ def refuse_unpaired(trainer: str, target: Target, pairs: AnyPath | None) -> None
         )
 
 
-def _resolve_export_lengths(
+def resolve_export_lengths(
     trainer: str, target: Target, frames: Frames | None, config: CurationConfig, window_s: float
 ) -> Lengths:
     """Return the clip lengths in frames that the value of ``--frames`` stands for.
@@ -701,7 +701,7 @@ def frames_of(trainer: str, target: Target, frames: int | None, longer_s: float,
             f"--frames {wanted_frames}: {limit_text}, because {trainer} trains at {target.fps} fps and the dataset "
             f"was built for clips of {seconds:.3g} s; {advice}"
         )
-    return frames or target._round_down(max_frames)
+    return frames or target.round_down(max_frames)
 
 
 def _reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord) -> ExportRecord:
@@ -724,12 +724,12 @@ def _reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: Exp
         raise UserError(f"{out} exists and is not an export; choose another --out")
 
     existing = read_record(out)
-    if not existing._is_from_dataset(base) and (takedown_notes := told_of([dataset])):
+    if not existing.is_from_dataset(base) and (takedown_notes := told_of([dataset])):
         raise UserError(
             f"{out} was exported from a different version of the dataset, and {takedown_notes[0]}; delete {out}, "
             "which may still contain the removed footage, and export again"
         )
-    if existing.takedowns and existing._find_stale_parts(base) and existing.takedowns > len(read_receipts(dataset)):
+    if existing.takedowns and existing.find_stale_parts(base) and existing.takedowns > len(read_receipts(dataset)):
         raise UserError(
             f"{out} reflects a takedown that is not recorded in {dataset}, which may be an older backup; repeat that "
             "takedown on the dataset, or choose another --out"
@@ -739,8 +739,8 @@ def _reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: Exp
     existing = existing.model_copy(update={"caption": record.caption})
     if None not in (existing.silent_share, record.silent_share):
         existing = existing.model_copy(update={"silent_share": record.silent_share})
-    if existing.dataset != base.checksum and existing._is_from_dataset(base):
-        existing = existing._with_dataset_state(base).model_copy(update={"complete": False})
+    if existing.dataset != base.checksum and existing.is_from_dataset(base):
+        existing = existing.with_dataset_state(base).model_copy(update={"complete": False})
 
     # These fields are not options of the user, so the existing export keeps its values. All others must be equal.
     ignored_fields = {
@@ -837,7 +837,7 @@ class _ClipReader:
                 entries = {name: index.entry(row["clip_id"], name) for name in _SAMPLE_FIELDS}
                 reference_id = reference_ids.get(row["clip_id"], row["clip_id"])
                 entries["reference.jpg"] = index.entry(reference_id, "reference.jpg")
-                entries[_REFERENCE_META] = index.entry(reference_id, "meta.json")
+                entries[REFERENCE_META] = index.entry(reference_id, "meta.json")
                 clip = source.clip
                 caption = captions[row["clip_id"]]
                 index_in_source = num_clips_by_source[clip.dataset, clip.source_key]
@@ -859,9 +859,9 @@ class _ClipReader:
                     caption,
                     driver,
                     transcripts.get(row["clip_id"]),
-                    _judged=source,
+                    judged=source,
                 )
-                clips.append(replace(kept_clip, _cut=row.get(CUT_COLUMN)))
+                clips.append(replace(kept_clip, cut=row.get(CUT_COLUMN)))
             return clips
         except (DamageError, KeyError) as error:
             raise UserError(f"{error}; to find all damaged files, run: faceloom verify {quote_path(dataset)}") from None

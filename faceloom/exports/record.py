@@ -93,19 +93,19 @@ class ExportRecord(SealedRecord):
     shards: tuple[str, ...] = Field((), exclude_if=lambda shards: not shards)
     """A hash for each of the dataset's tars. These stay the same if the dataset's record is lost and created again."""
 
-    def _is_from_dataset(self, base: DatasetRecord) -> bool:
+    def is_from_dataset(self, base: DatasetRecord) -> bool:
         """Return whether this export was made from the dataset whose record is ``base``.
 
         It may have been made from the current state, an earlier one, or the state before a backup was restored.
         """
-        if self.dataset in (base.checksum, *base.continues) or self.dataset_id == base._id:
+        if self.dataset in (base.checksum, *base.continues) or self.dataset_id == base.id:
             return True
 
         # If the dataset's record was created again, its checksum and id may differ, but the hashes of its tars still
         # match.
-        return bool(self.shards) and not self._find_stale_parts(base)
+        return bool(self.shards) and not self.find_stale_parts(base)
 
-    def _find_stale_parts(self, base: DatasetRecord) -> list[int]:
+    def find_stale_parts(self, base: DatasetRecord) -> list[int]:
         """Return the parts that were exported from another history of the dataset, from blocks that ``base`` does not
         have.
         """
@@ -114,20 +114,20 @@ class ExportRecord(SealedRecord):
         current_hashes = dict(enumerate(_hash_shards(base)))
         return [part for part, recorded_hash in enumerate(self.shards) if recorded_hash != current_hashes.get(part)]
 
-    def _with_dataset_state(self, base: DatasetRecord) -> "ExportRecord":
+    def with_dataset_state(self, base: DatasetRecord) -> "ExportRecord":
         """Return this record, updated to name the current state of the dataset whose record is ``base``."""
         if self.dataset == base.checksum:
             return self
-        return self.model_copy(update={"dataset": base.checksum, "dataset_id": base._id, "shards": _hash_shards(base)})
+        return self.model_copy(update={"dataset": base.checksum, "dataset_id": base.id, "shards": _hash_shards(base)})
 
     @property
-    def _gets_stills(self) -> bool:
+    def gets_stills(self) -> bool:
         """Whether the export includes still images.
 
         The trainer must accept them, and there must be no ``--where``: a condition is about samples, so no still meets
         it.
         """
-        return self.where is None and self.target._takes_stills
+        return self.where is None and self.target.takes_stills
 
     @property
     def lengths(self) -> Lengths:
@@ -148,9 +148,9 @@ class ExportRecord(SealedRecord):
             target,
             skeleton=self.skeleton,
             track=None if is_silent else target.track,
-            _digits=self.subfolder_digits,
-            _thickness=self.line_thickness,
-            _revision=self.revision,
+            digits=self.subfolder_digits,
+            thickness=self.line_thickness,
+            revision=self.revision,
         )
 
 

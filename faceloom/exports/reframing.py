@@ -21,7 +21,7 @@ from faceloom.curation.analysis.census import census_times
 from faceloom.curation.analysis.census_scan import CensusFrames, scan_census_frames
 from faceloom.curation.character.bystanders import bystanders
 from faceloom.curation.character.faces import FaceFinder
-from faceloom.curation.character.main_person import Cast, _link_face_tracks, face_height_px
+from faceloom.curation.character.main_person import Cast, face_height_px, link_face_tracks
 from faceloom.curation.character.silhouettes import (
     SilhouetteFinder,
     keep_lasting_silhouettes,
@@ -33,7 +33,7 @@ from faceloom.curation.crop.neighbours import boxes_to_array
 from faceloom.curation.crop.surroundings import ASIDE, Surroundings
 from faceloom.curation.crop.window import CropWindow, head_boxes
 from faceloom.curation.measure.text import TEXT_LOOKS_PER_S, find_text
-from faceloom.curation.planning.model_files import _silhouette_weights, census_weights
+from faceloom.curation.planning.model_files import census_weights, silhouette_weights
 from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.sizing import blame_enlargement, frame_subject
@@ -80,9 +80,7 @@ class ExportCrops:
         """
         text_models = dict.fromkeys(self.config.text.models if self.limits_text else (), "text.max_share")
         return (
-            {}
-            if self.matches_curation
-            else census_weights(self.config) | _silhouette_weights(self.config) | text_models
+            {} if self.matches_curation else census_weights(self.config) | silhouette_weights(self.config) | text_models
         )
 
 
@@ -276,7 +274,7 @@ def _build_cast(
 
     main: list[Face | None] = [None] * len(faces)
     other_tracks = []
-    for track in _link_face_tracks(faces):
+    for track in link_face_tracks(faces):
         if any(matches_sample(index, face) for index, face in track.items()) and all(
             main[index] is None for index in track
         ):

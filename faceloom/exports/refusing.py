@@ -11,9 +11,9 @@ from itertools import takewhile
 from pathlib import Path
 
 from faceloom.errors import UserError
-from faceloom.exports.clip_files import _DIRTY_MARKER
+from faceloom.exports.clip_files import DIRTY_MARKER
 from faceloom.exports.record import RECORD
-from faceloom.exports.selection.chosen import _NAME as _CHOICE
+from faceloom.exports.selection.chosen import CHOICE_NAME
 from faceloom.runtime import logs
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path
@@ -58,8 +58,8 @@ def _remove_empty_export(dataset: Path, out: Path) -> bool:
     record_path = out / RECORD
     lease_file = lease_path(out)
 
-    # `_CHOICE` stores which clips were selected. `_DIRTY_MARKER` flags a remote export whose files are being changed.
-    initial_files = {record_path, lease_file, out / _CHOICE, out / _DIRTY_MARKER, logs.default_file(out, "export")}
+    # `CHOICE_NAME` stores which clips were selected. `DIRTY_MARKER` flags a remote export whose files are being changed.
+    initial_files = {record_path, lease_file, out / CHOICE_NAME, out / DIRTY_MARKER, logs.default_file(out, "export")}
     with Lease(lease_file, "export"):
         # The job removes its own files.
         files = [file for file in files_below(out) if exclude_job_files([file.name])]

@@ -9,7 +9,7 @@ sample, and is exported only if that one is not. A *still* is a single training 
 The base class supplies ``progress`` and ``_watch``, which holds the lock on the export. ``_watch.check()`` raises if
 the lock is lost, so it is called between the steps that write. The *engine* hands the clips to the workers, and calls
 back ``name``, ``identity``, ``verdict``, ``_commit`` and ``committed``. In the plan, ``done`` are the finished parts,
-``_refused`` the failed clips to try again, and ``_followed`` collects the changes for the report to the user.
+``refused`` the failed clips to try again, and ``_followed`` collects the changes for the report to the user.
 """
 
 import time
@@ -30,15 +30,15 @@ from faceloom.exports.clips.placing import PrecutPlacer
 from faceloom.exports.clips.precuts import can_precut
 from faceloom.exports.clips.takes import KeptClip
 from faceloom.exports.mirror import update_catalogue
-from faceloom.exports.outcomes import _list_clips, _store_record, committed_parts
-from faceloom.exports.plan import ExportPlan, _ExportPartRequest
+from faceloom.exports.outcomes import committed_parts, list_clips, store_record
+from faceloom.exports.plan import ExportPartRequest, ExportPlan
 from faceloom.exports.targets.lists import write_all_lists
 from faceloom.exports.tars.run import ClipShardPacker
 from faceloom.exports.updates.planner import plan_changes
 from faceloom.exports.updates.recut import restore_recut_texts
 from faceloom.exports.updates.still_files import sync_stills
 from faceloom.exports.updates.writer import apply_changes
-from faceloom.runtime.engine import _WRITER_OPTIONS, Engine
+from faceloom.runtime.engine import WRITER_OPTIONS, Engine
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.nodes.needs import NodeRequirement, get_node_wait_s
 from faceloom.runtime.nodes.placing import apply_placement, can_grow
@@ -50,7 +50,7 @@ from faceloom.runtime.runner import SinglePoolRunner, make_write_error
 from faceloom.runtime.scheduler.crew import copy_procedure_for_node
 from faceloom.runtime.task_queue import MAX_CONCURRENT_TASKS
 from faceloom.runtime.tasks import map_tasks
-from faceloom.shards.dataset import _PRECUT_FOLDER
+from faceloom.shards.dataset import PRECUT_FOLDER
 from faceloom.storage.transfers import current
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import file_names
@@ -90,18 +90,18 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         self, plan: ExportPlan, report: Callable[[Progress], None], checksums: ExportChecksums | None = None
     ) -> None:
         super().__init__("export", plan.out / LEASE, plan.out, report, Progress(plan.samples, plan.samples_done))
-        self._plan = plan
-        self._checksums = checksums
-        self._copied = 0
+        self.plan = plan
+        self.checksums = checksums
+        self.copied = 0
         """The number of clips that were copied from an earlier export."""
-        self._on_cluster = self._has_cut = False
+        self.on_cluster = self._has_cut = False
 
         # The nodes of a cluster must see the dataset as well as the output.
-        self._watch._needs.append(NodeRequirement.from_path("folder", plan.dataset))
+        self._watch.needs.append(NodeRequirement.from_path("folder", plan.dataset))
         self._num_packs_with_losses = 0
         self._mending_parts: set[int] = set()
         dataset = None if checksums is None else checksums.dataset.absolute()
-        self._committer = ExportPartCommitter(plan.out.absolute(), plan._brief_record, dataset, current().config)
+        self._committer = ExportPartCommitter(plan.out.absolute(), plan.brief_record, dataset, current().config)
 
     def run(self, resources: Mapping[str, float]) -> None:
         """Cut every remaining clip, and then write the lists that the trainer reads.
@@ -114,10 +114,10 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         Raises:
             UserError: If another driver is writing to the folder, workers cannot start, or the export cannot be written.
         """
-        bring_to_node(models_of(self._plan.target, self._plan.shapes))
-        self._run(resources)
+        bring_to_node(models_of(self.plan.target, self.plan.shapes))
+        self.run_with(resources)
 
-    def _run(self, resources: Mapping[str, float] | None) -> bool:
+    def run_with(self, resources: Mapping[str, float] | None) -> bool:
         """Run the export, and return whether it is complete.
 
         Args:
@@ -127,18 +127,18 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
             try:
                 return self._complete(resources)
             except OSError as error:
-                raise make_write_error(self._plan.out, error) from None
+                raise make_write_error(self.plan.out, error) from None
 
     def _complete(self, resources: Mapping[str, float] | None) -> bool:
         """Cut clips until no part is left, then write the stills, the lists and the final record.
 
         Returns False, without finishing, if clips must be cut but ``resources`` is None.
         """
-        plan = self._plan
+        plan = self.plan
         if not plan.done.issubset(committed_parts(plan.out, plan.parts)):
             raise UserError(f"{plan.out} has changed since this run was planned; run the same command again")
-        if self._checksums is not None:
-            self._checksums.remove_unfinished_writes()
+        if self.checksums is not None:
+            self.checksums.remove_unfinished_writes()
         try:
             # This takes several rounds: whether a worse copy is needed is known only once the better clip has been cut.
             while self._follow_dataset():
@@ -153,14 +153,12 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
                 # them up.
                 with mark_files_dirty(plan.out, plan.target):
                     self._place_precuts()
-                    if self._plan._parts_left:
+                    if self.plan.parts_left:
                         self._engine(resources).run()
                 self._watch.check()
                 update_catalogue(plan.out)  # This runs as tasks. Otherwise the driver would request each fragment.
                 self._has_cut = True
-                self._plan = replace(
-                    self._plan, done=frozenset(range(plan.parts)), samples_done=plan.samples, _refused={}
-                )
+                self.plan = replace(self.plan, done=frozenset(range(plan.parts)), samples_done=plan.samples, refused={})
         finally:
             remove_unfinished(plan.out, plan.target)
         self._watch.check()
@@ -172,12 +170,12 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         # all of them.
         if plan.target.black:
             write_black(plan.out, plan.target.fps, plan.target.written(plan.record.frames))
-        if plan.record._gets_stills:
+        if plan.record.gets_stills:
             sync_stills(plan.dataset, plan.out, plan.target)
-        clips = _list_clips(plan.out, range(plan.parts))
-        plan._followed.copies += write_all_lists(plan.out, plan.target, plan.record.lengths, clips)
+        clips = list_clips(plan.out, range(plan.parts))
+        plan.followed.copies += write_all_lists(plan.out, plan.target, plan.record.lengths, clips)
         update_catalogue(plan.out)
-        _store_record(plan.out, plan.record.model_copy(update={"complete": True}))
+        store_record(plan.out, plan.record.model_copy(update={"complete": True}))
         return True
 
     def _follow_dataset(self) -> bool:
@@ -186,7 +184,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
 
         The tar shards of a packed export are updated too.
         """
-        plan = self._plan
+        plan = self.plan
 
         # The scope "run" assumes that the dataset's samples and captions have not changed since the export was planned.
         changes = plan_changes(plan.dataset, plan.out, plan.record, "run", plan.chosen)
@@ -199,29 +197,29 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
 
         # Before the first round, this is done even without changes, which marks the export's record as incomplete.
         if changes.actions or changes.recaptioned or not self._has_cut:
-            plan._followed.copies += apply_changes(plan.dataset, plan.out, incomplete_record, changes).copies
+            plan.followed.copies += apply_changes(plan.dataset, plan.out, incomplete_record, changes).copies
 
         # `settled` counts the rows that do not wait to be cut, and `lacking` are the parts in which a clip does.
-        samples_done = min(changes.settled - sum(map(len, plan._refused.values())), plan.samples)
-        self._plan = replace(
-            plan, done=plan.done - changes.lacking, samples_done=samples_done, _left_out=changes.left_out
+        samples_done = min(changes.settled - sum(map(len, plan.refused.values())), plan.samples)
+        self.plan = replace(
+            plan, done=plan.done - changes.lacking, samples_done=samples_done, left_out=changes.left_out
         )
         if samples_done != plan.samples_done:
-            self.progress = Progress(plan.samples, samples_done, _noun=self._noun)
-        if plan.target._packed and self._pack():
+            self.progress = Progress(plan.samples, samples_done, noun=self._noun)
+        if plan.target.packed and self._pack():
             return self._follow_dataset()
-        return bool(self._plan._parts_left)
+        return bool(self.plan.parts_left)
 
     def _pack(self) -> bool:
         """Update the tar shards to match the outcomes. Return whether clips turned out to be lost, and must be cut again.
 
         Raises :class:`UserError` if that keeps happening.
         """
-        plan = self._plan
+        plan = self.plan
 
         # New clips are admitted to shards only once all are cut, so that an interruption cannot change how they are
         # packed.
-        num_lost = ClipShardPacker(plan.dataset, plan.out, plan.record, plan.parts, admit=not plan._parts_left).pack()
+        num_lost = ClipShardPacker(plan.dataset, plan.out, plan.record, plan.parts, admit=not plan.parts_left).pack()
         self._num_packs_with_losses += bool(num_lost)
         if self._num_packs_with_losses > _MAX_PACKS_WITH_LOSSES:
             raise UserError(
@@ -249,11 +247,11 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
     def committed(self, _block: int, commit_result: Any, /) -> None:
         """Count the clips of a committed part that were copied from an earlier export."""
         if isinstance(commit_result, PartCommitResult):
-            self._copied += commit_result.copied
+            self.copied += commit_result.copied
 
     def _commit(self, part: int, cuts: list[Cut], _payloads: list[ray.ObjectRef]) -> ray.ObjectRef | None:
         """Commit a part. Return the reference of the task that does it, or None if it was done in this process."""
-        if self._on_cluster:
+        if self.on_cluster:
             return cast(ray.ObjectRef, apply_placement(_COMMIT_TASK).remote(self._committer, part, cuts))
         self.committed(part, self._committer.commit(part, cuts))
         return None
@@ -263,22 +261,22 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
 
         Only a build's export, which records checksums, may use precuts.
         """
-        plan = self._plan
-        parts = self._plan._parts_left
-        if self._checksums is None or not can_precut(plan.target, plan.shapes):
+        plan = self.plan
+        parts = self.plan.parts_left
+        if self.checksums is None or not can_precut(plan.target, plan.shapes):
             return
         is_small = not _needs_tasks(plan) and plan.samples - plan.samples_done < _FEW_CLIPS
-        if not is_small and not file_names(plan.dataset / _PRECUT_FOLDER):
+        if not is_small and not file_names(plan.dataset / PRECUT_FOLDER):
             return
-        place = PrecutPlacer(plan._make_planner(), self._committer, plan.shapes, plan.max_repeated_share).place
+        place = PrecutPlacer(plan.make_planner(), self._committer, plan.shapes, plan.max_repeated_share).place
         done_parts = set(plan.done)
-        retry_ids = dict(plan._refused)
+        retry_ids = dict(plan.refused)
         last_report_s = 0.0
 
-        def iter_requests() -> Iterator[_ExportPartRequest]:
+        def iter_requests() -> Iterator[ExportPartRequest]:
             for part in parts:
                 self._watch.check()
-                yield plan._make_part_request(part)
+                yield plan.make_part_request(part)
 
         # A part yields None if it is left entirely to the workers. A placement `is_whole` if no clip of its part
         # remains to be cut.
@@ -293,17 +291,17 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
             if time.monotonic() - last_report_s > _REPORT_EVERY_S or placement.part == parts[-1]:
                 self._watch.report(self.progress)
                 last_report_s = time.monotonic()
-        self._plan = replace(plan, done=frozenset(done_parts), _refused=retry_ids)
+        self.plan = replace(plan, done=frozenset(done_parts), refused=retry_ids)
 
     def _engine(self, resources: Mapping[str, float]) -> Engine[KeptClip, Cut]:
         """Create the engine that hands the remaining clips to a pool of :data:`CutWorker` actors."""
-        plan = self._plan
+        plan = self.plan
         pool = WorkersConfig()
-        self._on_cluster = _needs_tasks(plan)
+        self.on_cluster = _needs_tasks(plan)
         dataset_path = str(plan.dataset.absolute())
         out_path = str(plan.out.absolute())
         count_workers = partial(_count_workers, pool, self.progress.clips - self.progress.decided)
-        earlier = self._checksums and ray.put(self._checksums.earlier)
+        earlier = self.checksums and ray.put(self.checksums.earlier)
         storage = current().config
 
         def start_cutter() -> Any:
@@ -318,7 +316,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
                 plan.max_repeated_share,
             )
 
-        blocks = plan._plan_blocks(on_cluster=self._on_cluster)
+        blocks = plan.plan_blocks(on_cluster=self.on_cluster)
         return self._make_single_pool_engine(
             "export",
             blocks,
@@ -328,12 +326,12 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
             count_workers,
             wait_s=get_node_wait_s(),
             workers=count_workers(resources),
-            close=lambda actor: actor._close.remote(),
+            close=lambda actor: actor.close.remote(),
             source=lambda kept_clip: None if kept_clip.unfit else remote_source(kept_clip.clip),
             files=lambda kept_clip: list_files(kept_clip.clip),
             # A deputy lets each node process whole parts. With few parts, it matters more that each clip goes to the
             # node that has cached its source.
-            deputy=self._make_deputy if len(plan._parts_left) >= _FEW_PARTS else None,
+            deputy=self._make_deputy if len(plan.parts_left) >= _FEW_PARTS else None,
         )
 
     def _make_deputy(self) -> "ExportRunner":
@@ -341,8 +339,8 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         commits by tasks.
         """
         deputy = copy_procedure_for_node(self)
-        deputy._on_cluster = True
-        del deputy._plan, deputy._checksums
+        deputy.on_cluster = True
+        del deputy.plan, deputy.checksums
         return deputy
 
 
@@ -366,17 +364,15 @@ def _commit_on_node(committer: ExportPartCommitter, part: int, cuts: list[Cut]) 
     return committer.commit(part, cuts)
 
 
-_COMMIT_TASK: Any = ray.remote(**_WRITER_OPTIONS)(_commit_on_node)
+_COMMIT_TASK: Any = ray.remote(**WRITER_OPTIONS)(_commit_on_node)
 
 
-def _finish_without_cutting(plan: ExportPlan) -> bool:
+def finish_without_cutting(plan: ExportPlan) -> bool:
     """Complete the export if no clip must be cut, and return whether it is complete. This needs no Ray cluster.
 
     Even if clips remain to be cut, those that were set aside or removed are taken out of a packed export's tar shards.
     """
     # Remove clips from their tars now, because the workers for the remaining clips may never start.
-    must_pack = plan.target._packed and bool(
-        plan._followed.set_aside or plan._followed.removed or plan._followed.mending
-    )
+    must_pack = plan.target.packed and bool(plan.followed.set_aside or plan.followed.removed or plan.followed.mending)
     is_due = must_pack or len(plan.done) == plan.parts
-    return plan.finished or (is_due and ExportRunner(plan, lambda _: None)._run(None))
+    return plan.finished or (is_due and ExportRunner(plan, lambda _: None).run_with(None))

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.storage.remote_files import delete_file
-from faceloom.storage.transfers import _split_remote_path, current
+from faceloom.storage.transfers import current, split_remote_path
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import remove_files
 
@@ -19,7 +19,7 @@ _MAX_KEYS_PER_REQUEST = 1000
 
 def is_s3(path: Path) -> bool:
     """Return whether the path is in S3."""
-    return is_remote(path) and "s3" in _split_remote_path(path)[0].protocol
+    return is_remote(path) and "s3" in split_remote_path(path)[0].protocol
 
 
 def write_video(path: Path, data: bytes) -> str | None:
@@ -76,7 +76,7 @@ def _call_s3(verb: str, path: Path, method: str, **arguments: object) -> dict[st
     Args:
         verb: Describes the action in messages, as in "writing".
     """
-    filesystem = _split_remote_path(path)[0]
+    filesystem = split_remote_path(path)[0]
     address = _split_bucket_and_key(path)
 
     # A bulk deletion addresses the bucket, and lists its keys in the request.
@@ -89,5 +89,5 @@ def _call_s3(verb: str, path: Path, method: str, **arguments: object) -> dict[st
 
 def _split_bucket_and_key(path: Path) -> dict[str, str]:
     """Return the ``Bucket`` and ``Key`` arguments for an S3 path."""
-    filesystem, key = _split_remote_path(path)
+    filesystem, key = split_remote_path(path)
     return dict(zip(("Bucket", "Key"), filesystem.split_path(key), strict=False))

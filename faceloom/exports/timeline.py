@@ -5,7 +5,7 @@ source.
 
 In ``meta``, ``pts_s`` are the source times of the sample's frames, of which the first ``n_valid`` are not padding, and
 ``source_wh`` is the size that the source had. ``audio_moved_ms`` is the delay that brought the audio into sync with the
-lips. In ``probed``, ``parts`` are the runs of frames with one size, and ``_combing`` is the plan for repairing
+lips. In ``probed``, ``parts`` are the runs of frames with one size, and ``combing`` is the plan for repairing
 interlacing and telecine, with one letter per frame.
 """
 
@@ -20,14 +20,14 @@ from numpy.typing import NDArray
 from faceloom.curation.clock import StepClock
 from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.fetch import RESTORE, SourceChangedError, _LastSourceCache
+from faceloom.curation.pipeline.fetch import RESTORE, LastSourceCache, SourceChangedError
 from faceloom.shards.schema import WIDTH
-from faceloom.video.containers import Clock, _find_video_stream, open_footage, packets_of
+from faceloom.video.containers import Clock, find_video_stream, open_footage, packets_of
 from faceloom.video.exact_rgb import ExactRgbReader
 from faceloom.video.files.sizes import has_same_aspect
 from faceloom.video.interlacing.repair import DecombPlan
 from faceloom.video.interpolation import interpolated
-from faceloom.video.probe import FrameReader, Probe, _part_at, sample_indices
+from faceloom.video.probe import FrameReader, Probe, part_at, sample_indices
 
 _TIME_TOLERANCE_S = 0.001
 """Two frame times that differ by no more than this count as the same."""
@@ -41,7 +41,7 @@ class UnfitError(Exception):
     """Raised for a clip that is not damaged, but that the trainer cannot use. The message gives the reason."""
 
 
-def attach_curated_audio(sources: _LastSourceCache, clip: Clip, probed: Probe, size: int, clock: StepClock) -> Probe:
+def attach_curated_audio(sources: LastSourceCache, clip: Clip, probed: Probe, size: int, clock: StepClock) -> Probe:
     """Return the probe with the clip's separate audio file attached.
 
     Args:
@@ -51,7 +51,7 @@ def attach_curated_audio(sources: _LastSourceCache, clip: Clip, probed: Probe, s
         SourceChangedError: If the clip now has no audio file, or one of another size.
     """
     probed = sources.with_audio(clip, probed, clock)
-    if probed._audio_file is None or Path(probed._audio_file.path).stat().st_size != size:
+    if probed.audio_file is None or Path(probed.audio_file.path).stat().st_size != size:
         raise SourceChangedError(f"{clip.audio_path} is not the audio file that the dataset was built from; {RESTORE}")
     return probed
 
@@ -74,7 +74,7 @@ def align_meta_times(meta: dict[str, Any], probed: Probe) -> dict[str, Any]:
 
     def read_packet_times_s(clock: Clock | None) -> NDArray[np.float64]:
         with open_footage(probed.path) as container:
-            stream = _find_video_stream(container)
+            stream = find_video_stream(container)
             assert stream is not None
             ticks = [packet.pts if probed.timed else packet.dts for packet in packets_of(container, stream, clock)]
             return np.array([tick for tick in ticks if tick is not None]) * float(stream.time_base or 0)
@@ -97,14 +97,14 @@ def match_curated_format(probed: Probe, meta: dict[str, Any]) -> Probe:
     Raises:
         UnfitError: If an earlier version stretched the sample's frames from another aspect ratio to that size.
     """
-    if (decomb_plan := DecombPlan.from_meta(meta, probed.pts_s)) != probed._combing:
-        probed = replace(probed, _combing=decomb_plan)
+    if (decomb_plan := DecombPlan.from_meta(meta, probed.pts_s)) != probed.combing:
+        probed = replace(probed, combing=decomb_plan)
 
     width, height = meta["source_wh"]
     if len(probed.parts) < 2 or (width, height) not in _list_frame_sizes(probed):
         return probed
     first, last = np.searchsorted(probed.pts_s, np.array(meta["pts_s"])[[0, meta["n_valid"] - 1]] - _TIME_TOLERANCE_S)
-    parts = {_part_at(probed, index) for index in range(first, last + 1)}
+    parts = {part_at(probed, index) for index in range(first, last + 1)}
     if not all(has_same_aspect((part.width, part.height), (width, height)) for part in parts):
         raise UnfitError("was distorted where its source changes shape; curate it again")
     return replace(probed, width=width, height=height)
@@ -135,7 +135,7 @@ def shown_frames(probed: Probe, meta: dict[str, Any], fps: int, frames: int) -> 
     indices = first_and_last[0] + sample_indices(probed.pts_s[first_and_last[0] : first_and_last[1] + 1], fps)
     if len(indices) < frames:
         raise UnfitError(f"lasts {times[-1] - times[0]:.1f} s; {frames} frames take {(frames - 1) / fps:.1f} s")
-    return probed._combing.resample_telecine(indices, probed.pts_s, fps) if probed._combing else np.asarray(indices)
+    return probed.combing.resample_telecine(indices, probed.pts_s, fps) if probed.combing else np.asarray(indices)
 
 
 def read_interpolated_frames(probed: Probe, shown: NDArray[np.int64], fps: int) -> Iterator[np.ndarray]:
@@ -147,7 +147,7 @@ def read_interpolated_frames(probed: Probe, shown: NDArray[np.int64], fps: int) 
     Args:
         shown: The indices of the nearest source frames, one for each image.
     """
-    if probed._combing and "r" in probed._combing.letters:  # The film is telecined.
+    if probed.combing and "r" in probed.combing.letters:  # The film is telecined.
         return ExactRgbReader(FrameReader(probed)).read(shown)
     source_indices = np.arange(shown[0], shown[-1] + 1)  # A frame outside this range may belong to another shot.
 

@@ -22,7 +22,7 @@ def verify_export(out: Path) -> tuple[list[Problem], str | None]:
         return [Problem(RECORD, None, str(error))], None
     if not record.complete:
         return [], f"{out} was not checked, because it is unfinished; rerun the command that created it"
-    if not record.target._packed:
+    if not record.target.packed:
         instruction, folder = ("download it, and run", get_trainer_path(out)) if is_remote(out) else ("run", out)
         command = f"faceloom export-clips {quote_path(folder)} --for {record.trainer} --check"
         return [], f"{out} was not checked; to find missing and damaged clips, {instruction}: {command}"

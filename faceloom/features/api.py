@@ -29,7 +29,7 @@ from faceloom.runtime.nodes import foreseen
 from faceloom.runtime.nodes.needs import require_on_nodes
 from faceloom.runtime.nodes.outside import refuse_external_driver
 from faceloom.runtime.progress import progress_display
-from faceloom.shards.derivation.layer_ledger import _collect_outcomes, read_outcomes, summary_lines
+from faceloom.shards.derivation.layer_ledger import collect_outcomes, read_outcomes, summary_lines
 from faceloom.shards.format.finding import find_dataset
 from faceloom.shards.format.own_arrays import OWN_PREFIX
 from faceloom.shards.format.unfinished import make_layer_job
@@ -76,7 +76,7 @@ def add(
     with api_call_context(quiet) as console:
         root = find_dataset(expand_path(dataset))
         request = AddRequest(root, specs, config_path, format_overrides(settings), address, replace=replace)
-        return {layer.removeprefix(OWN_PREFIX): _collect_outcomes(root, layer) for layer in run_add(request, console)}
+        return {layer.removeprefix(OWN_PREFIX): collect_outcomes(root, layer) for layer in run_add(request, console)}
 
 
 @dataclass(frozen=True)
@@ -202,8 +202,8 @@ def _add_builtin_layers(
             layer,
             request.source,
             request.overrides,
-            _fit_flow=lambda requested_config: choose_flow_defaults(requested_config, find_hardware()),
-            _fit_pools=lambda requested_config: choose_pool_defaults(requested_config, find_hardware()),
+            fit_flow=lambda requested_config: choose_flow_defaults(requested_config, find_hardware()),
+            fit_pools=lambda requested_config: choose_pool_defaults(requested_config, find_hardware()),
         )
         for layer in names
     }

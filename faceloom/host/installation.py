@@ -48,7 +48,7 @@ def faults() -> Iterator[str]:
     loaded.
     """
     faulty_packages = set()
-    for requirement in _iter_requirements():
+    for requirement in iter_requirements():
         name = requirement.name
         installed_version = version(requirement.name)
         if installed_version is None and name in _NATIVE_MODULES.values():
@@ -66,7 +66,7 @@ def faults() -> Iterator[str]:
                 importlib.import_module(module)
             except ImportError as error:
                 yield missing_library(str(error)) or (
-                    f"{name} cannot be loaded: {_strip_folders(str(error))}; "
+                    f"{name} cannot be loaded: {strip_folders(str(error))}; "
                     f"install it again with: pip install --force-reinstall --no-deps {name}"
                 )
 
@@ -78,7 +78,7 @@ def cuda_fault(driver: str | None) -> str | None:
         driver: The version of the NVIDIA driver, or None if it is unknown.
     """
     cuda_version = _read_torch_cuda_version()
-    capabilities = machine._read_capabilities()
+    capabilities = machine.read_capabilities()
     driver_major = int(major_text) if (major_text := (driver or "").partition(".")[0]).isdecimal() else math.inf
     remedy = _recommend_torch_build(driver_major, capabilities)
     if cuda_version is None:
@@ -95,7 +95,7 @@ def cuda_fault(driver: str | None) -> str | None:
     return None
 
 
-def _check_conv3d_bug() -> str | None:
+def check_conv3d_bug() -> str | None:
     """Return a warning if the installed torch computes bfloat16 Conv3d without cuDNN (PyTorch issue 166643), else None."""
     torch_version = Version(version("torch") or "0")
     cudnn_version = version("nvidia-cudnn-cu12") or version("nvidia-cudnn-cu13")
@@ -129,14 +129,14 @@ def _has_kernels(capability: int) -> bool:
         return True  # Every tested build supports it, so skip the slow import of torch.
     import torch
 
-    architectures = re.findall(r"(sm|compute)_(\d+)", torch._C._cuda_getArchFlags() or "")
+    architectures = re.findall(r"(sm|compute)_(\d+)", torch._C._cuda_getArchFlags() or "")  # noqa: SLF001
     return any(
         int(built_for) <= capability and (kind == "compute" or int(built_for) // 10 == capability // 10)
         for kind, built_for in architectures
     )
 
 
-def _iter_requirements() -> Iterator[Requirement]:
+def iter_requirements() -> Iterator[Requirement]:
     """Yield Faceloom's requirements without extras, or nothing if it runs from a checkout that is not installed."""
     try:
         requirement_texts = metadata.requires("faceloom") or []
@@ -157,6 +157,6 @@ def _read_torch_cuda_version() -> str | None:
     return match and match[1]
 
 
-def _strip_folders(text: str) -> str:
+def strip_folders(text: str) -> str:
     """Reduce the absolute paths in a text to their file names, because folders may reveal user names."""
     return re.sub(r"(?:/[^/\s:'\"]+)+/", "", text)

@@ -62,22 +62,22 @@ def gpus() -> tuple[Gpu, ...]:
 
     If ``CUDA_VISIBLE_DEVICES`` selects GPUs by number, as Slurm does, only those are returned.
     """
-    if (rows := _query_nvidia_smi("name", "memory.total", "memory.free", "driver_version")) is None:
+    if (rows := query_nvidia_smi("name", "memory.total", "memory.free", "driver_version")) is None:
         return _list_gpus_with_torch() if any(path.exists() for path in _NVIDIA_DEVICES) else ()
     return tuple(Gpu(name, _parse_int(total), _parse_int(free), driver) for name, total, free, driver in rows)
 
 
-def _read_capabilities() -> list[int]:
+def read_capabilities() -> list[int]:
     """Return the compute capability of each GPU that reports one, such as 80 for an A800.
 
     This is a separate query, because old drivers reject the field.
     """
     return [
-        number for (text,) in _query_nvidia_smi("compute_cap") or () if (number := _parse_int(text.replace(".", "")))
+        number for (text,) in query_nvidia_smi("compute_cap") or () if (number := _parse_int(text.replace(".", "")))
     ]
 
 
-def _query_nvidia_smi(*fields: str) -> list[list[str]] | None:
+def query_nvidia_smi(*fields: str) -> list[list[str]] | None:
     """Return one row of values per GPU, or None if ``nvidia-smi`` fails.
 
     If ``CUDA_VISIBLE_DEVICES`` selects GPUs by number, only their rows are returned. ``nvidia-smi --help-query-gpu``

@@ -5,7 +5,7 @@ import os
 import time
 from pathlib import Path
 
-from faceloom.host import macos as _macos
+from faceloom.host import macos
 from faceloom.host.system import MACOS
 
 
@@ -16,7 +16,7 @@ def identify_machine() -> str:
     A host name would not do, because different containers may have the same one.
     """
     if MACOS:
-        return _macos.read_boot_id()
+        return macos.read_boot_id()
     return f"{Path('/proc/sys/kernel/random/boot_id').read_text().strip()} {Path('/proc/self/ns/pid').readlink()}"
 
 
@@ -24,7 +24,7 @@ def read_start_ticks(pid: int) -> int | None:
     """Return when a process started, in ticks since boot, or None if it does not exist, is a zombie or is hidden."""
     try:
         if MACOS:
-            usage = _macos.read_usage(pid)
+            usage = macos.read_usage(pid)
             return None if usage.proc_exit_abstime else int(usage.proc_start_abstime)
         state, *fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     except OSError:
@@ -44,7 +44,7 @@ def read_uptime_s() -> float:
 def measure_private_bytes() -> int:
     """Return the resident memory of this process, excluding file-backed and shared pages."""
     if MACOS:
-        return int(_macos.read_usage(os.getpid()).phys_footprint)
+        return int(macos.read_usage(os.getpid()).phys_footprint)
     with open("/proc/self/statm", "rb") as file:  # noqa: PTH123 - called five times per second, for days
         _, resident, shared, *_ = file.read().split()
     return (int(resident) - int(shared)) * mmap.PAGESIZE

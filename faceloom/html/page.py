@@ -55,7 +55,7 @@ def assemble(
         "{{body}}": (assets / "body.html").read_text("utf-8"),
         "{{script}}": script,
         # This comes last, because it contains external file names, in which no placeholder may be replaced.
-        "{{contents}}": _to_script_json(contents),
+        "{{contents}}": to_script_json(contents),
     }.items():
         before, placeholder, after = page.partition(name)
         assert placeholder, f"page.html has no place for {name}"
@@ -73,7 +73,7 @@ def _hash_for_policy(text: str) -> str:
     return f"sha256-{base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()}"
 
 
-def _to_script_json(value: Any) -> str:
+def to_script_json(value: Any) -> str:
     """Serialise a value as JSON that can neither close a ``<script>`` element nor start a comment in it."""
     text = json.dumps(value, separators=(",", ":"), allow_nan=False)
     return text.replace("&", "\\u0026").replace("<", "\\u003c").replace(">", "\\u003e")

@@ -13,7 +13,7 @@ from stat import S_ISREG
 from faceloom.curation.manifest.survey import get_listing_cache
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.storage.location import location
-from faceloom.storage.urls import _is_url
+from faceloom.storage.urls import is_url
 from faceloom.video.playlists.names import is_composite
 
 _HEAD_BYTES = 1 << 16
@@ -52,7 +52,7 @@ def file_size(path: str) -> int:
     # This holds for remote files and for archive members, such as ``talks.zip!/a.mp4``. Only the members of local
     # archives lack "://". Their size is the first item of the stamp in the cached listing, and is negative if they are
     # missing or unreadable.
-    if _is_url(path):
+    if is_url(path):
         return 0 if "://" in path else max(get_listing_cache().stamp(path)[0], 0)
 
     # Skip creating a path object unless the path has a protocol, or an ending that the object might normalise.

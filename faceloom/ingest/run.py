@@ -39,7 +39,7 @@ from faceloom.curation.manifest.listing import (
 from faceloom.curation.manifest.survey import get_listing_cache, use_listing_cache
 from faceloom.errors import UserError
 from faceloom.host.messages.progress_hook import iter_with_progress
-from faceloom.host.messages.terminal import _escape_unprintable
+from faceloom.host.messages.terminal import escape_unprintable
 from faceloom.ingest.corpora.table import FOLDER, LIST, Dataset
 from faceloom.ingest.duplicates import Candidate, duplicates, file_size
 from faceloom.shards.format.photos import is_photo
@@ -260,7 +260,7 @@ def _iter_clips(entries: Iterable[Entry], tally: _Tally, exclusions_stream: IO[s
             case Clip():
                 yield entry
             case LeftOut():
-                printable_name = _escape_unprintable(entry.name)
+                printable_name = escape_unprintable(entry.name)
                 writer.writerow((printable_name, entry.reason))
                 reason = tally.reasons.setdefault(entry.reason, Reason(entry.reason))
                 reason.count += 1

@@ -60,16 +60,16 @@ class Tree:
     passed_over: tuple[LeftOut | Ignored, ...]
     renamed: Mapping[str, str]
     """Maps a key to the file's real relative path, where the two differ."""
-    _audio: tuple[str, ...] = ()
+    audio: tuple[str, ...] = ()
     """The keys of the audio files. They are also counted as ignored."""
-    _notes: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
     """Messages for the user from the walk, for example about archives that were not read."""
 
     def path(self, key: str) -> Path:
         """Return the real location of the file with this key."""
-        return location(self._locate(key))
+        return location(self.locate(key))
 
-    def _locate(self, key: str) -> str:
+    def locate(self, key: str) -> str:
         """Return the real location of the file with this key, as a string."""
         relative_path = self.renamed.get(key, key)
 

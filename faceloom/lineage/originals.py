@@ -80,7 +80,7 @@ def find_datasets(places: Iterable[Path], states: Collection[str | None]) -> Dat
     for place in dict.fromkeys(map(resolve, places)):
         with suppress(*UNREADABLE):
             if not list_state_ids(record := DatasetRecord.load(place)).isdisjoint(states):
-                datasets_by_id.setdefault(record._id, (place, record))
+                datasets_by_id.setdefault(record.id, (place, record))
     return dict(datasets_by_id.values())
 
 
@@ -111,12 +111,12 @@ def link_repack(root: Path, source: Path) -> None:
     The repack is not recorded in ``source`` itself, because creating it has already done that. A remote repack gets no
     link to a local dataset.
     """
-    repack_id = DatasetRecord.load(root)._id
+    repack_id = DatasetRecord.load(root).id
     record = DatasetRecord.load(source)
     originals = find_originals(source, record)
     for path, original in ({source: record} | originals).items():
         if is_remote(path) or not is_remote(root):  # A remote repack must not get a link to a local path.
-            register_derivative(root, Derivative.from_output(root, "original", path, original._id))
+            register_derivative(root, Derivative.from_output(root, "original", path, original.id))
     for path in originals:
         register_derivative(path, Derivative.from_output(path, "repack", root, repack_id))
 
@@ -137,5 +137,5 @@ def _find_neighbouring_originals(root: Path, record: DatasetRecord) -> Iterator[
         for name in sorted(file_names(folder))[:_MAX_NEIGHBOURS]:
             places = folder / name, folder / name / DATASET_FOLDER
             for path, original in find_datasets(places, list_original_states(record.config)).items():
-                if any(entry.dataset_id == record._id for entry in read_derivatives_by_kind(path, "repack")):
+                if any(entry.dataset_id == record.id for entry in read_derivatives_by_kind(path, "repack")):
                     yield path, original

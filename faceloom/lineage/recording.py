@@ -63,12 +63,12 @@ def adopt_derivatives(root: Path) -> None:
             with suppress(*UNREADABLE):
                 # If the repack is already linked to a dataset with this id, keep that link, so that a backup cannot
                 # take it over.
-                if DatasetRecord.load(dataset)._id not in {
-                    original._id for original in find_linked_datasets(repack, "original").values()
+                if DatasetRecord.load(dataset).id not in {
+                    original.id for original in find_linked_datasets(repack, "original").values()
                 }:
                     link_repack(repack, dataset)
                 if dataset != family[0]:
-                    register_derivative(root, Derivative.from_output(root, "repack", repack, record._id))
+                    register_derivative(root, Derivative.from_output(root, "repack", repack, record.id))
 
     # Record each run that only a repack knows of, or that has no lineage file.
     registered_runs = _find_runs(root)
@@ -118,7 +118,7 @@ def _record_run(run: Path, search_paths: Sequence[Path], *, is_training: bool) -
                 run,
             )
         # Store each dataset's lasting id too, because that also matches a backup from before the run.
-        states = dict.fromkeys([*use.states, *(record._id for record in located_datasets.values())])
+        states = dict.fromkeys([*use.states, *(record.id for record in located_datasets.values())])
         uses.append(replace(use, states=tuple(states), places=tuple(dict.fromkeys([*located_datasets, *use.places]))))
 
     for root, record in datasets.items():

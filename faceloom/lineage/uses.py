@@ -39,7 +39,7 @@ from faceloom.lineage.originals import (
     list_original_states,
 )
 from faceloom.shards.contents.table import SampleTable
-from faceloom.shards.dataset import DatasetRecord, _TakedownEntry
+from faceloom.shards.dataset import DatasetRecord, TakedownEntry
 from faceloom.shards.reading.gaps import list_removals
 from faceloom.shards.reading.skipped import LEFT_OUT_KEY
 from faceloom.storage.location import location
@@ -99,17 +99,17 @@ def hash_samples(ids: Iterable[str]) -> SampleHashes:
 
     The lineage file stores only these hashes, so a takedown has nothing to erase in it.
     """
-    return np.fromiter((int(_TakedownEntry.hash_id(clip_id), 16) for clip_id in ids), np.uint64)
+    return np.fromiter((int(TakedownEntry.hash_id(clip_id), 16) for clip_id in ids), np.uint64)
 
 
-def list_removed_hashes(removals: Iterable[_TakedownEntry], blocks: float = np.inf) -> SampleHashes:
+def list_removed_hashes(removals: Iterable[TakedownEntry], blocks: float = np.inf) -> SampleHashes:
     """Return the hashes of the samples that the given takedowns have removed from the first ``blocks`` blocks."""
     parts = (part for removal in removals for part in removal.rewritten if part.part < blocks)
     return np.fromiter((int(hex_digest, 16) for part in parts for hex_digest in part.rows), np.uint64)
 
 
 def read_uses(
-    run: Path, search_paths: Sequence[Path] = (), *, rehearsed: bool = False, _branches: Collection[Path] = ()
+    run: Path, search_paths: Sequence[Path] = (), *, rehearsed: bool = False, branches: Collection[Path] = ()
 ) -> list[DatasetUse]:
     """Return all uses of a run, including the training data of the earlier runs that it started from.
 
@@ -118,7 +118,7 @@ def read_uses(
         search_paths: Further folders in which its datasets may be, in case they have moved.
         rehearsed: Include the training data even if the run is a rehearsal. That is a short trial which keeps no
             weights, so by default its training data does not count.
-        _branches: The earlier runs that the recursion has already visited.
+        branches: The earlier runs that the recursion has already visited.
 
     Raises:
         Exception: One of :data:`UNREADABLE`, if the run's files cannot be read.
@@ -147,8 +147,8 @@ def read_uses(
         parent = location(checkpoint).parent.parent
         inherited_uses = [DatasetUse((), (), trains=True)]
         with suppress(*UNREADABLE):
-            if parent not in _branches:  # A later run may have taken the folder of its parent.
-                inherited_uses = read_uses(parent, search_paths, _branches={*_branches, parent})
+            if parent not in branches:  # A later run may have taken the folder of its parent.
+                inherited_uses = read_uses(parent, search_paths, branches={*branches, parent})
         uses += [replace(use, parent=use.parent or str(parent)) for use in inherited_uses if use.trains]
     return [use for use in uses if rehearsed or not (use.trains and record.get("rehearsal"))]
 

@@ -407,16 +407,16 @@ def _write_dataset(
     make_folder(out)
     (base, base_parts), *other_layers = layers
 
-    # ``_has_labels`` means that the new dataset is a repack for training or descends from one. Its ``meta.json`` then
+    # ``has_labels`` means that the new dataset is a repack for training or descends from one. Its ``meta.json`` then
     # gets prompts and people, and otherwise only captions (``COLUMNS``). ``corrected_meta_keys`` are the keys that may
     # be outdated in the old tars, because the user has corrected labels since.
     labels = _iter_labels(
         table,
         base,
         base_parts,
-        [*((*META_JSON_COLUMNS, "source_key") if record._has_labels else COLUMNS), *table.corrected_meta_keys],
+        [*((*META_JSON_COLUMNS, "source_key") if record.has_labels else COLUMNS), *table.corrected_meta_keys],
     )
-    in_meta = record._has_labels or bool(table.corrected_meta_keys)
+    in_meta = record.has_labels or bool(table.corrected_meta_keys)
     record_changes = copy_parts(base, out, base_parts, record.config_fingerprint, labels, in_meta=in_meta)
 
     # The new dataset has no past, so clear the earlier checksums, the changes and the takedowns of the original.
@@ -439,7 +439,7 @@ def _write_dataset(
         new_record,
         _build_part_keys(base, base_parts),
         is_whole_ledger,
-        not record._has_labels,
+        not record.has_labels,
     )
     for kind in DATASET_FILE_KINDS:
         if callable(kind.repack):

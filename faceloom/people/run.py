@@ -125,7 +125,7 @@ def find_people(
     """
     record = DatasetRecord.load_complete(root)
     people = _read_or_start_over(root, record, command, columns)
-    if not _is_outdated(people, record) and reflects_decisions(people, read_decisions(root)):
+    if not are_people_outdated(people, record) and reflects_decisions(people, read_decisions(root)):
         return people
     del people
     with lease_people_table(root, command) as lease:
@@ -165,7 +165,7 @@ def _make_update(
     previous = _read_or_start_over(root, record, command)
     people = previous
     base = get_base_checksum(previous) or ""
-    if is_outdated := _is_outdated(previous, record):
+    if is_outdated := are_people_outdated(previous, record):
         # Refresh the cache of the blocks' lanes in parallel tasks, so that `read_lanes` has few files to read.
         Catalogue(root, record).update([LANES_CATALOGUE_TABLE], map_tasks)
         lanes = read_lanes(root)
@@ -223,7 +223,9 @@ def _read_or_start_over(root: Path, record: DatasetRecord, command: str, columns
         if command not in ("people", "build"):
             raise
         empty = SCHEMA.empty_table()
-        if not _is_outdated(empty, record):  # The table cannot be made again if there are no embeddings to cluster.
+        if not are_people_outdated(
+            empty, record
+        ):  # The table cannot be made again if there are no embeddings to cluster.
             raise LostFile.of(root, PEOPLE_NAME) from None
         return mark_chosen_people(empty, pa.array([], pa.string())) if read_inventory(root).chosen else empty
 
@@ -241,7 +243,7 @@ def _drop_lost_lanes(root: Path, record: DatasetRecord, people: pa.Table) -> pa.
     )
 
 
-def _is_outdated(people: pa.Table, record: DatasetRecord) -> bool:
+def are_people_outdated(people: pa.Table, record: DatasetRecord) -> bool:
     """Return whether the dataset clusters its own faces, and has changed since the table ``people`` was made."""
     finds_people = record.config.get("people", {}).get("find") and not record.repacked
     return bool(finds_people) and get_base_checksum(people) != record.checksum

@@ -8,7 +8,7 @@ import os
 from collections.abc import Sequence
 
 from faceloom.errors import UserError
-from faceloom.reading.dataset import Dataset, _parse_location
+from faceloom.reading.dataset import Dataset, parse_location
 
 _Path = str | os.PathLike[str]
 
@@ -56,6 +56,6 @@ def _open_dataset_or_export(path: _Path) -> Dataset:
         dataset_error = error
     from faceloom.reading.export import find_export
 
-    if (export := find_export(_parse_location(path))) is None:
+    if (export := find_export(parse_location(path))) is None:
         raise dataset_error
     return export

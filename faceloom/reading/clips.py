@@ -33,19 +33,19 @@ class ClipDataset(torch.utils.data.Dataset[dict[str, Any]]):
     """
 
     def __init__(self, reader: ShardedDataset, shapes: Shapes, decoder: SampleDecoder) -> None:
-        self._reader = reader
-        self._sizes = shapes
-        self._decoder = decoder
+        self.reader = reader
+        self.sizes = shapes
+        self.decoder = decoder
         self._groups: ShapeGroups = list(shapes.values())
         self.shapes = {shape: sum(sizes) for shape, sizes in shapes.items()}
 
     @property
-    def _members(self) -> Sequence["ClipDataset"]:
+    def members(self) -> Sequence["ClipDataset"]:
         """The datasets that this one consists of: just itself, unless it is a mix."""
         return [self]
 
     def __len__(self) -> int:
-        return len(self._reader)
+        return len(self.reader)
 
     def __getitem__(self, index: int) -> dict[str, Any]:
         """Return the decoded fields of a sample, with its id under ``__key__``.
@@ -54,7 +54,7 @@ class ClipDataset(torch.utils.data.Dataset[dict[str, Any]]):
             IndexError: If there is no such sample.
             DamageError: If the sample's data is damaged.
         """
-        return self._decoder(self._reader[operator.index(index)])
+        return self.decoder(self.reader[operator.index(index)])
 
     def sampler(
         self,
@@ -84,11 +84,11 @@ class ClipDataset(torch.utils.data.Dataset[dict[str, Any]]):
         """
         return ShapeSampler(self._groups, batch_size, seed, drop_last, rank, world)
 
-    def _make_plan(self, seed: int, batch: int) -> Plan:
+    def make_plan(self, seed: int, batch: int) -> Plan:
         """Create the plan, or endless sample order, that a loader follows. ``batch`` is the global batch size."""
         # `DatasetShape` is not a sample's shape. It tells a plan the dataset's digest (a hash of its samples and their
         # order) and the number of samples in each shard.
-        datasets = [DatasetShape(self._reader.digest, self._reader.shard_sizes)]
+        datasets = [DatasetShape(self.reader.digest, self.reader.shard_sizes)]
 
         # Only a `ShapePlan` keeps each global batch to one shape. Both plans shuffle within groups of shards, and
         # `fixed_windows=False` enlarges these groups if the shards are small.
@@ -98,4 +98,4 @@ class ClipDataset(torch.utils.data.Dataset[dict[str, Any]]):
 
     def __repr__(self) -> str:
         shapes = (f"{count:,} of {t} frames, {h} px high and {w} wide" for (t, h, w), count in self.shapes.items())
-        return f"<samples of {self._reader.root} with {', '.join(self._decoder.fields)}: {'; '.join(shapes)}>"
+        return f"<samples of {self.reader.root} with {', '.join(self.decoder.fields)}: {'; '.join(shapes)}>"

@@ -52,7 +52,7 @@ if TYPE_CHECKING:
 
 _LEADING_COLUMNS = ("clip_id", "source_key", *META_JSON_COLUMNS, LEFT_OUT_COLUMN)
 """The columns that come first when all columns are read."""
-_DEFAULT_FIELDS = ("video", "landmarks", "valid", "prompt")
+DEFAULT_FIELDS = ("video", "landmarks", "valid", "prompt")
 """The fields that :meth:`Dataset.torch` reads by default."""
 
 
@@ -81,12 +81,12 @@ class Dataset:
 
     path: Path
     """The folder of the dataset. For a build, this is its subfolder ``dataset``."""
-    _copies: pa.Table | None = None
+    copies: pa.Table | None = None
     """Set by a mix: the samples that are left out of training because another dataset has a better copy."""
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
         with explain_missing_package("this storage"):
-            self.path = find_dataset(_parse_location(path)).absolute()
+            self.path = find_dataset(parse_location(path)).absolute()
 
         # Warn if a build has not run its last steps, because duplicates may then be among the samples, and captions may
         # be missing.
@@ -94,7 +94,7 @@ class Dataset:
 
     def count(self, scope: Scope = "training") -> int:
         """Return the number of samples in ``scope``."""
-        return self._read_table().count(scope)
+        return self.read_table().count(scope)
 
     def samples(
         self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
@@ -111,7 +111,7 @@ class Dataset:
         self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
     ) -> pa.RecordBatchReader:
         """Stream the rows of :meth:`samples` in record batches, for tables that do not fit into memory."""
-        table = self._read_table()
+        table = self.read_table()
         table.read_left_out(scope)  # This raises for an unknown scope.
         if columns is None:
             columns = [name for name in (*_LEADING_COLUMNS, *table.schema.names) if name in table.schema.names]
@@ -162,9 +162,9 @@ class Dataset:
         ``people``.
         """
         with explain_missing_package("sql()", "faceloom"):
-            from faceloom.audit.sql import _execute_query
+            from faceloom.audit.sql import execute_query
 
-        with _execute_query(self.path, query) as result:
+        with execute_query(self.path, query) as result:
             return result.to_arrow_table()
 
     def sample(self, which: int | str = 0, *, scope: Scope = "training") -> NotebookSample:
@@ -177,7 +177,7 @@ class Dataset:
         Raises:
             IndexError: If there is no such row.
         """
-        table = self._read_table()
+        table = self.read_table()
         if isinstance(which, str):
             selection = SelectedSamples(table, "stored", pa.array([which]), with_own_arrays=True)
             row = 0
@@ -228,8 +228,8 @@ class Dataset:
             audio_rate: The sample rate of ``audio``, in Hz.
             cache: The cache through which a remote dataset is read. The default is the one that ``faceloom train`` uses.
         """
-        fields = _DEFAULT_FIELDS if fields is None else [fields] if isinstance(fields, str) else list(fields)
-        return self._open_clips(fields, where, scope, audio_rate, cache, None)
+        fields = DEFAULT_FIELDS if fields is None else [fields] if isinstance(fields, str) else list(fields)
+        return self.open_clips(fields, where, scope, audio_rate, cache, None)
 
     def webdataset(
         self,
@@ -258,7 +258,7 @@ class Dataset:
         with explain_missing_package("webdataset()"):
             from faceloom.reading.streaming import SampleStream
 
-        selection = self._select_samples([fields] if isinstance(fields, str) else fields, where, scope)
+        selection = self.select_samples([fields] if isinstance(fields, str) else fields, where, scope)
         return SampleStream(selection, shuffle, rank, world)
 
     def loader(
@@ -287,31 +287,31 @@ class Dataset:
         from faceloom.reading.loading import ClipLoader
 
         fields = [fields] if isinstance(fields, str) else list(fields)
-        open_clips = partial(self._open_clips, fields, where, scope, audio_rate, cache)
+        open_clips = partial(self.open_clips, fields, where, scope, audio_rate, cache)
         return ClipLoader(open_clips, global_batch, state, seed, options)
 
-    def _read_table(self) -> SampleTable:
+    def read_table(self) -> SampleTable:
         """Open the current table of samples. In a mix, the worse copies of other datasets' footage count as left out."""
         table = SampleTable(self.path)
 
         # `left_out` is a cached property that lists the samples outside the scope "training". Overwriting the cached
         # value makes every query of this table exclude the copies too.
-        if self._copies is not None:
-            vars(table.sources)["left_out"] = pa.concat_tables([table.sources.left_out, self._copies])
+        if self.copies is not None:
+            vars(table.sources)["left_out"] = pa.concat_tables([table.sources.left_out, self.copies])
         return table
 
-    def _read_checksum(self) -> str:
+    def read_checksum(self) -> str:
         """Read the checksum of the dataset's record, by which a mix recognises a dataset that is listed twice."""
         return DatasetRecord.load(self.path).checksum
 
-    def _select_samples(self, fields: Sequence[str] | None, where: str | None, scope: Scope) -> SelectedSamples:
+    def select_samples(self, fields: Sequence[str] | None, where: str | None, scope: Scope) -> SelectedSamples:
         """Select the samples for :meth:`webdataset`. Raises :class:`NothingFound` if there are none."""
-        table = self._read_table()
+        table = self.read_table()
         if not len(selection := SelectedSamples(table, scope, _select_ids_where(table, where, scope), fields)):
             raise _make_no_samples_error(table, where, selection.num_lacking)
         return selection
 
-    def _open_clips(
+    def open_clips(
         self,
         fields: Sequence[str],
         where: str | None,
@@ -332,14 +332,14 @@ class Dataset:
         with explain_missing_package("torch()"):
             from faceloom.reading.labelled import make_decoder, open_clips
 
-        table = self._read_table()
+        table = self.read_table()
         decoder = make_decoder(table, fields, audio_rate)
         if not len(
             clips := open_clips(
                 table, scope, None if state else _select_ids_where(table, where, scope), decoder, cache, state
             )
         ):
-            raise _make_no_samples_error(table, where, clips._reader.excluded_count)
+            raise _make_no_samples_error(table, where, clips.reader.excluded_count)
         return clips
 
     def __len__(self) -> int:
@@ -386,7 +386,7 @@ class Dataset:
         return render_html_table(summary)
 
 
-def _parse_location(path: str | os.PathLike[str]) -> Path:
+def parse_location(path: str | os.PathLike[str]) -> Path:
     """Convert a user's path or URL to a path object, and expand ``~``. Raises :class:`UserError` for any other type."""
     if not isinstance(path, str | os.PathLike) and not hasattr(path, "iterdir"):  # Remote paths may not be PathLike.
         raise UserError(f"{path!r} is not a path or URL; to mix datasets, write faceloom.open([a, b], weights=[3, 1])")

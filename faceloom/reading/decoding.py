@@ -165,10 +165,10 @@ class SampleDecoder:
 
         try:
             if field == "audio":
-                return video._decode_audio(sample[source], self._audio_rate)
+                return video.decode_audio(sample[source], self._audio_rate)
             if source.endswith(".jpg"):
-                return video._decode_jpeg(sample[source])
-            return video._decode_frames(sample[source], "gray" if field.endswith("_mask") else "rgb24")
+                return video.decode_jpeg(sample[source])
+            return video.decode_frames(sample[source], "gray" if field.endswith("_mask") else "rgb24")
         except av.FFmpegError as error:
             raise DamageError(f"{self._root}: {sample['__key__']}.{source} cannot be decoded: {error}") from None
 

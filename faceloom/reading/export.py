@@ -25,7 +25,7 @@ from faceloom.reading.packages import explain_missing_package
 from faceloom.shards.cache import ShardCache, shared_cache
 from faceloom.shards.contents.table import Scope
 from faceloom.shards.format.clip_shards import SHARDS_NAME, ClipShape, ClipShardList, read_clip_shards
-from faceloom.shards.format.finding import _lacks_file, is_build
+from faceloom.shards.format.finding import is_build, lacks_file
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import read_bytes
 
@@ -44,7 +44,7 @@ def find_export(path: Path) -> "ExportDataset | None":
     # malformed too, the folder is not an export.
     try:
         if (
-            _lacks_file(path, SHARDS_NAME)
+            lacks_file(path, SHARDS_NAME)
             and (trainer := json.loads(read_bytes(path / "export.json"))["trainer"]) != "webdataset"
         ):
             build = quote_path(path.parent) if is_build(path.parent) else "BUILD"
@@ -68,17 +68,17 @@ class ExportDataset(Dataset):
         self.path = path.absolute()
 
         # Fail now if the shard list is missing, damaged or unfinished.
-        self._read_shard_list()
+        self.read_shard_list()
 
     def count(self, scope: Scope = "training") -> int:
         """Return the number of samples in the export."""
-        return sum(shard.samples for shard in self._read_shard_list(scope).shards)
+        return sum(shard.samples for shard in self.read_shard_list(scope).shards)
 
     def batches(
         self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
     ) -> pa.RecordBatchReader:
         """Stream the rows of :meth:`samples`, in the order in which :meth:`torch` indexes the samples."""
-        table = ExportTable(self.path, self._read_shard_list(scope))
+        table = ExportTable(self.path, self.read_shard_list(scope))
         return table.read([columns] if isinstance(columns, str) else columns, where).to_reader()
 
     def sample(self, which: int | str = 0, *, scope: Scope = "training") -> NotebookSample:
@@ -87,12 +87,12 @@ class ExportDataset(Dataset):
         row = self.samples("clip_id")[0].index(which).as_py() if isinstance(which, str) else which
         if isinstance(which, str) and row < 0:
             raise NothingFound(f"{self.path} has no sample {which!r}; samples(['clip_id']) lists all ids")
-        sample = self.torch(self._read_shard_list(scope).fields)[row]
+        sample = self.torch(self.read_shard_list(scope).fields)[row]
         return NotebookSample(
             {name: value.numpy() if name.endswith(".npy") else value for name, value in sample.items()}
         )
 
-    def _select_samples(self, *_: Any, **__: Any) -> NoReturn:
+    def select_samples(self, *_: Any, **__: Any) -> NoReturn:
         """Raise :class:`UserError`, because an export's tars need no filtering and ``webdataset`` can read them directly."""
         raise UserError(
             f"for an export, pass the tar files in {self.path / 'shards'} directly to webdataset.WebDataset, or use torch()"
@@ -106,7 +106,7 @@ class ExportDataset(Dataset):
         """Raise :class:`UserError`, because only a dataset has the SQL views."""
         raise UserError(f"{self.path} is an export; use samples(where=…), or open its build for sql()")
 
-    def _open_clips(
+    def open_clips(
         self,
         fields: Sequence[str],
         where: str | None,
@@ -129,7 +129,7 @@ class ExportDataset(Dataset):
             from faceloom.reading.decoding import SampleDecoder
             from faceloom.reading.packed import ExportShardReader, ShardRun, restore_shard_runs
 
-        table = ExportTable(self.path, shard_list := self._read_shard_list(scope))
+        table = ExportTable(self.path, shard_list := self.read_shard_list(scope))
 
         # A `ShardRun` lists the selected samples of one shape in one tar. None selects all samples, and an empty list
         # selects none.
@@ -156,11 +156,11 @@ class ExportDataset(Dataset):
             )
         return ClipDataset(reader, reader.shapes, decoder)
 
-    def _read_checksum(self) -> str:
+    def read_checksum(self) -> str:
         """Read the checksum of the list of shards, by which a mix recognises an export that is listed twice."""
-        return self._read_shard_list().checksum
+        return self.read_shard_list().checksum
 
-    def _read_shard_list(self, scope: Scope = "training") -> ClipShardList:
+    def read_shard_list(self, scope: Scope = "training") -> ClipShardList:
         """Read the export's current ``shards.json``. Raises :class:`UserError` for any scope but ``"training"``."""
         if scope != "training":
             raise UserError(
@@ -170,7 +170,7 @@ class ExportDataset(Dataset):
 
     def _repr_html_(self) -> str:
         """Render a summary of the export for notebooks."""
-        shard_list = self._read_shard_list()
+        shard_list = self.read_shard_list()
         counts = sum((Counter(dict(shard.shapes)) for shard in shard_list.shards), Counter[ClipShape]())
         shapes = {f"clips of {w}×{h}, {t} frames": f"{count:,}" for (t, h, w), count in sorted(counts.items())}
         return render_html_table(

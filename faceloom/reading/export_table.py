@@ -17,7 +17,7 @@ import pyarrow.parquet as pq
 
 from faceloom.errors import UserError
 from faceloom.reading.packages import explain_missing_package
-from faceloom.shards.contents.columns import _look_up_rows
+from faceloom.shards.contents.columns import look_up_rows
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.format.build_folder import DATASET_FOLDER
 from faceloom.shards.format.clip_shards import ClipShape, ClipShard, ClipShardList
@@ -153,5 +153,5 @@ class ExportTable:
 
 def _join_by_clip_id(rows: pa.Table, extra_columns: pa.Table) -> pa.Table:
     """Left-join a table whose first column is ``clip_id`` to ``rows``."""
-    matches = _look_up_rows(rows["clip_id"], extra_columns)
+    matches = look_up_rows(rows["clip_id"], extra_columns)
     return pa.table([*rows.columns, *matches.columns[1:]], [*rows.column_names, *matches.column_names[1:]])

@@ -37,13 +37,13 @@ from faceloom.shards.cache import FetchError, ShardCache, shared_cache
 from faceloom.shards.contents.table import META_JSON_COLUMNS, SampleTable, Scope
 from faceloom.shards.dataset import ledger_path
 from faceloom.shards.decisions.left_out import group_ids_by_part
-from faceloom.shards.reader import _MAX_CACHED_INDEXES, ShardedDataset
+from faceloom.shards.reader import MAX_CACHED_INDEXES, ShardedDataset
 from faceloom.shards.reading import skipped
 from faceloom.shards.reading.own_fields import list_stored_fields
 from faceloom.shards.schema import BASE_LAYER, FIELDS, FRAMES, HEIGHT, WIDTH, layer_fields
 from faceloom.storage.urls import is_remote
 
-_STORED_META_KEYS = {"fps": 0.0, "n_valid": 0, "valid_x0x1": None}
+STORED_META_KEYS = {"fps": 0.0, "n_valid": 0, "valid_x0x1": None}
 """The requestable keys that come from the stored ``meta.json`` instead of the table, each with the value that replaces
 null.
 """
@@ -67,7 +67,7 @@ def make_decoder(table: SampleTable, fields: Sequence[str], audio_rate: int) -> 
         table.root,
         fields,
         stored_fields,
-        keys | _STORED_META_KEYS,
+        keys | STORED_META_KEYS,
         audio_rate,
         lambda: list_stored_fields(str(table.root)),
     )
@@ -150,7 +150,7 @@ class _LabelledDataset(ShardedDataset):
             "clip_id",
             *META_JSON_COLUMNS,
             *table.corrected_meta_keys,
-            *(key for key in decoder.keys if key not in _STORED_META_KEYS),
+            *(key for key in decoder.keys if key not in STORED_META_KEYS),
         ]
         super().__init__(str(table.root), decoder.stored, cache=cache, resuming=resume_state)
         if META_FIELD in decoder.stored:
@@ -169,15 +169,15 @@ class _LabelledDataset(ShardedDataset):
             )
             self._table = copy.deepcopy(self._table, {id(shared_table): shared_table for shared_table in shared_tables})
 
-        # The base reader has set `_watch`, which polls for takedowns, and `_join`, which describes the parts and their
+        # The base reader has set `_watch`, which polls for takedowns, and `join`, which describes the parts and their
         # files. The shard cache is None if the files are read directly.
         table = self._table
         columns = self._columns
         watcher = self._watch
-        cache = self._join.files.cache
+        cache = self.join.files.cache
         self._labelling = threading.Lock()  # Without it, every thread would fetch a new shard's labels.
 
-        @lru_cache(maxsize=_MAX_CACHED_INDEXES)
+        @lru_cache(maxsize=MAX_CACHED_INDEXES)
         def read_labels(part: int) -> pa.Table:
             # `gaps.parts` are the parts that a takedown has rewritten since the run began. They bypass the cache, which
             # finds a fragment by its checksum in the table's record, and that checksum may predate the takedown.
@@ -190,12 +190,12 @@ class _LabelledDataset(ShardedDataset):
     def __getstate__(self) -> dict[str, Any]:
         return super().__getstate__() | {name: vars(self)[name] for name in ("_table", "_connected", "_columns")}
 
-    def _serialise_left_out(self) -> skipped.SkippedSamples:
+    def serialise_left_out(self) -> skipped.SkippedSamples:
         """Return the skipped samples for a loader's state. The result names the dataset's checksum even if none is
         skipped.
         """
         # `_join.base` is the dataset's checksum when the run began. It lets the run resume after the dataset has grown.
-        return super()._serialise_left_out() or skipped.serialise_skipped(self._join.base, {})
+        return super().serialise_left_out() or skipped.serialise_skipped(self.join.base, {})
 
     def _read_file(self, i: int, field: str) -> Any:
         """Read a field of sample ``i`` that is not an array. For ``meta.json``, merge in the sample's labels.
@@ -211,7 +211,7 @@ class _LabelledDataset(ShardedDataset):
         # that the tar belongs to.
         shard, row = self._locate(i)
         with self._labelling:
-            labels = self._read_labels(self._join.parts[shard.number].base.part)
+            labels = self._read_labels(self.join.parts[shard.number].base.part)
 
         # A sample that is in its tar but has no row in the table was removed by a takedown.
         if (label_row := labels["clip_id"].index(shard.keys[row]).as_py()) < 0:

@@ -24,7 +24,7 @@ from faceloom.reading.collating import collate_clips
 from faceloom.reading.mix.clips import MixedClipDataset
 from faceloom.reading.mix.keys import DATASET_INDEX_KEY, DATASET_STATES_KEY
 from faceloom.reading.ranks import find_rank, is_called_by_lightning, resume_in_lightning
-from faceloom.shards.loader import Loader, _PendingBatch, resume
+from faceloom.shards.loader import Loader, PendingBatch, resume
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.reading import skipped
 
@@ -57,7 +57,7 @@ class ClipLoader(Loader):
         options: dict[str, Any],
     ) -> None:
         self._open_clips = open_clips
-        self._global_batch = global_batch
+        self.global_batch = global_batch
         self._seed = seed
         self._options = options
 
@@ -72,9 +72,9 @@ class ClipLoader(Loader):
         Raises:
             UserError: If the state belongs to a run with a different sample order.
         """
-        global_batch = self._global_batch
+        global_batch = self.global_batch
         has_several_shapes = len(clips.shapes) > 1
-        plan = clips._make_plan(self._seed, global_batch)
+        plan = clips.make_plan(self._seed, global_batch)
 
         # The digest is a hash of all that determines the order, apart from the seed. Two kinds of mismatch get their
         # own advice here, and `resume` below handles the others. Only the state of a mix has `DATASET_STATES_KEY`.
@@ -92,21 +92,21 @@ class ClipLoader(Loader):
                 )
         self._clips = clips
 
-        # `_members` are the non-empty datasets of a mix, or else just `clips`. Each has a reader of stored fields and a
+        # `members` are the non-empty datasets of a mix, or else just `clips`. Each has a reader of stored fields and a
         # decoder. Samples of several shapes take the decoding path too, because preallocated tensors have one shape.
-        self._decoders = {member._reader: member._decoder for member in clips._members}
+        self._decoders = {member.reader: member.decoder for member in clips.members}
         self._needs_decoding = has_several_shapes or any(decoder.is_needed for decoder in self._decoders.values())
 
         # For a mix, map each reader to its dataset's index in the user's list, which is reported with each sample.
         self._places = (
-            dict(zip(self._decoders, clips._places, strict=True)) if isinstance(clips, MixedClipDataset) else {}
+            dict(zip(self._decoders, clips.places, strict=True)) if isinstance(clips, MixedClipDataset) else {}
         )
 
-        # `_listed` is the user's whole list, with None for a dataset without samples. Record which samples each dataset
+        # `listed` is the user's whole list, with None for a dataset without samples. Record which samples each dataset
         # has selected, for `state`.
-        mix_members = clips._listed if isinstance(clips, MixedClipDataset) else ()
+        mix_members = clips.listed if isinstance(clips, MixedClipDataset) else ()
         self._dataset_states = [
-            None if member is None else {skipped.LEFT_OUT_KEY: member._reader._serialise_left_out()}
+            None if member is None else {skipped.LEFT_OUT_KEY: member.reader.serialise_left_out()}
             for member in mix_members
         ]
         rank, world = find_rank(*self._given)
@@ -175,10 +175,10 @@ class ClipLoader(Loader):
 
     def _estimate_sample_nbytes(self) -> int:
         """Estimate the memory of one sample: its stored size, plus its decoded videos and masks at the largest shape."""
-        bytes_per_pixel = sum(_BYTES_PER_PIXEL.get(field, 0) for field in self._clips._members[0]._decoder.fields)
+        bytes_per_pixel = sum(_BYTES_PER_PIXEL.get(field, 0) for field in self._clips.members[0].decoder.fields)
         return super()._estimate_sample_nbytes() + bytes_per_pixel * max(map(math.prod, self._clips.shapes))
 
-    def _submit_batch(self, positions: range) -> _PendingBatch:
+    def _submit_batch(self, positions: range) -> PendingBatch:
         """Submit one read task for each of the plan's ``positions``, and return the batch that the tasks will fill."""
         if not self._needs_decoding:
             return super()._submit_batch(positions)
@@ -189,7 +189,7 @@ class ClipLoader(Loader):
         }
 
         # The empty dictionary takes the place of the preallocated memory, which decoding does not use.
-        return _PendingBatch(
+        return PendingBatch(
             batch,
             [
                 self._pool.submit(self._fill_row, batch, {}, *row_and_position)
@@ -200,7 +200,7 @@ class ClipLoader(Loader):
     def _get_key(self, dataset: ShardedDataset, clip_id: str) -> str:
         """Return the ``__key__`` of a sample, which is its clip id unless a mix has another video with that id."""
         if isinstance(self._clips, MixedClipDataset):
-            return self._clips._keys.get_key(self._places[dataset], clip_id)
+            return self._clips.keys.get_key(self._places[dataset], clip_id)
         return clip_id
 
     def _read_row(
@@ -221,7 +221,7 @@ class ClipLoader(Loader):
             batch["__key__"][row] = self._get_key(dataset, batch["__key__"][row])
             return
 
-        clip = self._decoders[dataset](dataset._read_sample(sample))
+        clip = self._decoders[dataset](dataset.read_sample(sample))
         clip["__key__"] = self._get_key(dataset, clip["__key__"])
         clips = batch[_DECODED_ROWS_KEY]
 
@@ -231,12 +231,12 @@ class ClipLoader(Loader):
             if not all(clips):
                 return
 
-        # Collating raises if the shapes differ. `_gaps` is what had been taken down when the batch was submitted, so if
+        # Collating raises if the shapes differ. `gaps` is what had been taken down when the batch was submitted, so if
         # it is still current, no takedown explains the error.
         try:
             collated = collate_clips(clips)
         except UserError:
-            if self._gaps == self._poll_gaps():
+            if self.gaps == self.poll_gaps():
                 raise
             return  # A takedown has just removed all samples of this shape, so the batch will be read again.
         for field, value in collated.items():

@@ -6,9 +6,9 @@ from typing import Any
 import numpy as np
 
 from faceloom.errors import UserError
-from faceloom.reading.dataset import _DEFAULT_FIELDS
+from faceloom.reading.dataset import DEFAULT_FIELDS
 from faceloom.reading.decoding import META_FIELD, SampleDecoder
-from faceloom.reading.labelled import _STORED_META_KEYS
+from faceloom.reading.labelled import STORED_META_KEYS
 from faceloom.reading.notebook import NotebookSample
 from faceloom.shards.schema import decode_field
 
@@ -42,9 +42,9 @@ class MadeSample(NotebookSample):
         Raises:
             UserError: If the sample has no such field.
         """
-        fields = _DEFAULT_FIELDS if fields is None else [fields] if isinstance(fields, str) else fields
+        fields = DEFAULT_FIELDS if fields is None else [fields] if isinstance(fields, str) else fields
         name = f"the sample {self.clip_id}"
-        decoder = SampleDecoder(name, fields, list(self), dict.fromkeys(_TEXT_KEYS, "") | _STORED_META_KEYS, audio_rate)
+        decoder = SampleDecoder(name, fields, list(self), dict.fromkeys(_TEXT_KEYS, "") | STORED_META_KEYS, audio_rate)
         if missing_fields := [field for field in decoder.stored if field not in self]:
             raise UserError(f"{name} has no field {missing_fields[0]!r}; it has: {', '.join(self)}")
 

@@ -9,7 +9,7 @@ export becomes a *gap*: the other samples keep their indices, and another sample
 
 That reader, :class:`ShardedDataset`, relies on three objects, and this module substitutes each:
 
-- The *join* (``_join``) lists the *parts* to read, each with one tar per *layer* (group of fields). Here, each run is a
+- The *join* (``join``) lists the *parts* to read, each with one tar per *layer* (group of fields). Here, each run is a
   part, and :data:`CLIP_LAYER` is the only layer.
 - The *gaps* tell which samples are gone and which version of a tar is current. Here, they are :class:`_CurrentShards`.
 - The *watcher* (``_watch``) polls for changes. It replaces its ``gaps`` with a new object after each change, so
@@ -34,7 +34,7 @@ from faceloom.shards.dataset import LayerFile
 from faceloom.shards.format.clip_shards import CLIP_LAYER, SHARDS_NAME, ClipShape, ClipShardList
 from faceloom.shards.format.own_arrays import find_own_layer
 from faceloom.shards.index import DamageError
-from faceloom.shards.reader import ShardedDataset, _OpenShard
+from faceloom.shards.reader import OpenShard, ShardedDataset
 from faceloom.shards.reading import origin, skipped
 from faceloom.shards.reading.files import DatasetFiles
 from faceloom.shards.reading.gaps import GAP, TakedownGaps
@@ -94,7 +94,7 @@ class ExportShardReader(ShardedDataset):
         fields: The stored fields to read.
     """
 
-    _join: "_RunJoin"
+    join: "_RunJoin"
 
     def __init__(
         self,
@@ -131,7 +131,7 @@ class ExportShardReader(ShardedDataset):
         # ids.
         digest = hashlib.sha256(json.dumps([(run.shape, run.file, run.samples) for run in runs]).encode()).hexdigest()
         sizes = tuple(run.samples for run in runs)
-        self._join = _RunJoin(files, (CLIP_LAYER,), digest, parts, sizes, gaps=current_shards, runs=runs)
+        self.join = _RunJoin(files, (CLIP_LAYER,), digest, parts, sizes, gaps=current_shards, runs=runs)
 
         # The empty string stands for the checksum that a dataset had when reading began, which an export does not need.
         # `seen` and `looked` are the checksum and the time of the last poll.
@@ -147,14 +147,14 @@ class ExportShardReader(ShardedDataset):
     @property
     def shapes(self) -> dict[ClipShape, tuple[int, ...]]:
         """The number of samples in each run, grouped by shape."""
-        groups = groupby(self._join.runs, lambda run: run.shape)
+        groups = groupby(self.join.runs, lambda run: run.shape)
         return {shape: tuple(run.samples for run in runs) for shape, runs in groups}
 
-    def _serialise_left_out(self) -> skipped.SkippedSamples:
+    def serialise_left_out(self) -> skipped.SkippedSamples:
         """Return the runs for a loader's state. Unlike a dataset, an export stores the samples to read, not those to
         skip.
         """
-        return {CLIP_LAYER: {"runs": json.dumps(self._join.runs)}}
+        return {CLIP_LAYER: {"runs": json.dumps(self.join.runs)}}
 
     def _draw_stand_ins(self, i: int) -> Iterator[int]:
         """Yield the other sample indices in the order in which they replace sample ``i``, starting with those of its
@@ -165,15 +165,15 @@ class ExportShardReader(ShardedDataset):
         # The list holds the first index of each shape, and then the total. The last two arguments seed the order.
         yield from draw_replacements([0, *accumulate(map(sum, self.shapes.values()))], index, "stand-in", index)
 
-    def _read_sample(self, i: int) -> dict[str, Any]:
+    def read_sample(self, i: int) -> dict[str, Any]:
         """Read all fields of sample ``i`` from one version of the export."""
         while True:  # If another thread notices an update between two fields, they may be from different samples.
             shards_before = self._watch.gaps
-            sample = super()._read_sample(i)
+            sample = super().read_sample(i)
             if shards_before is self._watch.gaps:
                 return sample
 
-    def _open_shard(self, join: Any, number: int, open_tar: Any) -> _OpenShard:
+    def _open_shard(self, join: Any, number: int, open_tar: Any) -> OpenShard:
         """Open the tar of run ``number``. If the export no longer has that tar, return a shard that consists only of
         gaps.
         """
@@ -181,7 +181,7 @@ class ExportShardReader(ShardedDataset):
             return super()._open_shard(join, number, open_tar)
 
         # This shard has no clip ids, fields or tars, and the last argument marks all its rows as gaps.
-        return _OpenShard(number, (), {}, {}, {}, set(range(run.samples)))
+        return OpenShard(number, (), {}, {}, {}, set(range(run.samples)))
 
 
 class _Files(DatasetFiles):
@@ -280,7 +280,7 @@ class _ExportWatcher(TakedownWatcher):
         if outdated := tars - {shard.sha256 for shard in self.gaps.shards.values()}:
             logger.warning("%s was updated; clips that were removed from it are skipped", scrubbed(self._root))
             if self._cache is not None:
-                self._cache._erase(outdated)
+                self._cache.erase(outdated)
 
     def _update(self) -> None:
         """Reload ``shards.json`` if it has changed, and evict the replaced tars from the cache."""

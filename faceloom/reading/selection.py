@@ -32,13 +32,13 @@ import pyarrow.compute as pc
 from faceloom.arrow.id_index import is_among
 from faceloom.host.messages.commands import quote_path
 from faceloom.reading.notebook import NotebookSample
-from faceloom.shards.contents.stored_layer import _read_verified_bytes
+from faceloom.shards.contents.stored_layer import read_verified_bytes
 from faceloom.shards.contents.table import META_JSON_COLUMNS, SampleTable, Scope
 from faceloom.shards.dataset import DatasetRecord, LayerFile
 from faceloom.shards.format.inventory import has_file
 from faceloom.shards.format.own_arrays import OWN_PREFIX
 from faceloom.shards.format.own_layers import iter_own_records, list_arrays
-from faceloom.shards.index import DamageError, Entry, _parse_index
+from faceloom.shards.index import DamageError, Entry, parse_index
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, amended_meta, unfinished
 from faceloom.shards.reading.files import index_of
 from faceloom.shards.reading.gaps import TakedownGaps, find_matching_keys, read_first_available
@@ -118,13 +118,13 @@ class SelectedSamples:
         # Load the takedown receipts now. A worker that loaded them during a takedown would miss the one that is being
         # written.
         table.read(["clip_id"], "stored", ())
-        self._files = {BASE_LAYER: {file.part: file for file in record.shards}}
+        self.files = {BASE_LAYER: {file.part: file for file in record.shards}}
         self._fields = self._resolve_fields(fields) if self.sizes else {}
         for layer in {name.layer for name in self._fields.values()} - {BASE_LAYER}:
             if not (layer_record := LayerRecord.load(self.root, layer, record)).complete:
                 raise unfinished(self.root, layer)
-            self._files[layer] = {file.part: file for file in layer_record.shards}
-        self._required_own_layers = sorted(layer for layer in self._files if layer.startswith(OWN_PREFIX))
+            self.files[layer] = {file.part: file for file in layer_record.shards}
+        self._required_own_layers = sorted(layer for layer in self.files if layer.startswith(OWN_PREFIX))
         self._leave_out_lacking()
         if with_own_arrays:
             self._include_own_arrays(checksum)
@@ -134,7 +134,7 @@ class SelectedSamples:
         with suppress(OSError):  # A reader may not be allowed to list the folder of layers, and still gets the base.
             for record in iter_own_records(self.root):
                 if record.complete and record.base == checksum:
-                    self._files[record.layer] = {file.part: file for file in record.shards}
+                    self.files[record.layer] = {file.part: file for file in record.shards}
                     self._fields |= {array.name: FieldName(record.layer, array.field) for array in list_arrays(record)}
 
     def _leave_out_lacking(self) -> None:
@@ -146,8 +146,8 @@ class SelectedSamples:
             return
 
         def count_samples(part: int) -> int:
-            num_stored = self._files[BASE_LAYER][part].samples
-            layer_sizes = [self._files[layer][part].samples for layer in self._required_own_layers]
+            num_stored = self.files[BASE_LAYER][part].samples
+            layer_sizes = [self.files[layer][part].samples for layer in self._required_own_layers]
             partial_sizes = [size for size in (self.sizes[part], *layer_sizes) if size < num_stored]
 
             # If samples are missing for several reasons, these may overlap, so only the indexes can tell.
@@ -233,9 +233,9 @@ class SelectedSamples:
         """List the clip ids of the selected samples in a part, including gaps, so that a takedown moves no sample to
         another worker.
         """
-        keys = gaps.restore_keys(self._files[BASE_LAYER][part], read_indexes(gaps)[BASE_LAYER])
+        keys = gaps.restore_keys(self.files[BASE_LAYER][part], read_indexes(gaps)[BASE_LAYER])
         for layer in self._required_own_layers:
-            layer_keys = set(gaps.restore_keys(self._files[layer][part], read_indexes(gaps)[layer]))
+            layer_keys = set(gaps.restore_keys(self.files[layer][part], read_indexes(gaps)[layer]))
             keys = tuple(key for key in keys if key in layer_keys)
 
         # These are the samples to exclude or, if ids were chosen, the samples to include.
@@ -247,7 +247,7 @@ class SelectedSamples:
         """Read the index of the current version of each of a part's tars, by layer."""
         return {
             layer: read_first_available(gaps.locate(files[part]), self._read_index)
-            for layer, files in self._files.items()
+            for layer, files in self.files.items()
         }
 
     def _resolve_fields(self, fields: Sequence[str] | None) -> dict[str, FieldName]:
@@ -259,7 +259,7 @@ class SelectedSamples:
         added_layers = list(filter(has_layer, ADDED_LAYERS))
 
         # Take the fields of the base layer from the first sample in the first selected part.
-        stored_fields = list(next(iter(self._read_index(self._files[BASE_LAYER][min(self.sizes)]).values())))
+        stored_fields = list(next(iter(self._read_index(self.files[BASE_LAYER][min(self.sizes)]).values())))
         stored_fields += [
             field
             for layer in added_layers
@@ -269,7 +269,7 @@ class SelectedSamples:
         names = {}
         for field in stored_fields if fields is None else [*fields, _META_FIELD]:
             own_field = resolve_own_field(str(self.root), field, has_layer)
-            names[field] = own_field or FieldName._resolve(field, lambda layer: layer in added_layers)
+            names[field] = own_field or FieldName.resolve(field, lambda layer: layer in added_layers)
             if names[field].layer == BASE_LAYER and names[field].field not in stored_fields:
                 raise make_unknown_field_error(str(self.root), field)
 
@@ -281,11 +281,11 @@ class SelectedSamples:
     def _read_index(self, file: LayerFile) -> _TarIndex:
         """Read and verify the index of a tar. Raises :class:`DamageError` if it is damaged."""
         try:
-            data = _read_verified_bytes(path := self.root / index_of(file), file.index_sha256)
+            data = read_verified_bytes(path := self.root / index_of(file), file.index_sha256)
         except DamageError as error:
             raise DamageError(f"{error}; run: faceloom verify {quote_path(self.root)}") from None
         entries: _TarIndex = {}
-        for entry in _parse_index(path, data).entries:
+        for entry in parse_index(path, data).entries:
             entries.setdefault(entry.key, {})[entry.field] = entry
         return entries
 
@@ -315,9 +315,9 @@ class SelectedSamples:
                 entry for field, entry in members.items() if FieldName(layer, field) in self._fields.values()
             ]
             data |= read_first_available(
-                gaps.locate(self._files[layer][part]), partial(self._read_members, entries=wanted_entries)
+                gaps.locate(self.files[layer][part]), partial(self._read_members, entries=wanted_entries)
             )
-        sample = NotebookSample(__key__=key, __url__=str(self.root / self._files[BASE_LAYER][part].file))
+        sample = NotebookSample(__key__=key, __url__=str(self.root / self.files[BASE_LAYER][part].file))
         sample.update((field, data[name]) for field, name in self._fields.items() if name.layer in entries)
 
         # Amend `meta.json` so that it describes the flow and the face tokens of the added layers, if these were read.

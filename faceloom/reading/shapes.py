@@ -33,7 +33,7 @@ from faceloom.reading.ranks import (
     is_called_by_lightning,
     is_called_by_script,
 )
-from faceloom.shards.plan import DatasetShape, Draw, Plan, _draw_numbers, _EpochOrder, permutation
+from faceloom.shards.plan import DatasetShape, Draw, EpochOrder, Plan, draw_numbers, permutation
 
 
 class ShapeOrder(Protocol):
@@ -230,7 +230,7 @@ class ShapePlan(Plan):
         epoch, sample = self._shapes[shape].at(turn * self._batch + position % self._batch)
         return epoch, self._starts[shape] + sample
 
-    def _draw_replacements(self, position: int, dataset: int) -> Iterator[Draw]:
+    def draw_replacements(self, position: int, dataset: int) -> Iterator[Draw]:
         """Yield the other samples in the order in which they replace the one at ``position``, starting with those of
         its shape.
         """
@@ -277,8 +277,8 @@ def draw_replacements(starts: Sequence[int], original: int, *key: int | str) -> 
         shape = (bisect_right(starts, original) - 1 + step) % (len(starts) - 1)
         start, stop = starts[shape : shape + 2]
 
-        # `_draw_numbers` shuffles the offsets within the shape. In the original's own shape, it omits the original.
-        yield from (start + offset for offset in _draw_numbers(stop - start, None if step else original - start, *key))
+        # `draw_numbers` shuffles the offsets within the shape. In the original's own shape, it omits the original.
+        yield from (start + offset for offset in draw_numbers(stop - start, None if step else original - start, *key))
 
 
 def _make_orders(groups: ShapeGroups, seed: int) -> tuple[Sequence[ShapeOrder], list[int]]:
@@ -292,10 +292,10 @@ def _make_orders(groups: ShapeGroups, seed: int) -> tuple[Sequence[ShapeOrder], 
         mix_orders = groups.make_orders(seed)
         return mix_orders, [0] * len(mix_orders)
 
-    # `_EpochOrder` shuffles the shards, and then the samples within groups of shards, which `fixed_windows=False`
+    # `EpochOrder` shuffles the shards, and then the samples within groups of shards, which `fixed_windows=False`
     # enlarges if the shards are small. The shape's index is part of the seed, so each shape gets its own order.
     orders = [
-        _EpochOrder(DatasetShape(str(shape_index), sizes), seed, fixed_windows=False)
+        EpochOrder(DatasetShape(str(shape_index), sizes), seed, fixed_windows=False)
         for shape_index, sizes in enumerate(groups)
     ]
     return orders, [0, *accumulate(map(len, orders))]

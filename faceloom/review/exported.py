@@ -4,7 +4,7 @@ from functools import partial
 from pathlib import Path
 
 from faceloom.arrow.flags import to_numpy_mask
-from faceloom.exports.outcomes import _find_fragment
+from faceloom.exports.outcomes import find_fragment
 from faceloom.exports.record import ExportRecord
 from faceloom.exports.updates.recaptioning import has_caption
 from faceloom.review.clips import ReviewClips
@@ -35,7 +35,7 @@ class ExportedClips:
             return sample["part"], sample["clip_id"]
 
         # The export has one table of outcomes for each part, which is a numbered group of samples.
-        self.rows = SampleDetailCache(export, locate, partial(_find_fragment, export))
+        self.rows = SampleDetailCache(export, locate, partial(find_fragment, export))
 
     def has_caption(self, row: int, caption: str) -> bool:
         """Return whether the exported prompt of the sample at ``row`` was made from ``caption``.

@@ -29,7 +29,7 @@ from faceloom.exports.tars.card import refresh_cards
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize
 from faceloom.people.reviewing import reflects_decisions
-from faceloom.people.run import _is_outdated, find_people
+from faceloom.people.run import are_people_outdated, find_people
 from faceloom.review.behind import describe_unexported_decisions
 from faceloom.review.guard import ProxyAddress, add_security_headers, make_guard_middleware
 from faceloom.review.routes import ReviewRoutes, error_middleware
@@ -171,7 +171,8 @@ def _read_state(dataset: Path, export: Path | None, *, writable: bool) -> Review
     # The table is outdated if the dataset has changed since its faces were clustered, or if it lacks decisions about
     # people.
     if writable and (
-        _is_outdated(people, state.clips.overview.table.record) or not reflects_decisions(people, state.decisions)
+        are_people_outdated(people, state.clips.overview.table.record)
+        or not reflects_decisions(people, state.decisions)
     ):
         find_people(dataset, "review")
         state.refresh()
@@ -209,11 +210,11 @@ def _update_audit_page(dataset: Path, say: Callable[[str], None]) -> None:
 
     A :class:`UserError` is reported through ``say`` instead of being raised.
     """
-    from faceloom.audit.page.page import _has_current_spot_checks
+    from faceloom.audit.page.page import has_current_spot_checks
     from faceloom.builder.steps.audit_page import update_audit_page  # This imports the video decoders.
 
     try:
-        if (page := BuildOutputs.from_dataset(dataset).audit) and not _has_current_spot_checks(page, dataset):
+        if (page := BuildOutputs.from_dataset(dataset).audit) and not has_current_spot_checks(page, dataset):
             say(f"Updating the spot check in {page}")
             update_audit_page(dataset, page)
     except UserError as error:

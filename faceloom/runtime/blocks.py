@@ -119,7 +119,7 @@ class Job(Generic[ItemT, ResultT]):
     payload: ray.ObjectRef | None = None
     failed_on: list[GpuLocation | None] = field(default_factory=list)
     """The GPU (or None) of each worker of the current pool that was lost on this job, whatever the cause."""
-    _full_disks: int = field(default=0, init=False)
+    full_disks: int = field(default=0, init=False)
     """How often the job was set aside because of a full disk."""
 
     @property

@@ -29,7 +29,7 @@ from faceloom.runtime.nodes.node_size import find_limits_ray_misses
 from faceloom.runtime.nodes.outside import explain_external_driver, refuse_external_driver
 from faceloom.runtime.nodes.slow_start import extend_startup_timeouts
 
-_SOCKET_PATH_SUFFIX = "/session_2026-12-31_23-59-59_999999_4194304/sockets/plasma_store"
+SOCKET_PATH_SUFFIX = "/session_2026-12-31_23-59-59_999999_4194304/sockets/plasma_store"
 """The part of a socket's path that Ray appends to its temporary folder, with the longest possible process id."""
 _MAX_START_ATTEMPTS = 4
 _ALLOCATOR_VARIABLES = {"MALLOC_MMAP_THRESHOLD_": str(32 << 20), "MALLOC_TRIM_THRESHOLD_": str(64 << 20)}
@@ -201,7 +201,7 @@ def _folders() -> dict[str, str]:
     preferred_folder = os.environ.get("RAY_TMPDIR") or system_temp
     for folder in (preferred_folder, system_temp, "/tmp", "/var/tmp"):  # noqa: S108 - Ray makes a folder of its own there
         ray_folder = Path(folder).absolute() / "ray"
-        is_short_enough = len(os.fsencode(ray_folder)) + len(_SOCKET_PATH_SUFFIX) <= MAX_SOCKET_PATH_BYTES
+        is_short_enough = len(os.fsencode(ray_folder)) + len(SOCKET_PATH_SUFFIX) <= MAX_SOCKET_PATH_BYTES
         if is_short_enough and os.access(ray_folder if ray_folder.exists() else ray_folder.parent, os.W_OK):
             spill_arguments = (
                 {} if folder in (preferred_folder, system_temp) else {"object_spilling_directory": system_temp}
@@ -209,7 +209,7 @@ def _folders() -> dict[str, str]:
             return {"_temp_dir": str(ray_folder), **spill_arguments}
     raise UserError(
         f"Ray cannot store its files in {preferred_folder}; set RAY_TMPDIR to a writable folder whose path has at "
-        f"most {MAX_SOCKET_PATH_BYTES - len(_SOCKET_PATH_SUFFIX) - len('/ray')} characters"
+        f"most {MAX_SOCKET_PATH_BYTES - len(SOCKET_PATH_SUFFIX) - len('/ray')} characters"
     )
 
 

@@ -45,7 +45,7 @@ from ray.exceptions import ActorUnavailableError, RayActorError, RayError, RayTa
 from faceloom.errors import UserError
 from faceloom.host.gpu.errors import GpuError, is_gpu_error, summarise_gpu_error
 from faceloom.runtime.blocks import Block, Case, ItemT, Job, ResultT
-from faceloom.runtime.failures import Loss, _OversizedItemLoss
+from faceloom.runtime.failures import Loss, OversizedItemLoss
 from faceloom.runtime.nodes.needs import require_on_nodes
 from faceloom.runtime.nodes.placing import list_nodes
 from faceloom.runtime.nodes.room import DISK_FULL_MESSAGE, FullDiskEvent, FullDiskJudge, FullDiskRuling
@@ -77,8 +77,8 @@ _MAX_FULL_DISK_RETRIES = 8
 """How often a job is parked because of a full disk. After that, a full disk counts like any other loss."""
 _MAX_PARKED_JOBS = 20
 """No further block is opened while this many jobs are parked."""
-_WRITERS_PER_NODE = 2
-_WRITER_OPTIONS: dict[str, Any] = {"num_cpus": 0, "scheduling_strategy": "SPREAD"}
+WRITERS_PER_NODE = 2
+WRITER_OPTIONS: dict[str, Any] = {"num_cpus": 0, "scheduling_strategy": "SPREAD"}
 """Ray's options for the task that writes a block. The pools may reserve all CPUs, so a writer that asked for one might
 never start.
 """
@@ -86,21 +86,21 @@ _MANY_CALLS = 64
 """With at least this many pending calls, each pass of the loop handles all that have ended, because each wait visits
 them all.
 """
-_TICK_S = 0.5
+TICK_S = 0.5
 """The interval at which deadlines are checked and progress is reported."""
-_RESIZE_INTERVAL_S = 5.0
+RESIZE_INTERVAL_S = 5.0
 """The interval at which the pools are adapted to the cluster and parked jobs are reconsidered."""
 _STARVED_S = 30.0
 """How long a pool that lacks resources for any worker waits before another pool must give up a worker."""
-_SLOW_START_S = 60.0
+SLOW_START_S = 60.0
 """A pool that has had work but no worker for this long is reported as waiting, even if no cause is known."""
-_LOADING_TIMEOUT_S = 180.0
+LOADING_TIMEOUT_S = 180.0
 """How long a pool's first worker may take to load its models before the engine tries to make room for it."""
 _UNREACHABLE_TIMEOUT_S = 120.0
 """How long a worker may be unreachable before its node counts as lost."""
-_FINAL_WRITE_TIMEOUT_S = 30.0
+FINAL_WRITE_TIMEOUT_S = 30.0
 """How long an engine that is stopping waits for the blocks that are being written."""
-_LOADING_MESSAGE = "it is still loading its models; on a shared cluster, it may also be waiting for resources"
+LOADING_MESSAGE = "it is still loading its models; on a shared cluster, it may also be waiting for resources"
 
 ItemT_contra = TypeVar("ItemT_contra", contravariant=True)
 
@@ -247,7 +247,7 @@ class Engine(Generic[ItemT, ResultT]):
 
     def _check_first_source(self, blocks: Iterator[tuple[int, list[ItemT]]]) -> Iterator[tuple[int, list[ItemT]]]:
         """Yield ``blocks`` unchanged, but first check that the nodes can read the files of the first item."""
-        list_files = self._specs[0]._files if is_checking_nodes() else None
+        list_files = self._specs[0].files if is_checking_nodes() else None
         for number, items in blocks:
             # `list_files` returns the files that a worker opens for an item. It is cleared after its first use.
             if list_files and items:
@@ -267,11 +267,11 @@ class Engine(Generic[ItemT, ResultT]):
         previously_barred = self._barred_nodes
         self._barred_nodes = set(list_barred_nodes())
         for pool in self._pools:
-            pool._kill_idle([worker for worker in pool.idle if worker.node in self._barred_nodes])
+            pool.kill_idle([worker for worker in pool.idle if worker.node in self._barred_nodes])
             if previously_barred - self._barred_nodes:
                 # A worker that is still waiting for a place would keep avoiding the nodes that were barred at its
                 # creation.
-                pool._restart_pending_workers()
+                pool.restart_pending_workers()
         return unfit_nodes
 
     def _count_resources(self) -> dict[str, float]:
@@ -288,7 +288,7 @@ class Engine(Generic[ItemT, ResultT]):
         for pool in self._pools:
             pool.stop()
         if self._writing:  # After an error or Ctrl-C, the end of this process would leave half a block.
-            ray.wait(list(self._writing), num_returns=len(self._writing), timeout=_FINAL_WRITE_TIMEOUT_S)
+            ray.wait(list(self._writing), num_returns=len(self._writing), timeout=FINAL_WRITE_TIMEOUT_S)
 
     def start(self) -> list[ray.ObjectRef]:
         """Start all workers now instead of on demand, and return references that become ready when the workers do."""
@@ -342,9 +342,9 @@ class Engine(Generic[ItemT, ResultT]):
                 self._report_progress(time.monotonic())
                 return
 
-            ready_refs, pending_refs = _wait_for_any(self._list_pending_refs())
+            ready_refs, pending_refs = wait_for_any(self._list_pending_refs())
             now = time.monotonic()
-            is_tick_due = now - self._ticked >= _TICK_S
+            is_tick_due = now - self._ticked >= TICK_S
             # This loop may have stood still for hours. Collect all calls that have ended before checking deadlines,
             # because those have not missed theirs.
             if ready_refs and pending_refs and (is_tick_due or len(pending_refs) + 1 >= _MANY_CALLS):
@@ -383,7 +383,7 @@ class Engine(Generic[ItemT, ResultT]):
         """Enforce deadlines, query unreachable workers, requeue stranded jobs, adapt the pools and report the progress."""
         for pool in self._pools:
             for worker in pool.overdue(now):
-                if pool._pause.has_outage_since(worker.since):  # The delay may be the storage's fault, not the item's.
+                if pool.pause.has_outage_since(worker.since):  # The delay may be the storage's fault, not the item's.
                     pool.replace(worker, worker.job)
                 else:
                     self._handle_lost_worker(
@@ -399,7 +399,7 @@ class Engine(Generic[ItemT, ResultT]):
 
     def _staff(self, now: float) -> None:
         """Adapt the pools to the cluster and to the remaining work, and reconsider the parked jobs when that is due."""
-        if now - self._resized >= _RESIZE_INTERVAL_S:
+        if now - self._resized >= RESIZE_INTERVAL_S:
             self._resized = now
             self._unpark(self._judge.make_rulings(self._list_full_disk_events()))
             self._follow_cluster()
@@ -417,11 +417,11 @@ class Engine(Generic[ItemT, ResultT]):
             DISK_FULL_MESSAGE not in told
             or job is None
             or worker.node is None
-            or job._full_disks >= _MAX_FULL_DISK_RETRIES
+            or job.full_disks >= _MAX_FULL_DISK_RETRIES
             or not is_checking_nodes()
         ):
             return False
-        job._full_disks += 1
+        job.full_disks += 1
         self._parked_jobs.append(_ParkedJob(job, worker.node, time.monotonic()))
         self._record_retry(job, pool, "a disk is full")
         if worker.node in self._barred_nodes:
@@ -435,7 +435,7 @@ class Engine(Generic[ItemT, ResultT]):
         events = []
         for job, node, since in self._parked_jobs:
             spec = self._specs[job.pool]
-            files = spec._files(job.case.item) if spec._files else ()
+            files = spec.files(job.case.item) if spec.files else ()
             events.append(FullDiskEvent(node, spec.needs, files, time.monotonic() - since))
         return events
 
@@ -454,11 +454,11 @@ class Engine(Generic[ItemT, ResultT]):
                 self._parked_jobs.append(parked_job)
 
                 # Stop the node's idle workers, each of which keeps a copy of its last download.
-                pool._free_scratch(parked_job.node)
+                pool.free_scratch(parked_job.node)
             else:
-                if pool._worked_at < parked_job.since:  # No item has succeeded since, so the pool may be at fault.
+                if pool.worked_at < parked_job.since:  # No item has succeeded since, so the pool may be at fault.
                     pool.count_failure(f"{pool.spec.name} ({ruling.told})")
-                self._give_up(job, _OversizedItemLoss(pool.spec.name, job._full_disks, "OSError", ruling.told))
+                self._give_up(job, OversizedItemLoss(pool.spec.name, job.full_disks, "OSError", ruling.told))
 
     def _dismiss_spare_workers(self) -> None:
         """Stop idle workers of earlier pools that no more work can reach, so that later pools can have their memory."""
@@ -522,8 +522,8 @@ class Engine(Generic[ItemT, ResultT]):
 
             # `gpus.fault` describes the last GPU on which the pool's workers kept failing, and is None if there is
             # none.
-            wait_reason = pool.gpus.fault or shortage or _LOADING_MESSAGE
-            if pool.gpus.fault or shortage or now - starved_since >= _SLOW_START_S:
+            wait_reason = pool.gpus.fault or shortage or LOADING_MESSAGE
+            if pool.gpus.fault or shortage or now - starved_since >= SLOW_START_S:
                 self._report_waiting(name, wait_reason, previous_reasons)
             if now - starved_since >= self._wait_s:
                 raise UserError(
@@ -537,7 +537,7 @@ class Engine(Generic[ItemT, ResultT]):
                 key=lambda candidate: candidate.living,
                 default=None,
             )
-            patience_s = _STARVED_S if shortage else _LOADING_TIMEOUT_S
+            patience_s = _STARVED_S if shortage else LOADING_TIMEOUT_S
             if donor is not None and donor.living > 1 and now - starved_since >= patience_s:
                 logger.warning(
                     "stopping a %s worker to free resources for a %s worker: %s", donor.spec.name, name, wait_reason
@@ -624,7 +624,7 @@ class Engine(Generic[ItemT, ResultT]):
             return_value = self._collect(worker, ref)
         except RayError as error:
             # `begin` returns whether the error is a storage outage, and if so pauses the pool.
-            if pool._pause.begin(error):
+            if pool.pause.begin(error):
                 pool.keep(worker)
                 # Idle workers are taken from the end of the list, so this makes the next try prefer another node.
                 pool.idle.sort(key=lambda idle_worker: idle_worker.node != worker.node)
@@ -685,7 +685,7 @@ class Engine(Generic[ItemT, ResultT]):
             and worker.node
             and is_checking_nodes()
         ):
-            files = pool.spec._files(worker.job.case.item) if pool.spec._files else ()
+            files = pool.spec.files(worker.job.case.item) if pool.spec.files else ()
             is_blamed = self._blame(worker.node, min(error_names), files, pool.spec.needs)
         if is_blamed:
             pool.replace(worker, worker.job)
@@ -779,7 +779,7 @@ class Engine(Generic[ItemT, ResultT]):
         )
         if error == "NodeLost":  # Otherwise the job would go from one dead worker to the next, and be blamed for each.
             live_nodes = list_nodes().keys() - {worker.node}
-            pool._kill_idle([idle_worker for idle_worker in pool.idle if idle_worker.node not in live_nodes])
+            pool.kill_idle([idle_worker for idle_worker in pool.idle if idle_worker.node not in live_nodes])
 
         # Decide whether the GPU, the node or the item is to blame.
         is_gpu_fault = error == GpuError.__name__
@@ -855,7 +855,7 @@ class Engine(Generic[ItemT, ResultT]):
 
     def _may_write(self) -> bool:
         """Return whether another write may start, given the limit per node and any pause for a storage outage."""
-        return len(self._writing) < _WRITERS_PER_NODE * self._nodes and not self._pause.remaining_s
+        return len(self._writing) < WRITERS_PER_NODE * self._nodes and not self._pause.remaining_s
 
     def _write_complete_blocks(self) -> None:
         """Start writing the complete blocks, as far as :meth:`_may_write` allows."""
@@ -926,16 +926,16 @@ class Engine(Generic[ItemT, ResultT]):
 
         # Update the estimates of items per second, and of seconds of footage per second.
         progress.pace.note(progress.decided, now)
-        progress._footage_pace.note(progress._decided_s, now)
+        progress.footage_pace.note(progress.decided_s, now)
         self._report(progress)
 
 
-def _wait_for_any(calls: list[ray.ObjectRef]) -> tuple[list[ray.ObjectRef], list[ray.ObjectRef]]:
+def wait_for_any(calls: list[ray.ObjectRef]) -> tuple[list[ray.ObjectRef], list[ray.ObjectRef]]:
     """Wait up to one tick for a call to end, and return a list with at most one ended call, and a list of the others."""
     if not calls:
-        time.sleep(_TICK_S)
+        time.sleep(TICK_S)
         return [], []
-    ready_refs, pending_refs = ray.wait(calls, num_returns=1, timeout=_TICK_S)
+    ready_refs, pending_refs = ray.wait(calls, num_returns=1, timeout=TICK_S)
     return ready_refs, pending_refs
 
 

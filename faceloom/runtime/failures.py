@@ -12,7 +12,7 @@ from typing import Any, Self
 
 from faceloom.host.gpu.errors import GpuError, is_caused_by_gpu, is_gpu_error
 
-_MAX_LISTED_FAILURES = 20
+MAX_LISTED_FAILURES = 20
 
 
 @dataclass(frozen=True)
@@ -42,7 +42,7 @@ class Failure:
             message: Replaces the error's own message.
             of_item: Whether the item is certainly to blame, rather than possibly the worker.
         """
-        _raise_if_machine_fault(error)
+        raise_if_machine_fault(error)
         return cls(stage, type(error).__name__, message or message_of(error), of_item, traceback.format_exc())
 
 
@@ -82,7 +82,7 @@ class Loss:
         return f"{summary}; {remedies.get(self.error, remedies[''])}"
 
 
-class _OversizedItemLoss(Loss):
+class OversizedItemLoss(Loss):
     """The loss of an item whose files do not fit on the disk of any node. The field ``told`` holds the explanation."""
 
     def message(self, item: str, remedies: Mapping[str, str]) -> str:  # noqa: ARG002
@@ -113,7 +113,7 @@ def machine_is_at_fault(error: Exception) -> bool:
     return is_system_error or isinstance(error, MemoryError) or is_known_by_name or is_caused_by_gpu(error)
 
 
-def _raise_if_machine_fault(error: Exception) -> None:
+def raise_if_machine_fault(error: Exception) -> None:
     """Raise ``error`` if the machine is to blame, so that the engine tries the item on another worker.
 
     An error that merely results from a GPU error is raised as a :class:`GpuError`.
@@ -131,7 +131,7 @@ def failure_lines(failed: Sequence[Mapping[str, Any]], name: str) -> Iterator[st
         failed: One row per item, with the columns ``stage``, ``error`` and ``message``.
         name: The column that holds the item's name.
     """
-    for row in failed[:_MAX_LISTED_FAILURES]:
+    for row in failed[:MAX_LISTED_FAILURES]:
         yield f"failed in {row['stage']}: {row[name]}: {row['error']}: {row['message']}"
-    if len(failed) > _MAX_LISTED_FAILURES:
-        yield f"and {len(failed) - _MAX_LISTED_FAILURES} more"
+    if len(failed) > MAX_LISTED_FAILURES:
+        yield f"and {len(failed) - MAX_LISTED_FAILURES} more"

@@ -33,27 +33,27 @@ _MAX_FILE_BYTES = 256 * 2**20
 _NUM_BACKUP_FILES = 3
 _STANDARD_RECORD_FIELDS = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
-_JSON_ONLY = {"_json_only": True}
+JSON_ONLY = {"_json_only": True}
 """Pass this as ``extra`` to keep a line out of the human-readable log, when the user is informed in another way."""
 _MAX_BUFFERED_LINES = 1000
 
 
-def _is_for_people(record: logging.LogRecord) -> bool:
+def is_for_people(record: logging.LogRecord) -> bool:
     """Return whether ``record`` belongs in the human-readable log."""
     return not getattr(record, "_json_only", False)
 
 
 logging.addLevelName(NOTE, "NOTE")
 if logging.lastResort is not None:  # it prints the warnings of a program that has set up no logging
-    logging.lastResort.addFilter(_is_for_people)
+    logging.lastResort.addFilter(is_for_people)
 
 
-def _wants_json() -> bool:
+def wants_json() -> bool:
     """Return whether the environment asks for JSON lines on standard error."""
     return os.environ.get("FACELOOM_LOG") == "json"
 
 
-def _choose_level(error: BaseException | None) -> int:
+def choose_level(error: BaseException | None) -> int:
     """Return the log level for the end of a run: INFO for success, WARNING for an interruption, and ERROR for a failure."""
     if error is None:
         return logging.INFO
@@ -65,13 +65,13 @@ def set_up() -> None:
     JSON.
     """
     handler = _CurrentStderrHandler()
-    if _wants_json():
+    if wants_json():
         handler.setFormatter(JsonLines({}))
         handler.setLevel(logging.INFO)
     else:
         handler.setFormatter(_PlainFormatter())
         handler.setLevel(NOTE)
-        handler.addFilter(_is_for_people)
+        handler.addFilter(is_for_people)
     logger = logging.getLogger(_LOGGER_NAME)
     for old_handler in [
         installed_handler
@@ -135,7 +135,7 @@ def _attach_file(path: Path | None, context: dict[str, Any]) -> Iterator[logging
         handler.close()
 
 
-class _DeferredFileHandler(logging.Handler):
+class DeferredFileHandler(logging.Handler):
     """A context manager that buffers log lines until :meth:`open` is called, and then writes them to a JSON log file.
 
     A command that is refused before that therefore writes nothing. Once the file is open, it also records the error
@@ -150,7 +150,7 @@ class _DeferredFileHandler(logging.Handler):
         self._file: logging.Handler | None = None
         self._attached = ExitStack()
 
-    def __enter__(self) -> "_DeferredFileHandler":
+    def __enter__(self) -> "DeferredFileHandler":
         logger = logging.getLogger(_LOGGER_NAME)
         logger.addHandler(self)
         logger.setLevel(logging.INFO)
@@ -161,7 +161,7 @@ class _DeferredFileHandler(logging.Handler):
         with self._attached:
             if error is not None and self._file is not None:
                 message = f"{self._command} ended ({type(error).__name__}: {error})"
-                self._file.handle(_make_record(_LOGGER_NAME, _choose_level(error), message))
+                self._file.handle(_make_record(_LOGGER_NAME, choose_level(error), message))
 
     def emit(self, record: logging.LogRecord) -> None:
         """Buffer a record, dropping the oldest one if the buffer is full."""
@@ -177,7 +177,7 @@ class _DeferredFileHandler(logging.Handler):
             self._file.handle(self._buffered_records.popleft())
 
 
-class _JsonTextStream(io.StringIO):
+class JsonTextStream(io.StringIO):
     """A stream that forwards plain text to standard error as JSON lines, so that a log collector can parse every line."""
 
     def write(self, text: str) -> int:

@@ -121,14 +121,14 @@ class Progress:
     blocks_committed: int = 0
     """Blocks committed by this run."""
     pace: Pace = field(default_factory=Pace)
-    _footage_s: float = 0.0
+    footage_s: float = 0.0
     """The seconds of footage in all clips, if they are known."""
-    _decided_s: float = 0.0
+    decided_s: float = 0.0
     """The seconds of footage in the clips that have an outcome."""
-    _footage_pace: Pace = field(default_factory=Pace)
-    _pool_names: dict[str, str] = field(default_factory=dict)
+    footage_pace: Pace = field(default_factory=Pace)
+    pool_names: dict[str, str] = field(default_factory=dict)
     """Display names for pools, which :func:`describe` uses. A pool's key in JSON and metrics stays the same."""
-    _noun: str = _DEFAULT_NOUN
+    noun: str = _DEFAULT_NOUN
     """The word for one item in progress lines. The keys in JSON and metrics say "clips" for every kind of item."""
 
     def state(self) -> "State":
@@ -160,16 +160,16 @@ class Progress:
             "blocks_open": self.blocks_open,
             "blocks_committed": self.blocks_committed,
         }
-        if self._pool_names:
-            state["pool_names"] = self._pool_names
-        if self._noun != _DEFAULT_NOUN:
-            state["noun"] = self._noun
-        if self._footage_s:
-            state["footage_s"] = self._footage_s
-            state["decided_s"] = self._decided_s
+        if self.pool_names:
+            state["pool_names"] = self.pool_names
+        if self.noun != _DEFAULT_NOUN:
+            state["noun"] = self.noun
+        if self.footage_s:
+            state["footage_s"] = self.footage_s
+            state["decided_s"] = self.decided_s
             # Estimate the remaining time from the footage, because a piece of a long video takes longer than a short clip.
-            if pace := self._footage_pace.recent:
-                state["left_s"] = max(0.0, round(self._footage_s - self._decided_s, 3)) / pace
+            if pace := self.footage_pace.recent:
+                state["left_s"] = max(0.0, round(self.footage_s - self.decided_s, 3)) / pace
         return state
 
 

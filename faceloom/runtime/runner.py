@@ -64,9 +64,9 @@ class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
         self, command: str, lease: Path | Lease, output: Path, report: Callable[[Progress], None], progress: Progress
     ) -> None:
         self._watch = Watch(command, lease, output, report)
-        self._output = output
+        self.output = output
         self.progress = progress
-        self.progress._noun = self._noun
+        self.progress.noun = self._noun
 
     @abstractmethod
     def identity(self, item: ItemT, /) -> str:
@@ -115,7 +115,7 @@ class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
         try:
             return self._commit(block, results, payloads)
         except OSError as error:
-            raise make_write_error(self._output, error) from None
+            raise make_write_error(self.output, error) from None
 
     def committed(self, _block: int, write_result: Any, /) -> None:
         """Add the size of a committed block to the metrics, if its write task returned a number of bytes."""
@@ -177,7 +177,7 @@ class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
             needs=pool.needs,
             close=close,
             source=source,
-            _files=files,
+            files=files,
         )
 
         # `BlockScheduler` is the subclass of `Engine` that can hand whole blocks to the nodes.
@@ -190,7 +190,7 @@ class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
             blocks,
             item_mib=item_mib,
             held_mib=held_mib,
-            where=str(self._output),
+            where=str(self.output),
             progress=self.progress,
             report=self._watch.report,
             sizes=lambda resources: [size(resources)],

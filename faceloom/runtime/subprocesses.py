@@ -38,11 +38,11 @@ def apart(
         deadline_s: How long one item may take.
         start: A picklable function that each process calls before its first item.
     """
-    with closing(_SubprocessPool(work, start)) as pool:
+    with closing(SubprocessPool(work, start)) as pool:
         yield from pool.map(items, workers, deadline_s)
 
 
-class _SubprocessPool(Generic[ItemT, ResultT]):
+class SubprocessPool(Generic[ItemT, ResultT]):
     """A set of processes that apply ``work`` to items, and can be reused for several calls of :meth:`map`.
 
     They are started when they are needed, call ``start`` first, and run until :meth:`close`.
@@ -51,7 +51,7 @@ class _SubprocessPool(Generic[ItemT, ResultT]):
     def __init__(self, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None = None) -> None:
         self._work = work
         self._start = start
-        self._idle: list[_SubprocessWorker[ItemT, ResultT]] = []
+        self._idle: list[SubprocessWorker[ItemT, ResultT]] = []
 
     def map(self, items: Sequence[ItemT], workers: int, deadline_s: float) -> Iterator[ResultT | None]:
         """Yield the result of each item in order, with at most ``workers`` processes busy at a time.
@@ -60,13 +60,13 @@ class _SubprocessPool(Generic[ItemT, ResultT]):
         """
         pending_items = deque(enumerate(items))
         results: dict[int, ResultT | None] = {}
-        busy_workers: list[_SubprocessWorker[ItemT, ResultT]] = []
+        busy_workers: list[SubprocessWorker[ItemT, ResultT]] = []
         idle_workers = self._idle = [worker for worker in self._idle if worker.lives]
         try:
             for next_index in range(len(items)):
                 while next_index not in results:
                     while pending_items and len(busy_workers) < workers:
-                        worker = idle_workers.pop() if idle_workers else _SubprocessWorker(self._work, self._start)
+                        worker = idle_workers.pop() if idle_workers else SubprocessWorker(self._work, self._start)
                         worker.send_item(*pending_items.popleft())
                         busy_workers.append(worker)
                     ready_connections = wait([worker.connection for worker in busy_workers], _POLL_INTERVAL_S)
@@ -129,7 +129,7 @@ class Child:
         self.connection.close()
 
 
-class _SubprocessWorker(Child, Generic[ItemT, ResultT]):
+class SubprocessWorker(Child, Generic[ItemT, ResultT]):
     """A process that applies a function to one item at a time.
 
     Attributes:

@@ -23,7 +23,7 @@ from ray.exceptions import RayError, RayTaskError
 
 from faceloom.errors import UserError
 from faceloom.host.messages.waiting import list_wait_reasons, set_wait_reason
-from faceloom.runtime.jobs.lease import _check_held_leases
+from faceloom.runtime.jobs.lease import check_held_leases
 from faceloom.runtime.nodes.placing import (
     AutoscalerDemand,
     apply_placement,
@@ -219,7 +219,7 @@ class TaskQueue:
     def _start_task(self, task: _Task) -> None:
         """Submit a task, preferably to the least busy of the nodes on which it has been tried least often."""
         # This raises if another process has taken over the output, to which the task might write.
-        _check_held_leases()
+        check_held_leases()
         # A node on which tasks fail is the least busy one, but a retry should go elsewhere.
         task.node = min(
             self._cpus_by_node,

@@ -16,7 +16,7 @@ from itertools import chain, count
 from pathlib import Path
 from typing import Any
 
-from faceloom.config import _read_settings, leaves, resolve
+from faceloom.config import leaves, read_settings, resolve
 from faceloom.errors import UserError
 from faceloom.host import machine
 from faceloom.host.launchers import RankLauncher, format_address_option, format_train_command, list_usable_ranks
@@ -434,5 +434,5 @@ def _read_command_settings(source: str | None, command: str) -> dict[str, Any]:
     ``source`` is None or unreadable.
     """
     with suppress(UserError):
-        return leaves(resolve_raw_settings(_read_settings(resolve(source), command)[0])) if source else {}
+        return leaves(resolve_raw_settings(read_settings(resolve(source), command)[0])) if source else {}
     return {}

@@ -17,7 +17,7 @@ from faceloom.shards.format.tracks import get_track_ids
 from faceloom.shards.reading.skipped import SkippedSamples
 from faceloom.shards.side_tables.relations import related
 from faceloom.splits.people_needed import MAX_COUNTED_PEOPLE
-from faceloom.splits.ties import _qualify_with_dataset, name_sources
+from faceloom.splits.ties import name_sources, qualify_with_dataset
 
 _COLUMNS = (
     "clip_id",
@@ -91,6 +91,6 @@ def _label_people(rows: pa.Table, relations: pa.Table | None) -> pa.ChunkedArray
         groups = related(pa.table({"clip_id": get_track_ids(rows)}), relations)["person_group"]
         fallback = pc.coalesce(groups.cast(pa.string()), fallback)
     return pc.coalesce(
-        _qualify_with_dataset(rows, "person_name", "person_id", "person"),
+        qualify_with_dataset(rows, "person_name", "person_id", "person"),
         pc.binary_join_element_wise(UNKNOWN_PREFIX, fallback, ""),
     )

@@ -70,7 +70,7 @@ class FootageGroups:
 
 def name_sources(rows: pa.Table) -> pa.ChunkedArray:
     """Return the source of each ledger row as ``dataset/source_key``. A duplicate file gets the name of its original."""
-    return _qualify_with_dataset(rows, "duplicate_of", "source_key")
+    return qualify_with_dataset(rows, "duplicate_of", "source_key")
 
 
 def find_footage_groups(root: Path, rows: pa.Table) -> FootageGroups:
@@ -108,7 +108,7 @@ def find_identity_groups(root: Path, rows: pa.Table) -> IdentityGroups:
     )
 
 
-def _qualify_with_dataset(tracks: pa.Table, *columns: str) -> pa.ChunkedArray:
+def qualify_with_dataset(tracks: pa.Table, *columns: str) -> pa.ChunkedArray:
     """Return, for each row, ``dataset/value`` with the first non-empty value in ``columns``, or null if there is none.
 
     Columns that an older ledger lacks are skipped.
@@ -133,11 +133,11 @@ def _group_tied_tracks(root: Path, tracks: pa.Table, people: pa.Table, source: p
 
     num_tracks = len(tracks)
     track_ids = get_track_ids(tracks)
-    names = _qualify_with_dataset(tracks, "person_id"), people["person_name"]
+    names = qualify_with_dataset(tracks, "person_id"), people["person_name"]
     tie_columns = [
         [people["person"]],
         [without_person(source)],
-        [*names, without_person(_qualify_with_dataset(tracks, "may_show"))],
+        [*names, without_person(qualify_with_dataset(tracks, "may_show"))],
     ]
     if (relations := find_relations(root)) is not None:
         tie_columns.append([without_person(related(pa.table({"clip_id": track_ids}), relations)["person_group"])])
@@ -157,7 +157,7 @@ def _link_copies(root: Path, tracks: pa.Table) -> _IntArray:
     # Signatures are fingerprints of the footage, and ``order`` maps their numbers back to rows of ``tracks``. Tracks of
     # one source are not compared.
     with gathered([root], [get_track_ids(tracks)]) as (signatures, order):
-        links = find_links(signatures, codes_of(_qualify_with_dataset(tracks, "source_key"))[order])
+        links = find_links(signatures, codes_of(qualify_with_dataset(tracks, "source_key"))[order])
     return order[np.array([(link.a, link.b) for link in links], np.int64).reshape(-1, 2)]
 
 

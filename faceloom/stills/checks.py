@@ -27,7 +27,7 @@ from faceloom.curation.overlays.laid_text import bound_line
 from faceloom.curation.overlays.overlay_search import OverlaySearch
 from faceloom.curation.overlays.overlays import ShotOverlays
 from faceloom.curation.overlays.views import scale_box
-from faceloom.curation.planning.model_files import _overlay_weights
+from faceloom.curation.planning.model_files import list_overlay_weights
 from faceloom.curation.quality.quality import face_sharpness
 from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.table import first_failure
@@ -141,14 +141,14 @@ class StillChecker:
 
         # Create the measures with the build's settings and its versions of their weights.
         measures = [
-            measure_class(**config.measures[measure_class.name])._with_versions(config.weights)
+            measure_class(**config.measures[measure_class.name]).with_weight_versions(config.weights)
             for measure_class in (Picture, Cover, Company)
             if measure_class.name in config.measures
         ]
 
         # Only the thorough overlay search is used for stills. Download the models that this machine lacks, and load
         # them.
-        overlay_weights = _overlay_weights(config) if config.overlays.thorough else {}
+        overlay_weights = list_overlay_weights(config) if config.overlays.thorough else {}
         bring_to_node(
             overlay_weights | {model: f"measures.{measure.name}" for measure in measures for model in measure.models}
         )

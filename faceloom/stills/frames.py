@@ -214,7 +214,7 @@ class StillCandidateFinder:
         if (
             not people
             or people[0].aside
-            or any(reader.detect_conversion_errors(census_frames, people[0].census._panel).values())
+            or any(reader.detect_conversion_errors(census_frames, people[0].census.panel).values())
         ):
             return
 
@@ -228,7 +228,7 @@ class StillCandidateFinder:
         separated_person = reader.separate_bodies(people[0], census_frames)
         panel_bodies = {} if separated_person is people[0] else separated_person.silhouettes or {}
         with suppress(NotAnalysed):
-            overlays = reader.detect_overlays(shot, census_frames, census._panel)
+            overlays = reader.detect_overlays(shot, census_frames, census.panel)
         times_s = (census_frames.times_s - segment.probed.pts_s[0]).round(6).tolist()
         # Skip the first and the last census frame, because the ends of a shot may be part of a transition.
         sightings = [
@@ -249,9 +249,9 @@ class StillCandidateFinder:
                 candidate,
                 time_s=times_s[index],
                 content=census.content,
-                others=[box for box in other_faces if is_inside(box, census._panel)],
-                bodies=[box for box in panel_bodies.get(index, candidate.bodies) if is_inside(box, census._panel)],
-                panel=census._panel,
+                others=[box for box in other_faces if is_inside(box, census.panel)],
+                bodies=[box for box in panel_bodies.get(index, candidate.bodies) if is_inside(box, census.panel)],
+                panel=census.panel,
                 statistics={**candidate.statistics, "inset": census.inset},
                 overlays=None if overlays is None else ShotOverlays(*current_overlays),
                 near_s=times_s[neighbours],
@@ -263,7 +263,7 @@ class StillCandidateFinder:
 
         It has no time, as suits a photo. For a video frame, the caller fills in the remaining fields.
         """
-        pose = self.config._head_geometry.fit(face.points[None], census_frames.size, self.canonical).pose
+        pose = self.config.head_geometry.fit(face.points[None], census_frames.size, self.canonical).pose
         height_px = float(face_height_px(face.points, *census_frames.size))
         lips = face.points[INNER_LIP_MIDDLES, :2] * census_frames.size
         statistics = {

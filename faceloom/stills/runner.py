@@ -59,11 +59,11 @@ _TRIES_PER_STILL = 6
 _MIN_TRY_LIMIT = 20
 """The limit on decoded candidates is never lower than this."""
 _MAX_OPEN_SOURCES = 4
-_MIN_TASKS = 64
+MIN_TASKS = 64
 """People share a task only if that leaves this many tasks, and one for every two blocks, because a cluster's size suits
 its footage.
 """
-_MAX_PEOPLE_PER_TASK = 16
+MAX_PEOPLE_PER_TASK = 16
 """The maximum number of people who share a task."""
 _TASK_BYTES = 3 << 29
 """The memory that a task reserves for the models and the largest photo: 1.5 GiB."""
@@ -158,7 +158,7 @@ def run_stills_jobs(
         jobs = chain([first_job], jobs)
 
     record = DatasetRecord.load(dataset)
-    jobs_per_task = min(_MAX_PEOPLE_PER_TASK, max(1, num_jobs // max(_MIN_TASKS, record.manifest.blocks // 2)))
+    jobs_per_task = min(MAX_PEOPLE_PER_TASK, max(1, num_jobs // max(MIN_TASKS, record.manifest.blocks // 2)))
     run_task = partial(_run_task, dataset.absolute(), json.dumps(record.config), SourceFinder(dataset))
 
     # Take the jobs lazily, ``jobs_per_task`` at a time, until the list is empty.

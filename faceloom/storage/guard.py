@@ -25,15 +25,15 @@ from typing import Any
 
 from faceloom.storage.runs import DriverRun, find_driver, find_run
 from faceloom.storage.storage_errors import (
-    _is_throttled,
-    _lacks_credentials,
-    _lacks_error_code,
-    _may_be_outage,
-    _rejects_checksum,
     is_refused,
+    is_throttled,
     is_transient,
+    lacks_credentials,
+    lacks_error_code,
+    may_be_outage,
+    rejects_checksum,
 )
-from faceloom.storage.transfers import _is_in_retry_loop, current
+from faceloom.storage.transfers import current, is_in_retry_loop
 
 _READ_METHODS = frozenset({"cat_file", "get_file", "info", "size", "exists", "isfile", "open"})
 _LISTING_METHODS = frozenset({"ls", "listdir", "find", "glob", "isdir", "call_s3"})
@@ -63,12 +63,12 @@ _reload_lock = threading.Lock()
 @contextmanager
 def suspend_guard() -> Iterator[None]:
     """Turn off the guard's retries and lease checks within the block, for example for the requests of a lease itself."""
-    retry_token = _is_in_retry_loop.set(True)
+    retry_token = is_in_retry_loop.set(True)
     lease_token = _should_check_leases.set(False)
     try:
         yield
     finally:
-        _is_in_retry_loop.reset(retry_token)
+        is_in_retry_loop.reset(retry_token)
         _should_check_leases.reset(lease_token)
 
 
@@ -185,14 +185,14 @@ class StorageRequest:
         transfer.
         """
         try_once = partial(self._try_once, partial(method, *args, **kwargs))
-        if _is_in_retry_loop.get():
+        if is_in_retry_loop.get():
             return try_once()
         verb = "reading" if self.name in _READ_METHODS else "listing" if self.name in _LISTING_METHODS else "writing"
-        return current()._retry(f"{verb} {self.key}", try_once, only_in_run=True)
+        return current().retry(f"{verb} {self.key}", try_once, only_in_run=True)
 
     def is_checksum_unsupported(self, error: Exception) -> bool:
         """Return whether an upload's checksum was rejected, and the bucket has accepted none from this process."""
-        return self.name in _UPLOAD_METHODS and self._bucket not in _written and _rejects_checksum(error)
+        return self.name in _UPLOAD_METHODS and self._bucket not in _written and rejects_checksum(error)
 
     def can_wait(self) -> bool:
         """Return whether this process is part of a run that would wait out an outage of this storage.
@@ -213,7 +213,7 @@ class StorageRequest:
 
     def is_outage(self, error: Exception) -> bool:
         """Return whether an error concerns the whole storage and not just this object. This may probe another object."""
-        if _is_throttled(error) or _lacks_credentials(error):
+        if is_throttled(error) or lacks_credentials(error):
             return True
 
         # A transient failure of a write or a listing counts as an outage. A read may fail for one object alone, so ask
@@ -221,7 +221,7 @@ class StorageRequest:
         if is_transient(error):
             probe_key = f"{self.key.rpartition('/')[0] or self.key}/.faceloom-probe"
             return self.name not in _READ_METHODS or (
-                (probe_error := self._probe(probe_key)) is not None and _may_be_outage(probe_error)
+                (probe_error := self._probe(probe_key)) is not None and may_be_outage(probe_error)
             )
         # A revoked session gets the same answer as a forbidden object. To tell them apart, probe an object that was
         # readable before.
@@ -301,18 +301,18 @@ class StorageRequest:
         S3's answer to a HEAD request has no error code, so the object is then probed with a GET, whose answer has one.
         If S3 credentials are missing or expired, or are refused during a run, this also searches for new ones.
         """
-        if _lacks_error_code(error):
+        if lacks_error_code(error):
             probe_error = self._probe(self.key)
 
             # If the probe is not refused just after the credentials have changed, the request probably used the old
             # ones. A ``ConnectionError`` counts as transient, so the request is repeated.
-            if probe_error is not None and _may_be_outage(probe_error):
+            if probe_error is not None and may_be_outage(probe_error):
                 error = probe_error
             elif self.has_new_credentials() and not (probe_error and is_refused(probe_error)):
                 return ConnectionError("the credentials were renewed during a request")
-        if "s3" in self.system.protocol and (_lacks_credentials(error) or (is_refused(error) and find_run())):
+        if "s3" in self.system.protocol and (lacks_credentials(error) or (is_refused(error) and find_run())):
             _reload_credentials(self.system)
-        return error if _may_be_outage(error) else None
+        return error if may_be_outage(error) else None
 
     def _probe(self, key: str) -> Exception | None:
         """Read the first byte of an object, and return the error, or None if the read succeeded."""

@@ -8,7 +8,7 @@ from typing import Any, ParamSpec, TypeVar, cast
 
 _P = ParamSpec("_P")
 _T = TypeVar("_T")
-_read_cache: ContextVar[dict[object, Any] | None] = ContextVar("read_once", default=None)
+read_cache: ContextVar[dict[object, Any] | None] = ContextVar("read_once", default=None)
 """Maps a function and its arguments to the result. It is None outside a :func:`cache_reads` block."""
 
 
@@ -18,12 +18,12 @@ def cache_reads() -> Iterator[None]:
 
     The block must not write, because the cache is never invalidated. Nested blocks share one cache.
     """
-    outer_cache = _read_cache.get()
-    token = _read_cache.set({} if outer_cache is None else outer_cache)
+    outer_cache = read_cache.get()
+    token = read_cache.set({} if outer_cache is None else outer_cache)
     try:
         yield
     finally:
-        _read_cache.reset(token)
+        read_cache.reset(token)
 
 
 def cacheable_read(read: Callable[_P, _T]) -> Callable[_P, _T]:
@@ -34,7 +34,7 @@ def cacheable_read(read: Callable[_P, _T]) -> Callable[_P, _T]:
 
     @wraps(read)
     def read_once(*args: _P.args, **kwargs: _P.kwargs) -> _T:
-        if (cache := _read_cache.get()) is None:
+        if (cache := read_cache.get()) is None:
             return read(*args, **kwargs)
         if (key := (read, args, *kwargs.items())) not in cache:
             cache[key] = read(*args, **kwargs)

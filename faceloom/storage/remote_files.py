@@ -14,7 +14,7 @@ from threading import Semaphore
 from typing import Any
 
 from faceloom.storage import transfers
-from faceloom.storage.transfers import _split_remote_path
+from faceloom.storage.transfers import split_remote_path
 
 _LOCAL_COPY_SLOTS = Semaphore(4)
 """Limits how many files :func:`copy_file` holds on the local disk at once, because each may be a large tar."""
@@ -30,7 +30,7 @@ def get_entry_version(entry: Mapping[str, object]) -> tuple[object, ...]:
 
 def list_entries(folder: Path) -> dict[str, dict[str, Any]]:
     """Return fsspec's description of each entry in a remote folder, by name. It is empty if there is no such folder."""
-    system, key = _split_remote_path(folder)
+    system, key = split_remote_path(folder)
     try:
         if "s3" in system.protocol:
             return transfers.current().run(f"listing {folder}", lambda: dict(_list_s3(system, key)))
@@ -83,10 +83,10 @@ def copy_file(path: Path, target: Path) -> None:
     S3 copies on the server if it can. Otherwise the file is downloaded and uploaded again, because Azure's own copy may
     return before it has finished.
     """
-    system, key = _split_remote_path(path)
+    system, key = split_remote_path(path)
     if "s3" in system.protocol:
         try:
-            transfers.current().run(f"writing {target}", lambda: system.cp_file(key, _split_remote_path(target)[1]))
+            transfers.current().run(f"writing {target}", lambda: system.cp_file(key, split_remote_path(target)[1]))
             return
         except FileNotFoundError:
             raise
@@ -104,6 +104,6 @@ def copy_file(path: Path, target: Path) -> None:
 
 def delete_file(path: Path) -> None:
     """Delete a remote file if it exists. Unlike ``unlink``, this raises ``OSError`` if S3 refuses."""
-    system, key = _split_remote_path(path)
+    system, key = split_remote_path(path)
     with suppress(FileNotFoundError):
         transfers.current().run(f"deleting {path}", lambda: system.rm_file(key))

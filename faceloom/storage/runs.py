@@ -23,9 +23,9 @@ from types import FrameType
 from typing import Any, NamedTuple
 
 from faceloom.errors import UserError
-from faceloom.storage import board as _board
+from faceloom.storage import board
 from faceloom.storage.outage import NEVER_WORKED_PREFIX, RENEW_CREDENTIALS_SUFFIX, OutageError, OutageTimer, logger
-from faceloom.storage.storage_errors import _has_expired, _is_throttled, _lacks_credentials, is_refused, reason, remedy
+from faceloom.storage.storage_errors import has_expired, is_refused, is_throttled, lacks_credentials, reason, remedy
 
 _LEASE_TRUST_S = 30.0
 """How long a worker trusts a lease after its renewal. This is half the time after which a lease can be taken over."""
@@ -65,8 +65,8 @@ class DriverRun:
         self._id = secrets.token_hex(8)
         self._wait_s = wait_s
         self._working_storages: set[str] = set()
-        self._outages: dict[str, OutageTimer] = {}
-        self._gave_up: str | None = None
+        self.outages: dict[str, OutageTimer] = {}
+        self.gave_up: str | None = None
         self._published_state: object = None
         self._publish_lock = threading.Lock()
         self.stopped = threading.Event()
@@ -81,7 +81,7 @@ class DriverRun:
     def can_wait_for(self, storage: str) -> bool:
         """Return whether ``storage`` is worth waiting for, because it has worked for the driver or a worker."""
         # A worker publishes True under this name once the storage has worked for it.
-        return storage in self._working_storages or bool(_board.get_shared_value(f"{self._id}/{storage}"))
+        return storage in self._working_storages or bool(board.get_shared_value(f"{self._id}/{storage}"))
 
     def pause(self, storage: str, description: str, error: Exception) -> None:
         """Sleep until the next try during an outage.
@@ -97,22 +97,22 @@ class DriverRun:
                 # ``record_failure`` returns the seconds until the next try, or raises ``UserError`` if the outage has
                 # lasted too long.
                 self.stopped.wait(
-                    self._outages.setdefault(storage, OutageTimer(self._wait_s)).record_failure(
+                    self.outages.setdefault(storage, OutageTimer(self._wait_s)).record_failure(
                         _make_outage_error(description, error)
                     )
                 )
             except UserError as timeout_error:
-                self._gave_up = str(timeout_error)
+                self.gave_up = str(timeout_error)
                 self.stopped.set()
 
         # A run that was stopped without giving up has been interrupted by Ctrl-C or SIGTERM, or has ended.
         if self.stopped.is_set():
-            raise _GaveUp(self._gave_up) if self._gave_up else KeyboardInterrupt
+            raise _GaveUp(self.gave_up) if self.gave_up else KeyboardInterrupt
 
     def end_pause(self, storage: str) -> None:
         """End the wait for ``storage`` that :meth:`pause` began, and log that it answers again."""
         # A timer has a ``reason`` only while its outage lasts.
-        if (outage := self._outages.get(storage)) and outage.reason and not self.stopped.is_set():
+        if (outage := self.outages.get(storage)) and outage.reason and not self.stopped.is_set():
             logger.warning("the storage is reachable again")
             outage.end()
 
@@ -135,11 +135,11 @@ class DriverRun:
             )
 
             # Compare the job id too, so that the state is published again once the driver has joined a cluster.
-            if (job_and_state := (_board.get_ray_job_id(), run_state)) != self._published_state:
-                _board.put_shared_value("run", run_state)
+            if (job_and_state := (board.get_ray_job_id(), run_state)) != self._published_state:
+                board.put_shared_value("run", run_state)
                 self._published_state = job_and_state
 
-    def _publish_until_stopped(self) -> None:
+    def publish_until_stopped(self) -> None:
         """Publish the state periodically until the run stops."""
         while not self.stopped.wait(_PUBLISH_INTERVAL_S):  # The driver may join its cluster at any time.
             self.publish_state()
@@ -165,7 +165,7 @@ class WorkerRun:
             max_age_s: If a run is already known, a cached state that is younger than this is used.
         """
         if self._id is None or abs(time.time() - self._read_at) >= max_age_s:
-            run_state = _board.get_shared_value("run") or {"id": None, "worked": [], "leases": []}
+            run_state = board.get_shared_value("run") or {"id": None, "worked": [], "leases": []}
             self._id = run_state["id"]
             self._driver_storages = run_state["worked"]
             self._leases = run_state["leases"]
@@ -176,7 +176,7 @@ class WorkerRun:
         """Publish that ``storage`` has worked for a worker. Another worker that starts during an outage relies on this."""
         if (name := f"{self._id}/{storage}") not in self._published_names:
             self._published_names.add(name)
-            _board.put_shared_value(name, True)
+            board.put_shared_value(name, True)
 
     def can_wait_for(self, _storage: str) -> bool:
         """Return whether a run is in progress, so that outages of any storage should be reported to its driver."""
@@ -193,10 +193,10 @@ class WorkerRun:
         """
         # The outage is worth waiting for if the storage asks for fewer requests, or has worked for a worker. It is also
         # if the storage has worked for the driver, unless this worker's credentials are missing or unknown.
-        has_wrong_credentials = _lacks_credentials(error) and not _has_expired(error)
+        has_wrong_credentials = lacks_credentials(error) and not has_expired(error)
         if (
-            _is_throttled(error)
-            or _board.get_shared_value(f"{self._id}/{storage}")
+            is_throttled(error)
+            or board.get_shared_value(f"{self._id}/{storage}")
             or (storage in self._driver_storages and not has_wrong_credentials)
         ):
             raise _make_outage_error(description, error) from None
@@ -243,7 +243,7 @@ def find_driver() -> DriverRun | None:
 
 def find_run() -> DriverRun | WorkerRun | None:
     """Return this process's side of the current run, as its driver or as a worker, or None if it is not in a run."""
-    return find_driver() or (_WORKER if _board.is_ray_worker() and _WORKER.refresh(_LEASE_TRUST_S) else None)
+    return find_driver() or (_WORKER if board.is_ray_worker() and _WORKER.refresh(_LEASE_TRUST_S) else None)
 
 
 @contextmanager
@@ -259,7 +259,7 @@ def run_as_driver(wait_s: float) -> Iterator[DriverRun]:
     _drivers.append(driver := DriverRun(wait_s))
     try:
         driver.publish_state()
-        threading.Thread(target=driver._publish_until_stopped, name="run", daemon=True).start()
+        threading.Thread(target=driver.publish_until_stopped, name="run", daemon=True).start()
         with _set_on_interrupt(driver.stopped):
             yield driver
     except _GaveUp as expiry:
@@ -267,7 +267,7 @@ def run_as_driver(wait_s: float) -> Iterator[DriverRun]:
     finally:
         _drivers.remove(driver)
         driver.stopped.set()
-        for outage in driver._outages.copy().values():
+        for outage in driver.outages.copy().values():
             outage.end()
         driver.publish_state()
 

@@ -12,7 +12,7 @@ import tempfile
 from pathlib import Path
 
 from faceloom.errors import UserError
-from faceloom.host import locks as _locks
+from faceloom.host import locks
 from faceloom.host.user_folders import temporary_folder
 
 _LOCK_SUFFIX = ".lock"
@@ -64,7 +64,7 @@ class Scratch:
             descriptor = os.open(lock_path, os.O_RDWR | os.O_CREAT | os.O_EXCL, 0o600)
             try:
                 # This is False if another process has just taken the new lock file for a leftover.
-                is_claimed = _locks.try_lock(descriptor) and lock_path.exists()
+                is_claimed = locks.try_lock(descriptor) and lock_path.exists()
             except OSError:
                 is_claimed = True
                 # Locks are unsupported here. Remove the file, or a node that can lock it would remove the folder.
@@ -82,7 +82,7 @@ class Scratch:
             except FileNotFoundError:
                 continue
             try:
-                if _locks.try_lock(descriptor):
+                if locks.try_lock(descriptor):
                     shutil.rmtree(lock_path.with_suffix(""), ignore_errors=True)
                     lock_path.unlink(missing_ok=True)
             except OSError:

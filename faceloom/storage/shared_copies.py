@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from faceloom.host import locks as _locks
+from faceloom.host import locks
 from faceloom.storage.scratch import Scratch
 
 
@@ -34,14 +34,14 @@ def ensure_shared_copy(scratch: Scratch, name: str, make: Callable[[Path], None]
             descriptor = os.open(local_path, os.O_RDONLY | os.O_CREAT, 0o600)
             if not is_linked:
                 with suppress(OSError):  # Without locks, others link only to a complete copy.
-                    _locks.try_lock(descriptor)
+                    locks.try_lock(descriptor)
 
         try:
             # The shared lock is granted only once the writer has released its exclusive one, so this waits for the
             # writer.
             if is_linked:
                 with suppress(OSError):
-                    _locks.lock(descriptor, shared=True)
+                    locks.lock(descriptor, shared=True)
             else:
                 make(local_path)
                 local_path.chmod(0o400)
@@ -62,7 +62,7 @@ def _try_link(other_copy: Path, link: Path) -> bool:
     """
     with suppress(OSError), other_copy.open("rb") as file:
         # Check for completeness again, because the writer may have finished just before the lock was tried.
-        if _is_complete(file.fileno()) or not _locks.try_lock(file.fileno()) or _is_complete(file.fileno()):
+        if _is_complete(file.fileno()) or not locks.try_lock(file.fileno()) or _is_complete(file.fileno()):
             os.link(other_copy, link)
             return True
     return False
@@ -79,7 +79,7 @@ def _lock_folder(folder: Path) -> Iterator[None]:
     descriptor = os.open(folder, os.O_RDONLY)
     try:
         with suppress(OSError):  # NFS does not lock folders. Two processes may then both make a copy.
-            _locks.lock(descriptor)
+            locks.lock(descriptor)
         yield
     finally:
         os.close(descriptor)

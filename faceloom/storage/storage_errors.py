@@ -91,7 +91,7 @@ def is_transient(error: BaseException) -> bool:
     credentials, bad requests and problems of this machine are not.
     """
     # The outermost error that can be classified decides.
-    verdicts = [_classify_transient(cause) for cause in _iter_error_chain(error)]
+    verdicts = [_classify_transient(cause) for cause in iter_error_chain(error)]
     return next((verdict for verdict in verdicts if verdict is not None), False)
 
 
@@ -100,59 +100,59 @@ def is_refused(error: BaseException) -> bool:
     # S3 also answers with status 403 for an object in archival storage, which other credentials would not help to read.
     if is_transient(error) or _is_archived(error):
         return False
-    return _lacks_credentials(error) or any(
+    return lacks_credentials(error) or any(
         _get_http_status(cause) in _REFUSED_HTTP_STATUSES or _get_s3_code(cause) == _WRONG_REGION_CODE
-        for cause in _iter_error_chain(error)
+        for cause in iter_error_chain(error)
     )
 
 
-def _lacks_credentials(error: BaseException) -> bool:
+def lacks_credentials(error: BaseException) -> bool:
     """Return whether the credentials are missing, unknown or expired, so that no object at all can be read."""
     # A failed ``AssumeRole`` operation means that the temporary credentials of a role could not be obtained.
-    return _has_expired(error) or any(
+    return has_expired(error) or any(
         _get_http_status(cause) == 401
         or _get_s3_code(cause) in _REFUSED_CODES
         or any(name in type(cause).__name__ for name in _CREDENTIAL_CLASS_FRAGMENTS)
         or str(getattr(cause, "operation_name", "")).startswith("AssumeRole")
-        for cause in _iter_error_chain(error)
+        for cause in iter_error_chain(error)
     )
 
 
-def _has_expired(error: BaseException) -> bool:
+def has_expired(error: BaseException) -> bool:
     """Return whether an error says that the credentials have expired."""
     return any(
         _get_s3_code(cause) in _EXPIRED_CODES or (type(cause) is RuntimeError and _STILL_EXPIRED_TEXT in str(cause))
-        for cause in _iter_error_chain(error)
+        for cause in iter_error_chain(error)
     )
 
 
-def _may_be_outage(error: BaseException) -> bool:
+def may_be_outage(error: BaseException) -> bool:
     """Return whether an error could concern the whole storage: it is transient, or there are no valid credentials."""
-    return is_transient(error) or _lacks_credentials(error)
+    return is_transient(error) or lacks_credentials(error)
 
 
-def _is_throttled(error: BaseException) -> bool:
+def is_throttled(error: BaseException) -> bool:
     """Return whether the storage asked for fewer requests."""
     return any(
-        _get_s3_code(cause) in _THROTTLED_CODES or _get_http_status(cause) == 429 for cause in _iter_error_chain(error)
+        _get_s3_code(cause) in _THROTTLED_CODES or _get_http_status(cause) == 429 for cause in iter_error_chain(error)
     )
 
 
-def _rejects_checksum(error: BaseException) -> bool:
+def rejects_checksum(error: BaseException) -> bool:
     """Return whether the storage rejected the checksum of an upload."""
-    return any(_get_s3_code(cause) in _CHECKSUM_CODES for cause in _iter_error_chain(error))
+    return any(_get_s3_code(cause) in _CHECKSUM_CODES for cause in iter_error_chain(error))
 
 
-def _lacks_error_code(error: BaseException) -> bool:
+def lacks_error_code(error: BaseException) -> bool:
     """Return whether S3 answered with status 400 or 403 but gave no reason, as it does for HEAD requests."""
-    return any(_get_s3_code(cause) in ("400", "403") for cause in _iter_error_chain(error))
+    return any(_get_s3_code(cause) in ("400", "403") for cause in iter_error_chain(error))
 
 
 def _is_archived(error: BaseException) -> bool:
     """Return whether the object cannot be read because it is in an archival storage class, such as Glacier."""
     return any(
         _get_s3_code(cause) == "InvalidObjectState" or getattr(cause, "error_code", None) == "BlobArchived"
-        for cause in _iter_error_chain(error)
+        for cause in iter_error_chain(error)
     )
 
 
@@ -160,13 +160,13 @@ def is_of_storage(error: BaseException) -> bool:
     """Return whether a storage library raised the error or one of its causes."""
     return any(
         type(cause).__module__.partition(".")[0] in _STORAGE_PACKAGES or _is_forbidden(cause)
-        for cause in _iter_error_chain(error)
+        for cause in iter_error_chain(error)
     )
 
 
 def reason(error: BaseException) -> str:
     """Describe the error in one line, without secrets."""
-    code = next((code for cause in _iter_error_chain(error) if (code := _get_s3_code(cause))), None)
+    code = next((code for cause in iter_error_chain(error) if (code := _get_s3_code(cause))), None)
     text = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
     lines = text.strip().splitlines() or [type(error).__name__]
     line = lines[0] if code is None or code in lines[0] else f"{code}: {lines[0]}"
@@ -186,7 +186,7 @@ def remedy(error: BaseException) -> str:
             "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE; for Google Cloud, GOOGLE_APPLICATION_CREDENTIALS), "
             "or use the role of the machine"
         )
-    if _rejects_checksum(error):
+    if rejects_checksum(error):
         return "the storage rejects the checksum of an upload; try AWS_REQUEST_CHECKSUM_CALCULATION=when_required"
     if is_transient(error):
         return "the storage is unreachable or busy; check its address (for S3, AWS_ENDPOINT_URL) and try again"
@@ -241,7 +241,7 @@ def _get_s3_code(error: BaseException) -> str | None:
     return str(code) if code else None
 
 
-def _iter_error_chain(error: BaseException) -> Iterator[BaseException]:
+def iter_error_chain(error: BaseException) -> Iterator[BaseException]:
     """Yield ``error`` and its chain of causes. s3fs raises Python's built-in exceptions from those of botocore."""
     seen_ids: set[int] = set()
     cause: BaseException | None = error

@@ -30,13 +30,13 @@ from fsspec.callbacks import Callback  # type: ignore[import-untyped]
 from pydantic import Field
 
 from faceloom.config import Section
-from faceloom.host import files as _files
+from faceloom.host import files
 from faceloom.storage.scratch import Scratch
 from faceloom.storage.storage_errors import (
-    _iter_error_chain,
     is_of_storage,
     is_refused,
     is_transient,
+    iter_error_chain,
     reason,
     remedy,
     scrubbed,
@@ -95,11 +95,11 @@ class Attempts:
             what: Names the transfer in the log, as in "reading PATH".
         """
         try:
-            return self._retry(what, transfer)
+            return self.retry(what, transfer)
         except Exception as error:
             raise _as_os_error(error) from error
 
-    def _retry(self, description: str, transfer: Callable[[], T], *, only_in_run: bool = False) -> T:
+    def retry(self, description: str, transfer: Callable[[], T], *, only_in_run: bool = False) -> T:
         """Call ``transfer`` until it succeeds or its tries are used up, and then raise its last error unchanged.
 
         Failures during an outage that the run waits for do not count towards the limit.
@@ -112,7 +112,7 @@ class Attempts:
         num_outage_failures = 0
         back_off_deadline = monotonic() + _OUTAGE_S
         paused_request: _Request | None = None
-        token = _is_in_retry_loop.set(True)
+        token = is_in_retry_loop.set(True)
         try:
             while True:
                 try:
@@ -152,7 +152,7 @@ class Attempts:
                     if is_transient(error):
                         self._back_off(description, error, num_failures, max_tries)
         finally:
-            _is_in_retry_loop.reset(token)
+            is_in_retry_loop.reset(token)
             if paused_request:
                 paused_request.end_pause()
 
@@ -191,7 +191,7 @@ class Attempts:
 _DEFAULT = Attempts(StorageConfig())
 atexit.register(_DEFAULT.close)
 _current: ContextVar[Attempts] = ContextVar("attempts", default=_DEFAULT)
-_is_in_retry_loop: ContextVar[bool] = ContextVar("is_repeated", default=False)
+is_in_retry_loop: ContextVar[bool] = ContextVar("is_repeated", default=False)
 """Whether an enclosing call is responsible for retries, so that single requests are made only once."""
 
 
@@ -219,7 +219,7 @@ def read_bytes(path: Path, start: int | None = None, stop: int | None = None) ->
     """Return the content of a remote file, or the bytes from ``start`` to ``stop``. A range is cut off at the file's end."""
     if member := _as_member(path):
         return member.read_bytes(start, stop)
-    system, key = _split_remote_path(path)
+    system, key = split_remote_path(path)
     # Use one connection, because with more, s3fs first asks for the size.
     read_options = {"max_concurrency": 1} if "s3" in system.protocol else plain(system)
     data = bytes(current().run(f"reading {path}", lambda: system.cat_file(key, start=start, end=stop, **read_options)))
@@ -235,16 +235,16 @@ def listing(folder: Path) -> list[dict[str, Any]]:
     """Return fsspec's description of each entry in a remote folder, which has at least ``name``, ``size`` and ``type``."""
     if member := _as_member(folder):
         return member.list_entries()
-    system, key = _split_remote_path(folder)
+    system, key = split_remote_path(folder)
     return list(current().run(f"listing {folder}", lambda: system.ls(key, detail=True)))
 
 
-def _walk_remote_files(folder: Path) -> Iterator[tuple[str, dict[str, Any]]]:
+def walk_remote_files(folder: Path) -> Iterator[tuple[str, dict[str, Any]]]:
     """Yield the key and fsspec's description of each file at any depth below a remote folder."""
     if member := _as_member(folder):
         yield from ((entry["name"], entry) for entry in member.walk_files())
         return
-    system, key = _split_remote_path(folder)
+    system, key = split_remote_path(folder)
     yield from system.find(key, detail=True).items()
 
 
@@ -263,13 +263,13 @@ def write_bytes(path: Path, data: bytes) -> None:
 
     This takes one request. On S3, files of 100 MiB or more are sent in parts, which appear only once all have arrived.
     """
-    system, key = _split_remote_path(path)
+    system, key = split_remote_path(path)
     current().run(f"writing {path}", lambda: system.pipe_file(key, data))
 
 
 def upload(local: Path, path: Path) -> None:
     """Create or replace the remote file ``path`` atomically with the content of the file ``local``."""
-    system, key = _split_remote_path(path)
+    system, key = split_remote_path(path)
     current().run(f"writing {path}", lambda: system.put_file(str(local), key))
 
 
@@ -283,7 +283,7 @@ def download(path: Path, local: Path, max_bytes: int | None = None) -> None:
     if member := _as_member(path):
         member.download(local, max_bytes)
         return
-    system, key = _split_remote_path(path)
+    system, key = split_remote_path(path)
 
     # These options are non-empty exactly for web servers.
     read_options = plain(system)
@@ -343,7 +343,7 @@ def _as_os_error(error: Exception) -> Exception:
         return FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT))
     is_unexplained = type(error) is OSError and not error.strerror
     if is_unexplained or is_of_storage(error) or is_transient(error):
-        return OSError(_files.REMOTE_ERRNO, f"{reason(error)}; {remedy(error)}")
+        return OSError(files.REMOTE_ERRNO, f"{reason(error)}; {remedy(error)}")
     return error
 
 
@@ -363,7 +363,7 @@ def _find_request(error: BaseException) -> _Request | None:
 
     :mod:`faceloom.storage.guard` attaches the request only to errors that may pass: transient ones and refusals.
     """
-    return next(filter(None, (getattr(cause, "_failed_request", None) for cause in _iter_error_chain(error))), None)
+    return next(filter(None, (getattr(cause, "_failed_request", None) for cause in iter_error_chain(error))), None)
 
 
 class _ArchivePath(Protocol):
@@ -383,7 +383,7 @@ def _as_member(path: Path) -> _ArchivePath | None:
     return cast(_ArchivePath, path) if hasattr(path, "archive") else None
 
 
-def _split_remote_path(path: Path) -> tuple[Any, str]:
+def split_remote_path(path: Path) -> tuple[Any, str]:
     """Return the fsspec file system of a remote path, and the path's key in it."""
     remote_path: Any = path
     return remote_path.fs, remote_path.path

@@ -99,7 +99,7 @@ def is_remote(path: PurePath) -> bool:
     return not isinstance(path, PurePath)
 
 
-def _is_url(text: str) -> bool:
+def is_url(text: str) -> bool:
     """Return whether ``text`` is a remote URL or lies in an archive. This is much quicker than creating the path."""
     if split_member_path(text):
         return True

@@ -29,8 +29,8 @@ from faceloom.storage.urls import is_remote
 if TYPE_CHECKING:
     import pyarrow as pa
 
-_TEMPORARY_SUFFIX = ".faceloom-tmp"
-_CONNECTIONS = 16
+TEMPORARY_SUFFIX = ".faceloom-tmp"
+CONNECTIONS = 16
 """How many remote requests run at the same time."""
 _PREFETCH_FILES = 64
 """How many files :func:`parquet_sources` fetches in one batch."""
@@ -61,7 +61,7 @@ def replacement(path: Path) -> Iterator[BinaryIO]:
 
     Writers that need a file name can open and write ``stream.name``.
     """
-    temporary_path = path.with_name(f".{path.name}.{secrets.token_hex(4)}{_TEMPORARY_SUFFIX}")
+    temporary_path = path.with_name(f".{path.name}.{secrets.token_hex(4)}{TEMPORARY_SUFFIX}")
     try:
         with temporary_path.open("xb") as stream:
             yield stream
@@ -95,10 +95,10 @@ def read_range(path: Path, start: int, nbytes: int) -> bytes:
 def write_table(path: Path, table: "pa.Table") -> None:
     """Atomically write a Parquet file with page checksums, creating its folder if necessary."""
     make_folder(path.parent)
-    write_atomic(path, _serialise_table(table))
+    write_atomic(path, serialise_table(table))
 
 
-def _serialise_table(table: "pa.Table") -> bytes:
+def serialise_table(table: "pa.Table") -> bytes:
     """Return a table as the bytes of a Parquet file with page checksums."""
     import pyarrow.parquet as pq  # Imported late, because not every user of this module has tables.
 
@@ -118,7 +118,7 @@ def parquet_sources(paths: Sequence[Path]) -> Iterator[tuple[Path, Path | Binary
     if not remote_paths:
         yield from ((path, path) for path in paths)
         return
-    with ThreadPoolExecutor(_CONNECTIONS) as pool:
+    with ThreadPoolExecutor(CONNECTIONS) as pool:
         for start in range(0, len(paths), _PREFETCH_FILES):
             batch = paths[start : start + _PREFETCH_FILES]
             futures = [pool.submit(copy_context().run, parquet_source, path) for path in batch]
@@ -132,7 +132,7 @@ def map_parts(root: Path, read: Callable[[int], _T], parts: Iterable[int]) -> li
     """
     if not is_remote(root):
         return list(map(read, parts))
-    with ThreadPoolExecutor(_CONNECTIONS) as pool:
+    with ThreadPoolExecutor(CONNECTIONS) as pool:
         return [future.result() for future in [pool.submit(copy_context().run, read, part) for part in parts]]
 
 
@@ -279,7 +279,7 @@ def remove_folder(folder: Path) -> None:
 
 def is_temporary(path: Path) -> bool:
     """Return whether a file has the kind of name that :func:`write_atomic` gives to unfinished files."""
-    return path.name.startswith(".") and path.name.endswith(_TEMPORARY_SUFFIX)
+    return path.name.startswith(".") and path.name.endswith(TEMPORARY_SUFFIX)
 
 
 def remove_temporaries(folder: Path) -> list[Path]:

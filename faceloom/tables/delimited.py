@@ -43,9 +43,7 @@ def read_lines(path: AnyPath, newline: str | None = None, *, split_long: bool = 
     """
     path = location(path)
     with path.open("rb") as file:
-        text = io.TextIOWrapper(
-            file, encoding=_detect_encoding(file.peek(4)), errors="surrogateescape", newline=newline
-        )
+        text = io.TextIOWrapper(file, encoding=detect_encoding(file.peek(4)), errors="surrogateescape", newline=newline)
         line_number = 0
         try:
             while line := text.readline(_MAX_LINE_CHARS):
@@ -68,7 +66,7 @@ def is_text(text: str) -> bool:
     return True
 
 
-def _detect_encoding(head: bytes) -> str:
+def detect_encoding(head: bytes) -> str:
     """Return the Unicode encoding that the first bytes of a file indicate. The default is UTF-8."""
     for mark, encoding in _BYTE_ORDER_MARKS:
         if head.startswith(mark):

@@ -8,7 +8,7 @@ most common words of its language wins.
 import re
 from typing import NamedTuple
 
-from faceloom.tables.delimited import _detect_encoding
+from faceloom.tables.delimited import detect_encoding
 
 
 class _Language(NamedTuple):
@@ -71,7 +71,7 @@ def decode_text(data: bytes) -> str:
     Raises:
         ValueError: If the encoding is unclear or the data is damaged. The message gives the cause and the remedy.
     """
-    encoding = _detect_encoding(data[:4])
+    encoding = detect_encoding(data[:4])
     try:
         text: str | None = data.decode(encoding)
     except UnicodeDecodeError:

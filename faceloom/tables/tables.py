@@ -382,7 +382,7 @@ class Table:
         )
 
 
-def _download_if_remote(table: Path) -> Path:
+def download_if_remote(table: Path) -> Path:
     """Return a local table unchanged, or download a remote one to a temporary file with the same name.
 
     The copy lasts as long as the command. If the table is a list of videos or captions, its partner file is downloaded

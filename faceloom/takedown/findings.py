@@ -97,13 +97,13 @@ class Found:
     reviewed: RemainingDecisions | None = None
     """What stays of the reviewers' decisions. It is None if there are none and the takedown adds none."""
     survey: TakedownSurvey | None = field(default=None, compare=False, repr=False)
-    _gaps: tuple[SearchGap, ...] = ()
+    gaps: tuple[SearchGap, ...] = ()
     """The warnings of ``unsearched``, each with its sources and keys."""
-    _keys: frozenset[str] | None = None
+    keys: frozenset[str] | None = None
     """The keys for this dataset's receipt. If None, those of :class:`Findings` are used."""
-    _runs: tuple[str, ...] = ()
+    runs: tuple[str, ...] = ()
     """The training runs that used the removed samples, for the receipt, as the names of their files in ``derivatives/``."""
-    _stray_parts: Mapping[str, Sequence[int]] = field(default_factory=dict)
+    stray_parts: Mapping[str, Sequence[int]] = field(default_factory=dict)
     """The parts (blocks of clips) that each layer loses whole, because its record does not account for their samples."""
 
     @property
@@ -117,7 +117,7 @@ class Found:
         return bool(len(self.rows) or self.lanes or any(doubt.drop for doubt in self.doubts))
 
     @property
-    def _unsure(self) -> list[TrackSummary]:
+    def unsure(self) -> list[TrackSummary]:
         """The tracks that are removed although they may show somebody else, sorted by source and time."""
         tracks = (lane_to_track(lane) for lane in self.lanes if lane.track and not lane.sure)
         return sorted(tracks, key=lambda track: (track.source, track.spans))
@@ -127,9 +127,9 @@ class Found:
         """Summaries of the removed lanes that have no samples."""
         return [lane_to_track(lane) for lane in self.lanes if lane.track is None]
 
-    def _with_gaps(self, gaps: Sequence[SearchGap]) -> "Found":
+    def with_gaps(self, gaps: Sequence[SearchGap]) -> "Found":
         """Return a copy in which ``gaps`` are the footage that could not be searched."""
-        return replace(self, unsearched=tuple(gap.warning for gap in gaps), _gaps=tuple(gaps))
+        return replace(self, unsearched=tuple(gap.warning for gap in gaps), gaps=tuple(gaps))
 
     def loses(self, track: TrackSummary) -> bool:
         """Return whether ``track`` is to be removed."""
@@ -182,10 +182,10 @@ class Found:
             "sources": [vars(source) for source in self.sources],
             "tracks": [track.as_json() | {"removed": self.loses(track)} for track in self.tracks],
             "lanes_without_samples": [lane.as_json() for lane in self.bare_lanes],
-            "unsure": [track.as_json() for track in self._unsure],
+            "unsure": [track.as_json() for track in self.unsure],
             "doubtful": [doubt.track.as_json() | {"why": doubt.why} for doubt in self.doubts],
             "unsearched": self.unsearched,
-            "unsearched_sources": sorted({source for gap in self._gaps for source in gap.sources}),
+            "unsearched_sources": sorted({source for gap in self.gaps for source in gap.sources}),
         }
 
 

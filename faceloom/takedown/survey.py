@@ -20,7 +20,7 @@ import pyarrow.compute as pc
 
 from faceloom.errors import UserError
 from faceloom.shards.catalogue.tables import MIN_CATALOGUE_BLOCKS, may_have_catalogue
-from faceloom.shards.dataset import _TELEMETRY_FOLDER, LEDGER_FOLDER, RECORD_NAME, DatasetRecord, part_name
+from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, TELEMETRY_FOLDER, DatasetRecord, part_name
 from faceloom.shards.decisions.places import iter_ledger_fragments
 from faceloom.shards.side_tables.analysis import ANALYSIS_FOLDER, EXPORT_TABLE, list_analysis_folders
 from faceloom.shards.side_tables.captions import CAPTIONS_FOLDER, StoredCaptions
@@ -107,7 +107,7 @@ class TakedownSurvey:
         # the clips) file by file from the original dataset, so their part numbers need not match this dataset's
         # fragments.
         is_copied = self.record.repacked or "redecided_from" in self.record.config
-        if folder == _TELEMETRY_FOLDER or (folder == SIGNATURE_FOLDER and not is_copied):
+        if folder == TELEMETRY_FOLDER or (folder == SIGNATURE_FOLDER and not is_copied):
             return self._find_parts_written_in_order(_read_part_times(self.root / folder))
         if folder == CAPTIONS_FOLDER:
             return self._parts_without_stray_captions

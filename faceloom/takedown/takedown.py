@@ -134,7 +134,7 @@ def reserved(roots: Sequence[Path]) -> Iterator[None]:
         yield
 
 
-def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] = ()) -> Findings:
+def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] = ()) -> Findings:
     """Find everything in the datasets ``roots`` that ``request`` concerns. Nothing is removed yet.
 
     A source also stands for the files with the same bytes. If a build or ``faceloom copies`` has looked for copies,
@@ -144,7 +144,7 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     restored backup is cleaned, so no file is trusted then (see :class:`TakedownSurvey`).
 
     Args:
-        _derived: Those of the datasets that the user did not name. They need no ``faceloom copies`` of their own.
+        derived: Those of the datasets that the user did not name. They need no ``faceloom copies`` of their own.
 
     Raises:
         UserError: If a dataset cannot be read or is passed twice, if a source's name is ambiguous, or if the request is
@@ -157,7 +157,7 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     # Find the receipts that this request repeats.
     records = [DatasetRecord.load(root) for root in roots]
     receipts_by_dataset = [read_receipts(root) for root in roots]
-    same_request_receipts = _find_repeated_receipts(request, roots, receipts_by_dataset, _derived)
+    same_request_receipts = _find_repeated_receipts(request, roots, receipts_by_dataset, derived)
     if not request and not same_request_receipts:
         raise UserError(
             "these datasets have no earlier takedowns to apply; specify what to remove, for example with --source NAME"
@@ -167,11 +167,11 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     surveys = [TakedownSurvey(root, thorough=not request) for root in roots]
     ledger = pa.concat_tables(read_ledger(dataset_index, survey) for dataset_index, survey in enumerate(surveys))
     original_indices = [
-        index for index, root in enumerate(roots) if root not in _derived and not records[index].repacked
+        index for index, root in enumerate(roots) if root not in derived and not records[index].repacked
     ]
     taken_before = _join_repeated_keys(request, same_request_receipts, receipts_by_dataset, original_indices)
     if not request:
-        taken_before = _add_recovered_content_keys(taken_before, roots, receipts_by_dataset, ledger, _derived)
+        taken_before = _add_recovered_content_keys(taken_before, roots, receipts_by_dataset, ledger, derived)
 
     # Choose what the request names, and then the same tracks in other cuts, their copies, and the replaced rows.
     selection = TakedownSelection(ledger, taken_before)
@@ -196,7 +196,7 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
     missing = selection.add_named(
         request, known_persons | {name for name, person_receipts in receipts_by_person.items() if person_receipts}
     )
-    missing += _choose_tracks_and_people(selection, request, surveys, people, _derived)
+    missing += _choose_tracks_and_people(selection, request, surveys, people, derived)
     refuse_namesakes(ledger, selection.why, {index: roots[index] for index in original_indices})
     people = _choose_tracks_in_other_cuts(roots, people, selection, "track", matcher)
     _choose_copies(selection, roots)
@@ -292,10 +292,10 @@ def find(roots: Sequence[Path], request: Request, *, _derived: Collection[Path] 
             doubts=doubts,
             reviewed=reviewed,
             survey=survey,
-            _keys=dataset_keys,
-            _stray_parts=find_stray_parts(survey, dataset_removed_rows),
+            keys=dataset_keys,
+            stray_parts=find_stray_parts(survey, dataset_removed_rows),
         )
-        findings_by_dataset.append(dataset_found._with_gaps(gaps))
+        findings_by_dataset.append(dataset_found.with_gaps(gaps))
     return Findings(request, tuple(findings_by_dataset), keys, same_request_receipts)
 
 
@@ -598,12 +598,12 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
             clips=dataset_findings.clips,
             samples=dataset_findings.samples,
             files=(),
-            keys=tuple(sorted(findings.keys if dataset_findings._keys is None else dataset_findings._keys)),
+            keys=tuple(sorted(findings.keys if dataset_findings.keys is None else dataset_findings.keys)),
             decisions=dataset_findings.decisions,
             removed_decisions=() if dataset_findings.reviewed is None else dataset_findings.reviewed.removed,
             complete=False,  # It stays False until the dataset's derivatives are cleaned too.
-            unsearched=tuple(sorted({key for gap in dataset_findings._gaps for key in gap.keys})),
-            runs=dataset_findings._runs,
+            unsearched=tuple(sorted({key for gap in dataset_findings.gaps for key in gap.keys})),
+            runs=dataset_findings.runs,
         )
         # The name is taken if the same request was made within the same second.
         while receipt.name in file_names(dataset_findings.root / RECEIPTS_FOLDER):
@@ -611,7 +611,7 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
             receipt = receipt.model_copy(update={"when": later_time.strftime(_TIME_FORMAT)})
 
         remove_strays(dataset_findings.root, dataset_findings.survey)
-        remove_stray_parts(dataset_findings.root, dataset_findings._stray_parts)
+        remove_stray_parts(dataset_findings.root, dataset_findings.stray_parts)
 
         # There are three cases that need a receipt. The dataset loses rows or lanes, or has tracks to withhold. Or it
         # loses only analysis or decisions. Or it loses nothing, but lacks some of the keys, which keep the footage out

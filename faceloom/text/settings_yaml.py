@@ -15,13 +15,13 @@ from faceloom.text.yaml_spelling import RawSetting
 _MERGE_TAG = "tag:yaml.org,2002:merge"
 
 
-def load_yaml(text: str | bytes, name: str, *, _spelled: bool = False) -> Any:
+def load_yaml(text: str | bytes, name: str, *, spelled: bool = False) -> Any:
     """Parse a YAML document and return its value, or None if it is empty.
 
     Args:
         text: The document. Pass the contents of a file as bytes, in UTF-8 or in UTF-16 with a byte order mark.
         name: The name with which error messages begin. For a file, the line number follows.
-        _spelled: Return numbers, booleans and dates as :class:`RawSetting`, which also keeps their spelling.
+        spelled: Return numbers, booleans and dates as :class:`RawSetting`, which also keeps their spelling.
 
     Raises:
         yaml.YAMLError: If the document is not valid YAML.
@@ -31,7 +31,7 @@ def load_yaml(text: str | bytes, name: str, *, _spelled: bool = False) -> Any:
         # Decode the bytes only to check them, so that a wrong encoding is reported with its line number.
         if isinstance(text, bytes) and not text.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
             text.decode()
-        return (_SpellingLoader if _spelled else _StrictLoader)(text).get_single_data()
+        return (_SpellingLoader if spelled else _StrictLoader)(text).get_single_data()
     except UnicodeDecodeError as error:
         line = error.object[: error.start].count(b"\n") + 1
         raise UserError(

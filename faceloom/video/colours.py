@@ -65,9 +65,9 @@ class RgbConverter:
     def __call__(self, frame: av.VideoFrame) -> np.ndarray:
         """Return a frame as uint8 RGB ``[H, W, 3]``, in its stored size and orientation. Transparent parts become white."""
         if not (frame.format.is_rgb or frame.format.has_palette):
-            frame.colorspace = _get_colour_matrix(frame)
+            frame.colorspace = get_colour_matrix(frame)
         opacity = self._extract_alpha(frame)
-        if _is_hdr_or_wide_gamut(frame):
+        if is_hdr_or_wide_gamut(frame):
             frame = self._convert_to_sdr(frame)
         pixels: np.ndarray = self._to_rgb.reformat(frame, format="rgb24", threads=1).to_ndarray()
         if opacity is not None:
@@ -99,12 +99,12 @@ class RgbConverter:
 _LUT_PIXEL_FORMAT = "gbrp16le"
 
 
-def _is_hdr_or_wide_gamut(frame: av.VideoFrame) -> bool:
+def is_hdr_or_wide_gamut(frame: av.VideoFrame) -> bool:
     """Return whether a frame has an HDR transfer curve, or the primaries of BT.2020 or Display P3."""
     return frame.color_primaries in (ColorPrimaries.BT2020, ColorPrimaries.SMPTE432) or frame.color_trc in HDR
 
 
-def _get_colour_matrix(frame: av.VideoFrame) -> int:
+def get_colour_matrix(frame: av.VideoFrame) -> int:
     """Return the H.273 code of the frame's YUV matrix, which is guessed if the frame states none."""
     return _guess_colour_matrix(frame) if frame.colorspace == _UNSTATED else frame.colorspace
 
@@ -187,7 +187,7 @@ def in_sdr(signal: NDArray[np.float64], curve: int, primaries: int) -> NDArray[n
     return np.asarray(np.minimum(light, 1) ** (1 / _SDR_GAMMA))
 
 
-def _from_adobe_rgb(pixels: np.ndarray) -> np.ndarray:
+def from_adobe_rgb(pixels: np.ndarray) -> np.ndarray:
     """Convert an image, uint8 ``[H, W, 3]``, from Adobe RGB (1998) to sRGB."""
     light = cv2.LUT(pixels, (np.linspace(0, 1, 256) ** _ADOBE_GAMMA * 0xFFFF).astype(np.float32))
     light = cv2.transform(

@@ -90,12 +90,12 @@ def open_footage(path: str, *, decode: bool = True, salvage: bool = False) -> av
     return container
 
 
-def _open_stream(stream: BinaryIO) -> av.container.InputContainer:
+def open_stream(stream: BinaryIO) -> av.container.InputContainer:
     """Open a binary file object, such as a remote file that is read by ranges, with the same limits as a local file."""
     return open_input(stream, _OPTIONS | DECODER_OPTIONS)
 
 
-def _find_video_stream(container: av.container.InputContainer) -> av.VideoStream | None:
+def find_video_stream(container: av.container.InputContainer) -> av.VideoStream | None:
     """Return the container's main video stream, or None if it has none apart from cover art.
 
     The stream's decoder is set to one thread and a limited frame size.
@@ -161,10 +161,10 @@ def packets_of(
         stream: The video or audio stream to read.
         clock: If passed, this shifts the timestamps of such a file instead. It is ignored for other formats.
     """
-    if clock is None or not _is_broadcast(container):
-        yield from (packet for _, packet in _demux_with_recordings(container, stream))
+    if clock is None or not is_broadcast_container(container):
+        yield from (packet for _, packet in demux_with_recordings(container, stream))
         return
-    for packet in _demux_packets(container, stream):
+    for packet in demux_packets(container, stream):
         clock.correct(packet)
         yield packet
 
@@ -182,16 +182,16 @@ def frames_of(
 
 def _decode_stream(container: av.container.InputContainer, stream: av.VideoStream) -> Iterator[av.VideoFrame]:
     """Yield the frames of a stream as they are stored. If the file is being salvaged, undecodable packets are skipped."""
-    decode = _ResizeSafeDecoder(_choose_decoder(stream))
+    decode = ResizeSafeDecoder(choose_decoder(stream))
     for packet in packets_of(container, stream):
         try:
             yield from decode(packet)
         except av.FFmpegError as error:
-            if not _can_ignore_error(container, error):
+            if not can_ignore_error(container, error):
                 raise
 
 
-class _ResizeSafeDecoder:
+class ResizeSafeDecoder:
     """A wrapper of a video decoder that loses no frame when the frame size changes.
 
     The MPEG-1 and MPEG-2 decoders discard the frame that they are holding back when the size changes, so they are
@@ -217,19 +217,19 @@ class _ResizeSafeDecoder:
         yield from self._decoder.decode(packet)
 
 
-def _is_salvaged(container: av.container.InputContainer) -> bool:
+def is_salvaged(container: av.container.InputContainer) -> bool:
     """Return whether the container was opened with ``salvage=True``."""
     return _SALVAGE_OPTIONS.keys() <= container.options.keys()
 
 
-def _can_ignore_error(container: av.container.InputContainer, error: av.FFmpegError) -> bool:
+def can_ignore_error(container: av.container.InputContainer, error: av.FFmpegError) -> bool:
     """Return whether reading can continue after an error: the file is being salvaged, and neither memory nor disk has
     failed.
     """
-    return _is_salvaged(container) and error.errno not in (errno.ENOMEM, errno.EIO, errno.ESTALE)
+    return is_salvaged(container) and error.errno not in (errno.ENOMEM, errno.EIO, errno.ESTALE)
 
 
-def _choose_decoder(stream: av.VideoStream) -> av.VideoCodecContext:
+def choose_decoder(stream: av.VideoStream) -> av.VideoCodecContext:
     """Return the decoder for a video stream.
 
     This is the stream's own decoder, except for VP8 and VP9 with transparency. WebM stores the alpha channel beside the
@@ -237,11 +237,11 @@ def _choose_decoder(stream: av.VideoStream) -> av.VideoCodecContext:
     """
     name = {"vp8": "libvpx", "vp9": "libvpx-vp9"}.get(stream.codec_context.name)
     if name and any(key.lower() == "alpha_mode" and value == "1" for key, value in stream.metadata.items()):
-        return _new_decoder(name, template=stream.codec_context)
+        return new_decoder(name, template=stream.codec_context)
     return stream.codec_context
 
 
-def _new_decoder(name: str, template: av.VideoCodecContext | None = None) -> av.VideoCodecContext:
+def new_decoder(name: str, template: av.VideoCodecContext | None = None) -> av.VideoCodecContext:
     """Create a video decoder with one thread and a limited frame size.
 
     Args:
@@ -258,12 +258,12 @@ def _new_decoder(name: str, template: av.VideoCodecContext | None = None) -> av.
     return decoder
 
 
-def _is_broadcast(container: av.container.InputContainer) -> bool:
+def is_broadcast_container(container: av.container.InputContainer) -> bool:
     """Return whether the container is an MPEG transport or program stream, whose files can be concatenated byte by byte."""
     return container.format.name in ("mpegts", "mpeg")
 
 
-def _demux_with_recordings(
+def demux_with_recordings(
     container: av.container.InputContainer, stream: av.VideoStream | av.AudioStream, joined: bool = False
 ) -> Iterator[tuple[RecordingSpan, "av.Packet[Any]"]]:
     """Yield ``(recording, packet)`` for the packets of a stream, with their timestamps on the file's common timeline.
@@ -278,13 +278,13 @@ def _demux_with_recordings(
     """
     recording = RecordingSpan()
     detect_jump = ClockJumpDetector()
-    is_broadcast = _is_broadcast(container)
+    is_broadcast = is_broadcast_container(container)
     recordings: list[RecordingSpan] = []
-    for packet in _demux_packets(container, stream):
+    for packet in demux_packets(container, stream):
         if is_broadcast and not recordings and (joined or detect_jump(packet)):
             status = Path(container.name).stat()
             recordings_by_stream = _find_recordings_cached(
-                container.name, _is_salvaged(container), status.st_size, status.st_mtime_ns
+                container.name, is_salvaged(container), status.st_size, status.st_mtime_ns
             )
             recordings = recordings_by_stream.get(stream.index, [recording])
         if recordings and packet.pos is not None:
@@ -305,19 +305,17 @@ def _find_recordings_cached(path: str, salvage: bool, *_version: int) -> dict[in
         *_version: The file's size and modification time, which only serve as part of the cache key.
     """
     with open_footage(path, salvage=salvage) as container:
-        leading_stream = _find_video_stream(container) or container.streams.audio[0]
-        return find_recordings(
-            _demux_packets(container, leading_stream, *container.streams.audio), leading_stream.index
-        )
+        leading_stream = find_video_stream(container) or container.streams.audio[0]
+        return find_recordings(demux_packets(container, leading_stream, *container.streams.audio), leading_stream.index)
 
 
-def _demux_packets(container: av.container.InputContainer, *streams: Any) -> Iterator["av.Packet[Any]"]:
+def demux_packets(container: av.container.InputContainer, *streams: Any) -> Iterator["av.Packet[Any]"]:
     """Return an iterator over the packets of some streams, without shifting their timestamps.
 
     If a transport stream is being salvaged, video packets with corrupted timestamps are dropped.
     """
     packets = _read_packets(container, *streams)
-    return drop_stray_packets(packets) if container.format.name == "mpegts" and _is_salvaged(container) else packets
+    return drop_stray_packets(packets) if container.format.name == "mpegts" and is_salvaged(container) else packets
 
 
 def _read_packets(container: av.container.InputContainer, *streams: Any) -> Iterator["av.Packet[Any]"]:
@@ -331,12 +329,12 @@ def _read_packets(container: av.container.InputContainer, *streams: Any) -> Iter
     except IndexError:
         return
     except av.FFmpegError as error:
-        if not _can_ignore_error(container, error):
+        if not can_ignore_error(container, error):
             raise
-        yield from map(_make_flush_packet, streams)
+        yield from map(make_flush_packet, streams)
 
 
-def _make_flush_packet(stream: av.VideoStream | av.AudioStream) -> "av.Packet[Any]":
+def make_flush_packet(stream: av.VideoStream | av.AudioStream) -> "av.Packet[Any]":
     """Create the empty packet that flushes the decoder of a stream."""
     packet: av.Packet[Any] = av.Packet()
     packet.stream = stream

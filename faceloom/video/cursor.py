@@ -26,11 +26,11 @@ class DecoderCursor:
         """The index of the first frame that the cursor has not passed yet."""
         all_indices = range(needed[0], min(len(probed.pts_s), needed[-1] + _LOOKAHEAD_FRAMES))
         # Repairing an interlaced frame costs more than decoding it, so only the needed frames are produced then.
-        reachable_indices = needed if probed._combing else [*all_indices]
+        reachable_indices = needed if probed.combing else [*all_indices]
         self._reachable_indices = {*reachable_indices}
         self._skippable_indices = set[int]()
         """The frames that the decoder may skip. The running decoder shares this set, so it is updated in place."""
-        self._frames = FrameReader(probed)._decode_frames(
+        self._frames = FrameReader(probed).decode_frames(
             reachable_indices, self._reachable_indices, self._skippable_indices
         )
 

@@ -10,7 +10,7 @@ import av
 import numpy as np
 from av.video.reformatter import VideoReformatter
 
-from faceloom.video.colours import _get_colour_matrix, _is_hdr_or_wide_gamut
+from faceloom.video.colours import get_colour_matrix, is_hdr_or_wide_gamut
 from faceloom.video.probe import FrameReader
 
 _EXACT_SWS_FLAGS = 0x2 | 0x2000 | 0x40000
@@ -26,7 +26,7 @@ class ExactRgbReader:
 
     def read(self, indices: Sequence[int] | np.ndarray) -> Iterator[np.ndarray]:
         """Return an iterator over the RGB frames at the ascending frame ``indices``, which may repeat."""
-        return (self.convert(frame, index) for index, frame in self._reader._iter_raw_frames(indices))
+        return (self.convert(frame, index) for index, frame in self._reader.iter_raw_frames(indices))
 
     def convert(self, frame: av.VideoFrame, index: int) -> np.ndarray:
         """Convert a decoded frame to RGB, upright and at the displayed size of the video.
@@ -37,11 +37,11 @@ class ExactRgbReader:
         """
         pixel_format = frame.format
         # HDR and wide-gamut frames are left to the reader, which converts them with 16 bits per channel.
-        if not (pixel_format.is_rgb or pixel_format.has_palette or _is_hdr_or_wide_gamut(frame)):
-            frame.colorspace = _get_colour_matrix(frame)
+        if not (pixel_format.is_rgb or pixel_format.has_palette or is_hdr_or_wide_gamut(frame)):
+            frame.colorspace = get_colour_matrix(frame)
 
             # Formats with two or four components have an alpha channel, which the reader needs to make transparent
             # parts white.
             target_format = "rgba" if len(pixel_format.components) in (2, 4) else "rgb24"
             frame = self._converter.reformat(frame, format=target_format, interpolation=_EXACT_SWS_FLAGS, threads=1)
-        return self._reader._to_display_rgb(frame, index)
+        return self._reader.to_display_rgb(frame, index)

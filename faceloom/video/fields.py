@@ -23,7 +23,7 @@ def deinterlaced(frames: Iterable[av.VideoFrame]) -> Iterator[av.VideoFrame]:
     bwdif: _BwdifFilter | None = None
     try:
         for frame in frames:
-            if bwdif is not None and bwdif.shape != _format_buffer_args(frame):
+            if bwdif is not None and bwdif.shape != format_buffer_args(frame):
                 yield from bwdif(None)
                 bwdif = None
             if bwdif is not None:
@@ -40,12 +40,12 @@ def deinterlaced(frames: Iterable[av.VideoFrame]) -> Iterator[av.VideoFrame]:
         yield from bwdif(None)
 
 
-def _format_buffer_args(frame: av.VideoFrame) -> str:
+def format_buffer_args(frame: av.VideoFrame) -> str:
     """Return a frame's size and pixel format as arguments for FFmpeg's ``buffer`` filter."""
     return f"video_size={frame.width}x{frame.height}:pix_fmt={frame.format.name}"
 
 
-def _build_filter_graph(template_frame: av.VideoFrame, *filters: str) -> Graph:
+def build_filter_graph(template_frame: av.VideoFrame, *filters: str) -> Graph:
     """Build a single-threaded FFmpeg graph that applies a chain of filters.
 
     Args:
@@ -56,7 +56,7 @@ def _build_filter_graph(template_frame: av.VideoFrame, *filters: str) -> Graph:
     graph = Graph()
     graph.threads = 1
     chain = (
-        f"buffer={_format_buffer_args(template_frame)}:time_base={time_base.numerator}/{time_base.denominator}",
+        f"buffer={format_buffer_args(template_frame)}:time_base={time_base.numerator}/{time_base.denominator}",
         *filters,
         "buffersink",
     )
@@ -64,7 +64,7 @@ def _build_filter_graph(template_frame: av.VideoFrame, *filters: str) -> Graph:
     return graph
 
 
-def _drain_filter_graph(graph: Graph) -> Iterator[av.VideoFrame]:
+def drain_filter_graph(graph: Graph) -> Iterator[av.VideoFrame]:
     """Yield the frames that a filter graph has ready, until it needs more input or has ended."""
     while True:
         try:
@@ -84,8 +84,8 @@ class _BwdifFilter:
     """
 
     def __init__(self, first_frame: av.VideoFrame) -> None:
-        self.shape = _format_buffer_args(first_frame)
-        self._graph = _build_filter_graph(first_frame, "bwdif=mode=send_frame:deint=interlaced")
+        self.shape = format_buffer_args(first_frame)
+        self._graph = build_filter_graph(first_frame, "bwdif=mode=send_frame:deint=interlaced")
         self._first_frame: av.VideoFrame | None = first_frame
 
     def __call__(self, frame: av.VideoFrame | None) -> Iterator[av.VideoFrame]:
@@ -102,4 +102,4 @@ class _BwdifFilter:
         self._first_frame = None
         for input_frame in input_frames:
             self._graph.push(input_frame)
-        yield from itertools.islice(_drain_filter_graph(self._graph), num_discarded, None)
+        yield from itertools.islice(drain_filter_graph(self._graph), num_discarded, None)

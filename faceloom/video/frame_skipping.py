@@ -9,7 +9,7 @@ from collections.abc import Container, Iterator, Mapping
 import av
 
 from faceloom.video.containers import packets_of
-from faceloom.video.seeking import _SEEK_LEADS_S, settling_s
+from faceloom.video.seeking import SEEK_LEADS_S, settling_s
 
 SPARING_CODEC = "h264"
 """The only codec whose frames are skipped. Other codecs do not mark non-reference frames as reliably. In HEVC, for
@@ -17,7 +17,7 @@ example, upper temporal layers may need the layers below them.
 """
 
 
-def _decode_chosen(
+def decode_chosen(
     container: av.container.InputContainer,
     stream: av.VideoStream,
     ticks: Mapping[int, int],
@@ -85,7 +85,7 @@ def _seek_packets(
     assert stream.time_base
 
     # Seek ever further before the tick, by a lead in seconds, until a key frame lies between. The lead 0 is left out.
-    for lead_s in filter(None, _SEEK_LEADS_S):
+    for lead_s in filter(None, SEEK_LEADS_S):
         container.seek(tick - round(lead_s / stream.time_base), stream=stream)
         packets = packets_of(container, stream)
         buffered_packets: list[av.Packet[av.VideoStream]] = []

@@ -14,7 +14,7 @@ import numpy as np
 from av.filter import Graph
 
 from faceloom.runtime.pools.memory_limit import resident_mib
-from faceloom.video.fields import _build_filter_graph, _drain_filter_graph, _format_buffer_args
+from faceloom.video.fields import build_filter_graph, drain_filter_graph, format_buffer_args
 
 Indices = Sequence[int] | np.ndarray
 """Indices of frames in a video."""
@@ -72,16 +72,16 @@ class DecodedFrameCache:
 
         The decoder's own frame is not kept, because a decoder frees none of its memory while one of its frames is held.
         """
-        if (buffer_args := _format_buffer_args(frame)) not in self._graphs:
+        if (buffer_args := format_buffer_args(frame)) not in self._graphs:
             # This is the first frame of a new size or format. Work out how much of the cache's budget the plan leaves
             # unused.
             free_mib = (self.room - len(self.planned)) * sum(plane.buffer_size for plane in frame.planes) / 2**20
             # Trim the heap only if memory is short, because fetching the pages again is slow.
             if resident_mib() > _WORKER_MIB + free_mib:
                 _trim_heap_for(buffer_args)
-            self._graphs = {buffer_args: _build_filter_graph(frame, "copy")}
+            self._graphs = {buffer_args: build_filter_graph(frame, "copy")}
         self._graphs[buffer_args].push(frame)
-        copy = next(_drain_filter_graph(self._graphs[buffer_args]))
+        copy = next(drain_filter_graph(self._graphs[buffer_args]))
         # The filter graph fills in colour properties that the frame does not state, so restore the originals.
         copy.colorspace = frame.colorspace
         copy.color_range = frame.color_range

@@ -15,9 +15,9 @@ import numpy as np
 from av.video.reformatter import VideoReformatter
 
 from faceloom.shards.schema import HEIGHT, WIDTH
-from faceloom.shards.video import _GENERATED_COMMENT
+from faceloom.shards.video import GENERATED_COMMENT
 from faceloom.storage.location import AnyPath, location
-from faceloom.video.containers import _find_video_stream, open_footage, packets_of
+from faceloom.video.containers import find_video_stream, open_footage, packets_of
 
 AUDIO_RATE = 48_000
 """The default audio sample rate in Hz."""
@@ -48,7 +48,7 @@ def is_video(path: AnyPath) -> bool:
             packet = next(packets_of(container, video))
             colours = context.colorspace, context.color_primaries, context.color_trc
             custom_tags = container.metadata.keys() - {"major_brand", "minor_version", "compatible_brands"}
-            if container.metadata.get("comment", "").startswith(_GENERATED_COMMENT):
+            if container.metadata.get("comment", "").startswith(GENERATED_COMMENT):
                 custom_tags.remove("comment")
             has_our_settings = (
                 not custom_tags
@@ -68,7 +68,7 @@ def _is_faststart(path: Path) -> bool:
         return b"moov" in stream.read(64)
 
 
-def _write_with_sound(video: str, sound: np.ndarray, start_s: float, target: str) -> None:
+def write_with_sound(video: str, sound: np.ndarray, start_s: float, target: str) -> None:
     """Copy the video stream of an MP4 file without re-encoding it, with ``sound`` as its only audio track.
 
     Args:
@@ -78,7 +78,7 @@ def _write_with_sound(video: str, sound: np.ndarray, start_s: float, target: str
         target: The path of the file to write.
     """
     with open_footage(video) as source, av.open(target, "w", format="mp4", options={"movflags": "+faststart"}) as out:
-        video_stream = _find_video_stream(source)
+        video_stream = find_video_stream(source)
         assert video_stream is not None
         video_copy = out.add_stream_from_template(video_stream, opaque=True)
         layout = "mono" if len(sound) == 1 else "stereo"
@@ -94,7 +94,7 @@ def _write_with_sound(video: str, sound: np.ndarray, start_s: float, target: str
                 out.mux(packet)
 
 
-def _as_frame(pixels: np.ndarray | av.VideoFrame) -> av.VideoFrame:
+def as_frame(pixels: np.ndarray | av.VideoFrame) -> av.VideoFrame:
     """Wrap an RGB array in a video frame. A video frame is returned unchanged."""
     if isinstance(pixels, av.VideoFrame):
         return pixels
@@ -117,9 +117,9 @@ class Mp4Writer:
             the target.
         sound_rate: The sample rate of the audio in Hz.
         quick: Use FFmpeg's fast AAC coder.
-        _layout: The pixel format to encode.
-        _constant_qp: Use the value of ``crf`` as a constant quantiser instead.
-        _comment: The text of the container's ``comment`` tag.
+        pixel_format: The pixel format to encode.
+        constant_qp: Use the value of ``crf`` as a constant quantiser instead.
+        comment: The text of the container's ``comment`` tag.
     """
 
     def __init__(
@@ -133,25 +133,25 @@ class Mp4Writer:
         faststart: bool = False,
         sound_rate: int = AUDIO_RATE,
         quick: bool = False,
-        _layout: str = "yuv420p",
-        _constant_qp: bool = False,
-        _comment: str | None = None,
+        pixel_format: str = "yuv420p",
+        constant_qp: bool = False,
+        comment: str | None = None,
     ) -> None:
         self._rate = Fraction(fps).limit_denominator(1001)
         options = {"fflags": "+bitexact"} | ({"movflags": "+faststart"} if faststart else {})
         self._container = av.open(target, "w", format="mp4", options=options)
-        if _comment:
-            self._container.metadata["comment"] = _comment
-        self._video = self._container.add_stream("libx264", rate=self._rate)
-        self._video.codec_context.pix_fmt = self._layout = _layout
-        rate_control = "qp" if _constant_qp else "crf"
-        params = _X264_PARAMS + _CHEAP_X264_PARAMS * (_constant_qp and preset == "ultrafast")
-        self._video.codec_context.options = {rate_control: str(crf), "preset": preset, "x264-params": params}
-        self._video.codec_context.thread_count = 1
-        self._video.codec_context.colorspace = _BT601
-        self._video.codec_context.color_primaries = _BT601
-        self._video.codec_context.color_trc = _BT601
-        self._video.codec_context.flags |= av.codec.context.Flags.bitexact
+        if comment:
+            self._container.metadata["comment"] = comment
+        self.video = self._container.add_stream("libx264", rate=self._rate)
+        self.video.codec_context.pix_fmt = self._pixel_format = pixel_format
+        rate_control = "qp" if constant_qp else "crf"
+        params = _X264_PARAMS + _CHEAP_X264_PARAMS * (constant_qp and preset == "ultrafast")
+        self.video.codec_context.options = {rate_control: str(crf), "preset": preset, "x264-params": params}
+        self.video.codec_context.thread_count = 1
+        self.video.codec_context.colorspace = _BT601
+        self.video.codec_context.color_primaries = _BT601
+        self.video.codec_context.color_trc = _BT601
+        self.video.codec_context.flags |= av.codec.context.Flags.bitexact
         self._converter = VideoReformatter()  # The encoder's own converter would start a thread for each core.
         self._frames = 0
         """The number of frames that have been added."""
@@ -176,12 +176,12 @@ class Mp4Writer:
         The frame is an RGB array, or a video frame, which may also be ``yuv420p`` in BT.601. All frames must have the
         same size.
         """
-        frame = self._converter.reformat(_as_frame(pixels), format=self._layout, threads=1)
+        frame = self._converter.reformat(as_frame(pixels), format=self._pixel_format, threads=1)
         if not self._frames:
-            self._video.codec_context.height, self._video.codec_context.width = frame.height, frame.width
+            self.video.codec_context.height, self.video.codec_context.width = frame.height, frame.width
         frame.pts = self._frames
         frame.time_base = 1 / self._rate
-        self._container.mux(self._video.encode(frame))
+        self._container.mux(self.video.encode(frame))
         self._frames += 1
         self._encode_sound(until=int(self._frames / self._rate * self._sound_rate))
 
@@ -193,7 +193,7 @@ class Mp4Writer:
     ) -> None:
         try:
             if error is None:
-                self._container.mux(self._video.encode(None))
+                self._container.mux(self.video.encode(None))
                 self._encode_sound(until=None)
         finally:
             self._container.close()

@@ -20,7 +20,7 @@ import numpy as np
 import pillow_heif
 from PIL import ExifTags, Image, ImageCms
 
-from faceloom.video.colours import HDR, RgbConverter, _from_adobe_rgb, _is_hdr_or_wide_gamut
+from faceloom.video.colours import HDR, RgbConverter, from_adobe_rgb, is_hdr_or_wide_gamut
 from faceloom.video.files.provenance import declares_generated
 from faceloom.video.files.tags import GENERATED_STATISTIC
 from faceloom.video.probe import Probe, VideoError
@@ -76,9 +76,9 @@ def probe_photo(path: str) -> Probe:
         manifest = b"".join(data[16:] for name, data in getattr(image, "applist", ()) if name == "APP11")
         tags = {GENERATED_STATISTIC: float(declares_generated(path, [*image.info.items(), ("C2PA", manifest)]))}
 
-    # The probe has no rotation, one frame at time 0, no codec and no audio. Readers get the pixels from ``_photo``.
+    # The probe has no rotation, one frame at time 0, no codec and no audio. Readers get the pixels from ``photo``.
     return Probe(
-        path, width, height, 0, np.zeros(1), "", "rgb24", False, True, _photo=partial(read_photo, path), _tags=tags
+        path, width, height, 0, np.zeros(1), "", "rgb24", False, True, photo=partial(read_photo, path), tags=tags
     )
 
 
@@ -87,7 +87,7 @@ def shrink_photo(probed: Probe) -> Probe:
 
     The probe of a video or of a small photo is returned unchanged.
     """
-    if probed._photo is None or (scale := _PREVIEW_SIDE_PX / max(probed.width, probed.height)) >= 1:
+    if probed.photo is None or (scale := _PREVIEW_SIDE_PX / max(probed.width, probed.height)) >= 1:
         return probed
     return replace(probed, width=max(1, round(probed.width * scale)), height=max(1, round(probed.height * scale)))
 
@@ -172,7 +172,7 @@ def decode_image(image: Image.Image) -> np.ndarray:
     is_adobe = _is_adobe_rgb(image)
     for top in range(0, image.height, rows_per_strip):
         strip = _convert_to_srgb(image.crop((0, top, image.width, min(top + rows_per_strip, image.height))))
-        stored_view[top : top + rows_per_strip] = _from_adobe_rgb(strip) if is_adobe else strip
+        stored_view[top : top + rows_per_strip] = from_adobe_rgb(strip) if is_adobe else strip
     return pixels
 
 
@@ -267,4 +267,4 @@ def _convert_to_srgb(image: Image.Image) -> np.ndarray:
     frame = av.VideoFrame.from_ndarray(pixels, "rgb24")
     frame.color_primaries = colour_codes["color_primaries"]
     frame.color_trc = colour_codes["transfer_characteristics"]
-    return RgbConverter()(frame) if _is_hdr_or_wide_gamut(frame) else pixels
+    return RgbConverter()(frame) if is_hdr_or_wide_gamut(frame) else pixels

@@ -41,9 +41,9 @@ from faceloom.video.colours import HDR, RgbConverter
 from faceloom.video.containers import (
     MAX_FRAMES,
     MAX_PIXELS,
-    _choose_decoder,
-    _demux_with_recordings,
-    _find_video_stream,
+    choose_decoder,
+    demux_with_recordings,
+    find_video_stream,
     frames_of,
     open_footage,
     packets_of,
@@ -55,7 +55,7 @@ from faceloom.video.display import read_orientation
 from faceloom.video.fields import deinterlaced
 from faceloom.video.files.sizes import FrameSizeSpan, SizeChangeFinder, StoredFrameSize, resize_and_letterbox
 from faceloom.video.files.tags import read_tags
-from faceloom.video.frame_skipping import SPARING_CODEC, _decode_chosen
+from faceloom.video.frame_skipping import SPARING_CODEC, decode_chosen
 from faceloom.video.interlacing.repair import DecombPlan
 from faceloom.video.seeking import SAME_INSTANT_S, frames_from
 
@@ -88,7 +88,7 @@ class VideoConfig(Section):
     channels swapped. This also records in the ledger which files declare that they are generated."""
 
 
-_MAX_CLIP_HOURS = 12
+MAX_CLIP_HOURS = 12
 """The longest clip in hours, if clips are cut into pieces."""
 
 
@@ -138,7 +138,7 @@ class UnreadableVideoError(VideoError):
 
 
 @dataclass(frozen=True)
-class _AudioFile:
+class AudioFile:
     """A separate local file that holds the audio of a video."""
 
     path: str
@@ -183,28 +183,28 @@ class Probe:
     hdr: str | None = None
     joined: bool = False
     parts: tuple[FrameSizeSpan, ...] = ()
-    _audio_file: _AudioFile | None = None
+    audio_file: AudioFile | None = None
     """A separate file with the video's audio, if there is one."""
-    _combing: DecombPlan | None = None
+    combing: DecombPlan | None = None
     """How to repair the interlacing that was detected in the pixels. For the frames that it covers, it overrides the
     file's flags.
     """
-    _lookout: Callable[[int, av.VideoFrame], None] | None = None
+    lookout: Callable[[int, av.VideoFrame], None] | None = None
     """A callback that receives the index and the decoded frame for each frame that a reader watches."""
-    _packets: VideoPacketIndex | None = None
+    packets: VideoPacketIndex | None = None
     """The index of packets and their damage. It is set only if the file is being salvaged."""
-    _lend: Callable[[], Iterator[av.VideoFrame] | None] | None = None
+    lend: Callable[[], Iterator[av.VideoFrame] | None] | None = None
     """A function that may supply the frames to watch, because they are being decoded anyway. It returns None if it
     cannot.
     """
-    _photo: Callable[[tuple[int, int]], np.ndarray] | None = None
+    photo: Callable[[tuple[int, int]], np.ndarray] | None = None
     """For a photo, a function that reads its only frame at a given ``(width, height)``."""
-    _tags: dict[str, float] | None = None
+    tags: dict[str, float] | None = None
     """The statistics that were derived from the file's metadata tags."""
 
-    def _open(self) -> av.container.InputContainer:
+    def open(self) -> av.container.InputContainer:
         """Open the file, in salvage mode if it was probed that way."""
-        return open_footage(self.path, salvage=self._packets is not None)
+        return open_footage(self.path, salvage=self.packets is not None)
 
     @property
     def fps(self) -> float:
@@ -340,11 +340,11 @@ def _probe_container(container: av.container.InputContainer, path: str, log: Ffm
     first_frame: av.VideoFrame | None = None
     reason = "there is none"
     size_finder = SizeChangeFinder(stream)
-    decoder = _choose_decoder(stream)
+    decoder = choose_decoder(stream)
     is_joined = False
 
     # Read all packets, but decode only until the first frame appears.
-    for recording, packet in _demux_with_recordings(container, stream):
+    for recording, packet in demux_with_recordings(container, stream):
         # In recordings that were concatenated byte by byte, the timestamps of the later ones are shifted.
         is_joined = is_joined or recording.shift != 0
         # If a file is cut off inside a packet, that packet is still returned, but flagged as corrupt. It only counts
@@ -415,8 +415,8 @@ def _probe_container(container: av.container.InputContainer, path: str, log: Ffm
         hdr=HDR.get(first_frame.color_trc),
         joined=is_joined or (len(parts) > 1 and not size_finder.seekable),
         parts=parts,
-        _tags=read_tags(stream, first_frame, pts_s),
-        _packets=damage_scanner.finish(
+        tags=read_tags(stream, first_frame, pts_s),
+        packets=damage_scanner.finish(
             pts_s, timed=timed, interlaced=first_frame.interlaced_frame, incomplete=is_incomplete
         )
         if damage_scanner
@@ -463,7 +463,7 @@ def _find_most_common_size(parts: Sequence[FrameSizeSpan], num_frames: int) -> t
     return counts.most_common(1)[0][0]
 
 
-def _part_at(probed: Probe, index: int) -> FrameSizeSpan:
+def part_at(probed: Probe, index: int) -> FrameSizeSpan:
     """Return the run of equally sized frames that contains frame ``index``."""
     return probed.parts[bisect_right(probed.parts, index, key=lambda part: part.start) - 1]
 
@@ -474,7 +474,7 @@ def _require_video_stream(container: av.container.InputContainer, path: str) -> 
     Raises:
         VideoError: If there is no video stream or no decoder for it, or if it declares too many frames.
     """
-    stream = _find_video_stream(container)
+    stream = find_video_stream(container)
     if stream is None:
         raise NoVideoStreamError(f"{path} has no video stream; remove it from the manifest")
     if stream.codec_context is None:
@@ -584,12 +584,12 @@ class FrameReader:
     """The name of the decoding library, which is recorded with each clip's results."""
 
     def __init__(self, probed: Probe, taken_mib: float = 0.0, kept_mib: float | None = None) -> None:
-        self._probe = probed
+        self.probe = probed
         self._taken_mib = taken_mib
         self._kept_mib = kept_mib
         self._half_frame_s = 0.5 / probed.fps if probed.fps else 0.5
-        self._kept: dict[int, av.VideoFrame] = {}
-        self._watches_key = False
+        self.kept: dict[int, av.VideoFrame] = {}
+        self.watches_key = False
         """Whether the frame that is currently being watched is a key frame."""
         self._to_rgb = RgbConverter()
         # Frames are cached in their decoded pixel format: 1.5 bytes per pixel for 8-bit 4:2:0, and twice that for 10
@@ -615,17 +615,17 @@ class FrameReader:
             UnreadableVideoError: If a requested frame cannot be decoded.
         """
         wanted_indices = [int(i) for i in indices]
-        if self._probe._photo is not None:
-            yield from [self._probe._photo((self._probe.width, self._probe.height))] * len(wanted_indices)
+        if self.probe.photo is not None:
+            yield from [self.probe.photo((self.probe.width, self.probe.height))] * len(wanted_indices)
             return
         previous_index = None
-        for index, frame in self._iter_raw_frames(wanted_indices, keep):
+        for index, frame in self.iter_raw_frames(wanted_indices, keep):
             if index != previous_index:
                 previous_index = index
-                pixels = self._to_display_rgb(frame, index)
+                pixels = self.to_display_rgb(frame, index)
             yield pixels
 
-    def _iter_raw_frames(
+    def iter_raw_frames(
         self, indices: Sequence[int] | np.ndarray, keep: Sequence[int] | np.ndarray = ()
     ) -> Iterator[tuple[int, av.VideoFrame]]:
         """Yield ``(index, frame)`` for the given indices, without converting, rotating or resizing the frames.
@@ -635,16 +635,16 @@ class FrameReader:
             keep: Frames to cache on the way, if they fit into the memory budget.
         """
         wanted_indices = [int(i) for i in indices]
-        if not self._has_cached(wanted_indices):
+        if not self.has_cached(wanted_indices):
             keep_indices = {int(i) for i in keep}
-            if not self._can_keep(len(keep_indices | self._kept.keys())):
+            if not self._can_keep(len(keep_indices | self.kept.keys())):
                 keep_indices = set()
             yield from self._decode_and_cache(wanted_indices, keep_indices)
             return
         for index in wanted_indices:
-            yield index, self._kept[index]
+            yield index, self.kept[index]
 
-    def _iter_watched_frames(
+    def iter_watched_frames(
         self, indices: np.ndarray, size: tuple[int, int], watch: Callable[[float, np.ndarray], None]
     ) -> Iterator[np.ndarray]:
         """Yield the RGB frames at ``indices``, and pass every frame from the first to the last of them to a callback.
@@ -658,30 +658,30 @@ class FrameReader:
         repeats = Counter(indices.tolist())
         shrinker = VideoReformatter()
         all_indices = [*range(int(indices[0]), int(indices[-1]) + 1)]
-        width, height = size[::-1] if self._probe.rotation_deg % 180 else size
+        width, height = size[::-1] if self.probe.rotation_deg % 180 else size
         optional_indices = {*all_indices} - repeats.keys()
 
         # Use the frames that the search for damage decodes anyway, if the probe offers them and no interlacing is
         # known.
-        lend = self._probe._lend
-        lent_frames = lend() if lend and not (self._probe._combing or self._probe.interlaced) else None
+        lend = self.probe.lend
+        lent_frames = lend() if lend and not (self.probe.combing or self.probe.interlaced) else None
         for index, frame in (
-            self._select_wanted_frames(deinterlaced(lent_frames), all_indices, optional_indices)
+            self.select_wanted_frames(deinterlaced(lent_frames), all_indices, optional_indices)
             if lent_frames
-            else self._decode_frames(all_indices, optional_indices)
+            else self.decode_frames(all_indices, optional_indices)
         ):
-            if self._probe._lookout is not None:
-                self._probe._lookout(index, frame)
+            if self.probe.lookout is not None:
+                self.probe.lookout(index, frame)
             small_frame = shrinker.reformat(frame, width, height, "gray", interpolation="AREA", threads=1)
-            self._watches_key = bool(frame.key_frame)
-            watch(float(self._probe.pts_s[index]), self._orient_upright(small_frame.to_ndarray()))
+            self.watches_key = bool(frame.key_frame)
+            watch(float(self.probe.pts_s[index]), self.orient_upright(small_frame.to_ndarray()))
             self._note_watched(index, frame)
             if index in repeats:
-                yield from [self._to_display_rgb(frame, index)] * repeats[index]
+                yield from [self.to_display_rgb(frame, index)] * repeats[index]
 
-    def _has_cached(self, indices: Sequence[int] | np.ndarray) -> bool:
+    def has_cached(self, indices: Sequence[int] | np.ndarray) -> bool:
         """Return whether all of these frames are in the cache."""
-        return all(index in self._kept for index in indices)
+        return all(index in self.kept for index in indices)
 
     def _note_watched(self, index: int, frame: av.VideoFrame) -> None:
         """Do nothing. This is called for each watched frame, so that a subclass can cache it."""
@@ -689,37 +689,37 @@ class FrameReader:
     def _can_keep(self, num_frames: int) -> bool:
         """Return whether this many decoded frames fit into the memory budget."""
         budget_mib = (KEPT_MIB if self._kept_mib is None else self._kept_mib) - self._taken_mib
-        return num_frames * self._probe.width * self._probe.height * self._bytes_per_px <= budget_mib * 2**20
+        return num_frames * self.probe.width * self.probe.height * self._bytes_per_px <= budget_mib * 2**20
 
     def _decode_and_cache(self, indices: list[int], keep_indices: set[int]) -> Iterator[tuple[int, av.VideoFrame]]:
         """Decode and yield ``(index, frame)`` for ascending ``indices``, which may repeat, and cache those at
         ``keep_indices``.
         """
         repeats = Counter(indices)
-        for index, frame in self._decode_frames(sorted(repeats.keys() | keep_indices), keep_indices - repeats.keys()):
+        for index, frame in self.decode_frames(sorted(repeats.keys() | keep_indices), keep_indices - repeats.keys()):
             if index in keep_indices:
-                self._kept[index] = frame
+                self.kept[index] = frame
             yield from [(index, frame)] * repeats[index]
 
-    def _to_display_rgb(self, frame: av.VideoFrame, index: int) -> np.ndarray:
+    def to_display_rgb(self, frame: av.VideoFrame, index: int) -> np.ndarray:
         """Convert the decoded frame with this index to upright RGB at the probe's size, letterboxing it if necessary."""
-        pixels = self._orient_upright(self._to_rgb(frame))
-        display_size = size = self._probe.width, self._probe.height
-        if self._probe.parts:
+        pixels = self.orient_upright(self._to_rgb(frame))
+        display_size = size = self.probe.width, self.probe.height
+        if self.probe.parts:
             display_size = _compute_display_size(
-                frame.width, frame.height, _part_at(self._probe, index).aspect, self._probe.rotation_deg
+                frame.width, frame.height, part_at(self.probe, index).aspect, self.probe.rotation_deg
             )
         return resize_and_letterbox(pixels, display_size, size)
 
-    def _orient_upright(self, pixels: np.ndarray) -> np.ndarray:
+    def orient_upright(self, pixels: np.ndarray) -> np.ndarray:
         """Apply the video's mirroring and rotation to a stored image."""
-        if self._probe.mirrored:
+        if self.probe.mirrored:
             pixels = pixels[::-1]
-        if self._probe.mirrored or self._probe.rotation_deg:
-            pixels = np.ascontiguousarray(np.rot90(pixels, self._probe.rotation_deg // 90))
+        if self.probe.mirrored or self.probe.rotation_deg:
+            pixels = np.ascontiguousarray(np.rot90(pixels, self.probe.rotation_deg // 90))
         return pixels
 
-    def _decode_frames(
+    def decode_frames(
         self, wanted_indices: list[int], optional_indices: set[int], skippable_indices: Container[int] = ()
     ) -> Iterator[tuple[int, av.VideoFrame]]:
         """Decode and deinterlace frames, and yield them as ``(index, frame)``.
@@ -730,7 +730,7 @@ class FrameReader:
             skippable_indices: The frames that may be left out if that saves time. The caller may change them during
                 iteration.
         """
-        decomb_plan = self._probe._combing
+        decomb_plan = self.probe.combing
         if decomb_plan is None:
             yield from self._decode_trusting_flags(wanted_indices, optional_indices, skippable_indices)
             return
@@ -750,7 +750,7 @@ class FrameReader:
                     for input_index in decomb_plan.list_needed_frames(index)
                 }
                 yield from decomb_plan.repair(
-                    self._decode_sequentially(sorted(input_indices), input_indices - required_inputs, as_stored=True),
+                    self.decode_sequentially(sorted(input_indices), input_indices - required_inputs, as_stored=True),
                     indices,
                 )
             else:
@@ -766,16 +766,12 @@ class FrameReader:
         stops. Optional frames are left out if they cannot be decoded, and skippable ones if that saves time.
         """
         num_done = 0
-        if (
-            self._probe.codec == SPARING_CODEC
-            and self._probe.timed
-            and not (self._probe.joined or self._probe.interlaced)
-        ):
+        if self.probe.codec == SPARING_CODEC and self.probe.timed and not (self.probe.joined or self.probe.interlaced):
             for index, frame in self._decode_with_skipping(indices, skippable_indices):
                 yield index, frame
                 num_done = bisect_right(indices, index)
         if num_done < len(indices):
-            yield from self._decode_sequentially(indices[num_done:], optional_indices)
+            yield from self.decode_sequentially(indices[num_done:], optional_indices)
 
     def _decode_with_skipping(
         self, indices: list[int], skippable_indices: Container[int]
@@ -785,16 +781,16 @@ class FrameReader:
 
         Iteration ends early at a frame that is missing, undecodable or interlaced, or if the seek fails.
         """
-        with self._probe._open() as container:
-            stream = _find_video_stream(container)
+        with self.probe.open() as container:
+            stream = find_video_stream(container)
             assert stream is not None
             assert stream.time_base
-            ticks = np.rint(self._probe.pts_s[indices] / float(stream.time_base)).astype(int).tolist()
-            yield from _decode_chosen(
+            ticks = np.rint(self.probe.pts_s[indices] / float(stream.time_base)).astype(int).tolist()
+            yield from decode_chosen(
                 container, stream, dict(zip(indices, ticks, strict=True)), skippable_indices, seek=indices[0] > 0
             )
 
-    def _decode_sequentially(
+    def decode_sequentially(
         self, indices: list[int], optional_indices: set[int], *, as_stored: bool = False
     ) -> Iterator[tuple[int, av.VideoFrame]]:
         """Decode every frame from a key frame or from the file's start on, and yield ``(index, frame)`` for the
@@ -808,25 +804,25 @@ class FrameReader:
             as_stored: Do not deinterlace the frames.
         """
         # Start one frame earlier in an interlaced video, because deinterlacing uses the neighbouring frames.
-        start_index = indices[0] - self._probe.interlaced
+        start_index = indices[0] - self.probe.interlaced
 
         # Seek if the file allows it. Otherwise, or if no key frame is found, decode from the start.
-        if self._probe.timed and start_index > 0 and not self._probe.joined:
-            with self._probe._open() as container:
-                stream = _find_video_stream(container)
+        if self.probe.timed and start_index > 0 and not self.probe.joined:
+            with self.probe.open() as container:
+                stream = find_video_stream(container)
                 assert stream is not None
-                decoded_frames = frames_from(container, stream, self._probe.pts_s, start_index, as_stored=as_stored)
+                decoded_frames = frames_from(container, stream, self.probe.pts_s, start_index, as_stored=as_stored)
                 if decoded_frames is not None:
-                    yield from self._select_wanted_frames(decoded_frames, indices, optional_indices)
+                    yield from self.select_wanted_frames(decoded_frames, indices, optional_indices)
                     return
-        with self._probe._open() as container:
-            stream = _find_video_stream(container)
+        with self.probe.open() as container:
+            stream = find_video_stream(container)
             assert stream is not None
-            yield from self._select_wanted_frames(
+            yield from self.select_wanted_frames(
                 frames_of(container, stream, as_stored=as_stored), indices, optional_indices
             )
 
-    def _select_wanted_frames(
+    def select_wanted_frames(
         self, decoded_frames: Iterator[av.VideoFrame], indices: list[int], optional_indices: set[int]
     ) -> Iterator[tuple[int, av.VideoFrame]]:
         """Match decoded frames to the requested indices by their times, and yield ``(index, frame)``.
@@ -841,16 +837,16 @@ class FrameReader:
         Raises:
             UnreadableVideoError: If any other requested frame is missing.
         """
-        times_s = self._probe.pts_s[indices]
+        times_s = self.probe.pts_s[indices]
         next_position = 0
         reason = ""
         try:
             for ordinal, frame in enumerate(decoded_frames):
                 # A frame without a timestamp is identified by counting, which assumes that decoding began at the file's
                 # start.
-                has_timestamp = self._probe.timed and frame.time is not None
+                has_timestamp = self.probe.timed and frame.time is not None
                 frame_time_s = (
-                    frame.time if has_timestamp else float(self._probe.pts_s[min(ordinal, len(self._probe.pts_s) - 1)])
+                    frame.time if has_timestamp else float(self.probe.pts_s[min(ordinal, len(self.probe.pts_s) - 1)])
                 )
 
                 # Settle each requested frame whose time has been reached. A required one that was missed stays pending,
@@ -873,7 +869,7 @@ class FrameReader:
         )
         if missing_position is None:
             return
-        path = self._probe.path
+        path = self.probe.path
         time_s = times_s[missing_position]
         if reason:
             raise UnreadableVideoError(f"{path}: decoding stops at {time_s:.2f} s ({reason}); re-encode or remove it")

@@ -39,9 +39,9 @@ class SampleVideoConfig(Section):
     then also compresses better."""
 
     @property
-    def _writer_options(self) -> dict[str, Any]:
+    def writer_options(self) -> dict[str, Any]:
         """These settings as keyword arguments of :class:`Mp4Writer`."""
-        return {"crf": self.crf, "preset": self.preset, "quick": self.quick, "_constant_qp": self.constant_qp}
+        return {"crf": self.crf, "preset": self.preset, "quick": self.quick, "constant_qp": self.constant_qp}
 
 
 def encode_sample(
@@ -60,7 +60,7 @@ def encode_sample(
     """
     buffer = io.BytesIO()
     blocks = iter(() if sound is None else (sound,))
-    with Mp4Writer(buffer, fps, blocks, **config._writer_options) as writer:
+    with Mp4Writer(buffer, fps, blocks, **config.writer_options) as writer:
         for frame in frames:
             writer.add(frame)
     return buffer.getvalue()

@@ -16,7 +16,7 @@ from faceloom.video.containers import frames_of
 SAME_INSTANT_S = 1e-4
 """Two frame times that differ by no more than this many seconds count as equal."""
 
-_SEEK_LEADS_S = (0.0, 2.0, 12.0)
+SEEK_LEADS_S = (0.0, 2.0, 12.0)
 """How many seconds before a frame to seek in search of its key frame, tried in turn. By default, x264 writes a key
 frame at least every 250 frames.
 """
@@ -53,7 +53,7 @@ def frames_from(
     """
     assert stream.time_base
     latest_s = float(pts_s[index]) - settling_s(container)
-    for lead_s in _SEEK_LEADS_S:
+    for lead_s in SEEK_LEADS_S:
         if latest_s - lead_s <= pts_s[0]:
             break
         try:

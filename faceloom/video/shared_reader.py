@@ -21,7 +21,7 @@ _SPARE_MIB = 1536
 """Frames that only an export may need can fill the cache up to this size. Most of them are never requested."""
 _RESERVED_MIB = 1024
 """Beyond :data:`_SPARE_MIB`, frames that only an export may need must leave this much of the cache free."""
-_MIN_SEEK_GAIN_FRAMES = 30
+MIN_SEEK_GAIN_FRAMES = 30
 """A seek must skip more than this many frames to pay off, because it opens the file again."""
 _MAX_DECODED_GAP_S = 5.0
 """Decoding through a longer gap, in seconds, usually costs more than restarting at a key frame."""
@@ -46,11 +46,11 @@ class SharedReader(FrameReader):
         # The cache gets two capacities in frames: the full one, and a limit for *spare* frames, which only an export
         # may need.
         spare_mib = max(_SPARE_MIB, kept_mib - _RESERVED_MIB)
-        self._memory = DecodedFrameCache(*(max(0, int((mib - taken_mib) / frame_mib)) for mib in (kept_mib, spare_mib)))
+        self.memory = DecodedFrameCache(*(max(0, int((mib - taken_mib) / frame_mib)) for mib in (kept_mib, spare_mib)))
         """The cache of decoded frames."""
-        self._kept = self._memory.frames
+        self.kept = self.memory.frames
         self._export_fps = export_fps
-        self._cursor: DecoderCursor | None = None
+        self.cursor: DecoderCursor | None = None
         self._key_frame_indices: list[int] = []
         """The ascending indices of the key frames among the watched frames."""
         self._last_watched_index = -1
@@ -60,10 +60,10 @@ class SharedReader(FrameReader):
 
         The frames of that span then stay available to both readers for as long as there is room for them.
         """
-        self._memory = earlier._memory
-        self._kept = earlier._kept
-        self._memory.plan()
-        earlier._cursor = None
+        self.memory = earlier.memory
+        self.kept = earlier.kept
+        self.memory.plan()
+        earlier.cursor = None
 
     def plan_span(self, sampled_indices: np.ndarray, priority_indices: Indices) -> None:
         """Plan to cache the sampled frames of a span and, if there is an export, the frames between them.
@@ -74,11 +74,11 @@ class SharedReader(FrameReader):
             sampled_indices: The ascending indices of the sampled frames.
             priority_indices: The frames to prefer if not all of them fit.
         """
-        if self._has_cached(sampled_indices):
+        if self.has_cached(sampled_indices):
             return
         # Prefer the frames at the end, because a second pass is most likely to find a key frame at the start.
         export_indices = range(sampled_indices[-1], sampled_indices[0], -1) if self._export_fps else ()
-        self._memory.plan(priority_indices, sampled_indices, spare=export_indices)
+        self.memory.plan(priority_indices, sampled_indices, spare=export_indices)
 
     def plan_windows(self, *windows: Indices) -> None:
         """Plan to cache the frames that samples and exported clips show of some windows.
@@ -86,9 +86,9 @@ class SharedReader(FrameReader):
         Args:
             *windows: The indices of each window's sampled frames. Earlier windows have priority.
         """
-        self._memory.plan(*(frames for window in windows for frames in (window, self._list_exported_frames(window))))
+        self.memory.plan(*(frames for window in windows for frames in (window, self._list_exported_frames(window))))
 
-    def _iter_raw_frames(self, indices: Indices, keep: Indices = ()) -> Iterator[tuple[int, av.VideoFrame]]:
+    def iter_raw_frames(self, indices: Indices, keep: Indices = ()) -> Iterator[tuple[int, av.VideoFrame]]:
         """Yield ``(index, frame)`` for the ascending ``indices``, which may repeat, without converting the frames to RGB.
 
         Args:
@@ -96,7 +96,7 @@ class SharedReader(FrameReader):
             keep: The sampled frames of a window that will be read later. The window is planned, unless they are cached
                 already.
         """
-        if not self._has_cached(keep):
+        if not self.has_cached(keep):
             self.plan_windows(keep)
         wanted_indices = [*map(int, indices)]
         distinct_frames = self._read_distinct_frames(sorted({*wanted_indices}))
@@ -109,18 +109,18 @@ class SharedReader(FrameReader):
         if frame.key_frame and index > self._last_watched_index:
             self._key_frame_indices.append(index)
         self._last_watched_index = max(index, self._last_watched_index)
-        self._memory.offer(index, frame)
+        self.memory.offer(index, frame)
 
     def _read_distinct_frames(self, indices: list[int]) -> Iterator[av.VideoFrame]:
         """Yield the frames at ``indices``, which must be ascending and distinct, from the cache or from the decoder."""
         cursor = None
         needed_indices = list[int]()
         for position, index in enumerate(indices):
-            if (frame := self._kept.get(index)) is None:
+            if (frame := self.kept.get(index)) is None:
                 # At the first miss, list all that must be decoded: the remaining requests and the planned frames,
                 # unless they are cached.
                 needed_indices = needed_indices or sorted(
-                    {*indices[position:], *self._memory.planned} - self._kept.keys()
+                    {*indices[position:], *self.memory.planned} - self.kept.keys()
                 )
                 # The frame was cached when the list was made, but has been evicted since.
                 if bisect_left(needed_indices, index) == bisect_right(needed_indices, index):
@@ -131,13 +131,13 @@ class SharedReader(FrameReader):
                 if cursor is not previous_cursor:
                     cursor.skip_unneeded_frames(needed_indices)
                 for decoded_index, decoded_frame in cursor.advance(index):
-                    self._memory.offer(decoded_index, decoded_frame)
+                    self.memory.offer(decoded_index, decoded_frame)
                     frame = decoded_frame if decoded_index == index else None
             # The cursor has skipped the frame, or the frame is damaged. Decode the rest without the cursor, which
             # reports any damage.
             if frame is None:
-                self._cursor = None
-                yield from (frame for _, frame in self._decode_frames(indices[position:], set()))
+                self.cursor = None
+                yield from (frame for _, frame in self.decode_frames(indices[position:], set()))
                 return
             yield frame
 
@@ -150,36 +150,36 @@ class SharedReader(FrameReader):
             index: The frame to read next.
             needed_indices: The ascending indices of the frames that have to be decoded.
         """
-        cursor = self._cursor
+        cursor = self.cursor
         start = 0
         if cursor is not None and cursor.can_reach(index):
             start = bisect_left(needed_indices, cursor.position)
             if not self._is_worth_seeking(cursor.position, needed_indices[start]):
                 return cursor
-        self._cursor = DecoderCursor(self._probe, needed_indices[start:])
-        return self._cursor
+        self.cursor = DecoderCursor(self.probe, needed_indices[start:])
+        return self.cursor
 
     def _is_worth_seeking(self, position: int, index: int) -> bool:
         """Return whether seeking to frame ``index`` is possible and probably cheaper than decoding on from frame
         ``position``.
         """
         # Concatenated recordings, and files without timestamps, can only be read from their start.
-        if self._probe.joined or not self._probe.timed:
+        if self.probe.joined or not self.probe.timed:
             return False
 
         # The key frames are only known as far as the video has been watched. Beyond that, judge by the length of the
         # gap.
         if index > self._last_watched_index:
-            return bool(self._probe.pts_s[index] - self._probe.pts_s[position] > _MAX_DECODED_GAP_S)
+            return bool(self.probe.pts_s[index] - self.probe.pts_s[position] > _MAX_DECODED_GAP_S)
 
         # Seek if there is a key frame that is far enough ahead, and not after the wanted frame.
         return bisect_right(self._key_frame_indices, index) > bisect_right(
-            self._key_frame_indices, position + _MIN_SEEK_GAIN_FRAMES
+            self._key_frame_indices, position + MIN_SEEK_GAIN_FRAMES
         )
 
     def _list_exported_frames(self, window: Indices) -> Indices:
         """Return the source frames that an exported clip shows of a window, or nothing if there is no export."""
         if self._export_fps is None:
             return ()
-        pts_s = self._probe.pts_s[window[0] : window[-1] + 1]
+        pts_s = self.probe.pts_s[window[0] : window[-1] + 1]
         return np.asarray(window[0] + sample_indices(pts_s, self._export_fps))

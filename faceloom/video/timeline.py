@@ -19,9 +19,9 @@ import numpy as np
 
 TICKS_PER_SECOND = 90_000
 """The clock rate of MPEG transport and program streams. All times in this module are in these ticks."""
-_MIN_JUMP_TICKS = TICKS_PER_SECOND // 2
+MIN_JUMP_TICKS = TICKS_PER_SECOND // 2
 """A larger step in the decoding timestamps, in either direction, counts as a clock jump."""
-_MAX_GAP_TICKS = 10 * TICKS_PER_SECOND
+MAX_GAP_TICKS = 10 * TICKS_PER_SECOND
 """FFmpeg's dts_delta_threshold. Within the first recording, a forward jump up to this size is taken for a loss of the
 signal.
 """
@@ -59,7 +59,7 @@ class ClockJumpDetector:
             return 0
         if (
             packet.pts is not None
-            and packet.pts - packet.dts > _MAX_GAP_TICKS
+            and packet.pts - packet.dts > MAX_GAP_TICKS
             and (packet.is_keyframe or not self._previous_span)
         ):
             # If a file stores no decoding timestamps, FFmpeg derives them from earlier frames, so they jump a few
@@ -72,7 +72,7 @@ class ClockJumpDetector:
         jump = packet.dts - stop
 
         # A smaller step also counts if a key frame does not advance the clock at all.
-        return jump if abs(jump) > _MIN_JUMP_TICKS or (packet.is_keyframe and packet.dts <= start) else 0
+        return jump if abs(jump) > MIN_JUMP_TICKS or (packet.is_keyframe and packet.dts <= start) else 0
 
 
 @dataclass
@@ -150,7 +150,7 @@ def find_recordings(packets: Iterable["av.Packet[Any]"], video_index: int) -> di
     start_ticks = [-math.inf]
     positions: dict[int, list[int]] = {index: [-1] for index in (video_index, *tracks)}
     for before, after in pairwise(runs):
-        is_signal_loss = after.jump <= _MAX_GAP_TICKS and len(shifts) == 1
+        is_signal_loss = after.jump <= MAX_GAP_TICKS and len(shifts) == 1
         # Frames can be reordered across a pause, but not across the boundary between two recordings.
         is_reordered = after.start <= before.stop
 

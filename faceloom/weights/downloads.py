@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from faceloom.errors import UserError
-from faceloom.host import locks as _locks
+from faceloom.host import locks
 
 FIRST_ANSWER_S = 4.0
 """How long a server other than the hub may take to accept a connection. Firewalls often drop requests silently."""
@@ -184,7 +184,7 @@ def one_process_at_a_time(lock_file: Path) -> Iterator[None]:
         # File systems without locks differ in their errors: Lustre gives ENOSYS, NFS gives ENOLCK. Several processes may
         # then download, and each moves complete files into place.
         with suppress(OSError):
-            _locks.lock(lock.fileno())
+            locks.lock(lock.fileno())
         yield
 
 

@@ -23,7 +23,7 @@ from faceloom.errors import UserError
 from faceloom.runtime.logs import NOTE
 from faceloom.storage.location import AnyPath, location
 from faceloom.weights import downloads
-from faceloom.weights.models import HubModel, _get_user_models_folder, file_sha256, hub_models
+from faceloom.weights.models import HubModel, file_sha256, get_user_models_folder, hub_models
 
 if TYPE_CHECKING:
     from huggingface_hub.hf_api import RepoFile
@@ -248,7 +248,7 @@ def _take_from_release(files: Sequence["RepoFile"], snapshot: Path) -> None:
     # Look in ``./SkyReels-A1``, in the hub's cache, and above ``$FACELOOM_MODELS`` if that names the release's folder
     # ``extra_models``.
     release_folders = [Path(Path(_RELEASE_HUB_ID).name), *snapshots(_RELEASE_HUB_ID, "transformer")]
-    if (user_folder := _get_user_models_folder()) and user_folder.name == "extra_models":
+    if (user_folder := get_user_models_folder()) and user_folder.name == "extra_models":
         release_folders.append(user_folder.parent)
     for file, release in product(files, release_folders):
         target = snapshot / file.path

@@ -41,8 +41,8 @@ class MediaPipeBackend:
         """
         if len(reference) != 1 or not np.isfinite(reference.points).all():
             raise ValueError(f"the reference must be one frame with a face; it has {len(reference)} frames")
-        reference_face, reference_position = _measure_centred_faces(reference, self._canonical)
-        driving_faces, _ = _measure_centred_faces(driving, self._canonical)
+        reference_face, reference_position = measure_centred_faces(reference, self._canonical)
+        driving_faces, _ = measure_centred_faces(driving, self._canonical)
         pose = transfer_rotation(driving_faces.pose, reference_face.pose[0])
         size = reference.width, reference.height
         retargeted = np.empty((len(driving), POINTS, 2), np.float32)
@@ -90,7 +90,7 @@ def _transfer_motion_in_chunks(
         yield chunk, points
 
 
-def _measure_centred_faces(record: LandmarkRecord, canonical: CanonicalFace) -> tuple[MetricFace, NDArray[np.float64]]:
+def measure_centred_faces(record: LandmarkRecord, canonical: CanonicalFace) -> tuple[MetricFace, NDArray[np.float64]]:
     """Compute metric faces as if the face were always in the frame's centre, and as large as in its first frame.
 
     The landmark model sees only a crop around the face. Without this step, the nominal camera would turn a pan or a

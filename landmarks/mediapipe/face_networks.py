@@ -12,7 +12,7 @@ from pathlib import Path
 import cv2
 import numpy as np
 
-from faceloom.landmarks.mediapipe import wide_slopes as _wide_slopes
+from faceloom.landmarks.mediapipe import wide_slopes
 from faceloom.landmarks.mediapipe.litert import Detector, load, warp
 from faceloom.landmarks.mediapipe.model_cache import load_generated_model
 from faceloom.landmarks.record import BLENDSHAPES, POINTS
@@ -94,17 +94,17 @@ class FaceDetector:
 
 
 class FaceMesh:
-    """The models for face landmarks and blendshapes. If ``_blendshapes`` is False, all blendshapes are returned as zero."""
+    """The models for face landmarks and blendshapes. If ``blendshapes`` is False, all blendshapes are returned as zero."""
 
-    def __init__(self, task_file: AnyPath, _blendshapes: bool = True) -> None:
+    def __init__(self, task_file: AnyPath, blendshapes: bool = True) -> None:
         task_file = location(task_file)
         mesh_model = _read_bundled_model(task_file, "face_landmarks_detector")
 
         # ``with_wide_slopes`` rewrites the model so that it runs faster with identical results. The rewritten model is
         # cached on disk, under the hashes of the bundle and of that code.
-        cache_key_files = (task_file, _wide_slopes.__file__)
-        self._mesh = load_generated_model(lambda: _wide_slopes.with_wide_slopes(mesh_model), cache_key_files)
-        self._blendshapes = load(_read_bundled_model(task_file, "face_blendshapes")) if _blendshapes else None
+        cache_key_files = (task_file, wide_slopes.__file__)
+        self._mesh = load_generated_model(lambda: wide_slopes.with_wide_slopes(mesh_model), cache_key_files)
+        self._blendshapes = load(_read_bundled_model(task_file, "face_blendshapes")) if blendshapes else None
 
     def fit(self, picture: np.ndarray, detection: Detection) -> tuple[np.ndarray, np.ndarray] | None:
         """Predict the landmarks and blendshapes of a face that was detected in ``picture`` (uint8 RGB ``[H, W, 3]``).

@@ -47,8 +47,9 @@ def match_expression(
 ) -> NDArray[np.float64]:
     """Estimate the driving face with a given expression, ``[478, 3]``, as a weighted mean of the driving frames.
 
-    This implements :func:`faceloom.landmarks.retargeting.transfer.matching_face`, which explains the weights. In short, a frame's
-    weight is 1/d⁴, where d is the distance from its blendshapes to the target. The eyes and the mouth are then replaced
+    This implements :func:`faceloom.landmarks.retargeting.transfer.matching_face`, which explains the weights.
+    In short, a frame's weight is 1/d⁴, where d is the distance from its blendshapes to the target. The eyes and the
+    mouth are then replaced
     by means of the few frames that come nearest for each.
 
     Args:

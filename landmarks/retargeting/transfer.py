@@ -37,7 +37,7 @@ _UPPER_LIP_FRACTION = 0.1
 
 
 def worn(
-    driving: Floats, matched: Floats, reference: Floats, reference_blendshapes: Floats, _is_own: bool = False
+    driving: Floats, matched: Floats, reference: Floats, reference_blendshapes: Floats, is_own: bool = False
 ) -> NDArray[np.float64]:
     """Return the reference face with the expressions of some driving frames, ``[T, 478, 3]``.
 
@@ -49,7 +49,7 @@ def worn(
         matched: The result of :func:`matching_face` for the whole driving clip, ``[478, 3]``.
         reference: The face to animate, ``[478, 3]``.
         reference_blendshapes: Its blendshapes, ``[52]``.
-        _is_own: Whether the reference is itself a frame of the driving clip. The corrections of the jaw and of shut
+        is_own: Whether the reference is itself a frame of the driving clip. The corrections of the jaw and of shut
             lids are then skipped.
     """
     driving = np.asarray(driving, np.float64)
@@ -58,7 +58,7 @@ def worn(
 
     # Give the lips the driving face's gap, scaled by the ratio of the mouths' widths.
     lip_scale = _measure_width(reference, MOUTH_CORNERS) / _measure_width(matched, MOUTH_CORNERS)
-    if not _is_own:
+    if not is_own:
         _move_jaw(points, driving, reference, lip_scale)
     for upper, lower in LIPS:
         _match_gap(points, driving, upper, lower, lip_scale)
@@ -68,7 +68,7 @@ def worn(
         lid_scale, iris_map = _compute_eye_scale(
             eye, matched, reference, is_shut=bool(reference_blendshapes[eye.blink] > _SHUT_BLINK)
         )
-        lid_scales = lid_scale if _is_own else _limit_scale_when_shut(eye, points, driving, lid_scale)
+        lid_scales = lid_scale if is_own else _limit_scale_when_shut(eye, points, driving, lid_scale)
         for upper_lid, lower_lid in eye.lids:
             _match_gap(points, driving, (upper_lid,), (lower_lid,), lid_scales)
         iris_offset = driving[:, eye.iris, :2] - driving[:, eye.contour, :2].mean(axis=1, keepdims=True)
@@ -77,7 +77,7 @@ def worn(
 
 
 def matching_face(
-    driving: Floats, blendshapes: Floats, wanted: Floats, _reference: Floats | None = None
+    driving: Floats, blendshapes: Floats, wanted: Floats, reference: Floats | None = None
 ) -> NDArray[np.float64]:
     """Estimate how the driving face looks with a given expression, ``[478, 3]``.
 
@@ -90,10 +90,10 @@ def matching_face(
         driving: The driving faces, ``[T, 478, 3]``. The result is in the same space.
         blendshapes: Their blendshapes, ``[T, 52]``.
         wanted: The blendshapes of the expression to match, ``[52]``.
-        _reference: The face that shows this expression, ``[478, 3]``. If it is given, the gap between its lips is
+        reference: The face that shows this expression, ``[478, 3]``. If it is given, the gap between its lips is
             matched too.
     """
-    return match_expression(driving, blendshapes, wanted, _reference)
+    return match_expression(driving, blendshapes, wanted, reference)
 
 
 def transfer_rotation(driving: Floats, reference: Floats) -> NDArray[np.float64]:

@@ -21,13 +21,13 @@ from faceloom.shards.catalogue import tables as catalogue
 from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.catalogue.parallel_map import map_large_parts
 from faceloom.shards.catalogue.tables import (
-    _VOLUME_NAME_PATTERN,
     CATALOGUE_FOLDER,
+    VOLUME_NAME_PATTERN,
     CatalogueTable,
-    _CatalogueVolume,
-    _concat_volume,
-    _parse_header,
-    _split_volume,
+    CatalogueVolume,
+    concat_volume,
+    parse_header,
+    split_volume,
 )
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.tar_check import Problem, cannot_read
@@ -40,7 +40,7 @@ _DAMAGE_ERRORS = pa.ArrowException, OSError, ValueError, KeyError
 
 def list_catalogue_tables(root: Path) -> set[str]:
     """Return the names of the tables that have at least one volume in the catalogue."""
-    return {match[1] for name in file_names(root / CATALOGUE_FOLDER) if (match := _VOLUME_NAME_PATTERN.fullmatch(name))}
+    return {match[1] for name in file_names(root / CATALOGUE_FOLDER) if (match := VOLUME_NAME_PATTERN.fullmatch(name))}
 
 
 def check_catalogue(root: Path, nbytes: int) -> Iterator[Problem]:
@@ -50,7 +50,7 @@ def check_catalogue(root: Path, nbytes: int) -> Iterator[Problem]:
         nbytes: The size of the dataset, which decides whether the work is spread over a cluster.
     """
     try:
-        names = sorted(filter(_VOLUME_NAME_PATTERN.fullmatch, file_names(root / CATALOGUE_FOLDER)))
+        names = sorted(filter(VOLUME_NAME_PATTERN.fullmatch, file_names(root / CATALOGUE_FOLDER)))
     except OSError as error:
         yield Problem(CATALOGUE_FOLDER, None, cannot_read(error))
         return
@@ -63,7 +63,7 @@ def erase_blocks(root: Path, parts: Collection[int]) -> None:
     An affected volume that cannot be rewritten is deleted. Files that are not volumes, such as indexes, are not changed.
     """
     volume_starts = {part - part % catalogue.VOLUME_BLOCKS for part in parts}
-    matches = map(_VOLUME_NAME_PATTERN.fullmatch, sorted(file_names(root / CATALOGUE_FOLDER)) if parts else ())
+    matches = map(VOLUME_NAME_PATTERN.fullmatch, sorted(file_names(root / CATALOGUE_FOLDER)) if parts else ())
     names = [match[0] for match in matches if match and int(match[2]) in volume_starts]
 
     # A size of 0 bytes means that a cluster is used only if the user has named one.
@@ -78,7 +78,7 @@ def remove_stale_volumes(root: Path, record: DatasetRecord) -> None:
     that is not a volume is deleted too, because nothing says which blocks it covers.
     """
     paths = files_below(folder := root / CATALOGUE_FOLDER)
-    matches = {path: _VOLUME_NAME_PATTERN.fullmatch(path.name) for path in paths if path.parent == folder}
+    matches = {path: VOLUME_NAME_PATTERN.fullmatch(path.name) for path in paths if path.parent == folder}
     volume_keys = {path: (match[1], int(match[2])) for path, match in matches.items() if match}
     key_counts = Counter(volume_keys.values())
     volume_keys = {path: key for path, key in volume_keys.items() if key_counts[key] == 1}
@@ -99,7 +99,7 @@ def _matches_record(record: DatasetRecord, root: Path, path: Path, first: int) -
         first: The number of the volume's first block.
     """
     listed_versions = record.ledger[first : first + catalogue.VOLUME_BLOCKS]
-    if path == _CatalogueVolume(root, LEDGER_CATALOGUE_TABLE, first, listed_versions).path:
+    if path == CatalogueVolume(root, LEDGER_CATALOGUE_TABLE, first, listed_versions).path:
         return True
 
     # Under another name, the volume may still be fine: it may have erased blocks, or lack the blocks that were added
@@ -114,7 +114,7 @@ def _matches_record(record: DatasetRecord, root: Path, path: Path, first: int) -
         return False
 
 
-def _read_volume(root: Path, name: str) -> tuple[_CatalogueVolume, list[pa.Table]]:
+def _read_volume(root: Path, name: str) -> tuple[CatalogueVolume, list[pa.Table]]:
     """Read the volume file ``name``, and check that its header agrees with that name.
 
     Returns:
@@ -122,14 +122,14 @@ def _read_volume(root: Path, name: str) -> tuple[_CatalogueVolume, list[pa.Table
     """
     with pq.ParquetFile(parquet_source(root / CATALOGUE_FOLDER / name), page_checksum_verification=True) as file:
         table = file.read(use_threads=False)
-    header = _parse_header(table)
+    header = parse_header(table)
     (extract, first, _) = name.split("-")
-    volume = _CatalogueVolume(
+    volume = CatalogueVolume(
         root, CatalogueTable(extract, header["revision"], LEDGER_CATALOGUE_TABLE.make), int(first), header["versions"]
     )
     if volume.path.name != name:
         raise ValueError("it was written under another name")
-    return volume, list(_split_volume(table, range(len(volume.parts))))
+    return volume, list(split_volume(table, range(len(volume.parts))))
 
 
 def _check_volume(root: Path, name: str) -> Problem | None:
@@ -161,5 +161,5 @@ def _erase_from_volume(root: Path, parts: Collection[int], name: str) -> None:
         if part in parts:
             tables[position] = tables[position].schema.empty_table()
             versions[position] = _ERASED_VERSION
-    erased_volume = _CatalogueVolume(root, volume.extract, volume.first, versions)
-    write_table(erased_volume.path, _concat_volume(erased_volume, tables))
+    erased_volume = CatalogueVolume(root, volume.extract, volume.first, versions)
+    write_table(erased_volume.path, concat_volume(erased_volume, tables))

@@ -38,12 +38,12 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.column_ranges import read_columns
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import (
-    _serialise_table,
     file_names,
     is_temporary,
     map_parts,
     parquet_source,
     remove_files,
+    serialise_table,
     write_table,
 )
 
@@ -63,7 +63,7 @@ MIN_INDEXED_BLOCKS = 257
 _MAX_CONCURRENT_VOLUMES = 8
 """How many volumes of a remote dataset are fetched at the same time."""
 _STREAM_BATCH_ROWS = 4096
-_VOLUME_NAME_PATTERN = re.compile(r"(\w+)-(\d+)-[0-9a-f]{24}\.parquet")
+VOLUME_NAME_PATTERN = re.compile(r"(\w+)-(\d+)-[0-9a-f]{24}\.parquet")
 """Matches the file name of a volume. The groups are the name of the table and the number of the first block."""
 _HEADER_KEY = b"faceloom.blocks"
 """The key of a volume's header in the Parquet metadata."""
@@ -95,7 +95,7 @@ class CatalogueTable:
 
 
 @dataclass(frozen=True)
-class _CatalogueVolume:
+class CatalogueVolume:
     """One kind of table for a run of consecutive blocks, which is stored in one file.
 
     Attributes:
@@ -138,7 +138,7 @@ class Catalogue:
     def __init__(self, root: Path, record: DatasetRecord | None = None) -> None:
         self._root = root
         self._record = record or DatasetRecord.load(root)
-        self._volumes: dict[CatalogueTable, list[_CatalogueVolume]] = {}
+        self._volumes: dict[CatalogueTable, list[CatalogueVolume]] = {}
 
     @property
     def is_worthwhile(self) -> bool:
@@ -158,10 +158,10 @@ class Catalogue:
             zip(volumes, self._load_volumes(volumes, columns), strict=True), len(volumes), "volume"
         ):
             if table is None:
-                table = _concat_volume(volume, list(self._make_block_tables(extract, columns, volume.parts)))
+                table = concat_volume(volume, list(self._make_block_tables(extract, columns, volume.parts)))
 
             # The header's `rows` has the number of rows of each block, from which each row's block follows.
-            parts = np.repeat(np.array(volume.parts, np.int32), _parse_header(table)["rows"])
+            parts = np.repeat(np.array(volume.parts, np.int32), parse_header(table)["rows"])
             table_with_parts = table if "part" in table.column_names else table.append_column("part", [parts])
             yield table_with_parts.replace_schema_metadata()
 
@@ -177,7 +177,7 @@ class Catalogue:
             with suppress(pa.ArrowException, OSError, ValueError, KeyError):
                 options = {"buffer_size": 1 << 16, "pre_buffer": False, "page_checksum_verification": True}
                 with pq.ParquetFile(parquet_source(volume.path), **options) as file:
-                    header = _parse_header(file.schema_arrow.empty_table().select([]))
+                    header = parse_header(file.schema_arrow.empty_table().select([]))
                     parts = np.repeat(np.array(volume.parts, np.int32), header["rows"])
                     for batch in file.iter_batches(_STREAM_BATCH_ROWS, use_threads=False):
                         table = pa.Table.from_batches([batch])  # With `pa.table`, one column would keep all in memory.
@@ -226,14 +226,14 @@ class Catalogue:
             if not use_volume or (table := next(tables)) is None:
                 yield from otherwise(run)
             else:
-                yield from _split_volume(table, [part % VOLUME_BLOCKS for part in run], reorder=columns is None)
+                yield from split_volume(table, [part % VOLUME_BLOCKS for part in run], reorder=columns is None)
 
     def read_index(self, extract: CatalogueTable) -> pa.Table:
         """Return the hashed keys of the blocks whose index is up to date, as a table of :data:`key_hashes.SCHEMA`.
 
         This takes one request for every :data:`INDEX_BLOCKS` blocks.
         """
-        paths = list(self._list_indexes(extract))
+        paths = list(self.list_indexes(extract))
         tables = map_parts(self._root, lambda index: _read_index_file(paths[index]), range(len(paths)))
         return pa.concat_tables([key_hashes.SCHEMA.empty_table(), *tables])
 
@@ -263,10 +263,10 @@ class Catalogue:
         # Store each volume unless its current file exists and is its only file.
         names_by_volume: dict[tuple[str, int], list[str]] = {}
         stored_names = file_names(folder)
-        for match in filter(None, map(_VOLUME_NAME_PATTERN.fullmatch, sorted(stored_names))):
+        for match in filter(None, map(VOLUME_NAME_PATTERN.fullmatch, sorted(stored_names))):
             names_by_volume.setdefault((match[1], int(match[2])), []).append(match[0])
         jobs = [
-            (_CatalogueVolume(folder.parent, extract, volume.first, volume.versions), [folder / name for name in names])
+            (CatalogueVolume(folder.parent, extract, volume.first, volume.versions), [folder / name for name in names])
             for extract in extracts
             for volume in self._list_volumes(extract)
             if (names := names_by_volume.get((extract.name, volume.first), [])) != [volume.path.name]
@@ -277,13 +277,13 @@ class Catalogue:
         # Build the indexes last, because they are made from the stored volumes. The second `Catalogue` has an absolute
         # root, which tasks on a cluster need.
         for extract in (table for table in extracts if table.keys):
-            indexes = Catalogue(folder.parent, self._record)._list_indexes(extract)
+            indexes = Catalogue(folder.parent, self._record).list_indexes(extract)
             if missing_indexes := [item for item in indexes.items() if item[0].name not in stored_names]:
                 list(run(_store_index, missing_indexes, "file") if run else map(_store_index, missing_indexes))
             stored_indexes = (folder / name for name in stored_names if name.startswith(f"{extract.name}-index-"))
             remove_files([path for path in stored_indexes if path not in indexes])
 
-    def _list_indexes(self, extract: CatalogueTable) -> dict[Path, list[_CatalogueVolume]]:
+    def list_indexes(self, extract: CatalogueTable) -> dict[Path, list[CatalogueVolume]]:
         """Map the path of each index file that ``extract`` should have to the volumes that it covers.
 
         A dataset with fewer than :data:`MIN_INDEXED_BLOCKS` blocks has none. An index's name does not match that of a
@@ -300,18 +300,18 @@ class Catalogue:
             ] = index_volumes
         return indexes
 
-    def _list_volumes(self, extract: CatalogueTable) -> list[_CatalogueVolume]:
+    def _list_volumes(self, extract: CatalogueTable) -> list[CatalogueVolume]:
         """Return the volumes that ``extract`` should have, whether they are stored or not."""
         if extract not in self._volumes:
             versions = extract.versions(self._root, self._record) if extract.versions else self._record.ledger
             self._volumes[extract] = [
-                _CatalogueVolume(self._root, extract, first, versions[first : first + VOLUME_BLOCKS])
+                CatalogueVolume(self._root, extract, first, versions[first : first + VOLUME_BLOCKS])
                 for first in range(0, len(self._record.ledger), VOLUME_BLOCKS)
             ]
         return self._volumes[extract]
 
     def _load_volumes(
-        self, volumes: Sequence[_CatalogueVolume], columns: Sequence[str] | None
+        self, volumes: Sequence[CatalogueVolume], columns: Sequence[str] | None
     ) -> Iterator[pa.Table | None]:
         """Yield the stored table of each volume, or None if its file is missing or damaged."""
         step = _MAX_CONCURRENT_VOLUMES if is_remote(self._root) else 1
@@ -339,12 +339,12 @@ def remove_volumes(root: Path, parts: Iterable[int]) -> None:
     """
     volume_starts = {part - part % VOLUME_BLOCKS for part in parts}
     for name in file_names(root / CATALOGUE_FOLDER) if volume_starts else ():
-        if (match := _VOLUME_NAME_PATTERN.fullmatch(name)) is None or int(match[2]) in volume_starts:
+        if (match := VOLUME_NAME_PATTERN.fullmatch(name)) is None or int(match[2]) in volume_starts:
             with suppress(IsADirectoryError):
                 (root / CATALOGUE_FOLDER / name).unlink(missing_ok=True)
 
 
-def _store_volume(job: tuple[_CatalogueVolume, list[Path]]) -> None:
+def _store_volume(job: tuple[CatalogueVolume, list[Path]]) -> None:
     """Write a volume and delete its earlier files, from which the unchanged blocks are reused.
 
     If a block is damaged, the volume is not written, but the earlier files are still deleted.
@@ -358,7 +358,7 @@ def _store_volume(job: tuple[_CatalogueVolume, list[Path]]) -> None:
     # Take over each block whose version is unchanged. An earlier file may have fewer blocks, if the dataset has grown
     # since.
     for table in (_read_volume_file(path, None) for path in earlier_paths):
-        if table is not None and (header := _parse_header(table))["revision"] == volume.extract.revision:
+        if table is not None and (header := parse_header(table))["revision"] == volume.extract.revision:
             unchanged_positions = [
                 position
                 for position, (stored_version, current_version) in enumerate(
@@ -369,7 +369,7 @@ def _store_volume(job: tuple[_CatalogueVolume, list[Path]]) -> None:
             tables.update(
                 zip(
                     (volume.first + position for position in unchanged_positions),
-                    _split_volume(table, unchanged_positions),
+                    split_volume(table, unchanged_positions),
                     strict=True,
                 )
             )
@@ -378,16 +378,16 @@ def _store_volume(job: tuple[_CatalogueVolume, list[Path]]) -> None:
     missing_parts = [part for part in volume.parts if part not in tables]
     with suppress(UserError, pa.ArrowTypeError, pa.ArrowInvalid):  # A block is damaged, or has other types.
         tables.update(zip(missing_parts, map_parts(volume.root, volume.make, missing_parts), strict=True))
-        table = _concat_volume(volume, [tables[part] for part in volume.parts])
+        table = concat_volume(volume, [tables[part] for part in volume.parts])
         # Parquet renames the fields of lists. Without this, an extended file would differ from a new one.
-        schema = pq.read_schema(pa.BufferReader(_serialise_table(table.schema.empty_table())))
+        schema = pq.read_schema(pa.BufferReader(serialise_table(table.schema.empty_table())))
         write_table(volume.path, pa.table(table.columns, schema))
     for path in earlier_paths:
         if path != volume.path:
             path.unlink(missing_ok=True)
 
 
-def _store_index(job: tuple[Path, list[_CatalogueVolume]]) -> None:
+def _store_index(job: tuple[Path, list[CatalogueVolume]]) -> None:
     """Write one index file from the key columns of stored volumes. Write nothing if one of them cannot be read.
 
     Args:
@@ -398,7 +398,7 @@ def _store_index(job: tuple[Path, list[_CatalogueVolume]]) -> None:
     for volume in volumes:
         if (table := _read_volume_file(volume.path, volume.extract.keys)) is None:
             return
-        blocks = _split_volume(table, range(len(volume.parts)), reorder=False)
+        blocks = split_volume(table, range(len(volume.parts)), reorder=False)
         hash_tables.append(key_hashes.hash_blocks(zip(volume.parts, blocks, strict=True)))
     write_table(path, pa.concat_tables(hash_tables))
 
@@ -422,7 +422,7 @@ def _read_volume_file(path: Path, columns: Sequence[str] | None) -> pa.Table | N
     """
     try:
         table = read_columns(path, columns)
-        _parse_header(table)
+        parse_header(table)
     except (FileNotFoundError, NotADirectoryError, PermissionError):
         return None
     except (pa.ArrowException, OSError, ValueError, KeyError) as error:
@@ -441,7 +441,7 @@ def _warn_of_damage(path: str, error: str) -> None:
     )
 
 
-def _concat_volume(volume: _CatalogueVolume, tables: Sequence[pa.Table]) -> pa.Table:
+def concat_volume(volume: CatalogueVolume, tables: Sequence[pa.Table]) -> pa.Table:
     """Concatenate the tables of a volume's blocks, and add a header that says how to split them again.
 
     Blocks of an older version may lack columns. So the header lists the distinct sets of columns (``layouts``), and
@@ -455,7 +455,7 @@ def _concat_volume(volume: _CatalogueVolume, tables: Sequence[pa.Table]) -> pa.T
     return volume_table.replace_schema_metadata({_HEADER_KEY: json.dumps(header | {"checksum": fingerprint(**header)})})
 
 
-def _parse_header(table: pa.Table) -> dict[str, Any]:
+def parse_header(table: pa.Table) -> dict[str, Any]:
     """Return the header of a volume's table, after checking it against its checksum and the number of rows.
 
     The header has a checksum of its own, because Parquet's checksums cover only the pages.
@@ -470,7 +470,7 @@ def _parse_header(table: pa.Table) -> dict[str, Any]:
     return header
 
 
-def _split_volume(table: pa.Table, positions: Iterable[int], *, reorder: bool = True) -> Iterator[pa.Table]:
+def split_volume(table: pa.Table, positions: Iterable[int], *, reorder: bool = True) -> Iterator[pa.Table]:
     """Return an iterator over the tables of some blocks of a volume, each with only the columns that it originally had.
 
     Args:
@@ -478,7 +478,7 @@ def _split_volume(table: pa.Table, positions: Iterable[int], *, reorder: bool = 
         reorder: Restore each block's own column order, which requires that ``table`` has all columns. Otherwise the
             order of ``table`` is kept.
     """
-    header = _parse_header(table)
+    header = parse_header(table)
     table = table.replace_schema_metadata()
     loaded_columns = table.column_names
     starts = np.cumsum([0, *header["rows"]])

@@ -190,7 +190,7 @@ def _read_captions(side_tables: SideTableCache, rows: pa.Table) -> pa.Table:
     # Add the trigger word only once for each distinct caption.
     texts = pc.dictionary_encode(caption_table["caption"].combine_chunks())
     prompts = pa.array([add_trigger_word(text, reader.trigger) for text in texts.dictionary.to_pylist()], pa.string())
-    return _look_up_rows(rows["clip_id"], caption_table.append_column(PROMPT, prompts.take(texts.indices)))
+    return look_up_rows(rows["clip_id"], caption_table.append_column(PROMPT, prompts.take(texts.indices)))
 
 
 def _read_people(side_tables: SideTableCache, rows: pa.Table) -> pa.Table:
@@ -203,13 +203,13 @@ def _read_relations(side_tables: SideTableCache, rows: pa.Table) -> pa.Table:
     relations.
     """
     if side_tables.relations is None:
-        return _look_up_rows(rows["clip_id"], side_tables.worse_copies)
-    return _look_up_rows(get_track_ids(rows), side_tables.relations)
+        return look_up_rows(rows["clip_id"], side_tables.worse_copies)
+    return look_up_rows(get_track_ids(rows), side_tables.relations)
 
 
 def _read_left_out(side_tables: SideTableCache, rows: pa.Table) -> pa.Table:
     """Return the column ``left_out``: for each of the ledger ``rows``, the reason why it is left out, or null."""
-    reasons = _look_up_rows(rows["clip_id"], side_tables.left_out.select(["clip_id", "reason"]))["reason"]
+    reasons = look_up_rows(rows["clip_id"], side_tables.left_out.select(["clip_id", "reason"]))["reason"]
     return pa.table(
         {
             LEFT_OUT_COLUMN: pc.if_else(
@@ -221,10 +221,10 @@ def _read_left_out(side_tables: SideTableCache, rows: pa.Table) -> pa.Table:
 
 def _read_measure(root: Path, measure: MeasureRecord, rows: pa.Table) -> pa.Table:
     """Return the values of ``measure`` for each of the ledger ``rows``."""
-    return _look_up_rows(rows["clip_id"], read_measure_values(root, measure, rows["part"].unique().to_pylist()))
+    return look_up_rows(rows["clip_id"], read_measure_values(root, measure, rows["part"].unique().to_pylist()))
 
 
-def _look_up_rows(keys: pa.Array | pa.ChunkedArray, table: pa.Table) -> pa.Table:
+def look_up_rows(keys: pa.Array | pa.ChunkedArray, table: pa.Table) -> pa.Table:
     """Return, for each key, the row of ``table`` that has it in its first column, or a row of nulls."""
     # Filter first, so that no hash table is larger than the batch.
     table = table.filter(pc.is_in(table[0], keys))

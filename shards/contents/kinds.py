@@ -19,13 +19,13 @@ from typing import Literal
 from faceloom.shards.catalogue.tables import CATALOGUE_FOLDER
 from faceloom.shards.contents import carrying, checking, columns, erasing
 from faceloom.shards.dataset import (
-    _LENGTHS_NAME,
-    _PRECUT_FOLDER,
-    _TELEMETRY_FOLDER,
     LEDGER_FOLDER,
+    LENGTHS_NAME,
     NEXT_RECORD_NAME,
+    PRECUT_FOLDER,
     RECORD_NAME,
     SHARD_FOLDER,
+    TELEMETRY_FOLDER,
     TRIAL_FOLDER,
     DatasetRecord,
 )
@@ -218,13 +218,11 @@ DATASET_FILE_KINDS = (
     DatasetFileKind(
         SIGNATURE_FOLDER, checking.check_tables, carrying.carry_signatures, erasing.erase_rows, "remade", by_block=True
     ),
-    DatasetFileKind(
-        _TELEMETRY_FOLDER, checking.check_tables, NOTHING, erasing.erase_telemetry, "remade", by_block=True
-    ),
+    DatasetFileKind(TELEMETRY_FOLDER, checking.check_tables, NOTHING, erasing.erase_telemetry, "remade", by_block=True),
     # A cache of the blocks' small tables.
     DatasetFileKind(CATALOGUE_FOLDER, WITH_BLOCKS, WITH_BLOCKS, erasing.erase_catalogue, "remade"),
     # The clip lengths from which curation was planned.
-    DatasetFileKind(_LENGTHS_NAME, checking.check_array, NOTHING, NOTHING, "remade"),
+    DatasetFileKind(LENGTHS_NAME, checking.check_array, NOTHING, NOTHING, "remade"),
     # What a build last saw of each video or photo, to notice changed and moved files.
     DatasetFileKind(SOURCES_NAME, checking.make_read_check(read_sources), NOTHING, erasing.erase_sources, "remade"),
     # Where the exports, repacks and runs that were made from the dataset lie, so that a takedown finds them.
@@ -240,7 +238,7 @@ DATASET_FILE_KINDS = (
     DatasetFileKind(PROGRESS_FOLDER, NOTHING, NOTHING, erasing.erase_rows, "left"),
     DatasetFileKind(NEXT_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
     DatasetFileKind(TRIAL_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
-    DatasetFileKind(_PRECUT_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
+    DatasetFileKind(PRECUT_FOLDER, NOTHING, NOTHING, WITH_BLOCKS, "left"),
     DatasetFileKind("driver*.json", NOTHING, NOTHING, NOTHING, "left"),
     DatasetFileKind("*.unfinished", NOTHING, NOTHING, erasing.erase_job_message, "left"),
 )

@@ -80,7 +80,7 @@ class ClipFinder:
         rows = self.find_rows(related_ids, "clip_id")
         replaced = ReplacedRows(root, record)
         # What a decision means also depends on the replaced samples of its source, so read their blocks too.
-        revised_parts = {part for revision in record._replacements for part in revision.parts}
+        revised_parts = {part for revision in record.replacements for part in revision.parts}
         earlier_parts = revised_parts.intersection(
             self._find_parts(set(rows["source_key"].to_pylist())) if revised_parts else ()
         )

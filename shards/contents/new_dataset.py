@@ -44,7 +44,7 @@ class Unfinished:
     folder: Path
     record: DatasetRecord | None = None
 
-    def _save_record(self) -> None:
+    def save_record(self) -> None:
         """Write ``dataset.json``, which completes the dataset."""
         assert self.record is not None
         self.record.save(self.folder)
@@ -88,7 +88,7 @@ def create_derived_dataset(source: Path, out: Path) -> Iterator[Unfinished]:
         ):
             yield new_dataset
             assert new_dataset.record is not None
-            register_derivative(source, Derivative.from_output(source, "repack", out, new_dataset.record._id))
+            register_derivative(source, Derivative.from_output(source, "repack", out, new_dataset.record.id))
     except DamageError as error:
         raise UserError(f"{error}; to see what else is damaged, run: faceloom verify {quote_path(source)}") from None
 
@@ -113,7 +113,7 @@ def _build_beside(out: Path) -> Iterator[Unfinished]:
         shutil.rmtree(new_dataset.folder)
     try:
         yield new_dataset
-        new_dataset._save_record()
+        new_dataset.save_record()
         move_folder(new_dataset.folder, out)
     except BaseException:
         shutil.rmtree(new_dataset.folder, ignore_errors=True)
@@ -141,7 +141,7 @@ def _build_in_place(out: Path) -> Iterator[Unfinished]:
                 _remove_repack_files(out)
             raise
         lease.check()
-        new_dataset._save_record()
+        new_dataset.save_record()
         remove_files([out / _MARKER_NAME])
 
 

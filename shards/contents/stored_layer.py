@@ -25,7 +25,7 @@ import pyarrow.parquet as pq
 
 from faceloom.shards.dataset import DatasetRecord, LayerFile, index_path, ledger_path, tar_path
 from faceloom.shards.format.writer import write_layer
-from faceloom.shards.index import DamageError, Entry, _parse_index, _read_fields
+from faceloom.shards.index import DamageError, Entry, parse_index, read_fields
 from faceloom.shards.layers import LayerRecord, layer_ledger_path
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.side_tables.captions import Caption, with_caption, with_labels
@@ -51,7 +51,7 @@ class StoredLayer:
     """The part that each row comes from."""
 
     @cached_property
-    def _files(self) -> dict[int, LayerFile]:
+    def files(self) -> dict[int, LayerFile]:
         """The record's entry for each of the layer's tars, by part."""
         return {file.part: file for file in self.record.shards if file.layer == self.name}
 
@@ -125,7 +125,7 @@ class StoredLayer:
             tar = tar_path(self.root, part, self.name)
             if not entries[key]:
                 raise DamageError(f"{tar} does not contain {key}, although the ledger lists it")
-            fields = _read_fields(tar, entries[key])
+            fields = read_fields(tar, entries[key])
             if key in captions:
                 fields["meta.json"] = with_caption(fields["meta.json"], captions[key])
             if key in labels:
@@ -137,8 +137,8 @@ class StoredLayer:
         layer is complete.
         """
         path = index_path(self.root, part, self.name)
-        expected_sha256 = self._files[part].index_sha256 if self.record.complete else None
-        return _parse_index(path, _read_verified_bytes(path, expected_sha256), keys).entries
+        expected_sha256 = self.files[part].index_sha256 if self.record.complete else None
+        return parse_index(path, read_verified_bytes(path, expected_sha256), keys).entries
 
 
 def open_fragment(root: Path, record: DatasetRecord | LayerRecord, part: int) -> pq.ParquetFile:
@@ -148,7 +148,7 @@ def open_fragment(root: Path, record: DatasetRecord | LayerRecord, part: int) ->
         DamageError: If the file cannot be read, or the record is complete and lists another sha256.
     """
     path = layer_ledger_path(root, record.layer, part) if isinstance(record, LayerRecord) else ledger_path(root, part)
-    data = _read_verified_bytes(path, record.ledger[part] if record.complete else None)
+    data = read_verified_bytes(path, record.ledger[part] if record.complete else None)
     return pq.ParquetFile(pa.BufferReader(data), pre_buffer=False)
 
 
@@ -159,7 +159,7 @@ def read_fragment(root: Path, record: DatasetRecord | LayerRecord, part: int) ->
     return open_fragment(root, record, part).read(use_threads=False)
 
 
-def _read_verified_bytes(path: Path, expected_sha256: str | None) -> bytes:
+def read_verified_bytes(path: Path, expected_sha256: str | None) -> bytes:
     """Return the bytes of a file. Raise :class:`DamageError` if it cannot be read, or lacks the expected sha256 if one
     is given.
     """

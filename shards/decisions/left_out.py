@@ -108,7 +108,7 @@ def read_barred(
         read_dropped(root, parts, replaced_samples, replaced.restored, copies) if reviewed else SCHEMA.empty_table()
     )
     return pa.concat_tables(
-        [_make_left_out_rows(replaced_samples, explain_replaced(replaced_samples, replaced)), dropped]
+        [make_left_out_rows(replaced_samples, explain_replaced(replaced_samples, replaced)), dropped]
     )
 
 
@@ -142,14 +142,14 @@ def read_dropped(
     dropped_samples, approved_samples = find_dropped_and_kept(root, parts, replaced, restored)
     if not len(dropped_samples):
         return SCHEMA.empty_table()
-    dropped_rows = _make_left_out_rows(_exclude_rows(dropped_samples, replaced), DROPPED_REASON)
+    dropped_rows = make_left_out_rows(_exclude_rows(dropped_samples, replaced), DROPPED_REASON)
 
     # Take the worse copies that are not themselves dropped, approved or replaced, and of these the ones with a dropped
     # better sample. They get no substitute, so they stay out in any case.
     copies = reduce(_exclude_rows, (dropped_rows, approved_samples, replaced), _read_worse_copies(root, copies))
     copies = _exclude_cut_samples(root, copies.filter(_has_substitute_among(copies, dropped_rows["clip_id"])))
     return pa.concat_tables(
-        [dropped_rows, _make_left_out_rows(copies, pc.binary_join_element_wise(copies["reason"], _DROPPED_SUFFIX, ""))]
+        [dropped_rows, make_left_out_rows(copies, pc.binary_join_element_wise(copies["reason"], _DROPPED_SUFFIX, ""))]
     )
 
 
@@ -248,9 +248,7 @@ def _read_not_chosen(root: Path, parts: Sequence[int] | None) -> pa.Table:
         return SCHEMA.empty_table()
     samples = pa.concat_tables(iter_sample_spans(root, parts, SAMPLE_ID_COLUMNS))
     chosen_tracks = people["track"].filter(people["chosen"]).drop_null().combine_chunks()
-    return _make_left_out_rows(
-        samples.filter(pc.invert(pc.is_in(samples["track"], chosen_tracks))), OTHER_PERSON_REASON
-    )
+    return make_left_out_rows(samples.filter(pc.invert(pc.is_in(samples["track"], chosen_tracks))), OTHER_PERSON_REASON)
 
 
 def _read_worse_copies(root: Path, copies: pa.Table | None) -> pa.Table:
@@ -275,7 +273,7 @@ def _exclude_rows(rows: pa.Table, others: pa.Table) -> pa.Table:
     return rows.filter(pc.invert(is_among(rows["clip_id"], others["clip_id"])))
 
 
-def _make_left_out_rows(samples: pa.Table, reason: str | pa.ChunkedArray) -> pa.Table:
+def make_left_out_rows(samples: pa.Table, reason: str | pa.ChunkedArray) -> pa.Table:
     """Create rows of :data:`SCHEMA` with a null ``instead`` for ``samples``, given one reason for all or a reason for
     each.
     """

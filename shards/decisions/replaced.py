@@ -24,7 +24,7 @@ from numpy.typing import NDArray
 
 from faceloom.arrow.id_index import IdIndex
 from faceloom.errors import UserError
-from faceloom.shards.dataset import DatasetRecord, _Revision
+from faceloom.shards.dataset import DatasetRecord, Revision
 from faceloom.shards.decisions.places import (
     SAMPLE_SPANS_SCHEMA,
     extract_sample_spans,
@@ -34,7 +34,7 @@ from faceloom.shards.decisions.places import (
 from faceloom.storage.reading_once import cacheable_read
 
 
-def list_replaced_ids(revisions: Iterable[_Revision]) -> pa.Array:
+def list_replaced_ids(revisions: Iterable[Revision]) -> pa.Array:
     """Return the ids of the ledger rows that ``revisions`` have replaced."""
     return pa.array([row_id for revision in revisions for row_id in revision.replaced], pa.string())
 
@@ -85,8 +85,8 @@ class ReplacedRows:
     def __init__(self, root: Path, record: DatasetRecord | None) -> None:
         self._root = root
 
-        # `_replacements` has the revisions without their restored rows, followed by one entry for the unlisted rows.
-        revisions = record._replacements if record else ()
+        # `replacements` has the revisions without their restored rows, followed by one entry for the unlisted rows.
+        revisions = record.replacements if record else ()
         self._parts = {part for revision in revisions for part in revision.parts}
         self._revision_numbers = pa.array(
             [number for number, revision in enumerate(revisions, 1) for _ in revision.replaced], pa.int32()

@@ -45,11 +45,11 @@ def write_fragment(root: Path, layer: str, part: int, results: Sequence[Encoded]
         rows.append(
             {
                 "clip_id": result.clip_id,
-                "outcome": result._outcome,
+                "outcome": result.outcome,
                 "stage": failure.stage if failure else None,
                 "error": failure.error if failure else None,
                 "message": failure.message if failure else None,
-                "shard_sample": next(positions) if result._outcome == "encoded" else None,
+                "shard_sample": next(positions) if result.outcome == "encoded" else None,
             }
         )
     table = pa.Table.from_pylist(rows, SCHEMA.with_metadata({"rows": str(len(rows)), "run": run}))
@@ -79,10 +79,10 @@ def read_outcomes(root: Path, layer: str, parts: int) -> pa.Table:
     Raises:
         UserError: If a fragment is missing or cannot be read.
     """
-    return pa.concat_tables([SCHEMA.empty_table(), *(_read_fragment(root, layer, part) for part in range(parts))])
+    return pa.concat_tables([SCHEMA.empty_table(), *(read_fragment(root, layer, part) for part in range(parts))])
 
 
-def _collect_outcomes(root: Path, layer: str) -> pa.Table:
+def collect_outcomes(root: Path, layer: str) -> pa.Table:
     """Return the clip id, the outcome and the failure of each sample of a complete layer, in the order of the base.
 
     Only the fragments of parts that lack samples are read. The ids of the others come from the dataset's table of
@@ -91,7 +91,7 @@ def _collect_outcomes(root: Path, layer: str) -> pa.Table:
     table = SampleTable(root)
     record = LayerRecord.load(root, layer, table.record)
     partial_parts = [file.part for file in record.shards if file.samples < table.record.shards[file.part].samples]
-    fragments = pa.concat_tables([SCHEMA.empty_table(), *(_read_fragment(root, layer, part) for part in partial_parts)])
+    fragments = pa.concat_tables([SCHEMA.empty_table(), *(read_fragment(root, layer, part) for part in partial_parts)])
 
     clip_ids = table.read(["clip_id"], "stored")["clip_id"]
     rows = fragments.take(pc.index_in(clip_ids, fragments["clip_id"].combine_chunks()))
@@ -99,7 +99,7 @@ def _collect_outcomes(root: Path, layer: str) -> pa.Table:
     return pa.table(columns | {"error": rows["error"], "message": rows["message"]})
 
 
-def _read_fragment(root: Path, layer: str, part: int) -> pa.Table:
+def read_fragment(root: Path, layer: str, part: int) -> pa.Table:
     """Read the ledger fragment of ``part``. Raise :class:`UserError` if it is missing or cannot be read."""
     path = layer_ledger_path(root, layer, part)
     try:

@@ -47,12 +47,12 @@ class LayerPlan:
     @property
     def samples(self) -> int:
         """The number of samples in the base layer."""
-        return sum(file.samples for file in _get_base_files(self.base).values())
+        return sum(file.samples for file in get_base_files(self.base).values())
 
     @property
     def samples_done(self) -> int:
         """The number of samples of the base in the parts that are done."""
-        files = _get_base_files(self.base)
+        files = get_base_files(self.base)
         return sum(files[part].samples for part in self.done)
 
     @property
@@ -66,10 +66,10 @@ class LayerPlan:
         Raises:
             UserError: If an index is unreadable, or is not the one that ``dataset.json`` lists.
         """
-        files = _get_base_files(self.base)
+        files = get_base_files(self.base)
         for part in self.parts:
             if part not in self.done:
-                yield part, _read_base_samples(self.dataset, files[part], self.source_fields)
+                yield part, read_base_samples(self.dataset, files[part], self.source_fields)
 
 
 def finished_base(dataset: Path) -> DatasetRecord:
@@ -132,14 +132,14 @@ def resumed(
     # A fragment stores `run`, a hash of the settings' fingerprint and the dataset's checksum. What was made before
     # clips were added is still valid, so the earlier checksums in `continues` are accepted too.
     valid_runs = {record.model_copy(update={"base": checksum}).run for checksum in (base.checksum, *base.continues)}
-    for part in sorted(done_parts - _find_sealed_parts(before, done_parts)):
+    for part in sorted(done_parts - find_sealed_parts(before, done_parts)):
         if fragment_run(dataset, layer, part) not in valid_runs:
             fragment = layer_ledger_path(dataset, layer, part)
             raise UserError(f"{fragment} belongs to a layer that was encoded with other settings; {remedy}")
     return record, done_parts
 
 
-def _find_sealed_parts(record: LayerRecord | None, done_parts: frozenset[int]) -> frozenset[int]:
+def find_sealed_parts(record: LayerRecord | None, done_parts: frozenset[int]) -> frozenset[int]:
     """Return those of ``done_parts`` whose files a complete record lists with their checksums.
 
     A later run need not read these parts again, so its requests do not grow with the size of the dataset.
@@ -147,7 +147,7 @@ def _find_sealed_parts(record: LayerRecord | None, done_parts: frozenset[int]) -
     return done_parts.intersection(range(len(record.ledger))) if record and record.complete else frozenset()
 
 
-def _list_layer_files(plan: LayerPlan, known_files: Mapping[int, LayerFile]) -> tuple[LayerFile, ...]:
+def list_layer_files(plan: LayerPlan, known_files: Mapping[int, LayerFile]) -> tuple[LayerFile, ...]:
     """Return the entries with which the layer's record must list its tars, made from the indexes on disk.
 
     Args:
@@ -171,12 +171,12 @@ def _list_layer_files(plan: LayerPlan, known_files: Mapping[int, LayerFile]) -> 
     return tuple(files)
 
 
-def _get_base_files(base: DatasetRecord) -> dict[int, LayerFile]:
+def get_base_files(base: DatasetRecord) -> dict[int, LayerFile]:
     """Return the tars of the base layer, by part."""
     return {file.part: file for file in base.shards if file.layer == BASE_LAYER}
 
 
-def _read_base_samples(dataset: Path, file: LayerFile, fields: Collection[str]) -> list[BaseSample]:
+def read_base_samples(dataset: Path, file: LayerFile, fields: Collection[str]) -> list[BaseSample]:
     """Read the index of one tar of the base, and return its samples with the index entries of ``fields``.
 
     Raises:

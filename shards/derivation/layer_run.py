@@ -21,7 +21,7 @@ from typing import Any, Generic, Self, TypeVar
 import ray
 
 from faceloom.errors import UserError
-from faceloom.runtime.engine import _WRITER_OPTIONS, Engine
+from faceloom.runtime.engine import WRITER_OPTIONS, Engine
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.nodes.placing import apply_placement
 from faceloom.runtime.nodes.roster import refuse_unchecked_node
@@ -30,7 +30,7 @@ from faceloom.runtime.runner import SinglePoolRunner, make_write_error
 from faceloom.runtime.scheduler.crew import copy_procedure_for_node
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 from faceloom.shards.derivation.layer_ledger import write_fragment
-from faceloom.shards.derivation.layer_plan import LayerPlan, _find_sealed_parts, _list_layer_files, begun, has_parts
+from faceloom.shards.derivation.layer_plan import LayerPlan, begun, find_sealed_parts, has_parts, list_layer_files
 from faceloom.shards.derivation.layer_work import BaseSample, Encoded
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.writer import write_layer
@@ -47,7 +47,7 @@ AGAIN = "delete the layer's part file for it (layers/NAME/part-NNNNN.parquet) an
 class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
     """Carries out a :class:`LayerPlan` on the Ray cluster that this process is connected to.
 
-    The base class provides ``_output``, which is the dataset folder, and ``_watch``, a context manager that holds the
+    The base class provides ``output``, which is the dataset folder, and ``_watch``, a context manager that holds the
     lease.
 
     Args:
@@ -66,7 +66,7 @@ class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
         super().__init__(self._command, lease, plan.dataset, report, Progress(plan.samples, plan.samples_done))
         self._plan = plan
         self._workers = workers
-        self._sealed_parts = frozenset[int]()
+        self.sealed_parts = frozenset[int]()
         """After :meth:`run`, the parts that a finished earlier run had made, and that this one has not read."""
 
     def run(self) -> Progress:
@@ -99,7 +99,7 @@ class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
         if has_other_settings or base.checksum != plan.base.checksum:
             raise UserError(f"{plan.dataset} has changed since this run was planned; run the same command again")
 
-        self._sealed_parts = _find_sealed_parts(stored_record, plan.done)
+        self.sealed_parts = find_sealed_parts(stored_record, plan.done)
         try:
             self._remove_temporaries()
             plan.record.model_copy(update={"complete": False, "shards": (), "ledger": ()}).save(plan.dataset)
@@ -124,7 +124,7 @@ class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
 
     def _commit(self, part: int, results: list[Encoded], payloads: list[ray.ObjectRef]) -> ray.ObjectRef:
         """Start the task that writes ``part``, and return a reference to its result, the size of the tar in bytes."""
-        root = str(self._output.absolute())
+        root = str(self.output.absolute())
         record = self._plan.record
 
         # `apply_placement` keeps the task off barred nodes, and on the preferred node if there is one.
@@ -133,7 +133,7 @@ class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
     def _make_deputy(self) -> Self:
         """Return a copy of this runner for another node, with an absolute output path and without the lease."""
         deputy = copy_procedure_for_node(self)
-        deputy._output = self._output.absolute()
+        deputy.output = self.output.absolute()
         return deputy
 
     @abstractmethod
@@ -160,11 +160,11 @@ class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
             earlier_record: The record from before this run, which has these entries for the sealed parts.
         """
         plan = self._plan
-        sealed_files = {file.part: file for file in earlier_record.shards if file.part in self._sealed_parts}
-        files = _list_layer_files(plan, sealed_files)
+        sealed_files = {file.part: file for file in earlier_record.shards if file.part in self.sealed_parts}
+        files = list_layer_files(plan, sealed_files)
         fragment_checksums = tuple(
             earlier_record.ledger[part]
-            if part in self._sealed_parts
+            if part in self.sealed_parts
             else hashlib.sha256(read_bytes(layer_ledger_path(plan.dataset, plan.record.layer, part))).hexdigest()
             for part in plan.parts
         )
@@ -185,7 +185,7 @@ def _write_part(
     """
     # Write nothing from a node that has not yet passed the check of what the run needs, such as access to the dataset.
     refuse_unchecked_node()
-    encoded_ids = [result.clip_id for result in results if result._outcome == "encoded"]
+    encoded_ids = [result.clip_id for result in results if result.outcome == "encoded"]
     folder = location(root)
     layer_file = write_layer(
         folder, part, layer, ((key, ray.get(ref)) for key, ref in zip(encoded_ids, payloads, strict=True))
@@ -194,4 +194,4 @@ def _write_part(
     return layer_file.bytes
 
 
-_write_part_task: Any = ray.remote(**_WRITER_OPTIONS)(_write_part)
+_write_part_task: Any = ray.remote(**WRITER_OPTIONS)(_write_part)

@@ -39,13 +39,13 @@ class Encoded:
     failure: Failure | None = None
     worn: bool = False
     """Whether the worker uses so much memory that it should be replaced."""
-    _is_skipped: bool = False
+    is_skipped: bool = False
     """Whether a user's layer has returned nothing for the sample."""
 
     @property
-    def _outcome(self) -> str:
+    def outcome(self) -> str:
         """The sample's outcome in the layer's ledger."""
-        return "failed" if self.failure else "skipped" if self._is_skipped else "encoded"
+        return "failed" if self.failure else "skipped" if self.is_skipped else "encoded"
 
 
 def read_source(root: Path, sample: BaseSample) -> dict[str, Any]:

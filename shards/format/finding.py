@@ -38,10 +38,10 @@ def is_build(folder: Path | str) -> bool:
     """Return whether ``folder`` has a dataset in ``dataset/`` and is not a dataset itself. A string may be any fsspec
     URL.
     """
-    return _lacks_file(folder, RECORD_NAME) and not _lacks_file(folder, f"{DATASET_FOLDER}/{RECORD_NAME}")
+    return lacks_file(folder, RECORD_NAME) and not lacks_file(folder, f"{DATASET_FOLDER}/{RECORD_NAME}")
 
 
-def _lacks_file(folder: Any, file: str) -> bool:
+def lacks_file(folder: Any, file: str) -> bool:
     """Return whether ``file`` is missing from a local or remote folder, without listing the folder.
 
     A remote file that is forbidden counts as missing. After other permanent errors it counts as present, so that its
@@ -73,6 +73,6 @@ def find_build(folder: Path) -> Path:
     """Return the folder of the build if ``folder`` is a build's export, and otherwise ``folder`` itself."""
     return (
         folder.parent
-        if folder.name == EXPORT_FOLDER and not _lacks_file(folder, "export.json") and is_build(folder.parent)
+        if folder.name == EXPORT_FOLDER and not lacks_file(folder, "export.json") and is_build(folder.parent)
         else folder
     )

@@ -26,12 +26,12 @@ import pyarrow.parquet as pq
 from pydantic import Field, StringConstraints
 
 from faceloom.errors import UserError
-from faceloom.host import locks as _locks
+from faceloom.host import locks
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, part_name
 from faceloom.shards.format.record import SealedRecord
 from faceloom.storage.column_ranges import fetch_columns
-from faceloom.storage.reading_once import _read_cache, cacheable_read
+from faceloom.storage.reading_once import cacheable_read, read_cache
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import read_bytes, read_range
 
@@ -180,8 +180,8 @@ def _lock_dataset_folder(root: Path) -> Iterator[None]:
         if not is_remote(root):
             with suppress(OSError):
                 stack.callback(os.close, descriptor := os.open(root, os.O_RDONLY))
-                _locks.lock(descriptor)
-                stack.callback(_locks.unlock, descriptor)  # A child that is forked meanwhile would keep the lock.
+                locks.lock(descriptor)
+                stack.callback(locks.unlock, descriptor)  # A child that is forked meanwhile would keep the lock.
         yield
 
 
@@ -250,9 +250,9 @@ def open_if_exists(root: Path, file: str, columns: list[str] | None = None) -> P
     if not is_remote(root):
         return root / file if has_file(root, file) else None
 
-    # Within a `cache_reads` block, `_read_cache` is set, and functions marked `cacheable_read` remember their results.
+    # Within a `cache_reads` block, `read_cache` is set, and functions marked `cacheable_read` remember their results.
     # Fetch the whole file then, so that one request serves all its readers.
-    if columns is None or _read_cache.get() is not None:
+    if columns is None or read_cache.get() is not None:
         return None if (data := _fetch_if_exists(root, file)) is None else io.BytesIO(data)
     try:
         return fetch_columns(root / file, columns)

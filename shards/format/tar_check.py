@@ -16,7 +16,7 @@ import google_crc32c
 from faceloom.shards.dataset import LayerFile, index_path, tar_path
 from faceloom.shards.format import ustar
 from faceloom.shards.format.own_arrays import OWN_PREFIX
-from faceloom.shards.index import DamageError, Entry, LayerIndex, _parse_index
+from faceloom.shards.index import DamageError, Entry, LayerIndex, parse_index
 from faceloom.shards.schema import CLIP_ID, SCHEMA_VERSION, decode_field, stored_fields
 from faceloom.storage.whole_files import read_bytes
 
@@ -62,7 +62,7 @@ def check_tar(root: Path, listed: LayerFile, record: str) -> tuple[tuple[str, ..
         if hashlib.sha256(data := read_bytes(index_file_path)).hexdigest() != listed.index_sha256:
             problems.append(Problem(index_file, None, f"damaged index: sha256 differs from {record}"))
         else:
-            index = _parse_index(index_file_path, data)
+            index = parse_index(index_file_path, data)
             # An index that contradicts itself cannot determine the bytes of the tar.
             contradictions = list(_check_index(index_file, index, listed, record))
             problems += contradictions

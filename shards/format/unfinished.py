@@ -18,11 +18,11 @@ from typing import Any
 
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
-from faceloom.runtime.jobs.lease_file import _read_remote_file, parse, read
+from faceloom.runtime.jobs.lease_file import parse, read, read_remote_file
 from faceloom.runtime.jobs.state import JobLease, job_path
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.format.build_folder import AUDIT_NAME, DATASET_FOLDER
-from faceloom.shards.format.finding import _lacks_file
+from faceloom.shards.format.finding import lacks_file
 from faceloom.shards.format.inventory import has_file, read_inventory
 from faceloom.storage.storage_errors import scrubbed
 from faceloom.storage.urls import file_system
@@ -84,7 +84,7 @@ def make_layer_job(dataset: Path, command: str, name: str, record: Path) -> Abst
     Args:
         record: The file that the command writes first. A change to it shows that the work has begun.
     """
-    if _lacks_file(dataset, RECORD_NAME):  # The command itself will refuse this folder.
+    if lacks_file(dataset, RECORD_NAME):  # The command itself will refuse this folder.
         return nullcontext()
     return JobLease(job_path(dataset, name), command, partial(read_change_stamps, [record]))
 
@@ -102,9 +102,7 @@ def was_left_unfinished(dataset: Path) -> bool:
         if dataset.name != DATASET_FOLDER or has_file(dataset, _COPIES_FILE) or not has_file(dataset, _SOURCES_FILE):
             return False
         if DatasetRecord.load(dataset).config.get("copies", {}).get("keep") == "best":
-            return _lacks_file(dataset.parent, AUDIT_NAME) and not read_inventory(dataset).list_files_under(
-                _COPIES_FILE
-            )
+            return lacks_file(dataset.parent, AUDIT_NAME) and not read_inventory(dataset).list_files_under(_COPIES_FILE)
     return False
 
 
@@ -119,7 +117,7 @@ def warn_of_missing_steps(dataset: Path | str, checksum: str) -> None:
     with suppress(Exception):  # every fsspec backend has its own exceptions; S3 may answer "forbidden" for no file
         if isinstance(dataset, str) and "://" in dataset:
             system, root = file_system(dataset)
-            data = _read_remote_file(system, f"{root.rstrip('/')}/{job_path(Path(), BUILD_JOB_NAME)}")
+            data = read_remote_file(system, f"{root.rstrip('/')}/{job_path(Path(), BUILD_JOB_NAME)}")
         else:
             data = read(job_path(Path(dataset) if isinstance(dataset, str) else dataset, BUILD_JOB_NAME))
 

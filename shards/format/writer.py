@@ -14,8 +14,8 @@ import numpy as np
 from faceloom.shards.dataset import SHARD_FOLDER, LayerFile, index_path, tar_path
 from faceloom.shards.format import ustar
 from faceloom.shards.format.own_arrays import OWN_PREFIX
-from faceloom.shards.index import Entry, LayerIndex, _describe_tar, _encode_index
-from faceloom.shards.schema import CLIP_ID, SCHEMA_VERSION, Field, _describe_own_field, decode_field, stored_fields
+from faceloom.shards.index import Entry, LayerIndex, describe_tar, encode_index
+from faceloom.shards.schema import CLIP_ID, SCHEMA_VERSION, Field, decode_field, describe_own_field, stored_fields
 from faceloom.storage.whole_files import make_folder, write_atomic
 
 
@@ -49,7 +49,7 @@ def write_layer(folder: Path, part: int, layer: str, samples: Iterable[tuple[str
     index, index_bytes = write_tar(
         tar_path(folder, part, layer), index_path(folder, part, layer), layer, _iter_checked_samples(layer, samples)
     )
-    return _describe_tar(part, layer, index, index_bytes)
+    return describe_tar(part, layer, index, index_bytes)
 
 
 def write_tar(
@@ -83,7 +83,7 @@ def write_tar(
         tar_sha256=digest.hexdigest(),
         entries=tuple(entries),
     )
-    write_atomic(index_file, data := _encode_index(index))
+    write_atomic(index_file, data := encode_index(index))
     return index, data
 
 
@@ -117,7 +117,7 @@ def _iter_checked_samples(
 
         # In a user's layer, it also decides the types and shapes.
         if layer.startswith(OWN_PREFIX):
-            own_fields = tuple(_describe_own_field(field.name, arrays[field.name]) for field in fields)
+            own_fields = tuple(describe_own_field(field.name, arrays[field.name]) for field in fields)
             if sample and own_fields != fields:
                 raise ValueError(f"sample {key}: its arrays have other types or shapes than those of the first sample")
             fields = own_fields

@@ -240,7 +240,7 @@ def find_earlier(base: DatasetRecord, begun: Collection[str]) -> str | None:
     Returns:
         None if there is no such checksum, or if ``begun`` has the current one.
     """
-    candidates = [*begun, base._checksum_before_history] if UNNAMED in begun else begun
+    candidates = [*begun, base.checksum_before_history] if UNNAMED in begun else begun
 
     # `begun` may also have the checksums of the run's other datasets. The keys of `grown_from` are those earlier
     # versions of this one that a reader can still reconstruct.

@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import TypeVar
 
-from faceloom.shards.dataset import DatasetRecord, LayerFile, _TakedownEntry
+from faceloom.shards.dataset import DatasetRecord, LayerFile, TakedownEntry
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LayerRecord
 from faceloom.storage.replacing import NEXT_FOLDER
@@ -45,7 +45,7 @@ class TakedownGaps:
         moving: The new tars that may still be in ``next/``.
     """
 
-    def __init__(self, removals: Sequence[_TakedownEntry] = (), moving: Iterable[LayerFile] = ()) -> None:
+    def __init__(self, removals: Sequence[TakedownEntry] = (), moving: Iterable[LayerFile] = ()) -> None:
         self.removals = tuple(removals)
         self.moving = frozenset(moving)
         self._rewritten = [rewrite for removal in removals for rewrite in removal.rewritten]
@@ -68,7 +68,7 @@ class TakedownGaps:
 
     def is_removed(self, key: str) -> bool:
         """Return whether a reader must skip the sample with ``key``, which is a clip id or the key of a gap."""
-        return bool(self.hashes) and (key.startswith(GAP) or _TakedownEntry.hash_id(key) in self.hashes)
+        return bool(self.hashes) and (key.startswith(GAP) or TakedownEntry.hash_id(key) in self.hashes)
 
     def restore_record(self, record: _Listing, layer: str) -> _Listing:
         """Return the record of ``layer`` with the tars and ledger checksums that it listed before the takedowns."""
@@ -115,7 +115,7 @@ class TakedownGaps:
         return tuple(restored_keys)
 
 
-def list_removals(record: DatasetRecord, since: str) -> list[_TakedownEntry]:
+def list_removals(record: DatasetRecord, since: str) -> list[TakedownEntry]:
     """Return the takedowns since the dataset had the checksum ``since``. The list is empty if it never had that checksum."""
     # `continues` lists the dataset's earlier checksums, oldest first.
     later_checksums = set(record.continues[record.continues.index(since) :]) if since in record.continues else set()
@@ -126,7 +126,7 @@ def find_matching_keys(keys: Sequence[str], ids: Iterable[str]) -> set[str]:
     """Return those of ``keys`` that are among the clip ``ids``, or are the gap that one of these clips has left."""
     target_keys = set(ids)
     if target_keys and any(key.startswith(GAP) for key in keys):
-        target_keys |= {GAP + _TakedownEntry.hash_id(clip) for clip in target_keys}
+        target_keys |= {GAP + TakedownEntry.hash_id(clip) for clip in target_keys}
     return target_keys.intersection(keys)
 
 

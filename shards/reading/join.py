@@ -52,7 +52,7 @@ class FieldName:
         return cls(layer, field)
 
     @classmethod
-    def _resolve(cls, text: str, has_layer: Callable[[str], bool], ignore: Collection[str] = ()) -> "FieldName":
+    def resolve(cls, text: str, has_layer: Callable[[str], bool], ignore: Collection[str] = ()) -> "FieldName":
         """Parse a field name, and redirect it to the layer of ``faceloom add`` that overrides it, if the dataset has one.
 
         Args:
@@ -187,15 +187,15 @@ class Join:
             json.dumps([checksum, sorted((name, layer.checksum) for name, layer in layer_records.items())]).encode()
         ).hexdigest()
 
-        # `_replacements` lists the sets of clips that were processed again or left the input list.
-        # `_checksum_before_history` is the checksum before the first recorded change, or None if there is none.
-        is_revised = bool(base._replacements)
-        has_history = base._checksum_before_history not in (None, checksum)
+        # `replacements` lists the sets of clips that were processed again or left the input list.
+        # `checksum_before_history` is the checksum before the first recorded change, or None if there is none.
+        is_revised = bool(base.replacements)
+        has_history = base.checksum_before_history not in (None, checksum)
 
-        # `sizes` starts empty, and is filled in by `_with_part_sizes`.
+        # `sizes` starts empty, and is filled in by `with_part_sizes`.
         return cls(
             files, tuple(layers), digest, parts, (), checksum, is_revised, gaps, latest, has_history
-        )._with_part_sizes()
+        ).with_part_sizes()
 
     def without(self, skipped: Mapping[int, str]) -> "Join":
         """Return the join without the ``skipped`` samples. If there are any, the result has another digest.
@@ -212,7 +212,7 @@ class Join:
         for part in parts:
             digest.update(b', ["%b"]' % part.skipped.encode().replace(b" ", b'", "') if part.skipped else b", []")
         digest.update(b"]")
-        return replace(self, digest=digest.hexdigest(), parts=parts)._with_part_sizes()
+        return replace(self, digest=digest.hexdigest(), parts=parts).with_part_sizes()
 
     @property
     def excluded_count(self) -> int:
@@ -272,7 +272,7 @@ class Join:
         """Return the clip ids that the tar ``file`` had, with the key of a gap in place of each removed sample."""
         return self.gaps.restore_keys(file, self.rows(file).keys)
 
-    def _with_part_sizes(self) -> "Join":
+    def with_part_sizes(self) -> "Join":
         """Return a copy of the join in which ``sizes`` is computed."""
         sizes = [min(file.samples for file in part.files.values()) - part.skipped_count for part in self.parts]
 

@@ -54,10 +54,10 @@ def read_record(root: str) -> tuple[DatasetRecord, bool]:
         OSError: If the record cannot be read.
         UserError: If it is damaged.
     """
-    record = DatasetRecord._parse(_read_bytes(root, RECORD_NAME), Path(RECORD_NAME))
+    record = DatasetRecord.parse(_read_bytes(root, RECORD_NAME), Path(RECORD_NAME))
     if not record.has_next:
         return record, False
-    return DatasetRecord._parse(read_file(root, RECORD_NAME, is_moving=True), Path(RECORD_NAME)), True
+    return DatasetRecord.parse(read_file(root, RECORD_NAME, is_moving=True), Path(RECORD_NAME)), True
 
 
 def _read_bytes(root: str, file: str, **span: int) -> bytes:

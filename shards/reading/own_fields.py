@@ -8,7 +8,7 @@ from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.format.own_arrays import OWN_PREFIX, find_own_layer
 from faceloom.shards.format.own_layers import list_arrays, list_dataset_arrays
-from faceloom.shards.index import DamageError, _parse_index
+from faceloom.shards.index import DamageError, parse_index
 from faceloom.shards.layers import added_layer_of, layer_names
 from faceloom.shards.reading.files import index_of, load_records
 from faceloom.shards.reading.join import FieldName
@@ -69,7 +69,7 @@ def list_stored_fields(root: str) -> list[str]:
         base, _, _ = load_records(root)
         if file := next((file for file in base.shards if file.samples), None):
             path = folder / index_of(file)
-            fields += [entry.field for entry in _parse_index(path, read_bytes(path)).entries]
+            fields += [entry.field for entry in parse_index(path, read_bytes(path)).entries]
 
         # `flow.json` is not listed, because readers merge it into `meta.json`.
         added_fields = [field for layer in layer_names(folder) for field in ADDED_LAYERS.get(layer, ())]

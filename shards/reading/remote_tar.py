@@ -43,7 +43,7 @@ class RemoteTar:
         # Only the checksums show whether the cache has these members, because a range that was never stored reads as
         # zeros.
         if self._should_cache and _all_checksums_match(
-            member_data := read_adjacent_members(partial(self._cache._read_cached_range, self._file.sha256), run)
+            member_data := read_adjacent_members(partial(self._cache.read_cached_range, self._file.sha256), run)
         ):
             return member_data
         member_data = read_adjacent_members(self._fetch_range, run)
@@ -54,7 +54,7 @@ class RemoteTar:
         data = self._files.read_range(self._file.file, start, nbytes)
         if self._should_cache:
             with suppress(OSError):  # A full disk only costs another request in the next epoch.
-                self._cache._cache_range(self._file.sha256, self._file.bytes, start, data)
+                self._cache.cache_range(self._file.sha256, self._file.bytes, start, data)
         return data
 
     def _fetch_from_whole_copy(self, run: list[TarMember]) -> dict[TarMember, bytes]:

@@ -19,7 +19,7 @@ from typing import Any, TypeVar
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.cache import ShardCache
-from faceloom.shards.dataset import _TakedownEntry
+from faceloom.shards.dataset import TakedownEntry
 from faceloom.shards.index import DamageError
 from faceloom.shards.reading import origin
 from faceloom.shards.reading.gaps import TakedownGaps
@@ -133,7 +133,7 @@ class TakedownWatcher:
         vars(self).update(state, _locks=defaultdict(threading.Lock))
 
 
-def evict_replaced_files(cache: ShardCache | None, removals: Iterable[_TakedownEntry]) -> None:
+def evict_replaced_files(cache: ShardCache | None, removals: Iterable[TakedownEntry]) -> None:
     """Delete the cached copies of the tars, indexes and ledger fragments that the takedowns in ``removals`` have
     replaced.
     """
@@ -143,4 +143,4 @@ def evict_replaced_files(cache: ShardCache | None, removals: Iterable[_TakedownE
         old_digests = {
             sha256 for rewrite in rewrites for tar in rewrite.tars[:1] for sha256 in (tar.sha256, tar.index_sha256)
         }
-        cache._erase(old_digests | {rewrite.ledger for rewrite in rewrites})
+        cache.erase(old_digests | {rewrite.ledger for rewrite in rewrites})

@@ -21,9 +21,9 @@ from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.catalogue.parallel_map import count_shard_bytes, map_large_parts
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.dataset import (
-    _TELEMETRY_FOLDER,
     RECORD_NAME,
     SHARD_FOLDER,
+    TELEMETRY_FOLDER,
     DatasetRecord,
     index_path,
     ledger_path,
@@ -143,7 +143,7 @@ def read_remains(root: Path, record: DatasetRecord, part: int) -> BlockRemains:
         with suppress(DamageError):
             samples = set(read_index(index_path(root, part)).keys)
         with suppress(pa.ArrowException, OSError):
-            if telemetry_source := open_if_exists(root, f"{_TELEMETRY_FOLDER}/{part_name(part)}.parquet"):
+            if telemetry_source := open_if_exists(root, f"{TELEMETRY_FOLDER}/{part_name(part)}.parquet"):
                 ids.update(pq.read_table(telemetry_source, columns=["clip_id"])["clip_id"].to_pylist())
         with suppress(UserError):
             lanes = read_people(root, ["clip_id", "part", "source_key", "track"])

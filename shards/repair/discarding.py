@@ -139,7 +139,7 @@ def _discard_record(path: Path, record_class: type[SealedRecord]) -> int:
     return 0
 
 
-def _remove_unfinished_blocks(root: Path) -> None:
+def remove_unfinished_blocks(root: Path) -> None:
     """Delete temporary files, and the files that an interrupted run wrote for blocks that it did not commit.
 
     Uncommitted tars and indexes are deleted for every layer that has a record. The per-block files of other folders are

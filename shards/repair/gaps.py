@@ -8,7 +8,7 @@ A *part* is a block of clips, with a tar and a *fragment* of the ledger (the tab
 further group of sample fields with its own tars. The new files are *prepared* in the folder ``next/``.
 
 A *takedown* removes footage or a person. A *record* is the JSON file that lists the tars (``shards``) and the sha256 of
-the fragments (``ledger``), for the dataset or for one layer. A :class:`_RewrittenPart` has the sha256 of a part's old
+the fragments (``ledger``), for the dataset or for one layer. A :class:`RewrittenPart` has the sha256 of a part's old
 fragment, its old and new tar, and in ``rows`` the old position of each hashed id that is gone.
 """
 
@@ -25,7 +25,7 @@ import pyarrow.compute as pc
 from faceloom.errors import UserError
 from faceloom.shards.catalogue.ledger_reading import read_ledger_files
 from faceloom.shards.contents.stored_layer import StoredLayer, read_fragment
-from faceloom.shards.dataset import DatasetRecord, LayerFile, _RewrittenPart, _TakedownEntry, index_path, ledger_path
+from faceloom.shards.dataset import DatasetRecord, LayerFile, RewrittenPart, TakedownEntry, index_path, ledger_path
 from faceloom.shards.decisions.places import extract_sample_spans
 from faceloom.shards.index import DamageError, read_index, read_layer_file
 from faceloom.shards.layers import LayerRecord, layer_ledger_path
@@ -33,7 +33,7 @@ from faceloom.storage.replacing import NEXT_FOLDER
 from faceloom.storage.whole_files import read_bytes
 
 
-def find_gaps(root: Path, record: DatasetRecord, new: LayerFile) -> _RewrittenPart | None:
+def find_gaps(root: Path, record: DatasetRecord, new: LayerFile) -> RewrittenPart | None:
     """Return which samples of the old tar are missing from the prepared one, if nothing else but labels has changed.
 
     The tars are compared by the checksums in their indexes. If the old index is damaged, the ids and time spans in the
@@ -72,8 +72,8 @@ def find_gaps(root: Path, record: DatasetRecord, new: LayerFile) -> _RewrittenPa
     # All old samples must be known, and the remaining ones must be in their old order.
     if len(old_keys) != old_tar.samples or tuple(key for key in old_keys if key in new_keys) != new_index.keys:
         return None
-    gap_positions = {_TakedownEntry.hash_id(key): row for row, key in enumerate(old_keys) if key not in new_keys}
-    return _RewrittenPart(
+    gap_positions = {TakedownEntry.hash_id(key): row for row, key in enumerate(old_keys) if key not in new_keys}
+    return RewrittenPart(
         part=part, layer=old_tar.layer, ledger=record.ledger[part], tars=(old_tar, new), rows=gap_positions
     )
 
@@ -87,8 +87,8 @@ def _list_windows(rows: pa.Table) -> list[tuple[Any, ...]]:
 
 
 def prepare_layer_with_gaps(
-    root: Path, base: DatasetRecord, name: str, gaps: Sequence[_RewrittenPart]
-) -> tuple[LayerRecord, list[_RewrittenPart]] | None:
+    root: Path, base: DatasetRecord, name: str, gaps: Sequence[RewrittenPart]
+) -> tuple[LayerRecord, list[RewrittenPart]] | None:
     """Write new versions of the parts of the layer ``name`` into ``next/``, without the samples that ``gaps`` lists.
 
     Returns:
@@ -111,7 +111,7 @@ def prepare_layer_with_gaps(
             stored_layer = StoredLayer(root, name, layer, "encoded", rows, np.full(len(rows), part))
             ids = rows["clip_id"].to_pylist()
             run = (rows.schema.metadata or {}).get(b"run", b"").decode()
-            removed_ids = {clip_id for clip_id in ids if _TakedownEntry.hash_id(clip_id) in gap.rows}
+            removed_ids = {clip_id for clip_id in ids if TakedownEntry.hash_id(clip_id) in gap.rows}
             tar, fragment_hashes[part] = stored_layer.write_part(
                 root / NEXT_FOLDER, part, np.flatnonzero([clip_id not in removed_ids for clip_id in ids]), run
             )
@@ -122,7 +122,7 @@ def prepare_layer_with_gaps(
     return layer.model_copy(update={"shards": tuple(shards.values()), "ledger": tuple(fragment_hashes)}), changes
 
 
-def describe_rewrite(layer: StoredLayer, part: int, gone: set[str], new: LayerFile | None) -> _RewrittenPart:
+def describe_rewrite(layer: StoredLayer, part: int, gone: set[str], new: LayerFile | None) -> RewrittenPart:
     """Describe how one part of a layer changes when it loses samples, for the readers that started before the change.
 
     Args:
@@ -131,7 +131,7 @@ def describe_rewrite(layer: StoredLayer, part: int, gone: set[str], new: LayerFi
         new: The entry of the part's new tar, or None if the tar stays the same.
     """
     if layer.record.complete:
-        old_tar = layer._files[part]
+        old_tar = layer.files[part]
         fragment_sha256 = layer.record.ledger[part]
     else:  # The layer is being extended, and its record lists no files until that is done.
         old_tar = read_layer_file(layer.root, part, layer.name)
@@ -139,7 +139,7 @@ def describe_rewrite(layer: StoredLayer, part: int, gone: set[str], new: LayerFi
 
     # `layer.done` is the outcome of the rows that have a sample, so these ids are in the order of the old tar.
     keys = layer.rows["clip_id"].filter(pc.equal(layer.rows["outcome"], layer.done)).to_pylist()
-    gap_positions = {_TakedownEntry.hash_id(key): row for row, key in enumerate(keys) if key in gone}
-    return _RewrittenPart(
+    gap_positions = {TakedownEntry.hash_id(key): row for row, key in enumerate(keys) if key in gone}
+    return RewrittenPart(
         part=part, layer=layer.name, ledger=fragment_sha256, tars=(old_tar, new) if new else (), rows=gap_positions
     )

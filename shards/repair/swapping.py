@@ -25,8 +25,8 @@ from faceloom.shards.dataset import (
     SHARD_FOLDER,
     DatasetRecord,
     ManifestSummary,
-    _RewrittenPart,
-    _TakedownEntry,
+    RewrittenPart,
+    TakedownEntry,
     ledger_path,
     part_name,
 )
@@ -112,13 +112,13 @@ def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> Data
     # Save the new record with the prepared files, then move them all into place. If that move is interrupted, the next
     # process that loads the record finishes it.
     new_record.save(prepared)
-    record._commit_prepared_files(root)
+    record.commit_prepared_files(root)
     return new_record
 
 
 def _prepare_layers(
-    root: Path, record: DatasetRecord, parts: Sequence[int], gaps: Sequence[_RewrittenPart]
-) -> tuple[list[LayerRecord], list[_RewrittenPart]]:
+    root: Path, record: DatasetRecord, parts: Sequence[int], gaps: Sequence[RewrittenPart]
+) -> tuple[list[LayerRecord], list[RewrittenPart]]:
     """Rewrite each layer with the same gaps as the base where possible, and otherwise delete its files for ``parts``.
 
     Args:
@@ -148,7 +148,7 @@ def _make_successor_record(
     old_record: DatasetRecord,
     new_record: DatasetRecord,
     outcomes_by_part: Mapping[int, pa.Table],
-    gaps: Sequence[_RewrittenPart],
+    gaps: Sequence[RewrittenPart],
 ) -> DatasetRecord:
     """Return ``new_record`` with the history, clip counts and gaps that make it the successor of ``old_record``.
 
@@ -186,7 +186,7 @@ def _make_successor_record(
     # explicitly.
     summary = ManifestSummary.of(old_record.manifest.sha256, 0, old_record.manifest.block_clips, new_clip_counts)
     update = {"manifest": summary, "continues": (*old_record.continues, old_record.checksum), "grown_from": grown_from}
-    new_record = new_record.model_copy(update=update)._with_history_from(old_record, "repair")
+    new_record = new_record.model_copy(update=update).with_history_from(old_record, "repair")
 
     # Record the gaps like a takedown (a removal of footage), so that a reader that has already started can continue.
     # `doubtful` would list the samples that may show a removed person.
@@ -195,7 +195,7 @@ def _make_successor_record(
             update={
                 "removals": (
                     *old_record.removals,
-                    _TakedownEntry(base=old_record.checksum, rewritten=tuple(gaps), doubtful=()),
+                    TakedownEntry(base=old_record.checksum, rewritten=tuple(gaps), doubtful=()),
                 )
             }
         )

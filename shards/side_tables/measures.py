@@ -264,7 +264,7 @@ def find_measure(root: Path, name: str) -> MeasureRecord | None:
     if not has_file(root, f"{MEASURES_FOLDER}/{name}/{RECORD_NAME}"):
         return None
     path = folder / RECORD_NAME
-    remedy = _format_restart_advice(folder)
+    remedy = format_restart_advice(folder)
     record = MeasureRecord.from_bytes(read_bytes(path), path, remedy)
     if record.name != name:
         raise UserError(f"{path} is the record of {record.name!r}; rename the folder back to that name, or {remedy}")
@@ -409,7 +409,7 @@ def _read_file(root: Path, record: MeasureRecord, part: int) -> pa.Table:
         if not table.schema.equals(schema := record.file_schema) or table.schema.metadata != schema.metadata:
             raise ValueError(f"its schema does not match {RECORD_NAME}")
     except (pa.ArrowException, OSError, ValueError) as error:
-        raise UserError(f"{path} cannot be read ({error}); {_format_restart_advice(path.parent)}") from None
+        raise UserError(f"{path} cannot be read ({error}); {format_restart_advice(path.parent)}") from None
     return table
 
 
@@ -499,7 +499,7 @@ def remove_measure_rows(
             try:
                 table = pq.read_table(source)
             except (pa.ArrowException, OSError) as error:
-                raise UserError(f"{path} cannot be read ({error}); {_format_restart_advice(folder)}") from None
+                raise UserError(f"{path} cannot be read ({error}); {format_restart_advice(folder)}") from None
             remaining_rows = table.filter(pc.invert(pc.is_in(table["clip_id"], gone)))
             if len(remaining_rows) == len(table):
                 continue
@@ -523,7 +523,7 @@ def check_measures(root: Path, base: DatasetRecord) -> Iterator[Problem]:
             yield Problem(f"{file}/{RECORD_NAME}", None, str(error))
             continue
         if record is None:
-            yield Problem(file, None, f"unexpected: it has no {RECORD_NAME}; {_format_restart_advice(folder)}")
+            yield Problem(file, None, f"unexpected: it has no {RECORD_NAME}; {format_restart_advice(folder)}")
             continue
 
         # An outdated table is not damaged, and whatever reads its columns refuses them.
@@ -556,7 +556,7 @@ def _describe_part_fault(root: Path, record: MeasureRecord, part: int) -> str | 
     except Exception:  # The ledger's own check reports this.
         return None
     kept_ids = ledger.filter(pc.equal(ledger["outcome"], "kept"))["clip_id"].to_pylist()
-    remedy = _format_restart_advice(root / MEASURES_FOLDER / record.name)
+    remedy = format_restart_advice(root / MEASURES_FOLDER / record.name)
     if unknown_ids := clip_ids.difference(ledger["clip_id"].to_pylist()):
         return f"has {min(unknown_ids)}, which is not in this part of the ledger; {remedy}"
     if record.declaration is not None and (missing_ids := set(kept_ids) - clip_ids):
@@ -569,7 +569,7 @@ def _list_part_files(folder: Path) -> list[str]:
     return sorted(filter(_PART_FILE_PATTERN.fullmatch, file_names(folder)))
 
 
-def _format_restart_advice(folder: Path) -> str:
+def format_restart_advice(folder: Path) -> str:
     """Return the advice, for an error message, to delete the measure in ``folder`` and make it again."""
     advice = "add it again" if folder.name == SEARCH_MEASURE else "measure again"
     return f"run `faceloom verify {quote_path(folder.parent.parent)} --forget {MEASURES_FOLDER}/{folder.name}`, and {advice}"

@@ -28,7 +28,7 @@ from faceloom.shards.side_tables.reviewed_people import (
     PRE_REVIEW_COLUMNS,
     is_reviewed,
 )
-from faceloom.storage.whole_files import _serialise_table, make_folder, write_atomic
+from faceloom.storage.whole_files import make_folder, serialise_table, write_atomic
 
 PEOPLE_NAME = "people.parquet"
 PEOPLE_REPAIR_COMMAND = "people"
@@ -153,7 +153,7 @@ def encode_people(people: pa.Table, base: str) -> pa.Buffer:
         for key, value in _get_metadata(people).items()
         if key in (_CHOICE_KEY, APPLIED_DECISIONS_KEY, DECISION_TARGETS_KEY)
     }
-    return pa.py_buffer(_serialise_table(people.replace_schema_metadata({**metadata, b"base": base})))
+    return pa.py_buffer(serialise_table(people.replace_schema_metadata({**metadata, b"base": base})))
 
 
 def write_encoded_people(root: Path, encoded: pa.Buffer, *, chosen: bool) -> None:

@@ -55,7 +55,7 @@ set in the row of a clip's further sample, and is the id of that clip. ``person_
 ``may_show`` a person who may be in it. ``file_checksum`` is the video's ``size:crc32c``, followed by ``+`` and that of
 a separate audio file, if there is one.
 """
-_PERSON_COLUMNS = "person_id", "may_show"
+PERSON_COLUMNS = "person_id", "may_show"
 
 
 class Receipt(SealedRecord):
@@ -129,7 +129,7 @@ def key_of(kind: str, name: str) -> str:
     return f"{kind}:{hashlib.blake2b(name.encode(), digest_size=16, person=kind.encode()).hexdigest()}"
 
 
-def _hash_person_name(name: str) -> str:
+def hash_person_name(name: str) -> str:
     """Return the key of a person's name, independent of the dataset, the letter case, spacing and underscores."""
     return key_of("name", " ".join(unicodedata.normalize("NFKC", name).casefold().replace("_", " ").split()))
 
@@ -187,14 +187,14 @@ class KeptOut:
         if (
             "path" in clip
             and "outcome" not in clip
-            and any(self._has_name(clip.get(column)) for column in _PERSON_COLUMNS)
+            and any(self.has_name(clip.get(column)) for column in PERSON_COLUMNS)
         ):
             return True
         return any(key_of(kind, name) in self.keys for kind, name in _iter_clip_names(clip))
 
-    def _has_name(self, name: str | None) -> bool:
+    def has_name(self, name: str | None) -> bool:
         """Return whether a person of this name was taken down, by the exact or the normalised name."""
-        return bool(name and (key_of("person", name) in self.keys or _hash_person_name(name) in self.keys))
+        return bool(name and (key_of("person", name) in self.keys or hash_person_name(name) in self.keys))
 
     def has_file(self, path: str, corpora: Iterable[str]) -> bool:
         """Return whether anything was taken down from a video that is known only by its path, such as the driving video
@@ -280,7 +280,7 @@ def _iter_clip_names(clip: Mapping[str, Any]) -> Iterable[tuple[str, str]]:
     # A file with the same bytes (`duplicate_of`) counts as the same source. A closed source bars only clips that have
     # not been processed yet, which have a `path` but no `outcome`.
     source_kinds = ("source", "closed") if "path" in clip and "outcome" not in clip else ("source",)
-    for kinds, columns in ((source_kinds, ("source_key", "duplicate_of")), (("person",), _PERSON_COLUMNS)):
+    for kinds, columns in ((source_kinds, ("source_key", "duplicate_of")), (("person",), PERSON_COLUMNS)):
         for kind, column in product(kinds, columns):
             if clip.get(column):
                 yield kind, f"{clip.get('dataset')}/{clip[column]}"

@@ -144,7 +144,7 @@ def test_the_head_of_smirk_travels_to_its_true_places_and_waits_in_a_gap(backend
     portrait = SimpleNamespace(
         record=face.frames(slice(1)),
         in_canvas=lambda points: points * (face.width, face.height) / 4 + 100,
-        _face_bounds=Box(0, 0, WIDTH, 480),
+        face_bounds=Box(0, 0, WIDTH, 480),
     )
     points, _ = drive(portrait, SimpleNamespace(record=face), backend, "relative", travels=True)
     np.testing.assert_allclose(points, portrait.in_canvas(backend.own(face))[[0, 1, 1, 3, 4]], atol=0.01)

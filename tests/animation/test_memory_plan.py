@@ -42,7 +42,7 @@ class _Living(TorchDispatchMode):
     def _add(self, storage: torch.UntypedStorage) -> None:
         key, size = storage._cdata, storage.nbytes()
 
-        def gone(_reference: Any) -> None:
+        def gone(reference: Any) -> None:
             self.now -= size
             del self._seen[key]
 

@@ -87,7 +87,7 @@ def test_an_edge_weight_falls_only_where_it_shall():
 )
 @pytest.mark.parametrize("picture", [2 * GREY, smooth_picture(400, 600)], ids=["plain", "coloured"])
 def test_colours_that_drift_leave_no_box_although_a_shoulder_crosses_the_seam(picture, gain, offset):
-    portrait = replace(portrait_with(picture, x=150, y=80, h=200), _keeps_look=True)
+    portrait = replace(portrait_with(picture, x=150, y=80, h=200), keeps_look=True)
     frame = np.rint(portrait.canvas * float(gain) + offset).astype(np.uint8)
     frame[400:, 150:570] = 0
     (result,) = stitch([frame], portrait)

@@ -14,7 +14,7 @@ import pyarrow.parquet as pq
 import pytest
 from ray import cloudpickle
 
-from faceloom.audit.page.histograms import _HistogramBuilder
+from faceloom.audit.page.histograms import HistogramBuilder
 from faceloom.audit.page.page import write_page
 from faceloom.audit.what_if import what_if, what_if_of
 from faceloom.curation.config import CurationConfig
@@ -215,13 +215,13 @@ def test_tasks_that_share_no_memory_make_the_same_page(tmp_path, monkeypatch):
     patches = {"_survey.is_connected": lambda: True, "_survey._MIN_BLOCKS_FOR_TASKS": 1, "_survey.map_tasks": apart}
     for name, value in (patches | {"_timeline_packing.map_tasks": apart}).items():
         monkeypatch.setattr(f"faceloom.audit.page.{name}", value)
-    assert contents(root, _on_cluster=True) == page
+    assert contents(root, on_cluster=True) == page
     assert tasks == {"subject": 3, "timeline group": 1}
 
 
 def test_a_histogram_spans_all_but_the_outermost_values_of_all_batches():
     values = np.concatenate([np.full(10, -900.0), [-70, 90], np.full(10, 900.0), np.linspace(0, 1, 4978)])
-    counting, batches = _HistogramBuilder((), countable=False), np.split(values, 100)
+    counting, batches = HistogramBuilder((), countable=False), np.split(values, 100)
     for batch in batches:
         counting.survey(batch)
     for batch in batches:

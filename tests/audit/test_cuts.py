@@ -49,7 +49,7 @@ def curate_frames(frames, folder, config=CONFIG):
     root.mkdir()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(curation_run.ray, "get", lambda value: value)
-        decisions = [replace(first, _analysis=work._analysis), *others]
+        decisions = [replace(first, analysis=work._analysis), *others]
         samples = [
             {name: encode_field(name, value) for name, value in (blank_sample(decision.clip) | FILES).items()}
             for decision in decisions

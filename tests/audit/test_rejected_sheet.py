@@ -102,9 +102,9 @@ def test_a_rejected_clip_is_drawn_with_its_frames_or_with_the_reason_why_not(
     assert gone.name == "4.mp4.png"
     path = tmp_path / "a.mp4"
     path.write_bytes(encode_sample(man[:96:2], 12.0, None, SampleVideoConfig(crf=12)))
-    read = rejected_sheet._write_sheets
+    read = rejected_sheet.write_sheets
     monkeypatch.setattr(
-        "faceloom.audit.sheets.kept._write_sheets",
+        "faceloom.audit.sheets.kept.write_sheets",
         lambda root, out, rows, *rest: read(root, out, rows.set_column(*_column(rows, str(path))), *rest),
     )
     (sheet,) = inspect(dataset, tmp_path / "out", rules=["yaw"])

@@ -48,7 +48,9 @@ ALWAYS = (
     "tests/e2e/test_review.py::test_clips_and_rejected_stretches_play",
     "tests/e2e/test_review.py::test_decisions_outlast_another_cut_and_go_with_a_takedown",
     # Programs keep running.
-    *(f"tests/released/test_{name}.py::" for name in ("calls", "interface", "names", "signatures", "weights")),
+    "tests/documented/",
+    "tests/stored_data/test_weights.py::",
+    "tests/stored_data/test_extended.py::",
     # Data stays readable.
     "tests/stored_data/test_builds.py::test_a_finished_build_is_intact",
     "tests/stored_data/test_builds.py::test_an_unfinished_build_ends_as_the_release_ended_it[70fac04]",

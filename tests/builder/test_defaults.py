@@ -6,7 +6,7 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig, other_than_default, with_measures
 from faceloom.curation.planning.hardware import ClusterHardware
-from faceloom.curation.preflight import _compute_fingerprints
+from faceloom.curation.preflight import compute_fingerprints
 
 CPUS = ClusterHardware([{"CPU": 4}])
 GPUS = ClusterHardware([{"CPU": 16, "GPU": 2}])
@@ -69,7 +69,7 @@ def test_curate_with_the_config_build_decides_what_a_build_without_a_gpu_does():
         with_measures(load(CurationConfig, "build", no_tokens)),
         BuildRecipe(overrides=no_tokens).make_config(CPUS),
     )
-    assert _compute_fingerprints(curated) == _compute_fingerprints(built)
+    assert compute_fingerprints(curated) == compute_fingerprints(built)
 
 
 @pytest.mark.parametrize("target", [None, "ltx2"])

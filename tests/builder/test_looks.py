@@ -19,7 +19,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.face_tokens.siglip_head import PoolingHead
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.measure.words import _DRAWN_FACE_PHRASE
+from faceloom.curation.measure.words import DRAWN_FACE_PHRASE
 from faceloom.curation.preflight import tokens_fingerprint
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.shards.contents.table import SampleTable
@@ -53,7 +53,7 @@ def test_ungraded_samples_are_counted_and_rejected_footage_is_not(tmp_path):
 
 def test_drawn_samples_are_counted_by_their_stored_tokens(tmp_path, monkeypatch):
     """With a random SigLIP of one layer, against its own head and text tower."""
-    texts = [*_DRAWN_FACE_PHRASE.text, *_DRAWN_FACE_PHRASE.against]
+    texts = [*DRAWN_FACE_PHRASE.text, *DRAWN_FACE_PHRASE.against]
     words = ["</s>", *sorted({word for text in texts for word in text.split()})]
     torch.manual_seed(0)
     thin = {"intermediate_size": 8, "num_hidden_layers": 1, "num_attention_heads": 2}
@@ -71,7 +71,7 @@ def test_drawn_samples_are_counted_by_their_stored_tokens(tmp_path, monkeypatch)
     with torch.no_grad():
         captions = torch.nn.functional.normalize(model.text_model(ids).pooler_output)
         nearest = (model.vision_model.head(torch.from_numpy(tokens).float()) @ captions.T).argmax(dim=1)
-    drawn = [clip.clip_id for clip, at in zip(CLIPS, nearest, strict=True) if at < len(_DRAWN_FACE_PHRASE.text)]
+    drawn = [clip.clip_id for clip, at in zip(CLIPS, nearest, strict=True) if at < len(DRAWN_FACE_PHRASE.text)]
     assert 0 < len(drawn) < len(CLIPS)
 
     config = CurationConfig(face={"encoder": "siglip", "siglip_model": str(tmp_path / "siglip")})
@@ -94,7 +94,7 @@ def test_drawn_samples_are_counted_by_their_stored_tokens(tmp_path, monkeypatch)
     (tmp_path / "drawn_captions.2.about.json").touch()
     monkeypatch.setattr(_own, "FOLDER", tmp_path)
     config = CurationConfig(face=config.face, weights={"drawn_captions": 2})
-    monkeypatch.setattr(_drawn, "_is_paper_model", lambda _: True)
+    monkeypatch.setattr(_drawn, "is_paper_model", lambda _: True)
     monkeypatch.setattr(_drawn.hub, "cached", lambda _: tmp_path / "siglip")
     monkeypatch.delattr(_drawn, "Words")
     assert list(describe_drawn_samples(tmp_path / "set", config)) == [told]

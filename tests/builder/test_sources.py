@@ -74,7 +74,7 @@ class Studio:
         return self.decided
 
     def run(self, runner):
-        for number, (block, clips) in enumerate(runner._plan.blocks()):
+        for number, (block, clips) in enumerate(runner.plan.blocks()):
             if number == self.blocks:
                 raise Killed
             runner.committed(block, runner.write(block, [self.decide(clip) for clip in clips], []))
@@ -88,7 +88,7 @@ class Studio:
             outcome = Failed("probe", type(error).__name__, str(error))
         if (clip.source_key, int(clip.t0_s // 60)) in self.failing:
             outcome = Failed("face", "WorkerDied", "")
-        return Decision(clip, outcome, _file_checksum=checksum)
+        return Decision(clip, outcome, file_checksum=checksum)
 
     def rows(self, column="source_key"):
         ledger = read_ledger(self.dataset)

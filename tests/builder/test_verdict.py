@@ -112,7 +112,7 @@ def test_an_error_is_an_error_line_among_json_lines(build, monkeypatch):
 
 
 def test_a_program_without_logging_gets_no_line_for_a_failed_clip(capsys):
-    logging.lastResort.handle(logging.makeLogRecord({"msg": "a.mp4 failed"} | logs._JSON_ONLY))
+    logging.lastResort.handle(logging.makeLogRecord({"msg": "a.mp4 failed"} | logs.JSON_ONLY))
     logging.lastResort.handle(logging.makeLogRecord({"msg": "a worker is lost"}))
     assert capsys.readouterr().err == "a worker is lost\n"
 

@@ -55,7 +55,7 @@ def write(root, part, describe=None):
     }
     rows[1], rows[3] = (
         replace(rows[1], texts={WORDS_COLUMN: SILENCE}),
-        replace(rows[3], _analysis={"tracks": pa.table(track)}),
+        replace(rows[3], analysis={"tracks": pa.table(track)}),
     )
     blanks = (blank_sample(row.clip) for row in rows)
     samples = (each | made | FILES | {"meta.json": each["meta.json"] | made["meta.json"]} for each in blanks)

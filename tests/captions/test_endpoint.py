@@ -167,7 +167,7 @@ def test_a_quota_that_does_not_come_back_is_waited_for_once_at_most(server, mess
 def test_a_run_that_stops_does_not_sit_out_the_pause(server, monkeypatch):
     source = sources.of_model(server.url, "see", "?", None, 1)
     server.reply = lambda _: error(429, "slow down")
-    monkeypatch.setattr("time.sleep", lambda seconds: (server.pauses.append(seconds), source._stopping.set()))
+    monkeypatch.setattr("time.sleep", lambda seconds: (server.pauses.append(seconds), source.stopping.set()))
     with pytest.raises(UserError, match="stopped"):
         source.caption(SAMPLE)
     assert (server.pauses, len(server.asked)) == ([1], 1)

@@ -23,7 +23,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.splits import next_steps as _next_steps
 from faceloom.splits.people_needed import MIN_PREVIEW_PEOPLE
 from faceloom.training.config import EncodeConfig
-from faceloom.training.encoding.plan import _prepare_encode_plan
+from faceloom.training.encoding.plan import prepare_encode_plan
 from tests import videos
 from tests.curation.ledgers import decided, write_whole_dataset
 from tests.training.datasets import write_base
@@ -117,7 +117,7 @@ def find_faults(text, root):
                 if not has_setting(name, key):
                     yield f"{name} has no setting {key}"
             for source in re.findall(r"--config ([a-z_0-9]+)(?![\w./])", line):
-                if source not in config._list_packaged_configs() or not config._packaged_settings(source, part):
+                if source not in config._list_packaged_configs() or not config.packaged_settings(source, part):
                     yield f"the config {source} has no settings for {name}"
 
 
@@ -250,7 +250,7 @@ def start_layer(command):
     """Leave the record with which the ``encode`` command starts its layer. This raises if the command is refused."""
     options = dict(zip(command[2::2], command[3::2], strict=True))
     settings = config.load(EncodeConfig, options["--config"], [options["--set"]] if "--set" in options else [])
-    plan = _prepare_encode_plan(settings, Path(command[1]), options.get("--layer", "latents"), is_shown=True)
+    plan = prepare_encode_plan(settings, Path(command[1]), options.get("--layer", "latents"), is_shown=True)
     plan.record.save(plan.dataset)
 
 

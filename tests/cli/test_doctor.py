@@ -122,7 +122,7 @@ def test_it_answers_without_importing_what_takes_seconds():
 )
 def test_the_precision_is_named(run, monkeypatch, name, capabilities, animated, trained):
     monkeypatch.setattr(machine, "gpus", lambda: (Gpu(name, 15360, 15000, "580.1"),))
-    monkeypatch.setattr(machine, "_read_capabilities", lambda: capabilities)
+    monkeypatch.setattr(machine, "read_capabilities", lambda: capabilities)
     monkeypatch.setattr(installation, "_read_torch_cuda_version", lambda: "13.0")
     expected = report(run)["expect"]
     assert f"needed in {animated}" in expected["animate"]

@@ -95,7 +95,7 @@ def test_another_store_gets_no_crc(s3):
 
 
 def test_a_store_that_rejects_every_checksum_fails_at_once(s3, monkeypatch):
-    monkeypatch.setattr("faceloom.storage.guard._written", set())
+    monkeypatch.setattr("faceloom.storage.guard.written", set())
     with run_as_driver(60), s3.fault("PUT", error("400 Bad Request", "XAmzContentSHA256Mismatch")):
         assert not location("s3://footage/a").exists()
         with pytest.raises((OSError, UserError), match=r"^(?!gave up).*rejects the checksum"):
@@ -114,7 +114,7 @@ def test_a_store_that_rejects_every_checksum_fails_at_once(s3, monkeypatch):
 )
 def test_the_advice_fits_driver_and_gpu(monkeypatch, driver, capability, works, told):
     monkeypatch.setattr(installation, "_read_torch_cuda_version", lambda: "13.0")
-    monkeypatch.setattr(machine, "_query_nvidia_smi", lambda _: [[str(capability / 10)]])
+    monkeypatch.setattr(machine, "query_nvidia_smi", lambda _: [[str(capability / 10)]])
     monkeypatch.setattr(torch.cuda, "is_available", lambda: works)
     monkeypatch.setattr(torch._C, "_cuda_getArchFlags", lambda: "sm_75 sm_80 sm_90 sm_120", raising=False)
     assert re.search(told, str(installation.cuda_fault(driver)))
@@ -137,7 +137,7 @@ def test_the_pins_have_the_advised_torch_and_leave_cuda_to_it():
 )
 def test_the_versions_with_the_fault_in_conv3d_are_named(monkeypatch, release, cudnn, warns):
     monkeypatch.setattr(installation, "version", lambda name: release if name == "torch" else cudnn)
-    assert bool(installation._check_conv3d_bug()) == warns
+    assert bool(installation.check_conv3d_bug()) == warns
 
 
 def test_only_a_large_model_on_cpus_is_announced_with_its_time(monkeypatch, caplog):

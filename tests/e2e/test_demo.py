@@ -19,7 +19,7 @@ import pytest
 import webdataset
 
 from faceloom.audit.sheets import rejected as rejected_sheet
-from faceloom.audit.sheets.rejected import _write_sheets
+from faceloom.audit.sheets.rejected import write_sheets
 from faceloom.cli.demo import DEMO_BUILD_OVERRIDES, _choose_steps, can_resume_demo
 from faceloom.config import load
 from faceloom.curation.character.faces import FaceFinder
@@ -250,7 +250,7 @@ def test_no_stretch_is_drawn_of_a_video_that_has_lost_a_person(demo, run, tmp_pa
     assert run("takedown", dataset, "--track", second["clip_id"])[0] == 0
     stretch = first["stretches"][0] | {"outcome": "rejected", "rule": "roll", "value": 32, "threshold": 30, "number": 0}
     rows = read_ledger(dataset).filter(pc.field("clip_id") == first["clip_id"])
-    (sheet,) = _write_sheets(dataset, tmp_path / "sheets", rows, [[stretch]], True)
+    (sheet,) = write_sheets(dataset, tmp_path / "sheets", rows, [[stretch]], True)
     assert len(cv2.imread(str(sheet))) < 200  # only text
 
 

@@ -212,7 +212,7 @@ def test_outages_cost_no_still_of_people_who_share_a_task(out, build, monkeypatc
                     run_task(*arguments)
         return run_task(*arguments)
 
-    monkeypatch.setattr(runner, "_MIN_TASKS", 1)
+    monkeypatch.setattr(runner, "MIN_TASKS", 1)
     monkeypatch.setattr(runner, "_run_task", tasks := Mock(wraps=run_until_it_works))
     update_stills(out / "dataset", StillsRequest(wanted), None)
     assert {row["still_id"]: row["sha256"] for row in rows_of(out, outcome="kept")} == before

@@ -41,7 +41,7 @@ def test_fine_stripes_of_a_large_face_become_grey_and_no_pattern():
 def test_identity_is_scored_whenever_eight_frames_show_the_face(man, seen, faces, shown, total, setting, used):
     result = of_frames(man[np.arange(total) % len(man)], 10)
     measurer = Measurer(faces, Networks(dlib=lambda _: np.ones(2)), ["v2"], EvaluateConfig(similarity_frames=setting))
-    (distance,) = measurer._measure_similarities(result, seen.read(0, shown).read(0, total), man[0]).values()
+    (distance,) = measurer.measure_similarities(result, seen.read(0, shown).read(0, total), man[0]).values()
     assert (distance.value, distance.frames) == (0 if used >= 8 else None, used)
     assert distance.coverage == pytest.approx(shown / total, abs=0.02)
 

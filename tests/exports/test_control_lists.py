@@ -31,7 +31,7 @@ COLUMNS = {
 
 
 def made(out, trainer, digits=0):
-    target = replace(add_control_videos(trainer, TARGETS[trainer], ["landmarks"]), _digits=digits)
+    target = replace(add_control_videos(trainer, TARGETS[trainer], ["landmarks"]), digits=digits)
     for clip, size in SIZES.items():
         for part in ("video", "control"):
             (path := out / target.file(part, clip)).parent.mkdir(parents=True, exist_ok=True)
@@ -160,7 +160,7 @@ def test_a_refusal_names_who_takes_it(trainer, word, others):
 
 def test_only_a_folder_has_stills_beside_control_videos():
     trainers = "musubi", "ltx2", "folder", "webdataset"
-    assert [name for name in trainers if add_control_videos(name, TARGETS[name], ["landmarks"])._takes_stills] == [
+    assert [name for name in trainers if add_control_videos(name, TARGETS[name], ["landmarks"]).takes_stills] == [
         "folder"
     ]
 

@@ -25,7 +25,7 @@ class Pretending(ExportRunner):
         return SimpleNamespace(run=self._cut_all)
 
     def _cut_all(self):
-        for part, clips in self._plan.blocks_left():
+        for part, clips in self.plan.blocks_left():
             self._commit(part, [self._cut(clip) for clip in clips], [])
 
     def _cut(self, clip):
@@ -33,7 +33,7 @@ class Pretending(ExportRunner):
             return Cut(clip, unfit=clip.unfit)
         if clip.clip.source_key in self.failing:
             return Cut(clip, Failure("cut", "VideoError", "it broke"))
-        (self._plan.out / self._plan.target.file("video", clip.clip_id)).write_bytes(b"")
+        (self.plan.out / self.plan.target.file("video", clip.clip_id)).write_bytes(b"")
         return Cut(clip)
 
 

@@ -33,10 +33,10 @@ def export(dataset, out, earlier=(), frames=5, track=(16000, 1)):
     cutter = cutting.ClipCutter(str(dataset), str(out), target, frames, StorageConfig(), None, checksums.earlier)
     ((part, (clip,)),) = plan.blocks_left()
     cut, _ = cutter.cut(clip)
-    assert cut._written is not None, cut
+    assert cut.written is not None, cut
     checksums.write(part, [cut])
     write_fragment(out, part, [cut])
-    return cut._written.copied, {path.name: path.read_bytes() for path in (out / target.folder).iterdir()}
+    return cut.written.copied, {path.name: path.read_bytes() for path in (out / target.folder).iterdir()}
 
 
 def build(folder, source=None, **more):

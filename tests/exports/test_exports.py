@@ -17,7 +17,7 @@ from faceloom.errors import UserError
 from faceloom.exports.clips.cutting import ClipCutter, write_black
 from faceloom.exports.clips.faces import face_boxes
 from faceloom.exports.display import outcome_lines
-from faceloom.exports.outcomes import _list_clips, read_outcomes, write_fragment
+from faceloom.exports.outcomes import list_clips, read_outcomes, write_fragment
 from faceloom.exports.plan import prepare
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.lists import write_all_lists
@@ -84,7 +84,7 @@ def export(dataset, out, trainer="diffsynth", frames=None, fps=None, pairs=None,
         cuts = [cutter.cut(clip)[0] for clip in clips]
         write_fragment(out, part, cuts, plan.shapes is not None, bool(plan.record.shorter), plan.record.references)
     rows = [row for table in read_outcomes(out, plan.parts) for row in table.to_pylist()]
-    write_all_lists(out, plan.target, plan.record.lengths, _list_clips(out, range(plan.parts)))
+    write_all_lists(out, plan.target, plan.record.lengths, list_clips(out, range(plan.parts)))
     if plan.target.black:
         write_black(out, plan.target.fps, plan.target.written(plan.record.frames))
     return rows, "\n".join(outcome_lines(plan, read_outcomes(out, plan.parts)))

@@ -29,7 +29,7 @@ from faceloom.exports.targets.target import CAPTION
 from faceloom.managing.repack import repack
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path
-from faceloom.shards.dataset import DatasetRecord, _Revision, ledger_path
+from faceloom.shards.dataset import DatasetRecord, Revision, ledger_path
 from faceloom.shards.decisions.decisions import (
     DECISIONS_NAME,
     ReviewDecision,
@@ -137,7 +137,7 @@ def three(root, footage, trainer="musubi", frames=9):
     return dataset, root / "out", [each.id for each in samples]
 
 
-@pytest.mark.parametrize("trainer", [name for name, target in TARGETS.items() if not (target.paired or target._packed)])
+@pytest.mark.parametrize("trainer", [name for name, target in TARGETS.items() if not (target.paired or target.packed)])
 def test_every_target_follows_without_cutting(tmp_path, footage, cut, trainer):
     target, (one, other) = TARGETS[trainer], (Sample("a", 2), Sample("b"))
     dataset, out = speaking(tmp_path, footage, [one, other], with_people=False), tmp_path / "out"
@@ -439,7 +439,7 @@ def test_a_later_build_copies_what_is_set_aside_and_what_was_cut_late(tmp_path, 
     write_decisions(dataset, [])
     plan = prepare(dataset, tmp_path / "new", "musubi", 9, CAPTION)
     (runner := InProcess(plan, lambda _: None, ExportChecksums.load(dataset, {dataset: out}))).run({})
-    assert runner._copied == 3
+    assert runner.copied == 3
 
 
 def test_a_drop_changes_nothing_else_of_a_selection(tmp_path):
@@ -473,7 +473,7 @@ def test_an_update_waits_for_no_other_run_and_changes_nothing_then(tmp_path, foo
 
 def test_a_replaced_clip_is_set_aside_for_good_and_never_cut_again(tmp_path, footage):
     dataset, out, (old, *others) = three(tmp_path, footage)
-    record, revision = DatasetRecord.load(dataset), _Revision(replaced=(old,), parts=(0,))
+    record, revision = DatasetRecord.load(dataset), Revision(replaced=(old,), parts=(0,))
     record.model_copy(update={"revisions": (revision,), "continues": (record.checksum,)}).save(dataset)
     prepare(dataset, out, "musubi", 9, CAPTION)
     assert old not in for_trainer(out)

@@ -57,7 +57,7 @@ def built(man, tmp_path_factory):
     )
     precutter = Precutter(str(folder), TARGET, (FRAMES,), ExportCrops(config.export, config))
     with patch.object(precutter, "store", wraps=precutter.store) as storing:
-        ((decision, draft),) = FaceWork(config, _precutter=precutter).decide(Clip("set", "man", str(source)))
+        ((decision, draft),) = FaceWork(config, precutter=precutter).decide(Clip("set", "man", str(source)))
     decision, fields = FlowWork(config).finish(decision, draft)
     sample = {name: decode_field(name, data) for name, data in fields.items()}
     record = write_dataset(root, [[decision]], {decision.clip: sample})
@@ -78,7 +78,7 @@ def built(man, tmp_path_factory):
         kept=kept,
         cut=cut,
         locate=locate,
-        written=cut(plan.out)._written,
+        written=cut(plan.out).written,
         read=lambda out=plan.out: {part: read_bytes(path) for part, path in locate(out).items()},
         precut=lambda root: replace(precutter, root=str(root)).store(*storing.call_args.args),
     )
@@ -143,7 +143,7 @@ def test_of_a_damaged_precut_nothing_is_taken(built, tmp_path):
 def test_a_worker_adds_only_the_reference_to_a_precut(built, tmp_path):
     built.precut(built.plan.dataset)
     with patch.object(ClipCutter, "_write_videos", side_effect=AssertionError):
-        assert built.cut(tmp_path, with_reference())._written == built.written
+        assert built.cut(tmp_path, with_reference()).written == built.written
     assert (built.read(tmp_path), len(list(tmp_path.rglob("*.jpg")))) == (built.read(), 1)
 
 
@@ -152,7 +152,7 @@ def test_all_files_are_copied_from_an_earlier_export(built, tmp_path):
         {"key": built.written.key, "part": part, "path": str(built.locate()[part]), "sha256": sha256}
         for part, sha256 in built.written.sha256.items()
     ]
-    assert built.cut(tmp_path, earlier=pa.Table.from_pylist(rows))._written.copied
+    assert built.cut(tmp_path, earlier=pa.Table.from_pylist(rows)).written.copied
     assert built.read(tmp_path) == built.read()
 
 
@@ -166,7 +166,7 @@ def follow(reader, frames, sampled, alone, decision=None):
     """The record of ``frames`` at 16 fps. The sample has one of them, with the face that the picture ``alone`` shows."""
     size, shown = frames[0].shape[1::-1], np.arange(len(frames))
     take = SimpleNamespace(
-        kept=SimpleNamespace(_cut=decision),
+        kept=SimpleNamespace(cut=decision),
         crop=SimpleNamespace(x=0, y=0, w=size[0], h=size[1], size=size),
         probed=SimpleNamespace(pts_s=shown / 16),
         shown=shown,

@@ -15,14 +15,14 @@ CLIP, PROMPT = "0123456789abcdef", '{0} {1} %s "é" \\ud800 \n\0\u2028'
 
 @pytest.mark.parametrize("name", [name for name, each in TARGETS.items() if each.loader.lists])
 def test_a_listed_row_is_the_targets(tmp_path, name):
-    write_lists(tmp_path, target := replace(TARGETS[name], _digits=3), 17, [(CLIP, PROMPT)])
+    write_lists(tmp_path, target := replace(TARGETS[name], digits=3), 17, [(CLIP, PROMPT)])
     line = json.dumps(target.row(CLIP, PROMPT), ensure_ascii=False).replace("\u2028", "\\u2028")
     assert line in (tmp_path / target.listing).read_text().splitlines()
 
 
 def test_braces_in_the_folder_stay_text(tmp_path):
     (out := tmp_path / "{1} {").mkdir()
-    write_lists(out, replace(TARGETS["musubi"], _digits=2), 17, [(CLIP, PROMPT)])
+    write_lists(out, replace(TARGETS["musubi"], digits=2), 17, [(CLIP, PROMPT)])
     (listing,) = out.glob("*.jsonl")
     assert json.loads(listing.read_text()) == {"video_path": f"{out}/videos/01/{CLIP}.mp4", "caption": PROMPT}
 

@@ -249,7 +249,7 @@ def test_a_later_build_copies_from_the_shards(made, tmp_path):
         (
             runner := InProcess(plan, lambda _: None, ExportChecksums.load(dataset, dict([earlier] if earlier else [])))
         ).run({})
-        assert (runner._copied, unpack(folder)) == (copied, unpack(out))
+        assert (runner.copied, unpack(folder)) == (copied, unpack(out))
 
 
 def test_lengths_that_nobody_names_suit_wan_and_ltx2():

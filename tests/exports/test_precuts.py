@@ -64,8 +64,8 @@ def make(man, tmp_path_factory):
         config = BuildRecipe("musubi", 45, "176x144", config="demo", overrides=CHEAP).make_config()
     precutter = Precutter(str(source.parent), TARGET, (45,), ExportCrops(config.export, config))
     with patch.object(precutter, "store", wraps=precutter.store) as storing:
-        ((decision, draft),) = FaceWork(config, _precutter=precutter).decide(Clip("set", "man", str(source)))
-    assert draft._precut is None, "it would fill the object store"
+        ((decision, draft),) = FaceWork(config, precutter=precutter).decide(Clip("set", "man", str(source)))
+    assert draft.precut is None, "it would fill the object store"
     (whole, checksum), (decision, fields) = storing.call_args.args, FlowWork(config).finish(decision, draft)
     sample = {name: decode_field(name, data) for name, data in fields.items()}
 
@@ -100,7 +100,7 @@ def export(root):
     how = plan.target, 45, StorageConfig(), plan.shapes, REUSABLE_FILES_SCHEMA.empty_table(), plan.max_repeated_share
 
     def cut_the_rest():
-        for part, clips in runner._plan.blocks_left():
+        for part, clips in runner.plan.blocks_left():
             cut.extend(clips)
             runner.write(part, [ClipCutter(str(root), str(out), *how).cut(clip)[0] for clip in clips], [])
 

@@ -160,13 +160,13 @@ class InProcess(ExportRunner):
         return SimpleNamespace(run=self._cut_all)
 
     def _cut_all(self):
-        plan = self._plan
+        plan = self.plan
         how = (
             plan.target,
             plan.record.lengths,
             StorageConfig(),
             plan.shapes,
-            self._checksums and self._checksums.earlier,
+            self.checksums and self.checksums.earlier,
         )
         cutter = ClipCutter(str(plan.dataset), str(plan.out), *how)
         for part, clips in plan.blocks_left():
@@ -175,7 +175,7 @@ class InProcess(ExportRunner):
 
 @pytest.fixture(autouse=True)
 def _no_skeletons(monkeypatch):
-    monkeypatch.setattr("faceloom.exports.clips.cutting._has_skeleton", lambda _: False)
+    monkeypatch.setattr("faceloom.exports.clips.cutting.has_skeleton", lambda _: False)
 
 
 def export(dataset, trainer="folder", frames=9, **options):
@@ -190,7 +190,7 @@ def export(dataset, trainer="folder", frames=9, **options):
 def candidates(dataset, trainer="folder", kind="images", **options):
     plan = prepare(dataset, dataset.with_name(kind), trainer, 9, CAPTION, **options)
     clips = (clip for _, part in plan.blocks_left() for clip in part)
-    return {clip.clip_id: [(each.sample, each.place) for each in getattr(clip._candidates, kind)] for clip in clips}
+    return {clip.clip_id: [(each.sample, each.place) for each in getattr(clip.candidates, kind)] for clip in clips}
 
 
 def shown(path):
@@ -428,7 +428,7 @@ def test_a_video_that_is_taken_over_gets_a_reference_of_the_new_build(tmp_path, 
         plan = prepare(dataset, out, "folder", 9, CAPTION)
         runner = InProcess(plan, lambda _: None, ExportChecksums.load(dataset, dict([earlier] if earlier else [])))
         runner.run({})
-        assert (runner._copied, shown(out / f"clips/{own.id}.png")[0]) == (bool(earlier), other.source)
+        assert (runner.copied, shown(out / f"clips/{own.id}.png")[0]) == (bool(earlier), other.source)
         earlier = dataset, out
 
 

@@ -170,7 +170,7 @@ class Talk(Measure):
     def __call__(self, window):
         return {"one": 1}
 
-    def _find_word_spans(self, shot):
+    def find_word_spans(self, shot):
         return np.array([[-1, 0.45], [0.55, 5.5], [5.6, 9]])
 
 

@@ -47,9 +47,9 @@ def test_a_refused_export_leaves_nothing_in_a_bucket(refuse, s3):
 
 def test_stored_clips_and_an_earlier_export_stay(refuse, made):
     def cut_one_part(runner, _):
-        blocks = [next(iter(runner._plan.blocks_left()))]
+        blocks = [next(iter(runner.plan.blocks_left()))]
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(type(runner._plan), "blocks_left", lambda _: blocks)
+            patch.setattr(type(runner.plan), "blocks_left", lambda _: blocks)
             InProcess._cut_all(runner)
         raise UserError("no usable node is left")
 

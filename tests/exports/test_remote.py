@@ -14,7 +14,7 @@ from faceloom.exports.display import outcome_lines
 from faceloom.exports.outcomes import read_outcomes
 from faceloom.exports.plan import prepare
 from faceloom.exports.registry import TARGETS
-from faceloom.exports.run import _finish_without_cutting
+from faceloom.exports.run import finish_without_cutting
 from faceloom.exports.targets.target import CAPTION
 from faceloom.exports.updates import recaptioning
 from faceloom.runtime.jobs import lease
@@ -50,7 +50,7 @@ def export(dataset, out, trainer, frames=9, runner=InProcess, **options):
     """As a new process does it, with an empty scratch folder."""
     with attempts(StorageConfig(tries=1)):
         plan = prepare(dataset, out, trainer, frames, CAPTION, **options)
-        if not _finish_without_cutting(plan):
+        if not finish_without_cutting(plan):
             runner(plan, lambda _: None).run({})
         return "\n".join(outcome_lines(plan, read_outcomes(out, plan.parts)))
 

@@ -8,7 +8,7 @@ import pytest
 from faceloom.builder.changes import format_rebuild_command
 from faceloom.builder.request import BuildRequest
 from faceloom.errors import UserError
-from faceloom.exports.plan import _sync_with_dataset
+from faceloom.exports.plan import sync_with_dataset
 from faceloom.exports.record import read_record
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from tests.exports import test_following
@@ -93,7 +93,7 @@ def test_a_build_that_has_no_export_yet_keeps_its_rate_and_asks_for_its_share(tm
 def test_only_chosen_clips_count_when_an_export_follows_its_dataset(tmp_path, talk, scope):
     dataset, roles = talk
     export(dataset, "ltx2", silent_share=0.5, where=f"clip_id not in {tuple(roles)[:3]}")
-    _sync_with_dataset(dataset, tmp_path / "out", scope)
+    sync_with_dataset(dataset, tmp_path / "out", scope)
     assert read_record(tmp_path / "out").complete
 
 

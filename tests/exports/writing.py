@@ -1,6 +1,6 @@
 """Write parts of an export without running one."""
 
-from faceloom.exports.plan import _sync_with_dataset
+from faceloom.exports.plan import sync_with_dataset
 from faceloom.exports.targets.contents import TrainerListEntry
 from faceloom.exports.targets.frames import parse_frames
 from faceloom.exports.targets.lists import write_all_lists
@@ -32,5 +32,5 @@ def write_lists(out, target, frames, clips, sizes=None, frames_of=None, voiced=(
 
 def follow_takedowns(dataset, out):
     """Apply the dataset's takedowns to an export. Return the number of clips that were removed or must be cut again."""
-    changes = _sync_with_dataset(location(dataset), location(out), "takedowns")
+    changes = sync_with_dataset(location(dataset), location(out), "takedowns")
     return changes.removed + changes.mending

@@ -111,9 +111,9 @@ def test_integers_keep_every_bit():
 
 def test_a_compressed_array_cannot_take_more_memory_than_the_index_says():
     data = schema.encode_field("mine.x.npy.gz", np.zeros(1 << 20, bool))
-    assert len(schema._decompress("mine.x.npy.gz", data, 1 << 20)) > 1 << 20
+    assert len(schema.decompress("mine.x.npy.gz", data, 1 << 20)) > 1 << 20
     with pytest.raises(ValueError, match="more than 100 bytes"):
-        schema._decompress("mine.x.npy.gz", data, 100)
+        schema.decompress("mine.x.npy.gz", data, 100)
 
 
 def test_one_file_may_hold_a_measure_and_a_layer_and_neither_is_taken_for_the_other(both):

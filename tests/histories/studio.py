@@ -203,14 +203,14 @@ def measure_here(patch):
 
 
 def _measure(runner):
-    plan = runner._plan
+    plan = runner.plan
     worker = _Measurer(str(plan.dataset), plan.own, StorageConfig(), 2**20, plan.has_former_audio)
     for part, samples in iter_stored_samples(plan.dataset, plan.base, plan.left):
         runner.write(part, [worker.measure(each)[0] for each in samples], [])
 
 
 def _add_layer(runner):
-    plan = runner._plan
+    plan = runner.plan
     worker = _OwnLayerWork(str(plan.dataset), plan.declared, StorageConfig(), 2**20)
     for part, samples in iter_stored_samples(plan.dataset, plan.base, sorted({*plan.parts} - plan.done)):
         results = [worker.add(sample) for sample in samples]
@@ -229,8 +229,8 @@ def _recall(runner, clip):
     """The result for the same bytes and cuts, with the names and ids of ``clip``."""
     if not Path(clip.path).exists() or clip.duplicate_of or (video := Path(clip.path).read_bytes()) not in _takes:
         return _decide(runner, clip)
-    cuts = runner._earlier.cuts.get(replace(clip, revision=None).clip_id, ()) if runner._earlier else ()
-    key = video, clip.t0_s, clip.t1_s, runner._plan.record.config_fingerprint, *(cut.places[0].span_s for cut in cuts)
+    cuts = runner.earlier.cuts.get(replace(clip, revision=None).clip_id, ()) if runner.earlier else ()
+    key = video, clip.t0_s, clip.t1_s, runner.plan.record.config_fingerprint, *(cut.places[0].span_s for cut in cuts)
     if key not in _decided:
         _decided[key] = [(_disguise(each, _takes[video]), fields) for each, fields in _decide(runner, clip)], cuts
     results, first_cuts = _decided[key]
@@ -253,25 +253,25 @@ def _disguise(decision, takes):
         noise = np.concatenate([np.random.default_rng(take).integers(1, 2**62, (26, 10)) for take in takes])[-looks:]
         faces, motion = noise[:, 0].astype(np.uint64), (noise[:, 1:] % 50).astype(np.int8)
         decision = replace(decision, signature=replace(signature, faces=faces, motion=motion))
-    if takes[0] in OF_STRANGER and EMBEDDINGS_TABLE in (tables := decision._analysis or {}):
+    if takes[0] in OF_STRANGER and EMBEDDINGS_TABLE in (tables := decision.analysis or {}):
         rows = tables[EMBEDDINGS_TABLE]
         other = pa.array([-np.abs(each) for each in rows["embedding"].to_numpy()], rows["embedding"].type)
-        decision = replace(decision, _analysis={**tables, EMBEDDINGS_TABLE: with_columns(rows, embedding=other)})
+        decision = replace(decision, analysis={**tables, EMBEDDINGS_TABLE: with_columns(rows, embedding=other)})
     return decision
 
 
 def _decide(runner, clip):
-    if (key := runner._plan.record.config_fingerprint) not in _workers:
-        _workers[key] = FaceWork(runner._plan.config), FlowWork(runner._plan.config)
+    if (key := runner.plan.record.config_fingerprint) not in _workers:
+        _workers[key] = FaceWork(runner.plan.config), FlowWork(runner.plan.config)
     faces, flow = _workers[key]
-    faces._earlier = runner._earlier
+    faces._earlier = runner.earlier
     (first, draft), *others = faces.decide(clip)
-    drafts = [(replace(first, _analysis=faces._analysis), draft), *others]
+    drafts = [(replace(first, analysis=faces._analysis), draft), *others]
     return [flow.finish(*each) if each[1] else each for each in drafts]
 
 
 def _export(runner):
-    plan = runner._plan
+    plan = runner.plan
     cutter = ClipCutter(
         str(plan.dataset),
         str(plan.out),
@@ -279,7 +279,7 @@ def _export(runner):
         plan.record.lengths,
         StorageConfig(),
         plan.shapes,
-        runner._checksums and runner._checksums.earlier,
+        runner.checksums and runner.checksums.earlier,
     )
     if plan.target.together:
         cutter._write_videos = partial(_write_videos, cutter)
@@ -301,9 +301,9 @@ def _write_videos(cutter, take, *more):
 
 
 def _cut(cutter, plan, kept):
-    if kept.unfit or kept._aside or plan.target.together or not Path(kept.clip.path).exists():
+    if kept.unfit or kept.aside or plan.target.together or not Path(kept.clip.path).exists():
         return cutter.cut(kept)[0]
-    key = Path(kept.clip.path).read_bytes(), cutter._load_field(kept, "meta.json")["pts_s"][0], kept._judged.checksum
+    key = Path(kept.clip.path).read_bytes(), cutter._load_field(kept, "meta.json")["pts_s"][0], kept.judged.checksum
     key += (cutter._earlier is None,)
     video = plan.out / plan.target.file("video", kept.clip_id)
     if key not in _exported:

@@ -1,4 +1,7 @@
-"""Several corpora in one build, and the folders of known corpora. A stand-in decides the clips, as in ``tests/builder/test_sources.py``."""
+"""Several corpora in one build, and the folders of known corpora.
+
+A stand-in decides the clips, as in ``tests/builder/test_sources.py``.
+"""
 
 import shlex
 import shutil

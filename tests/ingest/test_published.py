@@ -13,7 +13,7 @@ from PIL import Image
 
 from faceloom.curation.manifest.listing import ListingConfig
 from faceloom.curation.manifest.stamps import read_stamps
-from faceloom.curation.pipeline.fetch import _LastSourceCache
+from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.errors import UserError
 from faceloom.storage.archives import index, parts
 from faceloom.storage.archives.entries import ArchiveError
@@ -200,7 +200,7 @@ def test_damage_in_parquet_is_a_fault_of_the_archive(tmp_path, compression):
 )
 def test_what_a_download_left_is_named(tmp_path, name, text, told):
     with pytest.raises(LfsPointerError if text == POINTER else NotFootageError, match=told):
-        _LastSourceCache(StorageConfig()).probe(str(write(tmp_path, {name: text}) / name))
+        LastSourceCache(StorageConfig()).probe(str(write(tmp_path, {name: text}) / name))
 
 
 @pytest.mark.parametrize("suffix", ["webp", "png", "avif"])

@@ -279,14 +279,14 @@ def list_layouts():
             with suppress(UserError):
                 target = add_control_videos(name, target, [word])
         if target != plain:
-            yield pytest.param(replace(target, _digits=2), id=f"{name} with control")
+            yield pytest.param(replace(target, digits=2), id=f"{name} with control")
 
 
 @pytest.mark.parametrize("target", list(list_layouts()))
 def test_each_export_is_read_back_with_its_captions(here, target):
     prompts, out, expected = {"a" * 16: A, "b" * 16: B}, here.folder, {}
     for clip, prompt in prompts.items():
-        if target._packed:
+        if target.packed:
             sample = {name: clip + name for name in list_fields(target)} | {"meta.json": "{}"}
             members = _apply_slot_labels(sample, ShardSlot(clip, prompt=prompt))
             write(out, {f"{clip}.tar": {f"{clip}.{name}": data for name, data in members.items()}})

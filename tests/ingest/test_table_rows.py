@@ -11,7 +11,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
 from faceloom.features.columns.table import join_table
-from faceloom.shards.dataset import DatasetRecord, _Revision
+from faceloom.shards.dataset import DatasetRecord, Revision
 from tests.curation.ledgers import write_whole_dataset
 from tests.ingest.test_matching import column, table
 
@@ -282,7 +282,7 @@ def test_an_id_reaches_the_samples_that_have_replaced_it_in_a_cut(tmp_path, head
     (other_face,) = cut(replace(LONG, revision=1, t0_s=0.4, t1_s=4.4), (0.4, 4.4), lane=1)
     new_rows = [first, second, replace(other_face, of_clip=first.clip.clip_id, window=2)]
     write_whole_dataset(root := tmp_path / "set", [old_rows, new_rows])
-    revision = _Revision(replaced=tuple(row.clip.clip_id for row in old_rows), parts=(0,), recut=recut)
+    revision = Revision(replaced=tuple(row.clip.clip_id for row in old_rows), parts=(0,), recut=recut)
     DatasetRecord.load(root).model_copy(update={"revisions": (revision,)}).save(root)
     result = join_table(root, table(root, f"{heading}\n{LONG.clip_id}", "exam.csv"))
     assert column(root, "exam")[2:] == expected

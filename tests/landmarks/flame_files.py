@@ -93,7 +93,7 @@ class _Python2Pickler(pickle._Pickler):
 
 
 def write_all(folder: Path, rng: np.random.Generator) -> tuple[Path, Path, Path, Path]:
-    """Model (as a plain npz), embedding and eyelids, in the order :func:`faceloom.landmarks.smirk.flame.read_flame` takes them."""
+    """Model (as a plain npz), embedding and eyelids, in the order ``read_flame`` takes them."""
     paths = (
         folder / "flame" / "generic_model.pkl",
         *(folder / "smirk" / name for name in ("mediapipe_landmark_embedding.npz", "l_eyelid.npy", "r_eyelid.npy")),

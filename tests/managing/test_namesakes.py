@@ -32,7 +32,7 @@ def make_video(name, footage, checksum, *, px=300, corpus="set"):
     (row,), signature = video(name, of=footage, px=px)
     source = replace(row.clip, dataset=corpus, path=f"/{checksum}/{name}")
     stretches = [replace(stretch, sample=stretch.sample and source.clip_id) for stretch in row.stretches]
-    return [replace(row, clip=source, track=source.clip_id, stretches=stretches, _file_checksum=checksum)], signature
+    return [replace(row, clip=source, track=source.clip_id, stretches=stretches, file_checksum=checksum)], signature
 
 
 @pytest.fixture

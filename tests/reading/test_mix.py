@@ -119,7 +119,7 @@ def test_a_dataset_and_a_remote_export_share_a_reader(both, exports, s3, tmp_pat
 
 
 def with_checksum(video, checksum):
-    return [replace(row, _file_checksum=checksum) for row in video[0]], video[1]
+    return [replace(row, file_checksum=checksum) for row in video[0]], video[1]
 
 
 @pytest.mark.parametrize("worse", [PROXY, with_checksum(CAMERA, "1:1")], ids=["other name", "equal name"])

@@ -31,7 +31,7 @@ from faceloom.shards.cache import ShardCache
 from faceloom.shards.format.clip_shards import ClipShard, ClipShardList, read_clip_shards
 from faceloom.shards.format.writer import Member, write_tar
 from faceloom.shards.index import DamageError
-from faceloom.shards.video import _decode_audio, encode_video
+from faceloom.shards.video import decode_audio, encode_video
 from faceloom.takedown.findings import Request
 from faceloom.video.sample_video import encode_sample
 from tests.exports import test_packing
@@ -164,9 +164,9 @@ def test_audio_is_mixed_resampled_and_in_time():
     times = np.arange(36_000) / 48_000
     tone = np.sin(2 * np.pi * 440 * times) * (times > 0.25)
     sound = np.outer([0.2, 0.6], tone).astype(np.float32)
-    audio = _decode_audio(encode_sample(frames, 16, sound, CurationConfig().sample_video), 16_000)
+    audio = decode_audio(encode_sample(frames, 16, sound, CurationConfig().sample_video), 16_000)
     assert np.abs(audio - np.pad(0.4 * tone[::3], (0, 4000))).mean() < 0.01
-    assert _decode_audio(encode_video(frames, 16), 8000).tolist() == [0] * 8000
+    assert decode_audio(encode_video(frames, 16), 8000).tolist() == [0] * 8000
 
 
 @pytest.mark.parametrize("start", ["fork", "spawn"])

@@ -11,7 +11,7 @@ from faceloom.exports.outcomes import fragment_path
 from faceloom.review import cards
 from faceloom.review.listing import ListingQuery, find_matching_rows
 from faceloom.review.state import ReviewState
-from faceloom.shards.dataset import DatasetRecord, _Revision
+from faceloom.shards.dataset import DatasetRecord, Revision
 from faceloom.shards.decisions.places import read_sample_spans
 from faceloom.shards.side_tables.receipts import key_of
 from faceloom.storage.location import location
@@ -39,7 +39,7 @@ def show(build):
 def test_an_outdated_or_damaged_overview_changes_no_card(build, monkeypatch):
     root, fragment = build / "dataset", fragment_path(build / "export", 2)
     rows = read_sample_spans(root).to_pylist()
-    revised = {"revisions": (_Revision(replaced=(rows[5]["clip_id"],), parts=(0,)),)}
+    revised = {"revisions": (Revision(replaced=(rows[5]["clip_id"],), parts=(0,)),)}
     changes = [
         lambda: decide(root, "caption", rows[30]["source_key"], text="mine"),
         lambda: pq.write_table(pq.read_table(fragment)[:3], fragment),

@@ -14,7 +14,7 @@ import ray
 from ray.exceptions import ObjectLostError
 
 from faceloom.runtime.engine import Engine
-from faceloom.runtime.failures import Loss, _OversizedItemLoss
+from faceloom.runtime.failures import Loss, OversizedItemLoss
 from faceloom.runtime.nodes.placing import apply_placement
 from faceloom.runtime.nodes.roster import refuse_unchecked_node
 from faceloom.runtime.pools.pool import PoolSpec, Verdict
@@ -177,7 +177,7 @@ class Chain:
 
     def given_up(self, item: Item, result: Result | None, loss: Loss) -> Result:
         known = result or Result(item)
-        if isinstance(loss, _OversizedItemLoss):
+        if isinstance(loss, OversizedItemLoss):
             return Result(item, loss.message("item", {"": "free it"}))
         what = "deaths" if loss.error == "WorkerDied" else loss.error
         return Result(item, f"{loss.times} {what} in {loss.pool}", known.history, known.part)

@@ -22,9 +22,9 @@ def tell(sight, **options):
 def test_only_a_network_folder_gets_time_to_show_the_marker(tmp_path, monkeypatch):
     sight = check.take_path_snapshot(NodeRequirement.from_path("output", tmp_path))
     hidden = next(tmp_path.iterdir()).rename(tmp_path / "hidden")
-    monkeypatch.setattr(check, "_identify_disk", lambda _: "own disk")
+    monkeypatch.setattr(check, "identify_disk", lambda _: "own disk")
     assert "only another folder of that name" in tell(sight, cache_s=3600)
-    monkeypatch.setattr(check, "_identify_disk", lambda _: None)
+    monkeypatch.setattr(check, "identify_disk", lambda _: None)
     threading.Timer(0.2, hidden.rename, [sight.file]).start()
     assert tell(sight, cache_s=60) is None
     check.remove_marker(sight)

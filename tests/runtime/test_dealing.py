@@ -120,7 +120,7 @@ def test_crews_write_nothing_while_the_driver_cannot_check_its_lease_and_no_dead
                 run.ray.sleep(seconds)
                 stored.append(len(run.stored))
 
-    monkeypatch.setattr(dealer, "_check_held_leases", check)
+    monkeypatch.setattr(dealer, "check_held_leases", check)
     assert not run.go().progress.losses
     assert stored[0] == stored[1] < len(run.blocks)
 

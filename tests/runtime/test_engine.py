@@ -520,7 +520,7 @@ def test_an_outage_is_no_verdict_and_costs_no_worker(chain, streams):
 
 def test_tasks_wait_out_an_outage_and_the_lease_is_checked_before_each(tmp_path, monkeypatch):
     checks = []
-    monkeypatch.setattr("faceloom.runtime.task_queue._check_held_leases", lambda: checks.append(1))
+    monkeypatch.setattr("faceloom.runtime.task_queue.check_held_leases", lambda: checks.append(1))
 
     def work(number):
         if number % 2 and not (tried := tmp_path / str(number)).exists():

@@ -222,7 +222,7 @@ def test_where_nothing_can_be_locked_a_taker_gives_way_to_one_that_wrote_after_i
         leave(path, replace(Holder.this_process("curate"), host="the-other"))
 
     monkeypatch.setattr("faceloom.runtime.jobs.lease_file._locked", lambda _: False)
-    monkeypatch.setattr("faceloom.runtime.jobs.lease._read_version", lambda _: None)
+    monkeypatch.setattr("faceloom.runtime.jobs.lease.read_version", lambda _: None)
     monkeypatch.setattr("faceloom.runtime.jobs.lease.write", write_and_be_overwritten)
     leave(anywhere, elsewhere())
     with pytest.raises(UserError, match="the-other"):

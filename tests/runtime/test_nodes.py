@@ -12,7 +12,7 @@ from ray.cluster_utils import Cluster
 
 from bench.faults.fuzz_parsers import pack_tar
 from faceloom.host.messages.waiting import list_wait_reasons
-from faceloom.runtime.engine import _WRITER_OPTIONS
+from faceloom.runtime.engine import WRITER_OPTIONS
 from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.tasks import map_tasks
@@ -66,7 +66,7 @@ def test_items_of_a_lost_node_are_nobodys_fault_however_often_it_happens(cluster
 
 
 def test_writers_grow_with_the_nodes_and_run_on_all_of_them(cluster: Cluster, tmp_path: Path) -> None:
-    @ray.remote(**_WRITER_OPTIONS)
+    @ray.remote(**WRITER_OPTIONS)
     def write_together(block):
         (tmp_path / f"writer {block}").touch()
         wait_for(lambda: len(list(tmp_path.glob("writer *"))) == 4, 60)

@@ -38,7 +38,7 @@ def test_a_run_that_stands_still_has_no_time_left_to_tell() -> None:
 
 
 def test_the_display_names_the_items_and_outcomes_but_json_keeps_its_keys() -> None:
-    state = json.loads(json.dumps(under_way(_noun="sample", outcomes=Counter({"left out": 3})).state()))
+    state = json.loads(json.dumps(under_way(noun="sample", outcomes=Counter({"left out": 3})).state()))
     rate, outcomes = describe(state)[:2]
     assert rate.startswith("2 samples/s")
     assert outcomes == "3 excluded"
@@ -127,7 +127,7 @@ def test_the_lines_of_a_huge_run_in_trouble_fit_a_hundred_columns(monkeypatch) -
         show(
             under_way(
                 outcomes=outcomes,
-                _footage_s=1e9,
+                footage_s=1e9,
                 oldest=Oldest("a/" * 90, "b", "face", 900),
                 waiting={"flow": "no GPU"},
             )

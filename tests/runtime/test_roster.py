@@ -88,7 +88,7 @@ def test_a_file_that_only_a_node_lacks_is_no_failed_item(hosts, tmp_path, deals)
     blocks = [
         [Item(str(at), {"work": str(file)}), Item(f"late {at}", {"work": "late"})] for at, file in enumerate(files)
     ]
-    options = {"workers": 2, "needs": {"work": {"CPU": 1}}, "_files": lambda item: [item.orders["work"]]}
+    options = {"workers": 2, "needs": {"work": {"CPU": 1}}, "files": lambda item: [item.orders["work"]]}
     with requirement_scope():
         progress = run(Chain(tmp_path), *blocks, deals=deals, **options)
         assert roster.list_barred_nodes() == [hosts.ids["w2"]]
@@ -99,7 +99,7 @@ def test_a_file_that_only_a_node_lacks_is_no_failed_item(hosts, tmp_path, deals)
 def read_items(chain, files, order="{}", **options):
     """One block for each file."""
     blocks = [[Item(str(at), {"work": order.format(file)})] for at, file in enumerate(files)]
-    options |= {"needs": {"work": {"CPU": 1}}, "_files": lambda item: [str(files[int(item.name)])]}
+    options |= {"needs": {"work": {"CPU": 1}}, "files": lambda item: [str(files[int(item.name)])]}
     return +run(chain, *blocks, workers=2, **options).outcomes
 
 
@@ -189,7 +189,7 @@ def test_a_node_that_is_too_small_fails_no_item_and_is_named_once(disks, tmp_pat
     ]
     with requirement_scope():
         progress = run(
-            Chain(tmp_path), *blocks, workers=2, deals=True, needs={"work": {"CPU": 1}}, _files=lambda _: files[:1]
+            Chain(tmp_path), *blocks, workers=2, deals=True, needs={"work": {"CPU": 1}}, files=lambda _: files[:1]
         )
     assert +progress.outcomes == {"made": 12}
     (line,) = (record.getMessage() for record in caplog.records if record.levelname == "WARNING")
@@ -227,7 +227,7 @@ def test_with_footage_only_on_the_head_nothing_begins(hosts, tmp_path):
     (tmp_path / "clip").write_text("footage")
     clip = str(hosts.mount(tmp_path) / "clip")
     with requirement_scope(), pytest.raises(UserError, match=f"no usable node is left.* does not see {clip}; mount it"):
-        run(Chain(tmp_path), [Item("a")], _files=lambda _: [clip])
+        run(Chain(tmp_path), [Item("a")], files=lambda _: [clip])
     assert not (tmp_path / "hosts").exists()
 
 

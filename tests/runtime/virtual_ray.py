@@ -188,7 +188,7 @@ class VirtualRay:
             (module, "time", self) for module in (engine, pool, crew, dealer, totals, _pause, _outage, roster, bars)
         ]
         changes += [(dealer, "_CREW", _remote(self._start_crew)), (placing, "_EMPTY_TASK", _remote(self._ask))]
-        changes += [(crew, "_collect_log", SimpleQueue), (engine, "_TICK_S", 5.0), (dealer, "_TICK_S", 5.0)]
+        changes += [(crew, "_collect_log", SimpleQueue), (engine, "TICK_S", 5.0), (dealer, "TICK_S", 5.0)]
         changes += [(_waiting, "_wait_reasons", {}), (placing, "can_grow", lambda: True)]
         own = roster._NodeRoster(RequirementScope(), "virtual")  # each node passes its check
         changes += [(roster, "_find_roster", lambda: own if getcurrent().actor is self.driver else None)]

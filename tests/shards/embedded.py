@@ -60,7 +60,7 @@ def video(name, *lanes, person_id=None, dataset="set", checksum=None):
             best = {"best_s": seen.t0_s + 3, "best_box": seen.face, "embedding": list(seen.embedding)}
             embedded.append(vars(seen) | when | best | {"clip_id": whole.clip_id, "key": "", "network": "dlib"})
     rows = rows or [Decision(whole, Rejected(lanes[0].rule, 1.0, 0.0))]
-    rows = [replace(row, _file_checksum=checksum) for row in rows]
+    rows = [replace(row, file_checksum=checksum) for row in rows]
     schema = pa.schema({"clip_id": pa.string(), "key": pa.string(), **EMBEDDING_COLUMNS})
     return [replace(rows[0], stretches=stretches), *rows[1:]], pa.Table.from_pylist(embedded, schema)
 

@@ -19,7 +19,7 @@ import pytest
 from faceloom.errors import UserError
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
-from faceloom.shards.index import DamageError, _encode_index, read_index, read_layer_file
+from faceloom.shards.index import DamageError, encode_index, read_index, read_layer_file
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.reading.files import DatasetFiles
 from faceloom.storage.transfers import StorageConfig, attempts
@@ -394,7 +394,7 @@ def test_a_file_that_is_as_listed_but_at_odds_with_its_index_is_fetched_once_mor
     record = DatasetRecord.load(root)
     index = read_index(index_path(root, 0))
     wrong = tuple(replace(entry, crc32c=entry.crc32c ^ 1) for entry in index.entries)
-    index_path(root, 0).write_bytes(_encode_index(replace(index, entries=wrong)))
+    index_path(root, 0).write_bytes(encode_index(replace(index, entries=wrong)))
     shards = (read_layer_file(root, 0), *record.shards[1:])
     record.model_copy(update={"shards": shards}).save(root)
     origin.put_folder(root)

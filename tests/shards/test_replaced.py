@@ -22,7 +22,7 @@ from faceloom.errors import UserError
 from faceloom.managing.repack import repack
 from faceloom.people.run import find_people
 from faceloom.review.state import NEW, ReviewState
-from faceloom.shards.dataset import DatasetRecord, _Revision
+from faceloom.shards.dataset import DatasetRecord, Revision
 from faceloom.shards.decisions.left_out import REPLACED_REASON
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.side_tables.people import read_people
@@ -61,7 +61,7 @@ def again(made):
 
 def revise(root, before, *old):
     """Record that the dataset has grown from the record ``before``, and that its first videos are ``old``."""
-    revision = _Revision(replaced=tuple(ids(*old)), parts=tuple(range(len(old))))
+    revision = Revision(replaced=tuple(ids(*old)), parts=tuple(range(len(old))))
     update = {"revisions": (revision,), "grown_from": {before.checksum: before.manifest.blocks}}
     DatasetRecord.load(root).model_copy(update=update).save(root)
 
@@ -234,7 +234,7 @@ def test_another_cut_inherits_no_person_by_a_replaced_place(root, tmp_path):
 
 def test_a_drop_follows_its_file_when_another_takes_the_name(tmp_path):
     def of_file(made, checksum):
-        return [replace(row, _file_checksum=checksum) for row in made[0]], made[1]
+        return [replace(row, file_checksum=checksum) for row in made[0]], made[1]
 
     old, now = of_file(OLD, "1:a"), [of_file(NEW_TALK, "1:b"), of_file(OTHER, "1:a")]
     before = DatasetRecord.load(root := embedded_dataset(tmp_path / "set", old))

@@ -189,9 +189,9 @@ def test_an_export_is_scored_on_the_cluster_of_its_run(dataset, run, cluster, mo
         raise UserError("far enough")
 
     monkeypatch.setattr("faceloom.evaluation.held_out.inputs.write_inputs", lambda *_: ["one"])
-    monkeypatch.setattr("faceloom.cli.evaluate._animate_batch", animate)
+    monkeypatch.setattr("faceloom.cli.evaluate.animate_batch", animate)
     assert "far enough" in run(*shlex.split(_suggest_use(Path("run"), Path("model"), False))[1:])[2]
     told = run("evaluate", "--held-out", "run", "--out", "scores", "--address", ADDRESS)[1]
-    monkeypatch.setattr("faceloom.cli.animate._animate_batch", lambda *words: animate(*words[:5]))
+    monkeypatch.setattr("faceloom.cli.animate.animate_batch", lambda *words: animate(*words[:5]))
     assert "far enough" in run(*shlex.split(told.splitlines()[1])[2:])[2]
     assert asked == [(ADDRESS, 1)] * 2

@@ -26,7 +26,7 @@ from faceloom.storage.archives import index, parts
 from faceloom.storage.archives.entries import ArchiveError
 from faceloom.storage.archives.names import is_archive, is_later_part
 from faceloom.storage.location import location
-from faceloom.storage.transfers import StorageConfig, TooLarge, _walk_remote_files, attempts, download, read_bytes
+from faceloom.storage.transfers import StorageConfig, TooLarge, attempts, download, read_bytes, walk_remote_files
 from faceloom.storage.urls import is_remote
 from faceloom.video.files.remote_length import read_remote_duration_s
 from tests.s3 import BUCKET, Endpoint
@@ -84,7 +84,7 @@ def _in_own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def unpack(archive: str) -> dict[str, bytes]:
-    found = _walk_remote_files(location(f"{archive}!"))
+    found = walk_remote_files(location(f"{archive}!"))
     return {key.partition("!/")[2]: read_bytes(location(key)) for key, entry in found if not entry["problem"]}
 
 
@@ -306,7 +306,7 @@ def test_listing_lengths_and_copies_fetch_little_more_than_of_loose_files(frames
     with s3.fault(rf"GET /{BUCKET}/\w", count), attempts(config), closing(LengthReader(config, 60, 300)) as reader:
         for folder in ("loose", *(f"{name}!" for name in names)):
             root = location(f"s3://{BUCKET}/{folder}")
-            assert len(list(_walk_remote_files(root))) == len(files)
+            assert len(list(walk_remote_files(root))) == len(files)
             clips = [Clip("d", key, str(root / key)) for key in files if key.endswith("mp4")]
             assert reader.lengths(clips) == pytest.approx([frames / 25] * 3)
             for key, data in files.items():

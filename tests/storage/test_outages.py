@@ -18,7 +18,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.planning.lengths import LengthReader
 from faceloom.errors import UserError
 from faceloom.host.messages.waiting import list_wait_reasons, set_wait_reason
-from faceloom.runtime.jobs.lease import Lease, _check_held_leases
+from faceloom.runtime.jobs.lease import Lease, check_held_leases
 from faceloom.runtime.jobs.lease_file import read_holder
 from faceloom.storage import board as _board
 from faceloom.storage import guard as _guard
@@ -50,7 +50,7 @@ def root(s3, monkeypatch):
     monkeypatch.setattr(_guard, "_RELOAD_EVERY_S", 0)
     monkeypatch.setattr(_guard, "_last_downloads", {})
     monkeypatch.setattr("faceloom.runtime.jobs.lease._SETTLE_S", 0)
-    monkeypatch.setattr("faceloom.runtime.jobs.lease._held_leases", [])
+    monkeypatch.setattr("faceloom.runtime.jobs.lease.held_leases", [])
     monkeypatch.setattr(S3FileSystem, "retries", 1)
     folder = location(f"s3://{BUCKET}/set")
     monkeypatch.setattr(s3fs.core, "CUSTOM_ERROR_HANDLER", lambda _: False)
@@ -100,7 +100,7 @@ def test_every_way_to_ask_waits_and_gets_the_true_answer(s3, root, fault):
             ((root / "c").exists, False),
             (root.is_dir, True),
             (lambda: sorted(path.name for path in root.glob("*")), ["a", "b"]),
-            (lambda: len(list(transfers._walk_remote_files(root))), 2),
+            (lambda: len(list(transfers.walk_remote_files(root))), 2),
             (lambda: write_bytes(root / "c", b"c"), None),
         ]:
             with outage(s3, fault) as said:
@@ -230,7 +230,7 @@ def test_a_lease_is_taken_checked_and_released_across_outages(s3, root):
             lease = held.enter_context(Lease(root / "driver.json", "curate", renew_s=3600))
         lease._renewed -= 300
         with outage(s3, EXPIRED):
-            _check_held_leases()
+            check_held_leases()
         assert read_holder(lease.path).renewals == 1
         with outage(s3, AWAY):
             held.close()
@@ -345,7 +345,7 @@ def test_a_worker_between_two_tries_does_not_overwrite_a_second_driver(s3, root,
         take_over(s3, has_ended)
 
     monkeypatch.setattr(transfers, "time", SimpleNamespace(sleep=five_minutes_pass))
-    monkeypatch.setattr(_runs, "time", SimpleNamespace(time=lambda: lease._me.renewed_at))
+    monkeypatch.setattr(_runs, "time", SimpleNamespace(time=lambda: lease.me.renewed_at))
     with running(root), Lease(root / "driver.json", "curate", renew_s=3600) as lease, new_worker():
         s3.lines.clear()
         write_bytes(root / "a", b"a")

@@ -1,4 +1,4 @@
-"""Makes what ``test_builds.py`` opens, with the code of a release: ``python -m tests.stored_data.make_builds CHECKOUT COMMIT``.
+"""Makes an archive with the code of a release: ``python -m tests.stored_data.make_builds CHECKOUT COMMIT``.
 
 ``finished/`` is a whole build for musubi-tuner. ``unfinished/`` is the same build, as a kill after its first block leaves it.
 The scripts in ``_NEW_FORMATS`` add what is new in that release. They run with the release's code, but their imports

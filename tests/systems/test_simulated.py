@@ -39,7 +39,7 @@ from faceloom.runtime import cluster
 from faceloom.runtime.nodes import node_size
 with tempfile.TemporaryDirectory("x" * 22, dir="/tmp") as os.environ["RAY_TMPDIR"]:  # short enough for Linux
     sys.platform = "darwin"
-    validate_socket_filepath(cluster._folders()["_temp_dir"] + cluster._SOCKET_PATH_SUFFIX)
+    validate_socket_filepath(cluster._folders()["_temp_dir"] + cluster.SOCKET_PATH_SUFFIX)
 print(node_size.divide_node_memory()[1])
 """
     assert int(run_on("darwin", "-c", program)) <= 2 << 30

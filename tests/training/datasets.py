@@ -15,7 +15,7 @@ from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.landmarks.record import quantise
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, ledger_path
 from faceloom.shards.derivation.layer_ledger import write_fragment as write_outcomes
-from faceloom.shards.derivation.layer_plan import _list_layer_files
+from faceloom.shards.derivation.layer_plan import list_layer_files
 from faceloom.shards.format.writer import write_layer
 from faceloom.shards.layers import layer_ledger_path
 from faceloom.shards.schema import (
@@ -140,9 +140,7 @@ def add_latents(root: Path, layer: str = "latents", config: EncodeConfig | None 
         write_layer(root, part, layer, encoded)
         write_outcomes(root, layer, part, [outcome for outcome, _ in results], plan.record.run)
     ledger = tuple(sha256(layer_ledger_path(root, layer, part).read_bytes()).hexdigest() for part in plan.parts)
-    plan.record.model_copy(update={"complete": True, "shards": _list_layer_files(plan, {}), "ledger": ledger}).save(
-        root
-    )
+    plan.record.model_copy(update={"complete": True, "shards": list_layer_files(plan, {}), "ledger": ledger}).save(root)
     return root
 
 

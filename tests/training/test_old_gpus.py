@@ -69,7 +69,7 @@ def test_the_plan_names_the_precision(run, tmp_path, gpu, dtype):
 
 def test_a_new_layer_takes_float32_and_keeps_it(tiny_vae, tmp_path, monkeypatch):
     monkeypatch.setattr("faceloom.host.machine.gpus", lambda: (Gpu("Tesla T4", 15360, 15000, "580.1"),))
-    monkeypatch.setattr("faceloom.host.machine._read_capabilities", lambda: [75])
+    monkeypatch.setattr("faceloom.host.machine.read_capabilities", lambda: [75])
     write_base(tmp_path / "data", [(True,)])
     config = load(EncodeConfig, "skyreels_a1", [f"codec.vae_model={tiny_vae}", "run.gpus=1"])
     stored = prepare(config, tmp_path / "data").record.config

@@ -61,7 +61,7 @@ def test_a_run_whose_checkpoints_are_all_damaged_does_not_start_again(dataset, r
     assert metrics(run) == metrics(whole)
 
 
-@pytest.mark.parametrize("reader", ["read_bytes", "_compute_crc32c"])
+@pytest.mark.parametrize("reader", ["read_bytes", "compute_crc32c"])
 def test_a_disk_that_fails_is_not_taken_for_damage(dataset, run, monkeypatch, reader) -> None:
     read = getattr(checkpoint, reader)
 

@@ -213,8 +213,8 @@ def test_log_and_metrics_outlast_a_long_time_without_room(tmp_path):
 
 
 def test_a_video_that_cannot_be_written_is_still_scored(dataset, tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(validation, "_make_panels", lambda *_: dict.fromkeys(["a", "b", "truth", "c"], "frames"))
-    monkeypatch.setattr(validation, "_write_panels", Mock(side_effect=FULL))
+    monkeypatch.setattr(validation, "make_panels", lambda *_: dict.fromkeys(["a", "b", "truth", "c"], "frames"))
+    monkeypatch.setattr(validation, "write_panels", Mock(side_effect=FULL))
     monkeypatch.setattr("faceloom.training.validation.scores.score_video", lambda *_: {"face_share": 1})
     assert train(short_job(dataset, tmp_path, 1, dataset, validation=CONFIG["validation"] | {"videos": 1}))
     assert (tmp_path / "metrics.jsonl").read_text().count("self/face_share") == 2
@@ -230,12 +230,12 @@ def train_with_troubled_rank(runs, ports):
 
     for run, port in zip(runs, ports, strict=True):
         os.environ["MASTER_PORT"] = str(port)
-        validation._make_panels = lambda *_: dict.fromkeys("abcd", "frames")
-        validation._write_panels = lambda *_: None
+        validation.make_panels = lambda *_: dict.fromkeys("abcd", "frames")
+        validation.write_panels = lambda *_: None
         if run.held_out and os.environ["RANK"] == "1":
             fail_once("__init__", 2)
             fail_once("prepared", 3)
-            validation._make_panels = Mock(side_effect=torch.OutOfMemoryError("no memory"))
+            validation.make_panels = Mock(side_effect=torch.OutOfMemoryError("no memory"))
         with patch("faceloom.training.validation.scores.score_video", return_value={}):
             assert train(run)
 

@@ -156,7 +156,7 @@ def test_a_broadcast_may_switch_to_wide_pixels(tmp_path, codec, ending):
 
 @pytest.mark.parametrize(("name", "codec"), [("x.mp4", "libx264"), ("x.ts", "libx264"), ("x.webm", "libvpx-vp9")])
 def test_no_key_frame_is_decoded_to_learn_that_the_size_stays(tmp_path, monkeypatch, name, codec):
-    monkeypatch.delattr(_sizes, "_new_decoder")
+    monkeypatch.delattr(_sizes, "new_decoder")
     noise = np.random.default_rng(0).integers(0, 256, (12, 48, 64, 3), np.uint8)
     assert len(probe(str(write(tmp_path / name, noise, codec=codec, gop=3))).parts) == 1
 

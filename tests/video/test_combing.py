@@ -52,9 +52,9 @@ def test_frames_show_their_earlier_moment_however_they_are_reached(tmp_path, man
     probed = found(write(tmp_path, woven, **how))
     frames = read(probed)
     assert combs(frames, truth) < combs(np.stack(woven), truth) / 3
-    assert set(probed._combing.letters) <= set(".krbB" if bottom_first else ".krtT")
+    assert set(probed.combing.letters) <= set(".krbB" if bottom_first else ".krtT")
     for index in 0, 12, 13, 24, len(frames) - 1:
-        meta = probed._combing.to_meta(probed.pts_s, *probed.pts_s[[index, index]]) | {"source_wh": [176, 144]}
+        meta = probed.combing.to_meta(probed.pts_s, *probed.pts_s[[index, index]]) | {"source_wh": [176, 144]}
         again = match_curated_format(probe(probed.path), json.loads(json.dumps(meta)))
         np.testing.assert_array_equal(read(again, [index])[0], frames[index])
 
@@ -74,7 +74,7 @@ def test_telecine_is_sampled_evenly_from_any_frame_on(tmp_path, man):
     for first in range(10):
         times_s = part.probed.pts_s[[first, first + 60]]
         meta = {"pts_s": times_s, "n_valid": 2, "source_wh": [176, 144]}
-        meta |= part.probed._combing.to_meta(part.probed.pts_s, *times_s)
+        meta |= part.probed.combing.to_meta(part.probed.pts_s, *times_s)
         shown = shown_frames(match_curated_format(part.probed, meta), meta, 24, 49)
         assert set(np.diff(pairs[shown, 0])) == {1}
         assert (shown[0], shown[-1] <= first + 60) == (first, True)
@@ -83,7 +83,7 @@ def test_telecine_is_sampled_evenly_from_any_frame_on(tmp_path, man):
 @pytest.mark.parametrize("lost", [1, 3])
 def test_a_broken_cadence_is_taken_up_again(tmp_path, man, lost):
     pairs = np.delete(pair_fields("telecine", 80), range(49, 49 + lost), axis=0)
-    letters = np.array([*found(write(tmp_path, weave(man, pairs)))._combing.letters])
+    letters = np.array([*found(write(tmp_path, weave(man, pairs))).combing.letters])
     assert "." not in letters[pairs[:, 0] != pairs[:, 1]]
     assert np.count_nonzero((letters == "r") != (np.diff(pairs[:, 0], prepend=-1) == 0)) <= 2  # at the edit
 
@@ -99,7 +99,7 @@ def test_only_the_combed_part_of_a_rotated_programme_changes(tmp_path, man):
 def test_a_mouth_that_moves_now_and_then_is_enough(tmp_path, man):
     still = np.repeat(man[:1], 120, axis=0)
     still[40:80, 70:100, 70:110] = man[:40, 70:100, 70:110]
-    assert found(write(tmp_path, weave(still, pair_fields("interlaced", 120))))._combing.letters[20:40] == "t" * 20
+    assert found(write(tmp_path, weave(still, pair_fields("interlaced", 120)))).combing.letters[20:40] == "t" * 20
 
 
 @pytest.mark.parametrize("bottom_first", [False, True])
@@ -114,7 +114,7 @@ def test_combs_that_are_left_only_on_an_opening_mouth_are_removed(tmp_path, man,
 def test_progressive_pictures_that_are_flagged_stay(tmp_path, man):
     path = write(tmp_path, man, **FLAGGED)  # the motion of half of it is just at the limit for overruling a flag
     with av.open(path) as container:
-        given = FrameReader(found(path))._decode_frames([*range(len(man))], set())
+        given = FrameReader(found(path)).decode_frames([*range(len(man))], set())
         for (_, frame), stored in zip(given, container.decode(video=0), strict=True):
             assert stored.interlaced_frame
             np.testing.assert_array_equal(frame.to_ndarray(), stored.to_ndarray())
@@ -151,4 +151,4 @@ def test_combs_before_damage_are_found(tmp_path, man):
     data = bytearray(path.read_bytes())
     data[len(data) // 2 : len(data) // 2 + 90_000] = bytes(90_000)
     path.write_bytes(data)
-    assert found(path)._combing.letters.startswith("t" * 20)
+    assert found(path).combing.letters.startswith("t" * 20)

@@ -61,6 +61,6 @@ def test_a_transport_stream_is_decoded_from_the_nearest_key_frame_at_the_first_t
     expected = list(FrameReader(probed).frames(range(460)))[first : first + 4]
     decoded, packets_for = [], frame_skipping._seek_packets
     monkeypatch.setattr(frame_skipping, "_seek_packets", lambda *a: (decoded.append(p) or p for p in packets_for(*a)))
-    monkeypatch.delattr(FrameReader, "_decode_sequentially")
+    monkeypatch.delattr(FrameReader, "decode_sequentially")
     np.testing.assert_array_equal(list(FrameReader(probed).frames(range(first, first + 4))), expected)
     assert len(decoded) < first % 75 + 10

@@ -25,13 +25,13 @@ def test_no_plan_and_no_order_of_requests_changes_a_pixel(man, tmp_path, name, c
         if turn % 3 == 0:
             reader.plan_span(choose(), choose())
         if turn == 15:
-            list(reader._iter_watched_frames(np.array([0, 119]), (8, 8), lambda *_: None))
+            list(reader.iter_watched_frames(np.array([0, 119]), (8, 8), lambda *_: None))
         one, other = choose(), choose()
         assert np.array_equal([*reader.frames(one, choose() if turn % 2 else ())], frames[one])
         if turn % 10 == 0:
             both = zip(reader.frames(one), reader.frames(other), strict=True)
             assert np.array_equal([*both], frames[np.column_stack([one, other])])
-        assert len(reader._kept) <= room
+        assert len(reader.kept) <= room
 
 
 @pytest.mark.parametrize(
@@ -48,5 +48,5 @@ def test_frames_from_memory_keep_their_colours(man, tmp_path, monkeypatch, how):
     probed = probe(str(videos.write(tmp_path / "a.mov", man[:3], **how)))
     reader, frames = SharedReader(probed, 0, 1), [*FrameReader(probed).frames(range(3))]
     list(reader.frames([2], keep=range(3)))
-    monkeypatch.delattr(FrameReader, "_decode_frames")
+    monkeypatch.delattr(FrameReader, "decode_frames")
     assert np.array_equal([*reader.frames(range(3))], frames)

@@ -60,7 +60,7 @@ def make_xmp(term):
 )
 def test_only_a_rate_that_no_ordinary_recording_has_is_another_speed(tmp_path, captured, rate, has_audio, speed):
     path = videos.write(tmp_path / "a.mp4", FRAMES, rate=rate, sound=videos.clicks(0.4, []) if has_audio else None)
-    tags = probe(tag(path, {"com.android.capture.fps": captured}))._tags
+    tags = probe(tag(path, {"com.android.capture.fps": captured})).tags
     assert tags["sped_up_by"] / tags["slowed_by"] == pytest.approx(speed)
 
 
@@ -68,7 +68,7 @@ def test_only_a_rate_that_no_ordinary_recording_has_is_another_speed(tmp_path, c
 def test_3d_is_read_from_the_codec_or_the_container(tmp_path, packing, mode, is_3d):
     packed = videos.write(tmp_path / "a.mp4", FRAMES, options={"x264-params": f"frame-packing={packing}"})
     tagged = tag(videos.write(tmp_path / "b.mp4", FRAMES), {}, ".mkv", {"stereo_mode": mode})
-    assert [probe(str(each))._tags["stereo_3d"] for each in (packed, tagged)] == [is_3d] * 2
+    assert [probe(str(each)).tags["stereo_3d"] for each in (packed, tagged)] == [is_3d] * 2
 
 
 @pytest.mark.parametrize("suffix", [".mp4", ".mkv", ".flv"])
@@ -76,7 +76,7 @@ def test_the_label_of_the_aigc_tag_decides(tmp_path, suffix):
     path = videos.write(tmp_path / "a.mp4", FRAMES)
     for label in (0, 1):
         tags = {"AIGC": f'{{"Label": "{label}", "ProduceID": "1"}}'}
-        assert probe(tag(path, tags, suffix))._tags["declared_generated"] == label
+        assert probe(tag(path, tags, suffix)).tags["declared_generated"] == label
 
 
 @pytest.mark.parametrize("term", TERMS)
@@ -88,7 +88,7 @@ def test_the_source_type_of_a_video_decides(tmp_path, term):
     nested = data[:at] + box(b"moov", data[at + 8 :] + box(b"udta", box(b"XMP_", element)))
     for whole in (data + box(b"uuid", C2PA + make_manifest(term)), nested):
         path.write_bytes(whole)
-        assert probe(str(path))._tags["declared_generated"] == TERMS[term]
+        assert probe(str(path)).tags["declared_generated"] == TERMS[term]
 
 
 @pytest.mark.parametrize("term", TERMS)
@@ -104,7 +104,7 @@ def test_the_source_type_of_a_photo_decides(tmp_path, term):
     ways = [(form, {"xmp": xmp}) for form in ("JPEG", "WEBP", "AVIF", "HEIF")] + [("TIFF", {"tiffinfo": {700: xmp}})]
     for form, how in [*ways, ("PNG", {"pnginfo": text}), ("PNG", {"pnginfo": chunk}), ("JPEG", {"extra": segments})]:
         Image.fromarray(np.zeros((16, 16, 3), np.uint8)).save(tmp_path / "a", form, **how)
-        assert probe_photo(str(tmp_path / "a"))._tags["declared_generated"] == TERMS[term], form
+        assert probe_photo(str(tmp_path / "a")).tags["declared_generated"] == TERMS[term], form
 
 
 def test_reading_ends_at_its_limits(monkeypatch):

@@ -37,7 +37,7 @@ from faceloom.landmarks.backend import Backend, BackendName, load_backend
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LayerRecord, layer_record_path
-from faceloom.shards.loader import Loader, _list_nonempty_datasets
+from faceloom.shards.loader import Loader, list_nonempty_datasets
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.reading.files import load_records
@@ -56,7 +56,7 @@ from faceloom.training.cpu_models.preview.samples import resolve_render_config
 from faceloom.training.cpu_models.reordering import reorder_frames
 from faceloom.training.cpu_models.shrunk import PrepareBatchFn, cache_shrunk_batches
 from faceloom.training.encoding.codec import load_codec
-from faceloom.training.encoding.drawings import _get_reference_frame, _list_landmark_fields
+from faceloom.training.encoding.drawings import get_reference_frame, list_landmark_fields
 from faceloom.training.encoding.latents import CHANNELS
 from faceloom.training.encoding.vae import fetch_vae
 from faceloom.training.networks.guider import latent_scale
@@ -79,9 +79,9 @@ class TrainingData:
 
     def __init__(self, roots: Sequence[AnyPath], recipe: Recipe, left_out: SkippedSamples | None = None) -> None:
         _check_shrink(recipe)
-        origins = [_read_layer_origin(location(root), recipe) for root in roots]
-        _check_datasets_mixable(roots, origins)
-        recipe = _apply_layer_layout(recipe, origins[0])
+        origins = [read_layer_origin(location(root), recipe) for root in roots]
+        check_datasets_mixable(roots, origins)
+        recipe = apply_layer_layout(recipe, origins[0])
         self.recipe = recipe
         """The given recipe, adapted to the layout of the layer of latents."""
         self.datasets = open_datasets(roots, needed_fields(recipe, origins[0].backend), recipe.data, left_out)
@@ -104,8 +104,8 @@ class TrainingData:
 
         # Read the shapes from a dataset that takedowns have not emptied. The preview's noise has the shape of its face
         # crops instead.
-        noise_shapes = _get_noise_shapes(_list_nonempty_datasets(self.datasets)[0], recipe)
-        self._noise_shapes = replace(noise_shapes, latents=SHAPE) if recipe.data._is_for_preview else noise_shapes
+        noise_shapes = _get_noise_shapes(list_nonempty_datasets(self.datasets)[0], recipe)
+        self._noise_shapes = replace(noise_shapes, latents=SHAPE) if recipe.data.is_for_preview else noise_shapes
 
     def __len__(self) -> int:
         """Return the number of samples in all datasets together."""
@@ -172,7 +172,7 @@ class Batches:
         self._watch = watch
         self._failure: BaseException | None = None
         """The error that has been raised to the consumer, and that every later call raises again."""
-        self._consumed = loader._consumed
+        self._consumed = loader.consumed
         """The number of samples of the plan that all ranks have been given, without the batches that are prepared in
         advance. The loader is rewound to it after a takedown.
         """
@@ -190,8 +190,8 @@ class Batches:
         while not isinstance(next_item := self._ready.get(), BaseException):
             # The loader's *gaps* are the samples that takedowns have removed. If they are unchanged, the batch is still
             # valid.
-            if self._gaps == self._loader._poll_gaps():
-                self._consumed += self._loader._global_batch
+            if self._gaps == self._loader.poll_gaps():
+                self._consumed += self._loader.global_batch
                 return next_item
 
             # A takedown has removed samples since prefetching began. Discard the waiting batches, and read them again.
@@ -203,7 +203,7 @@ class Batches:
                 self._closing.clear()
                 next_item = self._error
                 break
-            self._loader._rewind(self._consumed)
+            self._loader.rewind(self._consumed)
             self._start_prefetching()
         self._failure = next_item
         raise next_item
@@ -220,7 +220,7 @@ class Batches:
 
     def _start_prefetching(self) -> None:
         """Start the prefetch thread with an empty queue."""
-        self._gaps = self._loader._gaps
+        self._gaps = self._loader.gaps
         """The takedowns that each dataset had seen when the prefetch thread was started."""
         self._error: BaseException | None = None
         """The error that ended the prefetch thread, which the consumer may not have reached yet."""
@@ -277,19 +277,19 @@ class HeldOut:
     def __init__(self, root: AnyPath, recipe: Recipe, left_out: SkippedSamples | None = None) -> None:
         root = location(root)
         _check_shrink(recipe)
-        origin = _read_layer_origin(root, recipe)
-        recipe = _apply_layer_layout(recipe, origin)
+        origin = read_layer_origin(root, recipe)
+        recipe = apply_layer_layout(recipe, origin)
         self.recipe = replace(recipe, reference=ReferenceConfig(), face_dropout=0.0, landmark_dropout=0.0)
 
         # Validation also needs the landmarks and the video, to redraw the former and show the latter.
         self._fields = needed_fields(self.recipe, origin.backend)
-        fields = dict.fromkeys([*self._fields, *_list_landmark_fields(origin.backend), "video.mp4"])
+        fields = dict.fromkeys([*self._fields, *list_landmark_fields(origin.backend), "video.mp4"])
         (self._dataset,) = open_datasets([root], tuple(fields), recipe.data, left_out)
         if not len(self._dataset):
             raise UserError(f"{root} contains no samples to validate on; add more footage, or do not pass this dataset")
         self._preparer = _make_preparer(self.recipe, origin)
-        self._origin = origin
-        self._noise_shapes = _get_noise_shapes(_list_nonempty_datasets([self._dataset])[0], self.recipe)
+        self.origin = origin
+        self._noise_shapes = _get_noise_shapes(list_nonempty_datasets([self._dataset])[0], self.recipe)
 
     def __len__(self) -> int:
         """Return the number of samples."""
@@ -298,7 +298,7 @@ class HeldOut:
     def prepared(self, numbers: Sequence[int], timestep: int) -> Prepared:
         """Return the samples at the indices ``numbers`` as a batch. Their noise depends only on seed, clip and timestep."""
         # The fallback reads another sample if this one was taken down.
-        samples = [self._dataset._read_with_fallback(number, self._read_sample) for number in numbers]
+        samples = [self._dataset.read_with_fallback(number, self._read_sample) for number in numbers]
 
         # Collate the samples as the training loader does: fields that are tensors (`arrays`) are stacked, and the
         # others stay lists.
@@ -319,7 +319,7 @@ class HeldOut:
         frames = decode_video(self._dataset.read_file(number, "video.mp4"))
         return np.asarray(frames[self._read_reference_index(number)])
 
-    def _read_id(self, number: int) -> str | None:
+    def read_id(self, number: int) -> str | None:
         """Return the id of sample ``number``, or None if its shard is damaged."""
         try:
             return self._dataset.key(number)
@@ -328,12 +328,12 @@ class HeldOut:
 
     def _read_reference_index(self, number: int) -> int:
         """Return the index of the frame that serves as the reference of sample ``number``."""
-        return _get_reference_frame(self._dataset.read_file(number, "meta.json"), self._origin.landmarks)
+        return get_reference_frame(self._dataset.read_file(number, "meta.json"), self.origin.landmarks)
 
-    def _read_landmarks(self, number: int) -> dict[str, Any]:
+    def read_landmarks(self, number: int) -> dict[str, Any]:
         """Return the fields from which the landmarks of sample ``number`` are drawn, with arrays in NumPy."""
-        read_fields = functools.partial(self._read_sample, fields=_list_landmark_fields(self._origin.backend))
-        sample = self._dataset._read_with_fallback(number, read_fields)
+        read_fields = functools.partial(self._read_sample, fields=list_landmark_fields(self.origin.backend))
+        sample = self._dataset.read_with_fallback(number, read_fields)
         return {name: value.numpy() if torch.is_tensor(value) else value for name, value in sample.items()}
 
     def _read_sample(self, number: int, fields: Sequence[str] = ()) -> dict[str, Any]:
@@ -369,7 +369,7 @@ class _LayerOrigin:
         return f"{self.backend}, {self.landmarks.mode}, {self.landmarks.style}, {self.layout}"
 
 
-def _check_datasets_mixable(roots: Sequence[AnyPath], origins: Sequence[_LayerOrigin]) -> None:
+def check_datasets_mixable(roots: Sequence[AnyPath], origins: Sequence[_LayerOrigin]) -> None:
     """Raise :class:`UserError` unless all datasets have the same landmark backend, drawing settings and frame layout."""
     for root, origin in zip(roots, origins, strict=True):
         if origin != origins[0]:
@@ -379,7 +379,7 @@ def _check_datasets_mixable(roots: Sequence[AnyPath], origins: Sequence[_LayerOr
             )
 
 
-def _read_layer_origin(root: Path, recipe: Recipe, *, weights: bool = True) -> _LayerOrigin:
+def read_layer_origin(root: Path, recipe: Recipe, *, weights: bool = True) -> _LayerOrigin:
     """Check that a dataset suits ``recipe``, and return how its layer of latents was made.
 
     Args:
@@ -411,7 +411,7 @@ def _read_layer_origin(root: Path, recipe: Recipe, *, weights: bool = True) -> _
 
     # The preview needs neither flow nor face tokens, and draws its landmarks with frame 0 as the reference. Other
     # models need flow unless their loss is weighted by landmarks.
-    if recipe.data._is_for_preview:
+    if recipe.data.is_for_preview:
         render_config = resolve_render_config(root, layer.layer, render_config, layout)
     else:
         _check_flow_and_tokens(root, dataset_record, recipe.data.face_tokens, recipe.weight.variant != "landmarks")
@@ -500,14 +500,14 @@ def _check_shrink(recipe: Recipe) -> None:
         )
 
 
-def _apply_layer_layout(recipe: Recipe, origin: _LayerOrigin) -> Recipe:
+def apply_layer_layout(recipe: Recipe, origin: _LayerOrigin) -> Recipe:
     """Return the recipe with the layer's frame layout, and with a reference frame that suits the layer.
 
     Raises:
         UserError: If ``reference.frame`` conflicts with the layer's layout or with its landmark mode.
     """
     # In the landmark modes `first` and `animate`, the drawings assume that frame 0 is the reference.
-    if origin.landmarks._starts_at_reference:
+    if origin.landmarks.starts_at_reference:
         if recipe.reference.frame == "random_in_clip":
             raise UserError(
                 f"the landmarks of layer {recipe.data.layer!r} start at the reference, because its mode is "
@@ -531,7 +531,7 @@ def _make_preparer(recipe: Recipe, origin: _LayerOrigin) -> PrepareBatchFn:
     backend: Backend | None = None
     if recipe.landmarks == "rendered":
         backend = load_backend(origin.backend, "landmarks: rendered, in a stage")
-    preparer_class = ViewPreparer if recipe.data._is_for_preview else Preparer
+    preparer_class = ViewPreparer if recipe.data.is_for_preview else Preparer
     preparer = preparer_class(recipe, latent_scale(recipe.codec), origin.landmarks, backend)
     return cache_shrunk_batches(preparer, recipe) if recipe.data.keep_shrunk else preparer
 

@@ -22,7 +22,7 @@ from faceloom.landmarks.topology import EYES, LIPS, MOUTH_CORNERS
 from faceloom.shards.reading.motion_weight import Weights, by_latent, face_region, motion_weight, valid_shares
 from faceloom.shards.schema import HEIGHT, LATENT_HEIGHT, LATENT_WIDTH, WIDTH
 from faceloom.training.config import Layout, WeightConfig
-from faceloom.training.encoding.drawings import _move_into_crop
+from faceloom.training.encoding.drawings import move_into_crop
 
 logger = logging.getLogger(__name__)
 
@@ -75,9 +75,9 @@ def sample_weight(fields: Mapping[str, Any], config: WeightConfig, layout: Layou
     meta = fields["meta.json"]
     valid_fractions = valid_shares(meta["n_valid"])
     if config.variant == "landmarks":
-        weights = 1 + (_FEATURE_WEIGHT - 1) * _mask_mouth_and_eyes(_read_points_px(fields))
+        weights = 1 + (_FEATURE_WEIGHT - 1) * _mask_mouth_and_eyes(read_points_px(fields))
     else:
-        face_mask = face_region(_read_points_px(fields)) if config.variant == "face" else None
+        face_mask = face_region(read_points_px(fields)) if config.variant == "face" else None
         weights = motion_weight(fields["flow.npy"], meta["flow"]["p995"], config.variant, config.delta, face_mask)
     if layout == "ref1+48":
         weights[0] = 1
@@ -94,9 +94,9 @@ def sample_weight(fields: Mapping[str, Any], config: WeightConfig, layout: Layou
     )
 
 
-def _read_points_px(fields: Mapping[str, Any]) -> np.ndarray:
+def read_points_px(fields: Mapping[str, Any]) -> np.ndarray:
     """Return a sample's landmarks ``[frames, 478, 2]``, in pixels of its crop."""
-    return _move_into_crop(dequantise(fields["landmarks.u16.npy"]), fields["meta.json"])
+    return move_into_crop(dequantise(fields["landmarks.u16.npy"]), fields["meta.json"])
 
 
 def _mask_mouth_and_eyes(points_px: np.ndarray) -> Weights:

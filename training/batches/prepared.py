@@ -27,7 +27,7 @@ from faceloom.shards.video import decode_video
 from faceloom.training.batches.loss_weight import sample_weight
 from faceloom.training.batches.randomness import Draws, choose
 from faceloom.training.config import CodecConfig, DataConfig, ReferenceConfig, RenderConfig, WeightConfig
-from faceloom.training.encoding.drawings import _list_landmark_fields, draw_landmarks
+from faceloom.training.encoding.drawings import draw_landmarks, list_landmark_fields
 from faceloom.training.encoding.shrink import shrunk
 
 Landmarks = Literal["cached", "rendered"]
@@ -119,7 +119,7 @@ class Preparer:
         """Prepare a batch from the samples' fields, in the form that :class:`faceloom.shards.loader.Loader` returns."""
         recipe = self._recipe
         layer_prefix = f"{self._recipe.data.layer}/"
-        samples = [_get_batch_sample(raw, row) for row in range(len(raw["__key__"]))]
+        samples = [get_batch_sample(raw, row) for row in range(len(raw["__key__"]))]
         weights = [sample_weight(sample, recipe.weight, recipe.data.layout) for sample in samples]
         is_rendered = recipe.landmarks == "rendered"
 
@@ -176,8 +176,8 @@ def needed_fields(recipe: Recipe, backend: str) -> tuple[str, ...]:
         backend: The name of the landmark backend for which the dataset's landmarks were recorded.
     """
     # The preview model cuts its reference from the video's latents, and needs neither face tokens nor flow.
-    if recipe.data._is_for_preview:
-        return f"{recipe.data.layer}/video_moments.safetensors", *_list_landmark_fields(backend)
+    if recipe.data.is_for_preview:
+        return f"{recipe.data.layer}/video_moments.safetensors", *list_landmark_fields(backend)
 
     # The loss weight comes from the optical flow, or from the landmarks in the variant `landmarks`. The variant `face`
     # needs both.
@@ -190,7 +190,7 @@ def needed_fields(recipe: Recipe, backend: str) -> tuple[str, ...]:
     if recipe.landmarks == "cached":
         latent_fields.append("landmark_latents")
     else:
-        base_fields += _list_landmark_fields(backend)
+        base_fields += list_landmark_fields(backend)
     if recipe.weight.variant == "face":
         base_fields.append("landmarks.u16.npy")
 
@@ -206,7 +206,7 @@ def needed_fields(recipe: Recipe, backend: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys([*layer_fields, *base_fields]))
 
 
-def _get_batch_sample(raw: Mapping[str, Any], row: int) -> dict[str, Any]:
+def get_batch_sample(raw: Mapping[str, Any], row: int) -> dict[str, Any]:
     """Return one sample of a raw batch, with tensors in NumPy. The latents are omitted, because NumPy has no bfloat16."""
     return {
         name: values[row].numpy() if isinstance(values, Tensor) else values[row]

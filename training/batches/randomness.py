@@ -91,7 +91,7 @@ def choose(seed: int, position: int, count: int, purpose: str) -> int:
     Args:
         purpose: The name of the random stream. Choices for different purposes are independent.
     """
-    return int(_make_rng(purpose, (seed, position)).integers(count))
+    return int(make_rng(purpose, (seed, position)).integers(count))
 
 
 class _SampleStreams:
@@ -102,19 +102,19 @@ class _SampleStreams:
 
     def normal(self, purpose: str, shape: tuple[int, ...]) -> Tensor:
         """Draw standard normal float32 noise of the given shape."""
-        return torch.from_numpy(_make_rng(purpose, self._key).standard_normal(shape, dtype=np.float32))
+        return torch.from_numpy(make_rng(purpose, self._key).standard_normal(shape, dtype=np.float32))
 
     def timestep(self) -> int:
         """Draw a diffusion timestep uniformly."""
-        return int(_make_rng("timestep", self._key).integers(TIMESTEPS))
+        return int(make_rng("timestep", self._key).integers(TIMESTEPS))
 
     def happens(self, purpose: str, probability: float) -> bool:
         """Return True with the given probability."""
-        return bool(_make_rng(purpose, self._key).random() < probability)
+        return bool(make_rng(purpose, self._key).random() < probability)
 
     def sigma(self) -> float:
         """Draw the standard deviation of the reference's pixel noise from a log-normal distribution."""
-        return float(np.exp(_make_rng("pixel sigma", self._key).normal(SIGMA_LOG_MEAN, SIGMA_LOG_STD)))
+        return float(np.exp(make_rng("pixel sigma", self._key).normal(SIGMA_LOG_MEAN, SIGMA_LOG_STD)))
 
 
 def _draw_batch(samples: Sequence[_SampleStreams], shapes: Shapes, chances: Chances, timestep: int | None) -> Draws:
@@ -141,7 +141,7 @@ def _draw_batch(samples: Sequence[_SampleStreams], shapes: Shapes, chances: Chan
     )
 
 
-def _make_rng(purpose: str, key: tuple[int | str, ...]) -> np.random.Generator:
+def make_rng(purpose: str, key: tuple[int | str, ...]) -> np.random.Generator:
     """Return a new generator whose stream is determined by ``purpose`` and ``key`` alone."""
     digest = hashlib.blake2b(json.dumps([purpose, *key]).encode(), digest_size=16).digest()
     return np.random.Generator(np.random.Philox(key=np.frombuffer(digest, "<u8").astype(np.uint64)))

@@ -37,10 +37,10 @@ class ShuffledHeldOut(HeldOut):
         """Return the reference frame of the sample at a shuffled index, as uint8 RGB ``[480, 720, 3]``."""
         return super().reference(self._order[number])
 
-    def _read_id(self, number: int) -> str | None:
+    def read_id(self, number: int) -> str | None:
         """Return the id of the sample at a shuffled index."""
-        return super()._read_id(self._order[number])
+        return super().read_id(self._order[number])
 
-    def _read_landmarks(self, number: int) -> dict[str, Any]:
+    def read_landmarks(self, number: int) -> dict[str, Any]:
         """Return the fields from which the landmarks of the sample at a shuffled index are drawn."""
-        return super()._read_landmarks(self._order[number])
+        return super().read_landmarks(self._order[number])

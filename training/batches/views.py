@@ -13,10 +13,10 @@ from typing import Any
 
 import torch
 
-from faceloom.training.batches.prepared import Prepared, Preparer, _get_batch_sample
-from faceloom.training.batches.randomness import Draws, _make_rng
+from faceloom.training.batches.prepared import Prepared, Preparer, get_batch_sample
+from faceloom.training.batches.randomness import Draws, make_rng
 from faceloom.training.cpu_models.preview.samples import make_sample_views
-from faceloom.training.encoding.drawings import _place_points
+from faceloom.training.encoding.drawings import place_points
 
 
 class ViewPreparer(Preparer):
@@ -39,9 +39,9 @@ class ViewPreparer(Preparer):
         assert self._backend is not None
         sample_views = []
         for row, position in enumerate(raw["__position__"].tolist()):
-            points_px = _place_points(_get_batch_sample(raw, row), self._backend, self._render)
+            points_px = place_points(get_batch_sample(raw, row), self._backend, self._render)
             sample_views.append(
-                make_sample_views(latents[row], points_px, _make_rng("views", (self._recipe.seed, position)))
+                make_sample_views(latents[row], points_px, make_rng("views", (self._recipe.seed, position)))
             )
         video, renders, weight = map(torch.stack, zip(*sample_views, strict=True))
         clip_ids = tuple(raw["__key__"])

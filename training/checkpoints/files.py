@@ -43,7 +43,7 @@ from torch.distributed.checkpoint.storage import WriteResult
 from torch.futures import Future
 
 from faceloom.errors import UserError
-from faceloom.runtime.nodes.check import NFS_CACHE_S, _identify_disk
+from faceloom.runtime.nodes.check import NFS_CACHE_S, identify_disk
 from faceloom.shards.cache import ShardCache, shared_cache
 from faceloom.shards.reading.local_copy import borrowed_folder
 from faceloom.storage import transfers
@@ -133,7 +133,7 @@ def read_checkpoint(path: AnyPath) -> Checkpoint:
 
 def latest_checkpoint(folder: AnyPath) -> Checkpoint | None:
     """Return the newest complete checkpoint in ``folder``, or None. Newer ones that are incomplete are logged."""
-    return _find_first_complete(_list_checkpoint_folders(location(folder)))
+    return _find_first_complete(list_checkpoint_folders(location(folder)))
 
 
 class Checkpoints:
@@ -152,7 +152,7 @@ class Checkpoints:
     def __init__(
         self, folder: AnyPath, config: CheckpointConfig, copies: Callable[[], ShardCache] = shared_cache
     ) -> None:
-        self._folder = location(folder)
+        self.folder = location(folder)
         self._config = config
         self._copies = copies
         """Returns the cache that holds local copies of remote checkpoints."""
@@ -161,7 +161,7 @@ class Checkpoints:
         # calls of training.
         self._group: Any = dist.new_group(backend="gloo", timeout=_WRITE_TIMEOUT)
         self._pending: _SaveThread | None = None
-        self._failed: str | None = None
+        self.failed: str | None = None
         """The error message of the last finished save, or None if it succeeded."""
         self._loaded: Path | None = None
         """The path of the checkpoint that was loaded last, which is exempt from deletion."""
@@ -170,13 +170,13 @@ class Checkpoints:
         self._verified_checkpoint: Checkpoint | None = None
         """A checkpoint whose checksums were just verified, so that the next load can skip them."""
         self._saved_at = time.monotonic()
-        self._scratch: Scratch | None = None
+        self.scratch: Scratch | None = None
         """Where files are written before they are uploaded. It is None if the checkpoints' folder is local."""
         self._is_quiet = False
-        """Whether a failed save is not logged, because the caller of :meth:`_save_now` reports it."""
-        self._gather_results(self._prepare_folder)
-        self._has_checkpoint = self._gather_results(
-            lambda: self._rank == 0 and bool(_list_checkpoint_folders(self._folder))
+        """Whether a failed save is not logged, because the caller of :meth:`save_now` reports it."""
+        self.gather_results(self._prepare_folder)
+        self._has_checkpoint = self.gather_results(
+            lambda: self._rank == 0 and bool(list_checkpoint_folders(self.folder))
         )[0]
         """Whether the run has any checkpoint, which the message about a failed save mentions."""
 
@@ -241,7 +241,7 @@ class Checkpoints:
     def latest(self) -> Checkpoint | None:
         """Return the newest complete checkpoint, the same on all ranks, or None. Newer incomplete ones are logged."""
         self.wait()
-        return self._gather_results(
+        return self.gather_results(
             lambda: _find_first_complete(self._list_undamaged_folders()) if self._rank == 0 else None
         )[0]
 
@@ -262,9 +262,9 @@ class Checkpoints:
                 self._damaged_paths.add(checkpoint.path)
                 if self._rank == 0:
                     logger.warning(_SKIPPING_MESSAGE, error)
-        if self._gather_results(lambda: self._rank == 0 and bool(_list_checkpoint_folders(self._folder)))[0]:
+        if self.gather_results(lambda: self._rank == 0 and bool(list_checkpoint_folders(self.folder)))[0]:
             raise UserError(
-                f"every checkpoint in {self._folder} is damaged; restore one from a backup, or choose another --out to "
+                f"every checkpoint in {self.folder} is damaged; restore one from a backup, or choose another --out to "
                 "start again"
             )
         return None
@@ -304,8 +304,8 @@ class Checkpoints:
     def close(self) -> None:
         """Wait for the last save, and raise :class:`UserError` if it failed, because the run's result is then not stored."""
         self.wait()
-        if self._failed is not None:
-            raise UserError(f"{self._failed}. Run the same command again with --resume")
+        if self.failed is not None:
+            raise UserError(f"{self.failed}. Run the same command again with --resume")
 
     def __enter__(self) -> "Checkpoints":
         return self
@@ -316,7 +316,7 @@ class Checkpoints:
         else:
             self.wait()
 
-    def _save_now(self, step: int, tensors: Mapping[str, Any], facts: Mapping[str, Any]) -> str | None:
+    def save_now(self, step: int, tensors: Mapping[str, Any], facts: Mapping[str, Any]) -> str | None:
         """Save a checkpoint and wait until it is written. Return the error message without logging it, or None on
         success.
         """
@@ -324,37 +324,37 @@ class Checkpoints:
         self.save(step, tensors, facts)
         self.wait()
         self._is_quiet = False
-        return self._failed
+        return self.failed
 
     def _record_save_result(self, save: "_SaveThread") -> None:
-        """Record the outcome of a finished save. Rank 0 logs a failure, unless the save came from :meth:`_save_now`."""
+        """Record the outcome of a finished save. Rank 0 logs a failure, unless the save came from :meth:`save_now`."""
         self._pending = None
-        self._failed = None
+        self.failed = None
         if save.failure is None:
             self._has_checkpoint = True
             return
 
         message_parts = [f"the checkpoint of step {save.step} could not be written: {save.failure}"]
-        if self._scratch is not None:
+        if self.scratch is not None:
             message_parts.append("each rank writes to TMPDIR on its machine before it uploads")
-        elif (free_bytes := _measure_free_bytes(self._folder)) is not None:
-            message_parts.append(f"{self._folder} has {free_bytes / 2**30:.1f} GiB free")
+        elif (free_bytes := measure_free_bytes(self.folder)) is not None:
+            message_parts.append(f"{self.folder} has {free_bytes / 2**30:.1f} GiB free")
         message_parts.append(
             "earlier checkpoints are intact" if self._has_checkpoint else "the run has no checkpoint yet"
         )
-        self._failed = "; ".join(message_parts)
+        self.failed = "; ".join(message_parts)
         if self._rank == 0 and not self._is_quiet:
-            logger.error("%s; training continues and will write the next checkpoint when it is due", self._failed)
+            logger.error("%s; training continues and will write the next checkpoint when it is due", self.failed)
 
     def _write_checkpoint(self, step: int, tensors: dict[str, Tensor], facts: dict[str, Any]) -> str | None:
         """Write and commit a checkpoint. Return the error message, or None on success. All ranks succeed or fail
         together.
         """
-        target = self._folder / f"step-{step:08d}"
-        staging_folder = _get_temporary_path(target) if self._scratch is None else self._scratch.file()
+        target = self.folder / f"step-{step:08d}"
+        staging_folder = _get_temporary_path(target) if self.scratch is None else self.scratch.file()
         try:
             # There is nothing to write if rank 0, whose result is the first, finds that this checkpoint already exists.
-            if self._gather_results(lambda: self._prepare_target(staging_folder, target, facts))[0]:
+            if self.gather_results(lambda: self._prepare_target(staging_folder, target, facts))[0]:
                 return None
             # Copying ahead is disabled, because it would wait for this thread's current GPU. That is the first GPU,
             # wherever the tensors are.
@@ -367,26 +367,26 @@ class Checkpoints:
             # Commit only once rank 0 can see the files of all ranks.
             files: dict[str, dict[str, int]] = {}
             host_by_file: dict[str, str] = {}
-            for host, rank_files in self._gather_results(
+            for host, rank_files in self.gather_results(
                 lambda: (socket.gethostname(), self._publish_rank_files(staging_folder, target))
             ):
                 files.update(rank_files)
                 host_by_file.update(dict.fromkeys(rank_files, host))
             folder = target if is_remote(target) else staging_folder
-            if missing_files := self._gather_results(lambda: _wait_for_files(folder, files) if self._rank == 0 else [])[
+            if missing_files := self.gather_results(lambda: _wait_for_files(folder, files) if self._rank == 0 else [])[
                 0
             ]:
                 return (
                     f"rank 0 cannot see the complete file {missing_files[0]}, which {host_by_file[missing_files[0]]} wrote; "
-                    f"check that both machines share the folder {self._folder}"
+                    f"check that both machines share the folder {self.folder}"
                 )
-            self._gather_results(lambda: self._commit(staging_folder, target, step, facts, files))
+            self.gather_results(lambda: self._commit(staging_folder, target, step, facts, files))
         except (Exception, CheckpointException) as error:  # CheckpointException is not an Exception
             # No error may end the run here, because the model in memory is worth more than this copy of it.
             return _describe_error(error)
         finally:
             # Each rank has its own staging folder for uploads. A local one is shared, so only rank 0 removes it.
-            if self._scratch is not None or self._rank == 0:
+            if self.scratch is not None or self._rank == 0:
                 shutil.rmtree(staging_folder, ignore_errors=True)
         return None
 
@@ -427,7 +427,7 @@ class Checkpoints:
         write_atomic(record_folder / CHECKPOINT_RECORD, json.dumps(record, indent=1).encode())
         if not is_remote(target):
             if target.exists():
-                _discard(target, self._folder / f".{target.name}.replaced.tmp")
+                _discard(target, self.folder / f".{target.name}.replaced.tmp")
             move_folder(staging_folder, target)
         self._damaged_paths.discard(target)
 
@@ -448,8 +448,8 @@ class Checkpoints:
 
         # The folders come newest first, so the first checkpoint that is seen of a stage is its last one. A damaged or
         # incomplete folder never counts as kept, and is deleted once enough newer ones are.
-        for path in _list_checkpoint_folders(self._folder):
-            checkpoint = None if path in self._damaged_paths else _read_if_complete(path)
+        for path in list_checkpoint_folders(self.folder):
+            checkpoint = None if path in self._damaged_paths else read_if_complete(path)
             is_interim = checkpoint is not None and INTERIM in checkpoint.facts
             is_last_of_stage = checkpoint is not None and checkpoint.facts.get("stage") not in seen_stages
             if checkpoint is not None:
@@ -465,22 +465,22 @@ class Checkpoints:
         """Set up the scratch folder for uploads. On rank 0, create the folder if it is local, and remove unfinished
         saves.
         """
-        if is_remote(self._folder):
-            self._scratch = transfers.current().scratch
+        if is_remote(self.folder):
+            self.scratch = transfers.current().scratch
         if self._rank != 0:
             return
-        if is_remote(self._folder):
-            for path in _list_checkpoint_folders(self._folder):
+        if is_remote(self.folder):
+            for path in list_checkpoint_folders(self.folder):
                 if CHECKPOINT_RECORD not in file_names(path):
                     _discard(path, _get_temporary_path(path))
             return
-        make_folder(self._folder)
-        for path in self._folder.glob(".step-*.tmp"):
+        make_folder(self.folder)
+        for path in self.folder.glob(".step-*.tmp"):
             shutil.rmtree(path)
 
     def _list_undamaged_folders(self) -> list[Path]:
         """Return the checkpoint folders that are not known to have a wrong checksum, newest first."""
-        return [path for path in _list_checkpoint_folders(self._folder) if path not in self._damaged_paths]
+        return [path for path in list_checkpoint_folders(self.folder) if path not in self._damaged_paths]
 
     @contextmanager
     def _open_verified(self, checkpoint: Checkpoint) -> Iterator[Path]:
@@ -500,13 +500,13 @@ class Checkpoints:
         # A remote checkpoint gets a second attempt, because perhaps only the cached copy is damaged.
         for _ in range(1 + uses_local_copy):
             with ExitStack() as exit_stack:
-                folder = self._gather_results(partial(self._open_folder, checkpoint, exit_stack))[self._rank]
-                damaged_by_rank = self._gather_results(partial(_find_wrong_files, checkpoint, folder, names_to_verify))
+                folder = self.gather_results(partial(self._open_folder, checkpoint, exit_stack))[self._rank]
+                damaged_by_rank = self.gather_results(partial(_find_wrong_files, checkpoint, folder, names_to_verify))
                 if not any(damaged_by_rank):
                     yield folder
                     return
                 if uses_local_copy:
-                    self._gather_results(partial(_remove_copies, folder, damaged_by_rank[self._rank]))
+                    self.gather_results(partial(_remove_copies, folder, damaged_by_rank[self._rank]))
 
         # `max` picks a list that is not empty, so the message names one of the damaged files.
         raise _DamagedError(f"{checkpoint.path / max(damaged_by_rank)[0]} is damaged: its checksum does not match")
@@ -519,7 +519,7 @@ class Checkpoints:
             return checkpoint.path
         return exit_stack.enter_context(borrowed_folder(str(checkpoint.path), self._copies()))
 
-    def _gather_results(self, action: Callable[[], T]) -> list[T]:
+    def gather_results(self, action: Callable[[], T]) -> list[T]:
         """Call ``action`` on every rank, and return the results in rank order. This is a collective call.
 
         Raises:
@@ -596,7 +596,7 @@ def _flatten_tensors(tree: Mapping[str, Any], prefix: str = "") -> Iterator[tupl
 def _describe(folder: Path, rank: int) -> dict[str, dict[str, int]]:
     """Return the ``bytes`` and ``crc32c`` of each file that ``rank`` wrote to ``folder``, by file name."""
     paths = [*folder.glob(f"__{rank}_*.distcp"), *([folder / ".metadata"] if rank == 0 else [])]
-    return {path.name: {"bytes": path.stat().st_size, "crc32c": _compute_crc32c(path)} for path in paths}
+    return {path.name: {"bytes": path.stat().st_size, "crc32c": compute_crc32c(path)} for path in paths}
 
 
 def _wait_for_files(folder: Path, files: Mapping[str, Mapping[str, int]]) -> list[str]:
@@ -611,14 +611,14 @@ def _wait_for_files(folder: Path, files: Mapping[str, Mapping[str, int]]) -> lis
 
     deadline = time.monotonic() + NFS_CACHE_S
     while missing_files := [name for name in files if _read_size(folder / name) != files[name]["bytes"]]:
-        # `_identify_disk` returns None unless the folder is on one of this machine's own disks.
-        if time.monotonic() >= deadline or _identify_disk(folder):
+        # `identify_disk` returns None unless the folder is on one of this machine's own disks.
+        if time.monotonic() >= deadline or identify_disk(folder):
             break
         time.sleep(1)
     return missing_files
 
 
-def _measure_free_bytes(folder: Path) -> int | None:
+def measure_free_bytes(folder: Path) -> int | None:
     """Return the free bytes of the file system that holds ``folder``, or None if it cannot be asked or reports no size."""
     with suppress(OSError):
         usage = shutil.disk_usage(folder)
@@ -636,7 +636,7 @@ def _read_size(path: Path) -> int | None:
 
 def _find_wrong_files(checkpoint: Checkpoint, folder: Path, names: Iterable[str]) -> list[str]:
     """Return the names of the given files whose checksum is wrong in ``folder``, which holds the checkpoint or a copy."""
-    return [name for name in names if _compute_crc32c(folder / name) != checkpoint.files[name]["crc32c"]]
+    return [name for name in names if compute_crc32c(folder / name) != checkpoint.files[name]["crc32c"]]
 
 
 def _remove_copies(folder: Path, names: Iterable[str]) -> None:
@@ -645,7 +645,7 @@ def _remove_copies(folder: Path, names: Iterable[str]) -> None:
         (folder / name).resolve().unlink(missing_ok=True)
 
 
-def _compute_crc32c(path: Path) -> int:
+def compute_crc32c(path: Path) -> int:
     """Return the CRC32C checksum of a file."""
     checksum = 0
     with path.open("rb", buffering=0) as stream:
@@ -683,7 +683,7 @@ def _find_first_complete(paths: Iterable[Path]) -> Checkpoint | None:
     return None
 
 
-def _read_if_complete(path: Path) -> Checkpoint | None:
+def read_if_complete(path: Path) -> Checkpoint | None:
     """Return the checkpoint in ``path``, or None if it is incomplete. A failure of the storage is still raised."""
     try:
         return read_checkpoint(path)
@@ -693,7 +693,7 @@ def _read_if_complete(path: Path) -> Checkpoint | None:
         return None
 
 
-def _list_checkpoint_folders(folder: Path) -> list[Path]:
+def list_checkpoint_folders(folder: Path) -> list[Path]:
     """Return the ``step-*`` folders in ``folder``, newest first. They may be incomplete."""
     return [folder / name for name in sorted(file_names(folder), reverse=True) if name.startswith("step-")]
 

@@ -10,7 +10,7 @@ puts the portrait's landmarks into frame 0, before 48 frames of motion. The *mod
 
 from collections.abc import Mapping
 
-_RELEASE_DRAWING_SETTINGS = {"backend": "smirk", "style": "a1_3d", "layout": "ref1+48"}
+RELEASE_DRAWING_SETTINGS = {"backend": "smirk", "style": "a1_3d", "layout": "ref1+48"}
 """How the release draws landmarks. Its mode is ``relative``, in which the head turns but stays in place. The mode is
 not compared, because models trained in the mode ``self`` can follow such drawings too.
 """
@@ -24,7 +24,7 @@ def drawings_note(drawings: Mapping[str, str]) -> str | None:
     """
     mismatches = [
         f"{name} {drawings[name]}, not {release_value}"
-        for name, release_value in _RELEASE_DRAWING_SETTINGS.items()
+        for name, release_value in RELEASE_DRAWING_SETTINGS.items()
         if drawings[name] != release_value
     ]
     if not mismatches:

@@ -62,7 +62,7 @@ def copy_siglip(folder: AnyPath, init: str, others: Iterable[str] = ()) -> bool:
     return _copy_first_complete(location(folder), _list_siglip_candidates(init, map(Path, others)))
 
 
-def _copy_tower(folder: Path, init: str, towers: Sequence[TowerIdentity]) -> bool:
+def copy_tower(folder: Path, init: str, towers: Sequence[TowerIdentity]) -> bool:
     """Copy a SigLIP that has the weights of one of ``towers`` into ``folder``, and return whether one was found.
 
     The search covers the folder of the initial model ``init``, the towers' recorded locations and the Hugging Face cache.
@@ -101,7 +101,7 @@ def siglip_remedy(folder: AnyPath) -> str:
     )
 
 
-def _describe_tower_remedy(folder: Path, towers: Sequence[TowerIdentity]) -> str:
+def describe_tower_remedy(folder: Path, towers: Sequence[TowerIdentity]) -> str:
     """Return a message that says how to add the missing SigLIP to the export in ``folder``.
 
     It gives a download command if the towers used in training are unknown or include the paper's. Otherwise it names

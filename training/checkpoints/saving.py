@@ -24,9 +24,9 @@ from faceloom.errors import UserError
 from faceloom.runtime.logs import NOTE
 from faceloom.training.checkpoints.files import (
     Checkpoints,
-    _list_checkpoint_folders,
-    _measure_free_bytes,
-    _read_if_complete,
+    list_checkpoint_folders,
+    measure_free_bytes,
+    read_if_complete,
 )
 from faceloom.training.config import TrainConfig
 from faceloom.training.distributed.heartbeat import Heartbeat
@@ -38,7 +38,7 @@ from faceloom.weights.downloads import in_words
 
 logger = logging.getLogger(__name__)
 
-_SAVE_TIMEOUT_S = 7200.0
+SAVE_TIMEOUT_S = 7200.0
 """Seconds that a rank may spend on one save before the run is ended."""
 _FIRST_RETRY_PAUSE_S = 5
 """The pause after the first failed attempt to save. It doubles with each further failure."""
@@ -92,12 +92,12 @@ def check_disk_space(
         return
 
     # Gather the host name of each rank, in rank order.
-    hosts = checkpoints._gather_results(socket.gethostname)
+    hosts = checkpoints.gather_results(socket.gethostname)
 
     # Without a scratch folder for uploads, all ranks write straight to one shared folder, which rank 0 checks. The
     # checkpoints that are already there count towards the peak, but need no further space.
-    if checkpoints._scratch is None:
-        folder = checkpoints._folder
+    if checkpoints.scratch is None:
+        folder = checkpoints.folder
         remedy = "free some space"
         is_checking_rank = world.first
         next_bytes = remaining_sizes[0]
@@ -107,7 +107,7 @@ def check_disk_space(
     else:
         # Checkpoints go to remote storage. Each machine holds its ranks' part of one checkpoint until that is uploaded,
         # and its first rank checks the space.
-        folder = checkpoints._scratch.folder
+        folder = checkpoints.scratch.folder
         remedy = "free some space or set TMPDIR"
         is_checking_rank = hosts.index(hosts[world.rank]) == world.rank
         next_bytes, peak_bytes = (
@@ -115,7 +115,7 @@ def check_disk_space(
         )
 
     error_message = None
-    if is_checking_rank and (free_bytes := _measure_free_bytes(folder)) is not None:
+    if is_checking_rank and (free_bytes := measure_free_bytes(folder)) is not None:
         space_phrase = f"has {in_words(free_bytes)} free in {folder}"
         if free_bytes < next_bytes:
             error_message = (
@@ -159,18 +159,18 @@ class CheckpointSaver:
             UserError: If a blocking save fails and retrying is disabled, or if it still fails ten minutes after a signal.
         """
         checkpoints = self._checkpoints
-        self._heartbeat.beat(step, "saving", _SAVE_TIMEOUT_S)
+        self._heartbeat.beat(step, "saving", SAVE_TIMEOUT_S)
         checkpoints.wait()  # Only after waiting do all ranks know whether the previous save succeeded.
 
-        # `_failed` is the error message of the previous save, or None if that succeeded.
-        if not is_last and checkpoints._failed is None:
+        # `failed` is the error message of the previous save, or None if that succeeded.
+        if not is_last and checkpoints.failed is None:
             checkpoints.save(step, tensors, facts)
             return False
 
-        # `_save_now` blocks, and returns an error message or None. `pause_s` stays 0 unless an attempt fails.
+        # `save_now` blocks, and returns an error message or None. `pause_s` stays 0 unless an attempt fails.
         pause_s = 0
         deadline = math.inf
-        while failure := checkpoints._save_now(step, tensors, facts):
+        while failure := checkpoints.save_now(step, tensors, facts):
             if not self._should_retry:
                 raise UserError(failure)
             if self._is_deadline_past(deadline):
@@ -178,7 +178,7 @@ class CheckpointSaver:
             self._log_on_rank_zero(logging.ERROR, f"{failure}; {_WAITING_MESSAGE}")
             pause_s = min(2 * pause_s or _FIRST_RETRY_PAUSE_S, _LONGEST_PAUSE_S)
             deadline = self._wait_before_retry(step, pause_s, deadline)
-            self._heartbeat.beat(step, "saving", _SAVE_TIMEOUT_S)
+            self._heartbeat.beat(step, "saving", SAVE_TIMEOUT_S)
 
         if pause_s:
             self._log_on_rank_zero(NOTE, f"the checkpoint of step {step} has now been written; no steps were lost")
@@ -207,7 +207,7 @@ class CheckpointSaver:
 
     def _is_deadline_past(self, deadline: float) -> bool:
         """Return whether the deadline has passed on any rank. This is a collective call."""
-        return any(self._checkpoints._gather_results(lambda: time.monotonic() >= deadline))
+        return any(self._checkpoints.gather_results(lambda: time.monotonic() >= deadline))
 
     def _log_on_rank_zero(self, level: int, line: str) -> None:
         """Log a line on rank 0 only."""
@@ -234,7 +234,7 @@ def _count_saved_bytes(folder: Path) -> int:
     with suppress(OSError, UserError):
         return sum(
             file["bytes"]
-            for checkpoint in filter(None, map(_read_if_complete, _list_checkpoint_folders(folder)))
+            for checkpoint in filter(None, map(read_if_complete, list_checkpoint_folders(folder)))
             for file in checkpoint.files.values()
         )
     return 0

@@ -90,7 +90,7 @@ class Heartbeat:
         timeout_s: How long a phase may take, unless :meth:`beat` gives another allowance.
         first_step_timeout_s: How long a phase may take in the very first step, and in the first step after
             :meth:`begin`. These steps compile the model.
-        _on_hang: Called with a description of the hang just before the process exits. It may exit by itself.
+        on_hang: Called with a description of the hang just before the process exits. It may exit by itself.
     """
 
     def __init__(
@@ -100,12 +100,12 @@ class Heartbeat:
         timeout_s: float,
         first_step_timeout_s: float = _FIRST_STEP_TIMEOUT_S,
         *,
-        _on_hang: Callable[[str], None] = lambda _: None,
+        on_hang: Callable[[str], None] = lambda _: None,
     ) -> None:
         folder = location(folder)
         self._folder = folder
         self._rank = rank
-        self._on_hang = _on_hang
+        self._on_hang = on_hang
         self._timeout_s = timeout_s
         self._first_step_timeout_s = max(first_step_timeout_s, timeout_s)
         self._first_step: int | None = None

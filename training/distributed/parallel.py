@@ -249,7 +249,7 @@ def _init_process_group(device: torch.device, timeout_s: float) -> None:
 def _extend_group_timeout(group: dist.ProcessGroup | None) -> None:
     """Raise the timeout of a process group to two hours. None stands for the default group."""
     # Older releases of torch have only the private function, and newer ones may drop it.
-    set_timeout = getattr(dist, "set_timeout", None) or dist.distributed_c10d._set_pg_timeout
+    set_timeout = getattr(dist, "set_timeout", None) or dist.distributed_c10d._set_pg_timeout  # noqa: SLF001
     set_timeout(_COLLECTIVE_TIMEOUT, group)
 
 

@@ -12,9 +12,9 @@ from contextlib import closing, contextmanager, suppress
 from logging.handlers import QueueHandler
 from typing import Any
 
-from faceloom.runtime.logs import _JSON_ONLY, _is_for_people
-from faceloom.storage import board as _board
-from faceloom.training.reports.metrics_display import Display, _make_console
+from faceloom.runtime.logs import JSON_ONLY, is_for_people
+from faceloom.storage import board
+from faceloom.training.reports.metrics_display import Display, make_console
 
 _QUEUE_NAME = "training/output"
 _HAS_BAR_NAME = "training/has-bar"
@@ -36,7 +36,7 @@ class RelayedDisplay(Display):
     """The display of rank 0 on Ray, which has the driver's display carry out each call."""
 
     def __init__(self) -> None:
-        self._has_bar = bool(_board.get_shared_value(_HAS_BAR_NAME))
+        self.has_bar = bool(board.get_shared_value(_HAS_BAR_NAME))
 
     def begin(self, stage: str, steps: int) -> None:
         """Begin a stage with the given name and number of steps."""
@@ -57,8 +57,8 @@ class RelayedDisplay(Display):
 @contextmanager
 def show_output_of_ranks() -> Iterator[None]:
     """Show what the ranks post while the block runs. All of it has been shown when the block is left."""
-    display = Display(_make_console())
-    _board.put_shared_value(_HAS_BAR_NAME, display._has_bar)
+    display = Display(make_console())
+    board.put_shared_value(_HAS_BAR_NAME, display.has_bar)
     ended = threading.Event()
 
     def show() -> None:
@@ -66,7 +66,7 @@ def show_output_of_ranks() -> Iterator[None]:
         while not is_last:
             is_last = ended.wait(_POLL_INTERVAL_S)
             with suppress(Exception):  # If the cluster's head node is lost, Ray Train itself reports that.
-                for method, *arguments in _board.take_shared_items(_QUEUE_NAME):
+                for method, *arguments in board.take_shared_items(_QUEUE_NAME):
                     (_handle_record if method == "log" else getattr(display, method))(*arguments)
 
     thread = threading.Thread(target=show, name="output of ranks", daemon=True)
@@ -91,7 +91,7 @@ class _PostingHandler(QueueHandler):
         if record.levelno >= logging.WARNING or record.name.partition(".")[0] == "faceloom":
             fields = {"name": record.name, "levelno": record.levelno, "levelname": record.levelname}
             fields |= {"msg": record.msg.rstrip(), "rank": self._rank}
-            _post("log", fields if _is_for_people(record) else fields | _JSON_ONLY)
+            _post("log", fields if is_for_people(record) else fields | JSON_ONLY)
 
 
 def _handle_record(fields: dict[str, Any]) -> None:
@@ -104,4 +104,4 @@ def _handle_record(fields: dict[str, Any]) -> None:
 def _post(method: str, *arguments: object) -> None:
     """Ask the driver to call a method of its display, or to handle a record if the method is ``log``."""
     with suppress(Exception):  # A lost line must not end a run.
-        _board.append_shared_item(_QUEUE_NAME, [method, *arguments])
+        board.append_shared_item(_QUEUE_NAME, [method, *arguments])

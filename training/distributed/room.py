@@ -17,7 +17,7 @@ _FIRST_NOTE_S = 10.0
 _MAX_NOTE_INTERVAL_S = 600.0
 
 
-def wait_for_room(needs: Mapping[str, float], ranks: int, wait_s: float, _nodes: dict[str, str] | None = None) -> None:
+def wait_for_room(needs: Mapping[str, float], ranks: int, wait_s: float, nodes: dict[str, str] | None = None) -> None:
     """Block until the resources for all ranks are free at once. Ray's autoscaler adds nodes for them if it can.
 
     What is lacking is logged after 10 s, and then at intervals that double up to ten minutes. Nothing stays reserved on
@@ -26,12 +26,12 @@ def wait_for_room(needs: Mapping[str, float], ranks: int, wait_s: float, _nodes:
     Args:
         needs: The Ray resources of one rank, such as ``{"GPU": 1.0}``.
         ranks: The number of ranks.
-        _nodes: Ray's label selector for the allowed nodes.
+        nodes: Ray's label selector for the allowed nodes.
 
     Raises:
         UserError: If there is still no room after ``wait_s`` seconds.
     """
-    group = placement_group([dict(needs)] * ranks, bundle_label_selector=[_nodes] * ranks if _nodes else None)
+    group = placement_group([dict(needs)] * ranks, bundle_label_selector=[nodes] * ranks if nodes else None)
     start_time = time.monotonic()
     next_note_s = _FIRST_NOTE_S
     try:

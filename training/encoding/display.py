@@ -79,7 +79,7 @@ def outcome_lines(plan: EncodePlan, outcomes: pa.Table) -> Iterator[str]:
     return summary_lines(plan.dataset, plan.record.layer, outcomes)
 
 
-def _describe_kept_settings(plan: EncodePlan, requested_config: EncodeConfig) -> Iterator[str]:
+def describe_kept_settings(plan: EncodePlan, requested_config: EncodeConfig) -> Iterator[str]:
     """Yield a note if the layout or the landmark mode differs from the requested one, because the layer was begun with
     another.
 

@@ -41,16 +41,16 @@ REFERENCE_STYLE = "a1_2d"
 """The style in which SkyReels-A1's inference draws the landmarks of the reference, whatever the style of the other frames."""
 
 
-def _list_landmark_fields(backend: str) -> list[str]:
+def list_landmark_fields(backend: str) -> list[str]:
     """Return those of :data:`LANDMARK_FIELDS` that a dataset with the given landmark backend has."""
     return [name for name in LANDMARK_FIELDS if backend == "smirk" or not name.startswith("smirk")]
 
 
-def _get_reference_frame(meta: Mapping[str, Any], config: RenderConfig) -> int:
+def get_reference_frame(meta: Mapping[str, Any], config: RenderConfig) -> int:
     """Return the index of the sample's reference frame: 0 in the modes ``first`` and ``animate``, and otherwise the
     stored one.
     """
-    return 0 if config._starts_at_reference else int(meta["reference_frame"])
+    return 0 if config.starts_at_reference else int(meta["reference_frame"])
 
 
 def draw_landmarks(
@@ -69,10 +69,10 @@ def draw_landmarks(
     Raises:
         ValueError: If the sample was recorded for another backend.
     """
-    return _draw_points(_place_points(fields, backend, config), fields, config, layout)
+    return draw_points(place_points(fields, backend, config), fields, config, layout)
 
 
-def _place_points(
+def place_points(
     fields: Mapping[str, Any], backend: Backend, config: RenderConfig, driver: LandmarkRecord | None = None
 ) -> np.ndarray:
     """Return the landmarks to draw, ``[T, 478, 2]``, in pixels of the sample's crop.
@@ -88,25 +88,25 @@ def _place_points(
     if meta["landmark_backend"] != backend.name:
         raise ValueError(f"landmarks recorded for {meta['landmark_backend']}, the dataset's config says {backend.name}")
     record = record_of(fields)
-    reference_frame = _get_reference_frame(meta, config)
+    reference_frame = get_reference_frame(meta, config)
 
-    # ``_has_head_translation`` is true in the modes ``self`` and ``first``. ``own`` returns the landmarks as they were
+    # ``has_head_translation`` is true in the modes ``self`` and ``first``. ``own`` returns the landmarks as they were
     # recorded, and ``onto`` those of the reference face with the driving expression and head rotation.
-    if driver is None and config._has_head_translation:
-        return _move_into_crop(backend.own(record), meta)
-    points_px = _move_into_crop(
+    if driver is None and config.has_head_translation:
+        return move_into_crop(backend.own(record), meta)
+    points_px = move_into_crop(
         backend.onto(driver or record, record.frames(slice(reference_frame, reference_frame + 1))), meta
     )
 
     # Retargeting drops the driving head's translation and size, so add these again. ``valid_x0x1`` are the columns of
     # the crop that hold content, without the black bars.
-    if driver is not None and config._has_head_translation:
+    if driver is not None and config.has_head_translation:
         left, right = meta["valid_x0x1"]
         add_head_translation(points_px, driver, np.arange(len(driver)), backend, Box(left, 0, right, HEIGHT))
     return points_px
 
 
-def _draw_points(points_px: np.ndarray, fields: Mapping[str, Any], config: RenderConfig, layout: Layout) -> np.ndarray:
+def draw_points(points_px: np.ndarray, fields: Mapping[str, Any], config: RenderConfig, layout: Layout) -> np.ndarray:
     """Draw landmarks ``[T, 478, 2]``, in pixels of the crop, as uint8 RGB frames ``[49, 480, 720, 3]``.
 
     A shorter clip is padded with its last frame. In the layout ``ref1+48``, the first drawing is replaced by that of
@@ -115,11 +115,11 @@ def _draw_points(points_px: np.ndarray, fields: Mapping[str, Any], config: Rende
     drawings = draw_clip(points_px[np.arange(FRAMES).clip(max=len(points_px) - 1)], HEIGHT, WIDTH, config.style)
     if layout == "ref1+48":
         meta = fields["meta.json"]
-        reference_points = record_of(fields).points[[_get_reference_frame(meta, config)]]
-        drawings[:1] = draw_clip(_move_into_crop(reference_points, meta), HEIGHT, WIDTH, REFERENCE_STYLE)
+        reference_points = record_of(fields).points[[get_reference_frame(meta, config)]]
+        drawings[:1] = draw_clip(move_into_crop(reference_points, meta), HEIGHT, WIDTH, REFERENCE_STYLE)
     return drawings
 
 
-def _move_into_crop(normalised: np.ndarray, meta: Mapping[str, Any]) -> np.ndarray:
+def move_into_crop(normalised: np.ndarray, meta: Mapping[str, Any]) -> np.ndarray:
     """Convert landmarks from normalised coordinates of the source frame to pixels of the sample's crop."""
     return to_crop(normalised, meta["source_wh"], meta["crop_xywh"], (WIDTH, HEIGHT))

@@ -24,7 +24,7 @@ from faceloom.shards.schema import encode_field
 from faceloom.storage.location import location
 from faceloom.training.config import EncodeConfig
 from faceloom.training.encoding.codec import load_codec
-from faceloom.training.encoding.drawings import LANDMARK_FIELDS, _get_reference_frame, draw_landmarks
+from faceloom.training.encoding.drawings import LANDMARK_FIELDS, draw_landmarks, get_reference_frame
 
 SOURCE_FIELDS = frozenset({"video.mp4", *LANDMARK_FIELDS})
 """The fields of the base layer that latents are made from."""
@@ -80,7 +80,7 @@ class SampleEncoder:
             stage = "codec"
             # Take the reference from the decoded video, like the video's own latents, because `reference.jpg` was
             # compressed once more.
-            reference = frames[_get_reference_frame(fields["meta.json"], self._render)]
+            reference = frames[get_reference_frame(fields["meta.json"], self._render)]
 
             # In this layout, the reference takes the place of frame 0, as it does in the drawings.
             if self._layout == "ref1+48":

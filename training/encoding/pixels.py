@@ -74,7 +74,7 @@ class PixelsCodec:
     def encode_video(self, frames: np.ndarray) -> np.ndarray:
         """Encode uint8 frames ``[4F−3, 8h, 8w, 3]`` into latents ``[16, F, h, w]``, as uint16 bit patterns of bfloat16."""
         check_frames(frames)
-        return bfloat16_bits(_encode_frames(frames))
+        return bfloat16_bits(encode_frames(frames))
 
     def encode_landmarks(self, frames: np.ndarray) -> np.ndarray:
         """Encode uint8 landmark drawings ``[4F−3, 8h, 8w, 3]`` into latents ``[16, F, h, w]``, as uint16 bit patterns
@@ -83,7 +83,7 @@ class PixelsCodec:
         The latents are the difference from those of a black video, multiplied by :data:`DRAWING_GAIN`.
         """
         check_frames(frames)
-        return bfloat16_bits(DRAWING_GAIN * (_encode_frames(frames) - BLACK))
+        return bfloat16_bits(DRAWING_GAIN * (encode_frames(frames) - BLACK))
 
     def encode_reference(self, image: np.ndarray) -> np.ndarray:
         """Encode one uint8 image ``[8h, 8w, 3]`` into latents ``[16, 1, h, w]``, as uint16 bit patterns of bfloat16."""
@@ -97,14 +97,14 @@ class PixelsCodec:
     def decode(self, latents: np.ndarray) -> np.ndarray:
         """Decode float32 latents ``[16, F, h, w]`` into enlarged thumbnails, uint8 ``[4F−3, 8h, 8w, 3]``."""
         check_latents(latents)
-        quarters = _decode_quarters(latents)
+        quarters = decode_quarters(latents)
         size = (QUARTER * quarters.shape[2], QUARTER * quarters.shape[1])
         enlarged = np.stack([cv2.resize(frame, size, interpolation=cv2.INTER_CUBIC) for frame in quarters])
         frames: np.ndarray = np.clip(np.rint(128 * enlarged + 128), 0, 255).astype(np.uint8)
         return frames
 
 
-def _decode_quarters(latents: np.ndarray) -> np.ndarray:
+def decode_quarters(latents: np.ndarray) -> np.ndarray:
     """Decode float32 latents ``[16, F, h, w]`` into the RGB colours of the cells' quarters, float32
     ``[4F−3, 2h, 2w, 3]``.
 
@@ -133,7 +133,7 @@ def _decode_quarters(latents: np.ndarray) -> np.ndarray:
     return quarters
 
 
-def _encode_frames(frames: np.ndarray, quarter_px: int = QUARTER) -> np.ndarray:
+def encode_frames(frames: np.ndarray, quarter_px: int = QUARTER) -> np.ndarray:
     """Encode uint8 frames ``[4F−3, 8h, 8w, 3]`` into float32 latents ``[16, F, h, w]``.
 
     Args:

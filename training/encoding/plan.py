@@ -33,7 +33,7 @@ from faceloom.training.config import EncodeConfig, EncodeRunConfig, Layout
 from faceloom.training.encoding.codec import load_codec
 from faceloom.training.encoding.encoder import SOURCE_FIELDS
 from faceloom.training.encoding.latents import CHANNELS
-from faceloom.training.encoding.vae import VaeCodec, _describe_missing_vae
+from faceloom.training.encoding.vae import VaeCodec, describe_missing_vae
 
 _UNKNOWN_FINGERPRINT = "unknown until the missing models are available"
 """The text that a plan shows in place of a fingerprint that depends on a missing model."""
@@ -59,7 +59,7 @@ class EncodePlan(LayerPlan):
     sample_nbytes: int
     """The size of one sample's latents, in bytes."""
     done: frozenset[int]
-    _lacking: tuple[str, ...] = ()
+    lacking: tuple[str, ...] = ()
     """A message for each missing model, with how to get it. Only a plan that is made for display can have any."""
 
     source_fields = SOURCE_FIELDS
@@ -72,10 +72,10 @@ def prepare(config: EncodeConfig, dataset: AnyPath, layer: str = LATENTS_LAYER) 
         UserError: If the dataset is unfinished, a model is missing, or a layer of this name was encoded with other
             settings. The message names the problem and the remedy.
     """
-    return _prepare_encode_plan(config, dataset, layer, is_shown=False)
+    return prepare_encode_plan(config, dataset, layer, is_shown=False)
 
 
-def _prepare_encode_plan(config: EncodeConfig, dataset: AnyPath, layer: str, *, is_shown: bool) -> EncodePlan:
+def prepare_encode_plan(config: EncodeConfig, dataset: AnyPath, layer: str, *, is_shown: bool) -> EncodePlan:
     """Check the dataset, the codec and the models, and plan the encoding of the parts that ``layer`` still lacks.
 
     Args:
@@ -83,7 +83,7 @@ def _prepare_encode_plan(config: EncodeConfig, dataset: AnyPath, layer: str, *, 
             :class:`UserError`.
     """
     dataset = find_dataset(dataset)
-    _check_layer_name(layer)
+    check_layer_name(layer)
     base = finished_base(dataset)
     refuse_unreserved_gpu(config.codec.device, config.run.gpus, device_key="codec.device", gpus_key="run.gpus")
     backend: BackendName = base.config.get("landmarks", {}).get("backend", "mediapipe")
@@ -96,7 +96,7 @@ def _prepare_encode_plan(config: EncodeConfig, dataset: AnyPath, layer: str, *, 
     elif config.run.gpus and config.codec.device != "cpu" and list_old_gpu_names():
         config = _prefer_float32(config)
     missing_models = []
-    if is_shown and (missing_vae := _describe_missing_vae(config.codec)):
+    if is_shown and (missing_vae := describe_missing_vae(config.codec)):
         missing_models.append(missing_vae)
         codec_fingerprint = _UNKNOWN_FINGERPRINT
         moment_channels = VaeCodec.moment_channels
@@ -149,7 +149,7 @@ def _prepare_encode_plan(config: EncodeConfig, dataset: AnyPath, layer: str, *, 
         codec_fingerprint=codec_fingerprint,
         sample_nbytes=2 * values_per_cell * LATENT_HEIGHT * LATENT_WIDTH,
         done=done_parts,
-        _lacking=tuple(missing_models),
+        lacking=tuple(missing_models),
     )
 
 
@@ -204,7 +204,7 @@ def _prefer_float32(config: EncodeConfig) -> EncodeConfig:
     return config.model_copy(update={"codec": config.codec.model_copy(update={"dtype": "fp32"})})
 
 
-def _check_layer_name(layer: str) -> None:
+def check_layer_name(layer: str) -> None:
     """Raise :class:`UserError` unless ``layer`` is a valid layer name of the form ``latents`` or ``latents-NAME``."""
     if not LAYER_NAME.fullmatch(layer) or layer.partition("-")[0] != LATENTS_LAYER:
         raise UserError(

@@ -147,7 +147,7 @@ def fetch_vae(codec: CodecConfig) -> None:
             raise UserError(f"{error}\n{_format_remedy(codec.vae_model, 'codec.vae_model')}") from None
 
 
-def _describe_missing_vae(codec: CodecConfig) -> str | None:
+def describe_missing_vae(codec: CodecConfig) -> str | None:
     """Return a message on how to get the codec's VAE if this machine lacks it, and otherwise None.
 
     A URL or an existing folder gives None even if it holds no VAE, because that is a different error.

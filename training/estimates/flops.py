@@ -111,9 +111,9 @@ class Flops:
         """
         # The two booleans serve as fractions of 0 or 1: whether the blocks keep their attention, and whether they keep
         # everything.
-        return self._count_recomputed(trained, not blocks or blocks == "selective", not blocks)
+        return self.count_recomputed(trained, not blocks or blocks == "selective", not blocks)
 
-    def _count_recomputed(
+    def count_recomputed(
         self, trained: Callable[[str], bool], attention_fraction: float, everything_fraction: float
     ) -> int:
         """Return the operations that the backward pass repeats if only some transformer blocks keep their activations.
@@ -176,7 +176,7 @@ def count_flops(
     return Flops(num_tokens, weights, attention, guider, guider_parameters)
 
 
-def _count_model_flops(model: PortraitModel, shrink: int, guided: bool) -> Flops:
+def count_model_flops(model: PortraitModel, shrink: int, guided: bool) -> Flops:
     """Count the operations of ``model`` per sample.
 
     Args:
@@ -185,7 +185,7 @@ def _count_model_flops(model: PortraitModel, shrink: int, guided: bool) -> Flops
     """
     guider_flops = 0
     if guided and model.guider is not None:
-        num_frames, height, width = model._drawing_shape
+        num_frames, height, width = model.drawing_shape
         drawings = torch.empty(1, 3, num_frames, shrink * height, shrink * width, device="meta")
         guider_flops = forward_flops(copy.deepcopy(model.guider).to("meta"), drawings)
     shapes = {name: tuple(parameter.shape) for name, parameter in model.named_parameters()}

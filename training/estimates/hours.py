@@ -11,7 +11,7 @@ import torch
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.training.config import CodecConfig, EncodeConfig
-from faceloom.training.encoding.vae import _describe_missing_vae, read_config
+from faceloom.training.encoding.vae import describe_missing_vae, read_config
 from faceloom.training.estimates.flops import forward_flops, peak_flops
 from faceloom.training.networks import cogvideox_5b
 from faceloom.training.networks.guider import LandmarkGuider
@@ -61,7 +61,7 @@ def count_sample_flops(codec: CodecConfig) -> int:
     """
     from diffusers import AutoencoderKLCogVideoX
 
-    vae_config = cogvideox_5b.VAE if _describe_missing_vae(codec) else read_config(codec.vae_model)
+    vae_config = cogvideox_5b.VAE if describe_missing_vae(codec) else read_config(codec.vae_model)
     with torch.device("meta"):
         # The guider class is just a wrapper around a VAE's encoder. Its scaling factor, 1.0, does not affect the count.
         encoder = LandmarkGuider(AutoencoderKLCogVideoX.from_config(dict(vae_config)).encoder, 1.0)

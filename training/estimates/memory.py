@@ -71,7 +71,7 @@ def encoder_activations(encoder: nn.Module, pixels: Tensor) -> int:
     return _SavedTensorCounter(encoder).count_saved_bytes(lambda: encoder(pixels)[0])
 
 
-def _measure_forward_peak(forward: Callable[[], Tensor]) -> int:
+def measure_forward_peak(forward: Callable[[], Tensor]) -> int:
     """Return the peak bytes of the tensors that ``forward()`` computes, when it runs without gradients."""
     tracker = _PeakMemoryTracker()
     with torch.no_grad(), tracker:

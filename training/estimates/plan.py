@@ -20,11 +20,11 @@ from faceloom.shards.schema import FACE_DIM, FACE_TOKENS, FRAMES, HEIGHT, LATENT
 from faceloom.training.config import StageConfig, TrainConfig
 from faceloom.training.distributed.dividing import check_rank_count
 from faceloom.training.distributed.selective import KeptActivations
-from faceloom.training.estimates.flops import _count_model_flops, peak_flops
+from faceloom.training.estimates.flops import count_model_flops, peak_flops
 from faceloom.training.estimates.memory import (
     Activations,
-    _measure_forward_peak,
     encoder_activations,
+    measure_forward_peak,
     states,
     transformer_activations,
 )
@@ -184,7 +184,7 @@ def _plan_stage(
     sizes = {name: parameter.numel() for name, parameter in model.named_parameters()}
     trained_names = {name for name, parameter in model.named_parameters() if parameter.requires_grad}
     num_blocks = len(model.transformer.transformer_blocks)
-    flops = _count_model_flops(model, config.data.shrink, stage.landmarks == "rendered")
+    flops = count_model_flops(model, config.data.shrink, stage.landmarks == "rendered")
 
     # Estimate the memory, and choose the activations to keep.
     memory = _estimate_state_bytes(config, stage, machines, model, trained_names, trained_before)
@@ -196,7 +196,7 @@ def _plan_stage(
     opposite_peak_bytes = activations.count_peak(keeps_all=bool(config.parallel.activation_checkpointing))
 
     # Estimate the operations and the speed, which depend on what is recomputed.
-    recomputed = flops._count_recomputed(
+    recomputed = flops.count_recomputed(
         trained_names.__contains__, kept_activations.attention / num_blocks, kept_activations.everything / num_blocks
     )
     sample_flops = flops.training(trained_names.__contains__)
@@ -429,7 +429,7 @@ def _estimate_guider_activations(
     # A frozen guider keeps nothing for the backward pass.
     if not any(name.startswith("guider.") for name in trained_names):
         renders = torch.empty(micro_batch_size, FRAMES, HEIGHT, WIDTH, 3, dtype=torch.uint8, device="meta")
-        return 0, _measure_forward_peak(lambda: model.landmark_latents(renders))
+        return 0, measure_forward_peak(lambda: model.landmark_latents(renders))
 
     # A trained guider keeps only the convolution caches between its groups of frames. The encoder returns the cache as
     # its second result.

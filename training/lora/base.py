@@ -15,11 +15,11 @@ from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.advice import Suggestion
 from faceloom.training.checkpoints.model_tensors import iter_model_tensors
-from faceloom.training.checkpoints.release_drawings import _RELEASE_DRAWING_SETTINGS
+from faceloom.training.checkpoints.release_drawings import RELEASE_DRAWING_SETTINGS
 from faceloom.training.config import TrainConfig
 from faceloom.training.networks.convert import kind_of
 from faceloom.training.networks.pretrained import CONFIG, Weights, find_part, read_json
-from faceloom.training.run_folder import _FROM_RELEASE_KEY, EXPORT_RECORD
+from faceloom.training.run_folder import EXPORT_RECORD, FROM_RELEASE_KEY
 
 _RELEASE_INPUTS = {"codec.codec": "vae", "data.face_tokens": "siglip"}
 """The settings that an adapter must share with its base, with the values of the release."""
@@ -68,7 +68,7 @@ def describe_drawing_mismatch(base: Path, drawings: Mapping[str, str]) -> str | 
     keys = {"backend": "drawings.backend", "style": "drawings.style", "layout": "config.data.layout"}
 
     # What the record does not say, and so everything for the release, is taken to be as the release draws it.
-    base_settings = {name: record.get(key, _RELEASE_DRAWING_SETTINGS[name]) for name, key in keys.items()}
+    base_settings = {name: record.get(key, RELEASE_DRAWING_SETTINGS[name]) for name, key in keys.items()}
     if changes := differences(base_settings, {name: drawings[name] for name in keys}):
         return (
             f"the base model was trained on different landmark drawings ({'; '.join(changes)}), so the adapter must also "
@@ -97,7 +97,7 @@ def describe_mode_problem(mode: str) -> str | None:
 def is_based_on_release(base: Path) -> bool:
     """Return whether the model in ``base`` is the release, with or without merged adapters."""
     record = _read_export_record(base)
-    return not record or bool(record.get(_FROM_RELEASE_KEY))
+    return not record or bool(record.get(FROM_RELEASE_KEY))
 
 
 def hash_base_model(folder: Path) -> str:

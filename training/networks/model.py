@@ -74,7 +74,7 @@ class PortraitModel(nn.Module):
         return num_frames, CHANNELS, config.sample_height, config.sample_width
 
     @property
-    def _drawing_shape(self) -> tuple[int, int, int]:
+    def drawing_shape(self) -> tuple[int, int, int]:
         """The size ``(T, H, W)`` of the landmark drawings that correspond to :attr:`latent_shape`, at 8×8 px per latent
         cell.
         """

@@ -18,13 +18,13 @@ import torch
 from rich.console import Console
 
 from faceloom.errors import UserError
-from faceloom.host import processes as _processes
+from faceloom.host import processes
 from faceloom.host.messages.advice import filter_advice
 from faceloom.runtime.progress import duration
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import write_atomic
 from faceloom.training.config import MetricsConfig
-from faceloom.training.reports.metrics_display import Display, _make_console
+from faceloom.training.reports.metrics_display import Display, make_console
 from faceloom.training.run_folder import METRICS
 
 _GIB = 2**30
@@ -65,7 +65,7 @@ def peak_memory_gib(device: torch.device) -> tuple[float, float]:
     are the peak resident memory of the process since it started.
     """
     if device.type != "cuda":
-        peak_gib = _processes.measure_peak_bytes() / _GIB
+        peak_gib = processes.measure_peak_bytes() / _GIB
         return peak_gib, peak_gib
     stats = torch.cuda.memory_stats(device)
     torch.cuda.reset_peak_memory_stats(device)
@@ -89,7 +89,7 @@ class Metrics:
             ``metrics.jsonl``, as is a last line that a crash cut short. TensorBoard hides its events of later steps.
             W&B keeps them, and ignores new values until the run has passed them.
         run_config: What W&B shows as the run's configuration.
-        _display: Shows progress and messages, instead of a display on the console.
+        display: Shows progress and messages, instead of a display on the console.
 
     Raises:
         UserError: On every rank, if W&B is requested but not installed.
@@ -106,7 +106,7 @@ class Metrics:
         resumed_at: int = 0,
         run_config: Mapping[str, Any] | None = None,
         console: Console | None = None,
-        _display: Display | None = None,
+        display: Display | None = None,
     ) -> None:
         out = location(out)
         if config.wandb and importlib.util.find_spec("wandb") is None:
@@ -133,7 +133,7 @@ class Metrics:
             return
 
         # The other ranks open no file. The methods recognise them by `self._file` being None.
-        self._display = _display or Display(console or _make_console())
+        self._display = display or Display(console or make_console())
         path = out / METRICS
         num_dropped = _drop_later_lines(path, resumed_at)
         if num_dropped:
@@ -207,7 +207,7 @@ class Metrics:
 
         # A progress bar shows the remaining time itself, so only plain lines need it in the summary.
         remaining_s = (self._before + self._steps - step) * values["speed/seconds_per_step"]
-        self._summary = _format_summary(values, 0 if self._display._has_bar else remaining_s)
+        self._summary = _format_summary(values, 0 if self._display.has_bar else remaining_s)
         self._display.progress(step - self._before, self._summary)
 
     def advance(self, step: int, samples: int, batch: int) -> None:

@@ -19,7 +19,7 @@ from rich.progress import (
     TimeRemainingColumn,
 )
 
-from faceloom.runtime.logs import _JSON_ONLY, NOTE
+from faceloom.runtime.logs import JSON_ONLY, NOTE
 
 _logger = logging.getLogger(__name__)
 
@@ -35,7 +35,7 @@ class Display:
 
     def __init__(self, console: Console) -> None:
         self._console = console
-        self._has_bar = console.is_terminal
+        self.has_bar = console.is_terminal
         self._stage = ""
         self._steps = 0
         self._shown_at = -_PLAIN_EVERY_S
@@ -47,7 +47,7 @@ class Display:
         """Begin a stage with the given name and number of steps."""
         self._stage = stage
         self._steps = steps
-        if not self._has_bar:
+        if not self.has_bar:
             return
         if self._bar is None:
             self._bar = Progress(
@@ -72,7 +72,7 @@ class Display:
         text = f"{self._stage}: {done} of {self._steps} steps; {details}".removesuffix("; ")
         if done == self._steps or time.monotonic() - self._logged_at >= _LOG_EVERY_S:
             self._logged_at = time.monotonic()
-            _logger.info("%s", text, extra=_JSON_ONLY)
+            _logger.info("%s", text, extra=JSON_ONLY)
 
         if self._bar is not None and self._task is not None:
             used_columns = _BAR_COLUMNS + len(f"{self._stage}  {self._steps}/{self._steps} 00:00:00 00:00:00 ")
@@ -89,7 +89,7 @@ class Display:
         """Print a line, above the bar if there is one. A leading ``note:`` or ``warning:`` sets its level in the log."""
         label, _, message = text.partition(": ")
         level = _LEVEL_BY_LABEL.get(label, logging.INFO)
-        _logger.log(level, "%s", message if label in _LEVEL_BY_LABEL else text, extra=_JSON_ONLY)
+        _logger.log(level, "%s", message if label in _LEVEL_BY_LABEL else text, extra=JSON_ONLY)
         self._print(text)
 
     def _print(self, text: str) -> None:
@@ -108,7 +108,7 @@ class Display:
             self._bar = self._task = None
 
 
-def _make_console() -> Console:
+def make_console() -> Console:
     """Create the console for standard output, which prints text as it is."""
     return Console(highlight=False, markup=False, emoji=False)
 

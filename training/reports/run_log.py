@@ -18,7 +18,7 @@ from typing import Any, BinaryIO
 from faceloom.runtime.logs import JsonLines
 from faceloom.storage.whole_files import read_bytes
 from faceloom.training.reports.uploads import growing_files
-from faceloom.training.run_folder import _LOG
+from faceloom.training.run_folder import LOG
 
 logger = logging.getLogger(__name__)
 
@@ -72,15 +72,15 @@ class RunLog(logging.Handler):
         if not self._should_open:
             return
         with ExitStack() as opened:
-            folder, upload = opened.enter_context(growing_files(self._out, [_LOG]))
-            file = opened.enter_context((folder / _LOG).open("a+b", buffering=0))
+            folder, upload = opened.enter_context(growing_files(self._out, [LOG]))
+            file = opened.enter_context((folder / LOG).open("a+b", buffering=0))
             self._should_open = False
             file.seek(0)
             if not _LINE_START.startswith(file.read(len(_LINE_START))):
                 logging.getLogger("faceloom").removeHandler(self)
                 logger.warning(
                     "%s was not written by Faceloom, so this run will not write a log; move or rename the file",
-                    self._out / _LOG,
+                    self._out / LOG,
                 )
                 return
 
@@ -115,7 +115,7 @@ def read_warnings(run: Path) -> list[dict[str, Any]]:
         The ``time``, ``level`` and ``message`` of each, and the ``count`` of the messages for which it stands.
     """
     try:
-        lines = read_bytes(run / _LOG).splitlines()
+        lines = read_bytes(run / LOG).splitlines()
     except OSError:  # Earlier releases kept no log.
         return []
     warnings: dict[str, dict[str, Any]] = {}

@@ -11,7 +11,7 @@ from typing import Any
 
 from faceloom.errors import UserError
 from faceloom.shards.dataset import RECORD_NAME
-from faceloom.shards.format.finding import _lacks_file
+from faceloom.shards.format.finding import lacks_file
 from faceloom.shards.layers import layer_record_path
 from faceloom.shards.reading.files import find_earlier, load_records
 from faceloom.shards.reading.skipped import LEFT_OUT_KEY, SkippedSamples
@@ -27,7 +27,7 @@ def find_run_record(folder: Path) -> dict[str, Any]:
     """Return the record of the run in ``folder``, or an empty dictionary if there is none. Raise :class:`UserError` if
     it is damaged.
     """
-    return {} if _lacks_file(folder, RECORD) else read_record(folder)
+    return {} if lacks_file(folder, RECORD) else read_record(folder)
 
 
 def find_run_unless_dataset(folder: Path) -> dict[str, Any]:
@@ -36,7 +36,7 @@ def find_run_unless_dataset(folder: Path) -> dict[str, Any]:
     A dataset takes precedence, and gives an empty dictionary too. A folder whose storage is failing may count as a
     dataset, whose reader then reports the error.
     """
-    return find_run_record(folder) if _lacks_file(folder, RECORD_NAME) else {}
+    return find_run_record(folder) if lacks_file(folder, RECORD_NAME) else {}
 
 
 def find_start_record(start: Path | None) -> dict[str, Any]:

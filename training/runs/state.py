@@ -23,7 +23,7 @@ from faceloom.runtime.jobs import lease_file
 from faceloom.runtime.jobs.lease_file import Holder
 from faceloom.runtime.jobs.state import JobStatus
 from faceloom.runtime.jobs.termination import is_caused_by_interrupt
-from faceloom.runtime.logs import _JSON_ONLY, NOTE
+from faceloom.runtime.logs import JSON_ONLY, NOTE
 from faceloom.storage.guard import suspend_guard
 from faceloom.storage.storage_errors import scrubbed
 from faceloom.storage.urls import is_remote
@@ -132,7 +132,7 @@ class RunStateWriter:
         with self._failure_lock, suppress(Exception), suspend_guard():
             if self._is_active and self._leads and not self._has_logged_failure:
                 self._has_logged_failure = True
-                logger.critical("%s", failure.describe() if failure else message, extra=_JSON_ONLY)
+                logger.critical("%s", failure.describe() if failure else message, extra=JSON_ONLY)
             if self._prepare() and lease_file.read(path := self._out / HEARTBEATS / _FAILURE_FILE) is None:
                 holder = replace(self._me, renewed_at=time.time(), ended="failed", error=scrubbed(message))
                 lease_file.create(path, replace(holder, state=asdict(failure) if failure else {}))

@@ -124,11 +124,11 @@ def find_run_towers(run: Path, *, weights: bool = True) -> tuple[TowerIdentity, 
         roots = [location(root) for root in record.get("data", ())]
         if weights and roots and config.data.face_tokens == "siglip":
             # Rebuild the run's data plan, whose digest is a hash of the datasets and their order. The digest also
-            # depends on how shards are shuffled together, so `_adopt_window_mode` switches to the run's way if that
+            # depends on how shards are shuffled together, so `adopt_window_mode` switches to the run's way if that
             # makes it match.
             recipe = Recipe(config.data, config.codec, config.reference, config.weight, seed=config.seed)
             plan = TrainingData(roots, recipe, record.get(LEFT_OUT, {}).get("data", {})).plan
-            plan._adopt_window_mode(digest := record["deciding"].get("samples"))
+            plan.adopt_window_mode(digest := record["deciding"].get("samples"))
             if plan.digest == digest:
                 return tuple(dict.fromkeys(filter(None, map(read_dataset_tower, roots))))
     return ()

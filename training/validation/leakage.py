@@ -69,7 +69,7 @@ class _ClipSet:
         return set()
 
 
-def _list_lineage_notes(run: Path, data: Sequence[Path], held_out: Path | None) -> list[str]:
+def list_lineage_notes(run: Path, data: Sequence[Path], held_out: Path | None) -> list[str]:
     """Return the warnings about a training run's datasets.
 
     They report repacked datasets that are out of date, and held-out people who occur in the training data of this run or
@@ -176,7 +176,7 @@ def _load_used_clips(use: DatasetUse, search_paths: Sequence[Path]) -> _ClipSet 
         return rows.filter(used_hashes.searchsorted(hashes, "right") > used_hashes.searchsorted(hashes))
 
     # The first root is the dataset that the user named, and the last one is the original build.
-    return _ClipSet(str(roots[0]), roots[-1], kept_clips(roots[-1], _select=select_used))
+    return _ClipSet(str(roots[0]), roots[-1], kept_clips(roots[-1], select=select_used))
 
 
 def _describe_overlap(val_set: _ClipSet, train_sets: Sequence[_ClipSet], train_label: str, advice: str) -> str | None:

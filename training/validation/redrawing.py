@@ -18,10 +18,10 @@ from faceloom.landmarks.stored import record_of
 from faceloom.shards.reading.motion_weight import by_latent
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.training.batches.datasets import HeldOut
-from faceloom.training.batches.loss_weight import _read_points_px
+from faceloom.training.batches.loss_weight import read_points_px
 from faceloom.training.cpu_models.shrunk import shrink_drawings
 from faceloom.training.encoding.codec import Codec, load_codec
-from faceloom.training.encoding.drawings import _draw_points, _get_reference_frame, _place_points
+from faceloom.training.encoding.drawings import draw_points, get_reference_frame, place_points
 from faceloom.training.encoding.latents import CELL, bfloat16_values
 from faceloom.training.encoding.shrink import shrunk
 from faceloom.training.networks.guider import latent_scale
@@ -45,7 +45,7 @@ class LandmarkRedrawer:
         """The settings that turn samples into the model's input. Its ``landmarks`` is ``rendered`` if the model takes
         drawings, and ``cached`` if it takes their latents.
         """
-        self._origin = held_out._origin
+        self._origin = held_out.origin
         """How the dataset's latents were made: the landmark ``backend``, the drawing settings ``landmarks``, and the
         settings of the ``codec``.
         """
@@ -56,19 +56,19 @@ class LandmarkRedrawer:
 
         # Take the points as they are drawn for training, and their depth from the stored landmarks. The head is fixed
         # in the pose of the reference frame, which is the portrait to animate.
-        points_px = _place_points(fields, self._backend, render_config)
+        points_px = place_points(fields, self._backend, render_config)
         depth = record_of(fields).points[..., 2]
-        frozen_head_points = freeze_head(points_px, depth, _get_reference_frame(fields["meta.json"], render_config))
+        frozen_head_points = freeze_head(points_px, depth, get_reference_frame(fields["meta.json"], render_config))
         return self._draw(frozen_head_points, fields), self._draw(freeze_lips(points_px, depth), fields)
 
     def retarget(self, fields: Fields, driver: Fields) -> Tensor:
         """Return landmarks that apply the motion of the sample ``driver`` to the reference face of the sample ``fields``."""
-        return self._draw(_place_points(fields, self._backend, self._origin.landmarks, record_of(driver)), fields)
+        return self._draw(place_points(fields, self._backend, self._origin.landmarks, record_of(driver)), fields)
 
     def _draw(self, points_px: np.ndarray, fields: Fields) -> Tensor:
         """Draw landmarks ``[T, 478, 2]``, and encode the drawings if the stage takes cached landmarks."""
         data_config = self._recipe.data
-        drawings = _draw_points(points_px, fields, self._origin.landmarks, data_config.layout)
+        drawings = draw_points(points_px, fields, self._origin.landmarks, data_config.layout)
 
         # `shrink` downscales the latents for CPUs. Training downscales the drawings too only with `keep_shrunk`.
         if self._recipe.landmarks == "rendered":
@@ -104,7 +104,7 @@ def mask_boxes(fields: Fields, cell_px: int) -> np.ndarray:
         cell_px: The side length of a cell in pixels.
     """
     masks = np.zeros((2, FRAMES, HEIGHT // cell_px, WIDTH // cell_px), bool)
-    for frame, points in enumerate(_read_points_px(fields)[: fields["meta.json"]["n_valid"]]):
+    for frame, points in enumerate(read_points_px(fields)[: fields["meta.json"]["n_valid"]]):
         if np.isfinite(points).all():
             cells = points.clip(0).astype(int) // cell_px
             for mask, region_cells in zip(masks, (cells, cells[MOUTH_LANDMARKS]), strict=True):

@@ -39,7 +39,7 @@ from faceloom.training.validation.cadence import list_noisy_timesteps
 from faceloom.training.validation.guard import ValidationGuard
 from faceloom.training.validation.redrawing import LandmarkRedrawer, mask_face_and_mouth
 from faceloom.training.validation.uses import INPUTS, compute_ablation_losses, summarise_ratios
-from faceloom.training.validation.video import _make_panels, _write_panels
+from faceloom.training.validation.video import make_panels, write_panels
 
 logger = logging.getLogger(__name__)
 
@@ -61,7 +61,7 @@ class Validation:
         schedule_config: The contents of the model's ``scheduler_config.json``.
         dtype: The dtype of the model's inputs.
         out: The run's folder.
-        _guard: Lets all ranks skip a part of the validation that fails on one of them. Without it, errors propagate.
+        guard: Lets all ranks skip a part of the validation that fails on one of them. Without it, errors propagate.
     """
 
     def __init__(
@@ -72,7 +72,7 @@ class Validation:
         world: World,
         dtype: torch.dtype,
         out: AnyPath,
-        _guard: ValidationGuard | None = None,
+        guard: ValidationGuard | None = None,
     ) -> None:
         self._config = config
         self._held_out = held_out
@@ -83,7 +83,7 @@ class Validation:
         self._out = location(out)
         self._frozen_landmarks: dict[str, tuple[Tensor, Tensor]] = {}
         """The latents of each clip's landmarks with a motionless head and with motionless lips, by clip id."""
-        self._guard = _guard or ValidationGuard(world, strict=True)
+        self._guard = guard or ValidationGuard(world, strict=True)
         self._reported_omissions: set[str] = set()
 
     def losses(self, model: nn.Module) -> dict[str, float]:
@@ -144,7 +144,7 @@ class Validation:
         """
         return [_write_video(path, panels) for path, _, panels in self._generate_videos(model, step, None)]
 
-    def _measure_all(
+    def measure_all(
         self, model: nn.Module, step: int, uses_clips: Sequence[int], other_person_clips: Mapping[int, int]
     ) -> dict[str, float]:
         """Return the losses, the use of each input and the videos' scores, by name, and write the videos.
@@ -184,7 +184,7 @@ class Validation:
         with _evaluating(model):
             for row, is_own_clip in self._iter_rank_clips(num_clips):
                 clip_index = clip_indices[row]
-                fields = self._held_out._read_landmarks(clip_index)
+                fields = self._held_out.read_landmarks(clip_index)
                 frozen_landmarks = self._get_frozen_landmarks(fields, redrawer)
                 masks = mask_face_and_mouth(fields, self._held_out.recipe.data.shrink)
 
@@ -232,7 +232,7 @@ class Validation:
             with self._skip_on_error(f"the files in {path.parent}"):
                 _write_video(path, panels)
             reference, _, true_frames, generated_frames = panels.values()
-            num_valid_frames = self._held_out._read_landmarks(driver_index)["meta.json"]["n_valid"]
+            num_valid_frames = self._held_out.read_landmarks(driver_index)["meta.json"]["n_valid"]
 
             # Skip the padding, and frame 0 if the layout puts the reference there.
             scored_frames = slice(int(self._held_out.recipe.data.layout == "ref1+48"), num_valid_frames)
@@ -278,7 +278,7 @@ class Validation:
                 name = prepared.clip_ids[0] if driver_index == clip_index else None
                 if driver_index != clip_index:
                     with self._skip_on_error("the video driven by another person"):
-                        portrait, motion = map(self._held_out._read_landmarks, (clip_index, driver_index))
+                        portrait, motion = map(self._held_out.read_landmarks, (clip_index, driver_index))
                         landmarks = LandmarkRedrawer(self._held_out).retarget(portrait, motion).to(landmarks)
                         name = portrait["__key__"] + DRIVEN_BY_SEPARATOR + motion["__key__"]
 
@@ -295,7 +295,7 @@ class Validation:
                 )
                 if is_own_clip and name:
                     codec = codec or self._load_codec()
-                    panels = _make_panels(
+                    panels = make_panels(
                         codec, self._held_out, clip_index, driver_index, landmarks, latents, prepared.scale
                     )
                     yield folder / f"{name}.mp4", driver_index, panels
@@ -352,7 +352,7 @@ def _evaluating(model: nn.Module) -> Iterator[None]:
 def _write_video(path: Path, panels: dict[str, np.ndarray]) -> Path:
     """Write the panels side by side as a video, creating its folder if necessary, and return its path."""
     make_folder(path.parent)
-    _write_panels(path, panels)
+    write_panels(path, panels)
     return path
 
 

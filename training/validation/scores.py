@@ -10,7 +10,7 @@ from faceloom.evaluation.compare import against_driver
 from faceloom.evaluation.config import EvaluateConfig
 from faceloom.evaluation.footage import of_frames
 from faceloom.evaluation.measure import LEAST_FRAMES
-from faceloom.evaluation.networks.loading import Networks, _fetch_dlib, load_networks
+from faceloom.evaluation.networks.loading import Networks, fetch_dlib, load_networks
 from faceloom.evaluation.track import FaceTracker
 from faceloom.evaluation.video import Measurer
 from faceloom.landmarks.landmarker import landmarker_file
@@ -52,7 +52,7 @@ def score_video(generated: np.ndarray, driver: np.ndarray, reference: np.ndarray
 
         # Add `identity_distance`. The measurer serves only for this, so its set of metrics ("v2") has no effect.
         measurer = Measurer(tracker, _load_recogniser(), ["v2"], EvaluateConfig())
-        measures |= measurer._measure_similarities(footage, face_track, reference)
+        measures |= measurer.measure_similarities(footage, face_track, reference)
 
     # Each measure has the number of frames on which it is based, and a reason if it has no value.
     if unreliable_metrics := [name for name in _METRICS if name in measures and measures[name].frames < LEAST_FRAMES]:
@@ -67,7 +67,7 @@ def score_video(generated: np.ndarray, driver: np.ndarray, reference: np.ndarray
 @cache  # a node without a network tries the download only once
 def _load_recogniser() -> Networks:
     """Load dlib's face recognition models on the CPU, and download them first if necessary."""
-    return load_networks(_fetch_dlib(), "cpu")
+    return load_networks(fetch_dlib(), "cpu")
 
 
 def average_scores(videos: Sequence[Mapping[str, float]]) -> dict[str, float]:

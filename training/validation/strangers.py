@@ -27,7 +27,7 @@ def pair_with_other_people(root: Path, held_out: HeldOut, indices: Sequence[int]
         """Return the source video of a clip, and the ids and names of all known people in that source."""
         # The landmark fields are read only for the sample's metadata. The source is in the set, so that two clips of
         # one video never count as different people, even if nobody in it is known.
-        source = "{dataset}/{source_key}".format_map(held_out._read_landmarks(clip_index)["meta.json"])
+        source = "{dataset}/{source_key}".format_map(held_out.read_landmarks(clip_index)["meta.json"])
         return {source, *people[source]}
 
     partners = {}

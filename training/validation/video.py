@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 
 from faceloom.shards.schema import FPS, HEIGHT, WIDTH
-from faceloom.shards.video import _GENERATED_COMMENT, encode_video
+from faceloom.shards.video import GENERATED_COMMENT, encode_video
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.whole_files import write_atomic
 from faceloom.training.batches.datasets import HeldOut
@@ -20,7 +20,7 @@ from faceloom.training.encoding.decoding import whole_frames
 _CAPTION_HEIGHT_PX = 32
 
 
-def _make_panels(
+def make_panels(
     codec: Codec,
     held_out: HeldOut,
     clip_index: int,
@@ -50,14 +50,14 @@ def _make_panels(
     }
 
 
-def _write_panels(path: AnyPath, panels: dict[str, np.ndarray]) -> None:
+def write_panels(path: AnyPath, panels: dict[str, np.ndarray]) -> None:
     """Write the panels side by side as one video, each below its caption, and tag the video as generated."""
     heading = np.concatenate([_make_caption(name, WIDTH) for name in panels], axis=1)
     frames = (
         np.concatenate([heading, np.concatenate(panel_frames, axis=1)])
         for panel_frames in zip(*panels.values(), strict=True)
     )
-    write_atomic(location(path), encode_video(frames, FPS, _comment=_GENERATED_COMMENT))
+    write_atomic(location(path), encode_video(frames, FPS, comment=GENERATED_COMMENT))
 
 
 def _make_caption(text: str, width: int) -> np.ndarray:

@@ -62,7 +62,7 @@ def _read(path: Path, reader: FaceReader) -> _Portrait:
 
 def _compare_tones(portraits: list[_Portrait]) -> None:
     picture, portraits = (
-        Picture()._with_versions(choose_newest()),
+        Picture().with_weight_versions(choose_newest()),
         sorted(portraits, key=lambda each: each[0].T[*each[1][_CHEEKS].T.astype(int)].mean()),
     )
     weights, groups = picture.load("cpu"), (portraits[: len(portraits) // 6], portraits[len(portraits) // 2 :])

@@ -146,7 +146,7 @@ def _measure_lip_ratios(people: People, config: TrainConfig, run: Path) -> Itera
     redrawer = LandmarkRedrawer(held_out)
     schedule = NoiseSchedule(load_schedule_config(config.model))
     for index in range(len(held_out)):
-        fields = held_out._read_landmarks(index)
+        fields = held_out.read_landmarks(index)
         inputs = model_inputs(held_out.prepared([index], 999), schedule, None, torch.float32)
         _, frozen_lips = redrawer.draw_frozen_landmarks(fields)
         mouth_mask = mask_face_and_mouth(fields, config.data.shrink)[1:]

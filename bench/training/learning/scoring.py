@@ -16,7 +16,7 @@ from faceloom.landmarks.topology import MOUTH_CORNERS
 from faceloom.shards.reading.motion_weight import by_latent
 from faceloom.shards.schema import FPS, WIDTH
 from faceloom.training.batches.datasets import HeldOut
-from faceloom.training.batches.loss_weight import _mask_mouth_and_eyes, _read_points_px
+from faceloom.training.batches.loss_weight import _mask_mouth_and_eyes, read_points_px
 from faceloom.training.batches.prepared import Recipe
 from faceloom.training.checkpoints.files import Checkpoint
 from faceloom.training.config import TrainConfig
@@ -49,7 +49,7 @@ def score_lips(config: TrainConfig, checkpoint: Checkpoint, root: Path, gauge: G
     for number in range(len(held_out)):
         clip = held_out.prepared([number], 999)
         fields = kept_sample(root, clip.clip_ids[0])
-        record, points_px = record_of(fields), _read_points_px(fields)
+        record, points_px = record_of(fields), read_points_px(fields)
         opening = mouth_aspect_ratio(record.points, record.width, record.height)
         given = model_inputs(clip, NoiseSchedule(schedule), None, torch.float32).arguments
         truth = _decode(clip.video.transpose(1, 2))

@@ -23,7 +23,7 @@ from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.schema import FPS, HEIGHT, WIDTH, decode_field
 from faceloom.shards.video import decode_video
 from faceloom.training.config import RenderConfig, ValidationConfig
-from faceloom.training.encoding.drawings import REFERENCE_STYLE, _list_landmark_fields, _place_points
+from faceloom.training.encoding.drawings import REFERENCE_STYLE, list_landmark_fields, place_points
 from faceloom.training.validation.scores import _load_recogniser
 from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 
@@ -60,7 +60,7 @@ class Strangers:
     ) -> dict[str, float]:
         other = (number + 1) % len(self._samples)
         sample, truth = self._samples[number], self._truths[number]
-        portrait, points_px = sample["frames"][0], _place_points(sample, self._backend, _RENDER)
+        portrait, points_px = sample["frames"][0], place_points(sample, self._backend, _RENDER)
         face, own = align_face(portrait, points_px[0]), draw(points_px[0], HEIGHT, WIDTH, REFERENCE_STYLE)
 
         def animate(points_px: np.ndarray) -> np.ndarray:
@@ -69,7 +69,7 @@ class Strangers:
                 [*pipeline(portrait, face, drawings, own, steps=config.video_steps, guidance=config.guidance)]
             )
 
-        crossed_px = _place_points(sample, self._backend, _RENDER, record_of(self._samples[other]))
+        crossed_px = place_points(sample, self._backend, _RENDER, record_of(self._samples[other]))
         videos = [*map(animate, (points_px, np.roll(points_px, FPS, axis=0), crossed_px))]
         same, late, crossed = (self._tracker.track(of_frames(frames, FPS)) for frames in videos)
         beside = np.concatenate([self._samples[other]["frames"], videos[2]], axis=2)
@@ -91,7 +91,7 @@ class Strangers:
 
 
 def _read_samples(root: Path) -> Iterator[dict[str, Any]]:
-    fields = [*_list_landmark_fields("mediapipe"), "video.mp4"]
+    fields = [*list_landmark_fields("mediapipe"), "video.mp4"]
     dataset, sources = ShardedDataset(root, fields, leave_out=True), set()
     for number in range(len(dataset)):
         meta = dataset.read_file(number, "meta.json")

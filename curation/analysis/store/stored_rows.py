@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from faceloom.shards.side_tables.analysis import AnalysisRecord, ClipTables, read_table, table_path
-from faceloom.storage.transfers import _split_remote_path, current
+from faceloom.storage.transfers import current, split_remote_path
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import map_parts, read_range
 
@@ -93,7 +93,7 @@ def _get_file_size(path: Path) -> int:
     """Return the size of a local or remote file, in bytes."""
     if not is_remote(path):
         return path.stat().st_size
-    system, key = _split_remote_path(path)
+    system, key = split_remote_path(path)
     return int(current().run(f"reading {path}", partial(system.size, key)) or 0)
 
 

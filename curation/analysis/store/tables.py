@@ -30,7 +30,7 @@ from faceloom.curation.frames.timed_boxes import TimedBox
 from faceloom.curation.overlays.overlays import ShotOverlays
 from faceloom.curation.quality.mishaps import CONVERSION_ERROR_NAMES
 from faceloom.curation.shots.steps import FLOW, NUM_MAP_CHANNELS, FrameStepMaps
-from faceloom.landmarks.landmarker import Box, Face, Region, _FittedDetection
+from faceloom.landmarks.landmarker import Box, Face, FittedDetection, Region
 from faceloom.landmarks.mediapipe.face_networks import Detection
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
 from faceloom.shards.side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
@@ -196,9 +196,9 @@ def _encode_census(census_frames: CensusFrames) -> Row:
     """
 
     def encode_face(face: Face) -> Row:
-        # ``_sighting`` is the raw detection behind the landmarks, which tracking may reuse in the next frame. It is
+        # ``sighting`` is the raw detection behind the landmarks, which tracking may reuse in the next frame. It is
         # stored as the searched ``region`` and nine numbers: the score, two corners and two eyes.
-        sighting = face._sighting
+        sighting = face.sighting
         silhouettes = (census_frames.beside or {}).get(id(face))
         detection = sighting and sighting.detection
         return {
@@ -235,7 +235,7 @@ def _decode_census(row: Row) -> CensusFrames:
         sighting = None
         if entry["region"] is not None:
             score, *coordinates = entry["detection"]
-            sighting = _FittedDetection(
+            sighting = FittedDetection(
                 tuple(entry["region"]), Detection(score, *np.reshape(coordinates, (2, 2, 2))), box
             )
         faces.append(Face(points, blendshapes, box, entry["score"], entry["enlarged"], sighting))

@@ -12,7 +12,7 @@ from faceloom.curation.manifest.survey import ListingCache
 from faceloom.storage.archives.names import is_archive
 from faceloom.storage.file_kinds import HEAD_BYTES, VIDEO_HEADER_PATTERN
 from faceloom.storage.location import location
-from faceloom.storage.urls import _is_url
+from faceloom.storage.urls import is_url
 from faceloom.storage.whole_files import read_range
 
 _HASH_NAME_PATTERN = re.compile(r"[0-9a-fA-F-]+")
@@ -45,7 +45,7 @@ def read_head(path: str, count: int = HEAD_BYTES) -> bytes:
     Raises:
         OSError: If the file cannot be read.
     """
-    can_be_read = _is_url(path) or os.path.isfile(path)  # noqa: PTH113 - a pipe would wait forever
+    can_be_read = is_url(path) or os.path.isfile(path)  # noqa: PTH113 - a pipe would wait forever
     return read_range(location(path), 0, count) if can_be_read else b""
 
 

@@ -30,7 +30,7 @@ from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.shards.format.photos import is_photo
 from faceloom.storage.archives.names import get_archive_stem, is_archive, split_member_path
 from faceloom.storage.file_kinds import is_video
-from faceloom.storage.urls import _is_url
+from faceloom.storage.urls import is_url
 from faceloom.video.playlists.names import is_playlist
 
 Skip = Callable[[str], bool]
@@ -68,7 +68,7 @@ def walk_footage(
     archive_and_member = split_member_path(root)
     if archive_and_member and not archive_and_member[1]:
         _add_archive(listing_cache, contents, archive_and_member[0], "", skip, listing)
-    elif _is_url(root):
+    elif is_url(root):
         _add_listed_folders(listing_cache, contents, root, "", skip, listing)
     else:
         contents.places = dict(iter_with_progress(_walk_local(contents, skip, listing), None, "folder"))

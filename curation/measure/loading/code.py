@@ -67,12 +67,13 @@ def find_measure_class(spec: str, base: type[Measure] = Measure) -> type[Measure
         attribute: candidate
         for attribute, candidate in vars(module).items()
         if isinstance(candidate, type) and issubclass(candidate, Measure) and candidate not in (Measure, base)
-        if attribute == class_name or (candidate.__module__ == module.__name__ and candidate._noun == base._noun)
+        if attribute == class_name
+        or (candidate.__module__ == module.__name__ and candidate.plugin_noun == base.plugin_noun)
     }
     if class_name in classes or (not class_name and len(classes) == 1):
         return classes[class_name or next(iter(classes))]
     advice = f"choose one of: {', '.join(f'{module_or_file}:{attribute}' for attribute in classes)}"
-    noun = base._noun
+    noun = base.plugin_noun
     problem = f"has no {noun} {class_name}" if class_name else f"has several {noun}s" if classes else f"has no {noun}"
     raise UserError(
         f"{label}: {module_or_file} {problem}; {advice if classes else f'subclass faceloom.{base.__name__}'}"
@@ -173,7 +174,7 @@ class SerialisedMeasure:
             return cls(tuple(sources), cloudpickle.dumps(measure))  # type: ignore[no-untyped-call,unused-ignore]
         except Exception as error:
             raise UserError(
-                f"the {measure._noun} {type(measure).__name__} cannot be sent to workers ({error}); open files and "
+                f"the {measure.plugin_noun} {type(measure).__name__} cannot be sent to workers ({error}); open files and "
                 "load models in load(), or move the class into its own file"
             ) from None
 

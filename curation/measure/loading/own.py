@@ -142,18 +142,18 @@ def configure_measure(
     measure = find_measure_class(spec, base) if isinstance(spec, str) else spec
     measure_class = measure if isinstance(measure, type) else type(measure)
     if not issubclass(measure_class, Measure):
-        raise UserError(f"{spec!r} is not a {base._noun}; subclass faceloom.{base.__name__}")
-    if measure_class._noun != base._noun:
+        raise UserError(f"{spec!r} is not a {base.plugin_noun}; subclass faceloom.{base.__name__}")
+    if measure_class.plugin_noun != base.plugin_noun:
         command = "faceloom add" if issubclass(measure_class, Layer) else "faceloom measure"
         raise UserError(
-            f"{measure_class.__name__} is a {measure_class._noun}, not a {base._noun}; run it with: {command}"
+            f"{measure_class.__name__} is a {measure_class.plugin_noun}, not a {base.plugin_noun}; run it with: {command}"
         )
     _check_measure_class(measure_class, base)
     instance_settings = (
         {} if isinstance(measure, type) else {name: getattr(measure, name) for name in measure.model_fields_set}
     )
     name = get_measure_name(measure_class)
-    return load_tree(measure_class, {**settings.get(name, {}), **instance_settings}, f"{base._noun}s.{name}")
+    return load_tree(measure_class, {**settings.get(name, {}), **instance_settings}, f"{base.plugin_noun}s.{name}")
 
 
 def _check_measure_class(measure_class: type[Measure], base: type[Measure]) -> None:
@@ -197,7 +197,7 @@ class LoadedMeasure:
 
     def find_word_spans(self, shot: Shot) -> np.ndarray | None:
         """Return the start and end times of the words in ``shot``, ``[N, 2]``, or None if the measure does not know them."""
-        return self.measure._find_word_spans(shot)
+        return self.measure.find_word_spans(shot)
 
     def __call__(self, window: Window) -> dict[str, float]:
         """Measure ``window``, and return its statistics by ledger column.
@@ -208,7 +208,7 @@ class LoadedMeasure:
         numbers, texts = self.compute_results(window)
         if isinstance(window, SourceWindow):
             window.texts.update(texts)
-            window._statistics.update(numbers)
+            window.known_statistics.update(numbers)
         return numbers
 
     def compute_results(self, window: Window) -> tuple[dict[str, float], dict[str, str]]:
@@ -306,7 +306,7 @@ class DeclaredMeasure:
                 weights=tuple(measure.weight_hashes()),
                 statistics=measure.statistics,
                 text_columns=measure.text_columns,
-                vectors=measure._gives_vector,
+                vectors=measure.returns_packed_vector,
                 arrays=dict(measure.arrays) if isinstance(measure, Layer) else {},
                 # Drop the labels of Faceloom's own measures, which would change the fingerprint of a run that has
                 # already begun.
@@ -314,9 +314,11 @@ class DeclaredMeasure:
                 thresholds={limit.setting: _describe_threshold(measure, limit.setting) for limit in measure.limits},
             )
         except OSError as error:
-            raise UserError(f"the {measure._noun} {name} cannot read {error.filename}: {error.strerror}") from None
+            raise UserError(
+                f"the {measure.plugin_noun} {name} cannot read {error.filename}: {error.strerror}"
+            ) from None
         except ValidationError as error:
-            raise UserError(f"the {measure._noun} {name}: {_explain_validation_error(error)}") from None
+            raise UserError(f"the {measure.plugin_noun} {name}: {_explain_validation_error(error)}") from None
         memory_gib = measure.memory_gib
         window_s = measure.window_s
         uses_gpu = measure.uses_gpu
@@ -332,7 +334,7 @@ class DeclaredMeasure:
         # Only a user's measure has code hashes in its declaration.
         if self.code is None or self.declaration.code:
             return self
-        return DeclaredMeasure.from_measure(self.code.load_measure()._with_versions(versions))
+        return DeclaredMeasure.from_measure(self.code.load_measure().with_weight_versions(versions))
 
     def fetch(self) -> None:
         """Download the measure's files in this process, so that the user sees the progress or the error before Ray

@@ -41,8 +41,8 @@ def make_remote_measure(own: DeclaredMeasure, ask: RemoteMeasureCall) -> LoadedM
     call_remote = partial(ask, own.declaration.name)
     if isinstance(measure, Transcription):
         # This measure transcribes whole shots and uses the stored analysis, so it stays here. Only Whisper runs remotely.
-        # `_make_tools` bundles the local speech detector with that remote call, and `using` attaches them to the measure.
-        return LoadedMeasure(measure.using(measure._make_tools(partial(call_remote, _run_whisper))), prefix)
+        # `make_tools` bundles the local speech detector with that remote call, and `using` attaches them to the measure.
+        return LoadedMeasure(measure.using(measure.make_tools(partial(call_remote, _run_whisper))), prefix)
     return _RemoteMeasure(measure, prefix, there=call_remote)
 
 
@@ -60,7 +60,7 @@ class _RemoteMeasure(LoadedMeasure):
             answer: _MeasureResults | list[int] = self.there(_run_measure, sent_window)
             if not isinstance(answer, list):
                 return answer
-            sent_window.pictures.update(zip(answer, window._frames(np.array(answer)), strict=True))
+            sent_window.pictures.update(zip(answer, window.frames_at(np.array(answer)), strict=True))
 
 
 class _Lacking(BaseException):
@@ -73,7 +73,7 @@ class _Lacking(BaseException):
 class _SentWindow(Window):
     """A snapshot of a window that can be sent to another process, with only the frames that were requested so far.
 
-    The base class's public methods get their data from :meth:`_frames` and :meth:`_landmarks`.
+    The base class's public methods get their data from :meth:`frames_at` and :meth:`landmarks_at`.
 
     The public methods return copies, because a measure may write to them, and the arrays that Ray delivers are read-only.
 
@@ -87,7 +87,7 @@ class _SentWindow(Window):
 
         # Copy the results of the measures that have already run. ``landmarks(None)`` returns the landmarks of every
         # frame.
-        self._statistics = dict(window._statistics)
+        self.known_statistics = dict(window.known_statistics)
         self._points = window.landmarks(None)
         self._audio = window.audio()
         self.pictures: dict[int, np.ndarray] = {}
@@ -96,13 +96,13 @@ class _SentWindow(Window):
         """Return a copy of the window's audio, or None if it has none."""
         return None if self._audio is None else self._audio.copy()
 
-    def _frames(self, at: np.ndarray) -> Iterable[np.ndarray]:
+    def frames_at(self, at: np.ndarray) -> Iterable[np.ndarray]:
         """Return the frames at the indices ``at`` within the window, or raise :class:`_Lacking` if some were not sent."""
         if missing_positions := [position for position in at.tolist() if position not in self.pictures]:
             raise _Lacking(*missing_positions)
         return [self.pictures[position] for position in at.tolist()]
 
-    def _landmarks(self, at: np.ndarray) -> np.ndarray:
+    def landmarks_at(self, at: np.ndarray) -> np.ndarray:
         """Return a copy of the landmarks at the indices ``at`` within the window."""
         return np.take(self._points, at, axis=0)
 

@@ -67,14 +67,14 @@ class Studio:
             return None
 
     @property
-    def _is_diffusion_model(self) -> bool:
+    def is_diffusion_model(self) -> bool:
         """Whether the model uses the steps, the guidance and the seed. The small CPU models ignore all three."""
         return self._model_info is None or not self._model_info.trained_on.is_preview
 
     @property
-    def _model_note(self) -> str:
+    def model_note(self) -> str:
         """The warning about a toy model as a Markdown paragraph, or an empty string for a full-size model."""
-        note = self._model_info and self._model_info._note
+        note = self._model_info and self._model_info.note
         return f"\n\n**Note:** {note}." if note else ""
 
     def preview(self, kind: Any, upload: dict[str, Any] | None, stitch: str) -> tuple[str | None, str, bool]:
@@ -135,11 +135,11 @@ class Studio:
             raise UserError(_adapt_message_for_page(str(error), uploads)) from None
 
         notes = "".join(f" Note: {_adapt_message_for_page(note, uploads)}." for note in animation.notes)
-        seed_text = f" with seed {animation.seed}" if self._is_diffusion_model else ""
+        seed_text = f" with seed {animation.seed}" if self.is_diffusion_model else ""
         summary = (
             f"{animation.frames} frames, {animation.duration_s:.1f} s at {animation.fps} fps, "
             f"{animation.width}×{animation.height} px, {'with' if animation.sound else 'without'} audio; "
-            f"generated in {duration(animation.took_s)}{seed_text}.{notes}{self._model_note}"
+            f"generated in {duration(animation.took_s)}{seed_text}.{notes}{self.model_note}"
         )
         return str(animation.side_by_side), str(animation.out), summary
 
@@ -173,7 +173,7 @@ def page(studio: Studio, config: AnimateConfig) -> Any:
     ) as blocks:
         gr.Markdown(
             "# Faceloom\nUpload a portrait and a driving video. The portrait will move like the person in the "
-            f"video. Limits: {limits.max_mb} MB per file, {limits.max_seconds:g} s per video.{studio._model_note}"
+            f"video. Limits: {limits.max_mb} MB per file, {limits.max_seconds:g} s per video.{studio.model_note}"
         )
         usable_states = {"portrait": gr.State(False), "driving": gr.State(False)}
         inputs: dict[str, Any] = {}
@@ -197,7 +197,7 @@ def page(studio: Studio, config: AnimateConfig) -> Any:
                     value=config.steps,
                     label="Steps",
                     info="Number of denoising steps. More steps take longer.",
-                    visible=studio._is_diffusion_model,
+                    visible=studio.is_diffusion_model,
                 )
                 guidance = gr.Slider(
                     min(1.0, config.guidance),
@@ -206,7 +206,7 @@ def page(studio: Studio, config: AnimateConfig) -> Any:
                     step=0.5,
                     label="Guidance",
                     info="Classifier-free guidance scale for the face. 1 turns it off.",
-                    visible=studio._is_diffusion_model,
+                    visible=studio.is_diffusion_model,
                 )
                 seed = gr.Number(
                     config.seed,
@@ -214,7 +214,7 @@ def page(studio: Studio, config: AnimateConfig) -> Any:
                     minimum=0,
                     maximum=2**31 - 1,
                     label="Seed",
-                    visible=studio._is_diffusion_model,
+                    visible=studio.is_diffusion_model,
                 )
                 stitch = gr.Radio(
                     ["auto", "always", "never"],

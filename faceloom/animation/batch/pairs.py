@@ -33,7 +33,7 @@ class Row:
     portrait: Path
     driving: Path
     seed: int
-    _is_sample: bool = False
+    is_sample: bool = False
     """Whether the pair is an evaluation sample from a held-out dataset. As in training, the portrait then takes the
     place of driving frame 0, instead of preceding it (see :mod:`faceloom.animation.windows`).
     """

@@ -126,7 +126,7 @@ def read_results(folder: AnyPath, run: Mapping[str, str]) -> dict[str, dict[str,
     return {row["name"]: row for row in table.to_pylist()}
 
 
-def _read_settings(folder: AnyPath) -> dict[str, Any]:
+def read_settings(folder: AnyPath) -> dict[str, Any]:
     """Return the recorded settings of the batch in ``folder``, or an empty dict if it has no readable table."""
     try:
         return dict(json.loads((pq.read_schema(location(folder) / TABLE).metadata or {})[b"config"]))

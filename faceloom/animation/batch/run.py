@@ -21,7 +21,7 @@ import ray
 from faceloom import revisions
 from faceloom.animation.animate_config import AnimateConfig
 from faceloom.animation.batch.pairs import Row
-from faceloom.animation.batch.results import Outcome, _read_settings, read_results, still_holds, write_results
+from faceloom.animation.batch.results import Outcome, read_results, read_settings, still_holds, write_results
 from faceloom.animation.batch.worker import AnimateWorker
 from faceloom.animation.checkpoint import checkpoint_digest, find_checkpoint
 from faceloom.animation.out_of_memory import OutOfMemoryError
@@ -101,9 +101,9 @@ def plan_batch(checkpoint: AnyPath, config: AnimateConfig, rows: list[Row], fold
     # Evaluation samples from a held-out dataset, which are recognised by their paths, get the timing of training: the
     # portrait takes the place of driving frame 0 instead of preceding it (see `faceloom.animation.windows`). A batch that
     # has begun has recorded settings, and keeps its timing, so that its evaluation scores are not a mix of two.
-    if (_read_settings(folder) or {"timed_as_samples": any(sample_flags)}).get("timed_as_samples"):
+    if (read_settings(folder) or {"timed_as_samples": any(sample_flags)}).get("timed_as_samples"):
         output_settings["timed_as_samples"] = True
-        rows = [replace(row, _is_sample=is_sample) for row, is_sample in zip(rows, sample_flags, strict=True)]
+        rows = [replace(row, is_sample=is_sample) for row, is_sample in zip(rows, sample_flags, strict=True)]
 
     run = {
         "faceloom": revisions.ANIMATION,
@@ -122,7 +122,7 @@ def _restore_keep_look(config: AnimateConfig, folder: Path) -> AnimateConfig:
     ``portrait.keep_look`` changes how a portrait is cropped and blended, so all videos of a batch must agree on it. It
     is on by default, but is recorded only if it is on, so recorded settings without it mean False.
     """
-    saved_portrait_settings = _read_settings(folder).get("portrait")
+    saved_portrait_settings = read_settings(folder).get("portrait")
     if not saved_portrait_settings or "keep_look" in config.portrait.model_fields_set:
         return config
     portrait_config = config.portrait.model_copy(update={"keep_look": saved_portrait_settings.get("keep_look", False)})

@@ -63,7 +63,7 @@ class PairAnimator:
         try:
             prepared = prepare(row.pair(self._folder), self._model, self._reader, config)
             stage = "animate"
-            animation = animate(replace(prepared, _is_sample=row._is_sample), self._model, config)
+            animation = animate(replace(prepared, is_sample=row.is_sample), self._model, config)
 
             # The memory plan's ``told`` says how the GPU's memory is used, or warns that a CPU run lacks memory. It may
             # be empty.

@@ -18,7 +18,7 @@ import numpy.typing as npt
 
 from faceloom.audit.marks.marked import ReviewMark
 from faceloom.audit.thresholds.limits import Limit, Values
-from faceloom.audit.thresholds.proposals import LEAST_CORRECTED, _group_limits_by_setting
+from faceloom.audit.thresholds.proposals import LEAST_CORRECTED, group_limits_by_setting
 
 SIGNIFICANCE_LEVEL = 0.05
 """The maximum probability that a limit is blamed for drops that are unrelated to every statistic."""
@@ -60,7 +60,7 @@ def find_explaining_limits(
     # is one candidate per setting, represented by the first limit that the setting controls.
     candidates = [
         (setting_limits[0], np.nan_to_num(badness, nan=-np.inf))
-        for setting_limits, _, badness in _group_limits_by_setting(limits, columns)
+        for setting_limits, _, badness in group_limits_by_setting(limits, columns)
     ]
     while candidates and (
         best_cut := _find_significant_cut(

@@ -18,7 +18,7 @@ import numpy as np
 from faceloom.audit.marks.blame import SIGNIFICANCE_LEVEL, find_explaining_limits, is_unexplained_drop
 from faceloom.audit.marks.marked import ReviewMark, is_mark
 from faceloom.audit.thresholds.limits import Limit, Values
-from faceloom.audit.thresholds.proposals import Proposal, _group_limits_by_setting, from_reviews
+from faceloom.audit.thresholds.proposals import Proposal, from_reviews, group_limits_by_setting
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, ReviewDecision
 
@@ -125,7 +125,7 @@ def _describe_rejected_samples(
 
     # The sign is 1 for a maximum and -1 for a minimum. The badness is each sample's statistic times the sign, so larger
     # is always worse.
-    for setting_limits, sign, badness in _group_limits_by_setting(
+    for setting_limits, sign, badness in group_limits_by_setting(
         [limit for limit in limits if limit.setting in proposed_values], sample_statistics
     ):
         setting = str(setting_limits[0].setting)

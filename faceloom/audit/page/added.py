@@ -17,7 +17,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.audit.page.histograms import _HistogramBuilder
+from faceloom.audit.page.histograms import HistogramBuilder
 from faceloom.audit.page.packing import pack_columns
 from faceloom.curation.audio.said import WORDS_COLUMN
 from faceloom.host.messages.commands import quote_path
@@ -187,7 +187,7 @@ class _NumericTally:
         self._lower_limits = [limit.value for limit in limits if not limit.at_most and not limit.absolute]
         self._lower_limits += [-limit.value for limit in limits if limit.at_most and limit.absolute]
         self._upper_limits = [limit.value for limit in limits if limit.at_most]
-        self._histogram_builder = _HistogramBuilder(
+        self._histogram_builder = HistogramBuilder(
             [*self._lower_limits, *self._upper_limits], countable=column.kind == "integer"
         )
 

@@ -24,7 +24,7 @@ import pyarrow.compute as pc
 
 from faceloom.audit.explain import source_text
 from faceloom.audit.page.controls import control, settings_read
-from faceloom.audit.page.histograms import Histogram, _HistogramBuilder, round_step
+from faceloom.audit.page.histograms import Histogram, HistogramBuilder, round_step
 from faceloom.audit.page.limits import Limit, describe, limits
 from faceloom.audit.page.packing import pack_columns, pack_json
 from faceloom.audit.page.strata import Stratum
@@ -92,7 +92,7 @@ def rule_texts(config: CurationConfig | None = None) -> list[dict[str, Any]]:
     ]
 
 
-class _ChartBuilder:
+class ChartBuilder:
     """Builds the page's histograms and controls from ledger rows that arrive in batches.
 
     Pass every batch to :meth:`survey`, and then every batch to :meth:`count`.
@@ -101,7 +101,7 @@ class _ChartBuilder:
     def __init__(self, config: CurationConfig) -> None:
         self._config = config
         self._all_limits = limits(rules_under(config))
-        self._histogram_builders: dict[Expression, _HistogramBuilder] = {}
+        self._histogram_builders: dict[Expression, HistogramBuilder] = {}
 
     def survey(self, columns: Columns, num_rows: int) -> None:
         """Record the range of every statistic, and of every expression that has a limit, in the first pass."""
@@ -111,7 +111,7 @@ class _ChartBuilder:
                 thresholds = [float(evaluate(limit.threshold, {}, config)) for limit in self._get_limits_on(value)]
                 # A fraction is not a count, even if it happens to be 0 or 1 in every clip.
                 is_countable = all(statistics_under(config)[name].unit != "share" for name in statistics_in(value))
-                self._histogram_builders[value] = _HistogramBuilder(thresholds, is_countable)
+                self._histogram_builders[value] = HistogramBuilder(thresholds, is_countable)
         for value, builder in self._histogram_builders.items():
             builder.survey(np.broadcast_to(evaluate(value, columns, config), num_rows))
 
@@ -286,7 +286,7 @@ def strata_json(strata: Sequence[Stratum]) -> list[dict[str, Any]]:
     ]
 
 
-class _FailureTally:
+class FailureTally:
     """Counts the failed clips by stage and error, in ledger rows that arrive in batches."""
 
     def __init__(self) -> None:
@@ -328,7 +328,7 @@ class _FailureTally:
         ]
 
 
-class _LicenceTally:
+class LicenceTally:
     """Counts ledger rows that arrive in batches, by licence and outcome."""
 
     def __init__(self) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.audit.page.rows import _DATASETS_SHOWN
+from faceloom.audit.page.rows import DATASETS_SHOWN
 from faceloom.curation.accounting.table import conform_ledger_columns
 from faceloom.shards.format.photos import drop_photo_stretches
 
@@ -43,7 +43,7 @@ class DatasetTally:
         ``others`` instead of a name.
         """
         names = sorted({*self._clips, *self._seconds}, key=lambda name: (-self._describe([name])["lost"], name))
-        listed_names = names if len(names) <= _DATASETS_SHOWN else names[: _DATASETS_SHOWN - 1]
+        listed_names = names if len(names) <= DATASETS_SHOWN else names[: DATASETS_SHOWN - 1]
         others = (
             [self._describe(other_names) | {"others": len(other_names)}]
             if (other_names := names[len(listed_names) :])

@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from faceloom.audit.page.previews import _PREVIEW_CRF, _PREVIEW_FPS, Preview, _compute_preview_size
+from faceloom.audit.page.previews import PREVIEW_CRF, PREVIEW_FPS, Preview, compute_preview_size
 from faceloom.audit.page.shown import ExportLookup
 from faceloom.audit.page.stills import encode_thumbnail, resize_frame
 from faceloom.audit.sources import format_error_note
@@ -45,10 +45,10 @@ def make_exported_preview(export: ExportLookup, row: Mapping[str, Any]) -> Previ
     """
     try:
         probed = probe(str(_find_video(export, row)))
-        frames = FrameReader(probed).frames(sample_indices(probed.pts_s, _PREVIEW_FPS))
+        frames = FrameReader(probed).frames(sample_indices(probed.pts_s, PREVIEW_FPS))
         return Preview(
             encode_video(
-                (resize_frame(frame, _compute_preview_size(frame)) for frame in frames), _PREVIEW_FPS, _PREVIEW_CRF
+                (resize_frame(frame, compute_preview_size(frame)) for frame in frames), PREVIEW_FPS, PREVIEW_CRF
             )
         )
     except Exception as error:  # Any error should cost the page only this preview.

@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.shards.dataset import index_path, tar_path
-from faceloom.shards.index import DamageError, Entry, _read_index_table, read_field
+from faceloom.shards.index import DamageError, Entry, read_field, read_index_table
 
 _MAX_CACHED_INDEXES = 32
 
@@ -43,7 +43,7 @@ class SampleFieldReader:
         """Read the index of a part, or raise :class:`DamageError` if it is missing or damaged."""
         path = index_path(self.dataset, part)
         try:
-            return _read_index_table(path)
+            return read_index_table(path)
         except DamageError as error:
             if isinstance(error.__cause__, FileNotFoundError):
                 raise DamageError(f"{path} does not exist") from None

@@ -29,7 +29,7 @@ from faceloom.audit.page.exported import get_exported_prompt, make_exported_prev
 from faceloom.audit.page.fields import SampleFieldReader
 from faceloom.audit.page.gallery import read_sample_thumbnail
 from faceloom.audit.page.people import name_main_sources
-from faceloom.audit.page.previews import Preview, _make_sample_preview, _make_source_previews
+from faceloom.audit.page.previews import Preview, make_sample_preview, make_source_previews
 from faceloom.audit.page.rules.charts import RebuildCommandFactory, chart_rules
 from faceloom.audit.page.rules.tried import read_tried_changes
 from faceloom.audit.page.shown import DisplayableSamples, ExportLookup
@@ -48,7 +48,7 @@ from faceloom.curation.rules.statistics import own_texts
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.progress_hook import iter_with_progress
-from faceloom.html.page import _to_script_json, assemble, is_page
+from faceloom.html.page import assemble, is_page, to_script_json
 from faceloom.shards.contents.clips import PART_COLUMN
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
@@ -100,7 +100,7 @@ class Written:
     sampled: bool
     previews: int
     bytes: int
-    _account: TimeBreakdown | None = field(default=None, compare=False, repr=False)
+    account: TimeBreakdown | None = field(default=None, compare=False, repr=False)
     """The time per outcome and reason, so that the caller need not read the ledger again."""
 
 
@@ -114,9 +114,9 @@ def write_page(
     *,
     export: ExportLookup | None = None,
     stamp: str = "",
-    _on_cluster: bool = False,
-    _sparing: bool = False,
-    _second_cuts: RebuildCommandFactory | None = None,
+    on_cluster: bool = False,
+    sparing: bool = False,
+    second_cuts: RebuildCommandFactory | None = None,
 ) -> Written:
     """Write the audit page of a dataset to the file ``out``.
 
@@ -128,9 +128,9 @@ def write_page(
             stretches, and for no others.
         export: If this export has any of the samples, the kept examples and the gallery are shown from its videos.
         stamp: A text that is stored in the page, by which the caller can recognise it later.
-        _on_cluster: Whether the nodes can read the dataset, in case this process has joined a cluster.
-        _sparing: Decode little of the source videos. The page then has fewer thumbnails and looping previews.
-        _second_cuts: Provides the commands that the page suggests for building the dataset again with other settings.
+        on_cluster: Whether the nodes can read the dataset, in case this process has joined a cluster.
+        sparing: Decode little of the source videos. The page then has fewer thumbnails and looping previews.
+        second_cuts: Provides the commands that the page suggests for building the dataset again with other settings.
 
     Raises:
         UserError: If there is no dataset, or if its ledger is empty, cannot be read or lacks a name in ``frames_of``.
@@ -148,7 +148,7 @@ def write_page(
     displayable = DisplayableSamples(dataset, export)
     field_reader = SampleFieldReader(dataset)
     request = AuditPageRequest(dataset, record, config, most_rows, review, frames_of, displayable)
-    summary = summarise_ledger(request, field_reader, say, on_cluster=_on_cluster)
+    summary = summarise_ledger(request, field_reader, say, on_cluster=on_cluster)
     outcomes = summary.decided
     makeup = summary.makeup
     spent = summary.spent
@@ -160,7 +160,7 @@ def write_page(
     # source may show a person who was taken down.
     export = export if outcomes.exported else None
     withheld_rows = summary.list_withheld(kept_out(dataset))
-    with open_decode_budget(spent.account.seconds) if _sparing else nullcontext() as budget:
+    with open_decode_budget(spent.account.seconds) if sparing else nullcontext() as budget:
         time_contents = build_timelines(
             field_reader,
             record,
@@ -178,12 +178,12 @@ def write_page(
 
         # A dataset whose shots were filled with samples, as by `build`, gets a chart per rule instead of sliders.
         rule_charts = None
-        if config._fills_shots:
+        if config.fills_shots:
             rule_charts = chart_rules(
-                field_reader, config, spent.account, spent.tallies, source_names, budget, _second_cuts
+                field_reader, config, spent.account, spent.tallies, source_names, budget, second_cuts
             )
 
-    # The order matters: `is_page_of` looks for the first two keys, and `faceloom/audit/page/rules/tried.py` expects "tried" to be last.
+    # The order matters: `is_page_of` looks for the first two keys, and `rules/tried.py` expects "tried" to be last.
     contents: dict[str, Any] = {
         "name": dataset.absolute().name,
         "command": quote_path(dataset),
@@ -231,7 +231,7 @@ def write_page(
         sampled=not rule_charts and num_packed < outcomes.rows - outcomes.failed,
         previews=sum(bool(example["video"]) for example in contents["examples"]),
         bytes=len(page),
-        _account=spent.account,
+        account=spent.account,
     )
 
 
@@ -250,11 +250,11 @@ def render(contents: Mapping[str, Any]) -> bytes:
     return assemble(_TITLE, files("faceloom.audit.page") / "assets", _SCRIPTS, contents)
 
 
-def _has_current_spot_checks(page: Path, dataset: Path) -> bool:
+def has_current_spot_checks(page: Path, dataset: Path) -> bool:
     """Return whether an existing page describes the dataset's spot checks as a newly written page would."""
     record = DatasetRecord.load(dataset)
     descriptions = _describe_checks(dataset, record, recorded_config(record.config))
-    return f'"checks":{_to_script_json(descriptions)}'.encode() in read_bytes(page)
+    return f'"checks":{to_script_json(descriptions)}'.encode() in read_bytes(page)
 
 
 def _describe_checks(dataset: Path, record: DatasetRecord, config: CurationConfig) -> list[list[str]]:
@@ -304,7 +304,7 @@ def _build_examples(
     )
 
     # This iterator has one preview for each of `rejected_rows`, in the order in which the loop below needs them.
-    source_previews = _make_source_previews(
+    source_previews = make_source_previews(
         [(source, _make_preview_clip(row), row.get("text_boxes")) for source, row in sources], budget
     )
 
@@ -315,7 +315,7 @@ def _build_examples(
             preview = make_exported_preview(export, row)
             caption = get_exported_prompt(export, row)
         elif row["outcome"] == "kept":
-            preview = _make_sample_preview(field_reader, row[PART_COLUMN], row["clip_id"], text_boxes[row["clip_id"]])
+            preview = make_sample_preview(field_reader, row[PART_COLUMN], row["clip_id"], text_boxes[row["clip_id"]])
         elif example.row in withheld_rows:
             preview = Preview(None, WITHHELD_NOTE)
         else:

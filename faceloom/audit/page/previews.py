@@ -34,12 +34,12 @@ from faceloom.video.probe import FrameReader, in_span, sample_indices
 PREVIEW_HEIGHT = 160
 """The maximum height of a preview, in pixels."""
 _MAX_WIDTH_PX = 284
-_PREVIEW_FPS = 12
+PREVIEW_FPS = 12
 _MAX_FRAMES = 30
 """The maximum number of frames in a preview from a stored sample or a source video."""
 _MAX_BUDGETED_FRAMES = 18
 """The maximum number of frames in a preview from a source video, if decoding is limited by a budget."""
-_PREVIEW_CRF = 27
+PREVIEW_CRF = 27
 _SUPERSAMPLING = 2
 """Landmarks are drawn on an image that is larger by this factor. Scaling it down then makes their lines thin and smooth."""
 _TEXT_BOX_RGB = (255, 60, 200)
@@ -64,7 +64,7 @@ class Preview:
     note: str = ""
 
 
-def _make_sample_preview(
+def make_sample_preview(
     field_reader: SampleFieldReader, part: int, clip_id: str, text_boxes: Sequence[float] | None
 ) -> Preview:
     """Make a preview from the first frames of a stored sample, with its stored landmarks.
@@ -90,14 +90,14 @@ def _make_sample_preview(
             _downsample(_draw_text_boxes(draw_on(resize_frame(frame, size), frame_points), text_corners))
             for frame, frame_points in zip(frames, points, strict=False)
         ]
-        return Preview(encode_video(pictures, round(meta["fps"]), _PREVIEW_CRF))
+        return Preview(encode_video(pictures, round(meta["fps"]), PREVIEW_CRF))
     except KeyError:
         return Preview(None, f"{index_path(field_reader.dataset, part)} does not list this sample")
     except (DamageError, av.FFmpegError, ValueError) as error:
         return Preview(None, str(error))
 
 
-def _make_source_previews(requests: Sequence[_PreviewRequest], budget: DecodeBudget | None = None) -> Iterator[Preview]:
+def make_source_previews(requests: Sequence[_PreviewRequest], budget: DecodeBudget | None = None) -> Iterator[Preview]:
     """Yield a preview from the source video for each request, in order. An unreadable source gets only a note.
 
     Args:
@@ -165,7 +165,7 @@ def _make_source_preview(
             span = in_span(probed.pts_s, clip.t0_s, clip.t1_s)
             if not len(span):
                 return Preview(None, "its time range is outside the video")
-            frame_indices = span[sample_indices(probed.pts_s[span], _PREVIEW_FPS)]
+            frame_indices = span[sample_indices(probed.pts_s[span], PREVIEW_FPS)]
 
             # The preview can start at any position from 0 to `num_spare` in the span's frames.
             num_spare = max(0, len(frame_indices) - max_frames)
@@ -178,7 +178,7 @@ def _make_source_preview(
             frames = FrameReader(shrink_photo(probed)).frames(frame_indices[first : first + max_frames])
             note = "a single frame; run faceloom audit to get a video preview" if max_frames == 1 and num_spare else ""
             return Preview(
-                encode_video(_iter_annotated_frames(frames, _to_box_corners(text_boxes)), _PREVIEW_FPS, _PREVIEW_CRF),
+                encode_video(_iter_annotated_frames(frames, _to_box_corners(text_boxes)), PREVIEW_FPS, PREVIEW_CRF),
                 note,
             )
     except Exception as error:  # Any error should cost the page only this preview.
@@ -194,7 +194,7 @@ def _iter_annotated_frames(frames: Iterator[np.ndarray], text_corners: np.ndarra
     faces: list[Face] = []
     for number, frame in enumerate(frames):
         faces = _find_faces(frame, faces, should_detect=number % _DETECTION_INTERVAL == 0)
-        width, height = _compute_preview_size(frame)
+        width, height = compute_preview_size(frame)
         size = (width * _SUPERSAMPLING, height * _SUPERSAMPLING)
         picture = resize_frame(frame, size)
         for face in faces:
@@ -202,7 +202,7 @@ def _iter_annotated_frames(frames: Iterator[np.ndarray], text_corners: np.ndarra
         yield _downsample(_draw_text_boxes(picture, text_corners * size))
 
 
-def _compute_preview_size(frame: np.ndarray) -> tuple[int, int]:
+def compute_preview_size(frame: np.ndarray) -> tuple[int, int]:
     """Return the even width and height that ``frame`` has in a preview."""
     height, width = frame.shape[:2]
     scale = min(PREVIEW_HEIGHT / height, _MAX_WIDTH_PX / width)

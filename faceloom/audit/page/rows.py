@@ -22,7 +22,7 @@ from faceloom.curation.rules.redecide import (
     FAILED,
     KEPT,
     Decisions,
-    _mask_reviewer_cuts,
+    mask_reviewer_cuts,
     recorded,
     statistic_columns,
     statistics_of_rules,
@@ -32,7 +32,7 @@ from faceloom.shards.contents.clips import ROW_COLUMN, concat_ledger_rows
 from faceloom.shards.format.ledger_columns import CUT_COLUMN
 from faceloom.shards.format.source_identity import NAME_COLUMNS, SourceNames
 
-_DATASETS_SHOWN = 40
+DATASETS_SHOWN = 40
 """The maximum number of input datasets that the page lists. Beyond that, the last entry combines the remaining ones."""
 
 
@@ -100,9 +100,9 @@ class PageRowSampler:
         # Apply the rules again to find where this release disagrees with the ledger. This is skipped if every shot was
         # filled with windows, as in a build, whose page has no sliders. Samples that a reviewer cut by hand are masked,
         # so that they fail no rule.
-        if not self._config._fills_shots:
+        if not self._config.fills_shots:
             self._num_decided_differently += otherwise_decided(
-                _mask_reviewer_cuts(statistics, batch), decisions.outcome, decisions.rule, self._config
+                mask_reviewer_cuts(statistics, batch), decisions.outcome, decisions.rule, self._config
             )
         self.total += len(batch)
 
@@ -128,7 +128,7 @@ class PageRowSampler:
         )
         # If every shot was filled with windows, as in a build, the rows do not describe the rejected footage. The page
         # then has no sliders, and only counts the rows.
-        has_sliders = not self._config._fills_shots
+        has_sliders = not self._config.fills_shots
         self._strata = stratify(listed_indices[dataset_indices], decisions, is_further, most_rows if has_sliders else 0)
 
         # Samples that must not be shown are passed as failed rows, which never become examples.
@@ -186,7 +186,7 @@ def _list_largest_datasets(row_counts: dict[str, int]) -> tuple[list[str], npt.N
         The names to list, and for each key of ``row_counts`` its index in that list.
     """
     names = sorted(row_counts, key=lambda name: (-row_counts[name], name))
-    if len(names) > _DATASETS_SHOWN:
-        names = [*names[: _DATASETS_SHOWN - 1], f"{len(names) - _DATASETS_SHOWN + 1} smaller datasets"]
+    if len(names) > DATASETS_SHOWN:
+        names = [*names[: DATASETS_SHOWN - 1], f"{len(names) - DATASETS_SHOWN + 1} smaller datasets"]
     positions = {name: index for index, name in enumerate(names)}
     return names, np.array([positions.get(name, len(names) - 1) for name in row_counts], np.int8)

@@ -10,7 +10,7 @@ time was spent. In one process they share the two passes. For a large dataset on
 Other terms:
 
 - A *stretch* is a time span of one tracked face with one outcome.
-- A *build* (``config._fills_shots``) fills every shot with samples, and its page has a chart of seconds for each rule.
+- A *build* (``config.fills_shots``) fills every shot with samples, and its page has a chart of seconds for each rule.
   Plain ``curate`` takes only a clip's best windows, and its page has histograms of the rows, with sliders.
 - A *measure* is a plug-in that has added columns to the samples.
 - A *takedown* removes somebody's footage, and leaves a *receipt* that keeps it out of the dataset and off the page.
@@ -27,7 +27,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.audit.page.added import AddedColumns, collect_added_values
-from faceloom.audit.page.contents import _ChartBuilder, _FailureTally, _LicenceTally
+from faceloom.audit.page.contents import ChartBuilder, FailureTally, LicenceTally
 from faceloom.audit.page.datasets import DatasetTally
 from faceloom.audit.page.examples import Example
 from faceloom.audit.page.fields import SampleFieldReader
@@ -269,9 +269,9 @@ class _DecisionSurvey:
         self._request = request
         self._scratch = scratch
         self._kept_out = receipts.kept_out(request.dataset)
-        self._charts = None if request.config._fills_shots else _ChartBuilder(request.config)
-        self._failures = _FailureTally()
-        self._licences = _LicenceTally()
+        self._charts = None if request.config.fills_shots else ChartBuilder(request.config)
+        self._failures = FailureTally()
+        self._licences = LicenceTally()
         self._row_sampler = PageRowSampler(request.config)
         self._added_columns = AddedColumns(request.dataset, request.record, scratch)
         self._outcomes: npt.NDArray[np.int8] = np.zeros(0, np.int8)
@@ -387,7 +387,7 @@ class _TimeSurvey:
         self._asked = request
         self._source_survey = SourceSurvey()
         self._rule_tallies = (
-            RuleTallyBuilder(request.config, request.shown.dropped) if request.config._fills_shots else None
+            RuleTallyBuilder(request.config, request.shown.dropped) if request.config.fills_shots else None
         )
         rule_columns = (
             ["outcome", "rule", "value", "threshold", "stretches", *self._rule_tallies.columns]

@@ -51,8 +51,8 @@ from faceloom.shards.side_tables.receipts import KeptOut
 from faceloom.video.probe import analysis_fps
 from faceloom.weights.models import model_path
 
-_CLIP_COLUMNS = [field.name for field in fields(Clip)]
-COLUMNS = [*_CLIP_COLUMNS, "clip_id", "of_clip", "stretches", TRIED_CUTS_COLUMN]
+CLIP_COLUMNS = [field.name for field in fields(Clip)]
+COLUMNS = [*CLIP_COLUMNS, "clip_id", "of_clip", "stretches", TRIED_CUTS_COLUMN]
 """The ledger columns that :func:`reselect_block` needs."""
 Span = tuple[float, float, int | None]
 """A start and an end time in seconds, and a lane number, or None if the span belongs to no lane."""
@@ -116,7 +116,7 @@ def reselect_block(
             continue  # The clip has failed, and would fail again.
         if old_stretches[0]["t1_s"] == PHOTO_DURATION_S:
             continue  # No setting gives a photo a window.
-        clip = Clip(**{name: row[name] for name in _CLIP_COLUMNS if name in row})
+        clip = Clip(**{name: row[name] for name in CLIP_COLUMNS if name in row})
         tables = analysis.read_clip_tables(row["clip_id"]) if analysis else {}
 
         # A cut is a sample that a reviewer chose by hand. Replay those that the original run tried on this clip.
@@ -176,7 +176,7 @@ def _reselect_clip(
         return None
     store = AnalysisStore(clip.clip_id, stored_parts[0][0], tables, footage=False)
     try:
-        return ClipPipeline(clip, _load_canonical_face(), config, StepClock(), store, cuts=cuts).select_from_segments(
+        return ClipPipeline(clip, load_canonical_face(), config, StepClock(), store, cuts=cuts).select_from_segments(
             parts
         )
     except NotAnalysed:
@@ -373,6 +373,6 @@ def count_covered_seconds(spans: Sequence[Span], *, each_person: bool) -> float:
 
 
 @cache
-def _load_canonical_face() -> CanonicalFace:
+def load_canonical_face() -> CanonicalFace:
     """Load the face landmarker's canonical 3D face, once per process."""
     return read_geometry(model_path("face_landmarker", "what-if"))

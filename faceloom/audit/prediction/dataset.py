@@ -55,7 +55,7 @@ def can_reselect(dataset: Path, recorded_config: CurationConfig) -> bool:
     """Return whether a dataset has a stored analysis, and was built by trying every second rather than only the best
     windows.
     """
-    return recorded_config._fills_shots and bool(list_analysed_parts(dataset))
+    return recorded_config.fills_shots and bool(list_analysed_parts(dataset))
 
 
 def reselect_dataset(

@@ -9,9 +9,9 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
 
-from faceloom.audit.prediction.moves import Move, _write_moves_csv, moves_of
+from faceloom.audit.prediction.moves import Move, moves_of, write_moves_csv
 from faceloom.audit.prediction.what_if_time import KeptTimeAccumulator, KeptTimeChange
-from faceloom.audit.what_if import WhatIf, _iter_ledger_batches, _WhatIfEvaluator
+from faceloom.audit.what_if import WhatIf, WhatIfEvaluator, iter_ledger_batches
 from faceloom.curation.accounting.sources import SOURCE_KEY_COLUMNS
 from faceloom.curation.config import reconfigured, recorded_config
 from faceloom.shards.contents.clips import ClipTable
@@ -66,17 +66,17 @@ def make_what_if_report(
 
     # The evaluator reads these batches only if a rule was switched on, to learn whether its statistics were ever
     # measured. `values=False` drops each row's value and threshold from the final result.
-    evaluator = _WhatIfEvaluator(old_config, config, _iter_ledger_batches(clip_table, old_config), values=False)
+    evaluator = WhatIfEvaluator(old_config, config, iter_ledger_batches(clip_table, old_config), values=False)
 
-    # `_fills_shots` says that every second was tried, rather than only the best windows (frame ranges) of each clip.
-    kept_time = KeptTimeAccumulator(old_config, config) if old_config._fills_shots else None
+    # `fills_shots` says that every second was tried, rather than only the best windows (frame ranges) of each clip.
+    kept_time = KeptTimeAccumulator(old_config, config) if old_config.fills_shots else None
     first_moves: list[Move] = []
     first_datasets: dict[str, str] = {}
     dataset_names: set[str] = set()
 
     def evaluate_batches() -> Iterator[Iterator[Move]]:
         """Evaluate the ledger batch by batch, and yield the moves of each batch."""
-        for batch in _iter_ledger_batches(clip_table, old_config, *SOURCE_KEY_COLUMNS, "t0_s", "t1_s"):
+        for batch in iter_ledger_batches(clip_table, old_config, *SOURCE_KEY_COLUMNS, "t0_s", "t1_s"):
             batch_result = evaluator.add(batch)
             for move in islice(moves_of(batch, batch_result), limit - len(first_moves)):
                 first_moves.append(move)
@@ -91,7 +91,7 @@ def make_what_if_report(
         for _ in evaluate_batches():
             pass
     else:
-        _write_moves_csv((move for moves in evaluate_batches() for move in moves), out)
+        write_moves_csv((move for moves in evaluate_batches() for move in moves), out)
     result = evaluator.finish()
     time_change = kept_time.compute_change(clip_table, result) if kept_time else None
     return WhatIfReport(result, first_moves, time_change, first_datasets if len(dataset_names) > 1 else {})

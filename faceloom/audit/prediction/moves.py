@@ -14,7 +14,7 @@ from typing import Any, BinaryIO
 import numpy as np
 import pyarrow as pa
 
-from faceloom.audit.what_if import WhatIf, _WhatIfBatch
+from faceloom.audit.what_if import WhatIf, WhatIfBatch
 from faceloom.curation.rules.redecide import NO_RULE, OUTCOMES, Decisions
 from faceloom.curation.rules.table import Rule, rules_under
 from faceloom.errors import UserError
@@ -28,7 +28,7 @@ _CSV_HEADER = (
     *("new_outcome", "new_reason", "new_value", "new_threshold"),
 )
 _is_moves_csv = begins_with(",".join(_CSV_HEADER).encode())
-"""Recognises a file that :func:`_write_moves_csv` has written, which may be overwritten."""
+"""Recognises a file that :func:`write_moves_csv` has written, which may be overwritten."""
 _ROWS_PER_BATCH = 4096
 """The maximum number of rows that are converted to Python objects at a time."""
 
@@ -60,7 +60,7 @@ class Move:
     now: Verdict
 
 
-def moves_of(ledger: pa.Table, result: WhatIf | _WhatIfBatch) -> Iterator[Move]:
+def moves_of(ledger: pa.Table, result: WhatIf | WhatIfBatch) -> Iterator[Move]:
     """Yield the clips of the manifest whose outcome or rule changes, in the order of the ledger.
 
     Args:
@@ -86,7 +86,7 @@ def moves_of(ledger: pa.Table, result: WhatIf | _WhatIfBatch) -> Iterator[Move]:
             )
 
 
-def _write_moves_csv(moves: Iterable[Move], out: Path) -> int:
+def write_moves_csv(moves: Iterable[Move], out: Path) -> int:
     """Write moves to a CSV file, and return their number.
 
     Raises:
@@ -112,7 +112,7 @@ def _write_moves_csv(moves: Iterable[Move], out: Path) -> int:
     return num_moves
 
 
-def _move_to_json(move: Move) -> Mapping[str, Any]:
+def move_to_json(move: Move) -> Mapping[str, Any]:
     """Return a move as a JSON object, with its old and new verdict under ``from`` and ``to``."""
     clip_fields = {name: value for name, value in vars(move).items() if name not in ("before", "now")}
     return {**clip_fields, "from": vars(move.before), "to": vars(move.now)}

@@ -15,7 +15,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.audit.what_if import WhatIf, _find_looser_rules
+from faceloom.audit.what_if import WhatIf, find_looser_rules
 from faceloom.curation.accounting.reading import iter_rows_and_stretches
 from faceloom.curation.accounting.sources import SourceSurvey
 from faceloom.curation.accounting.spans import apportion_seconds
@@ -86,7 +86,7 @@ class KeptTimeAccumulator:
         self._sources.add(batch)
         self._looser_rules |= {
             rule.name
-            for rule in _find_looser_rules(StatisticColumns(batch, self._old_config), self._old_config, self._config)
+            for rule in find_looser_rules(StatisticColumns(batch, self._old_config), self._old_config, self._config)
         }
 
     def compute_change(self, clip_table: ClipTable, result: WhatIf) -> KeptTimeChange:

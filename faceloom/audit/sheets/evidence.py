@@ -24,7 +24,7 @@ from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.window import outside
-from faceloom.curation.measure.hands import _sample_frame_indices, hand_before
+from faceloom.curation.measure.hands import hand_before, sample_frame_indices
 from faceloom.curation.measure.occlusion import occluded
 from faceloom.curation.motion.statistics import pose_ratio
 from faceloom.curation.rules.table import find_rule
@@ -128,7 +128,7 @@ def _make_empty_evidence(frames: npt.NDArray[np.int64]) -> Evidence:
     return Evidence(frames, "", np.full(len(frames), np.nan), None, np.zeros(len(frames), bool))
 
 
-def _make_limit_evidence(
+def make_limit_evidence(
     frames: npt.NDArray[np.int64], description: str, values: npt.ArrayLike, limit: float, at_most: bool = True
 ) -> Evidence:
     """Return evidence in which the frames with a value beyond ``limit`` count against the clip.
@@ -141,7 +141,7 @@ def _make_limit_evidence(
     return Evidence(frames, description, value_array, limit, np.asarray(exceeds_limit, bool))
 
 
-def _make_flag_evidence(frames: npt.NDArray[np.int64], description: str, flags: npt.ArrayLike) -> Evidence:
+def make_flag_evidence(frames: npt.NDArray[np.int64], description: str, flags: npt.ArrayLike) -> Evidence:
     """Return evidence in which the flagged frames have the value 1 and count against the clip. The others have 0."""
     is_flagged = np.asarray(flags, bool)
     return Evidence(frames, description, is_flagged.astype(np.float64), None, is_flagged)
@@ -161,23 +161,23 @@ def _make_census_evidence(
     main_faces = census.cast.main
     (width, height) = census.size
     if curve is RuleCurve.NO_FACE:
-        return _make_flag_evidence(frames, curve, [face is None for face in main_faces])
+        return make_flag_evidence(frames, curve, [face is None for face in main_faces])
     if curve is RuleCurve.SECOND_FACE:
-        return _make_flag_evidence(frames, curve, census.contest)
+        return make_flag_evidence(frames, curve, census.contest)
 
     face_heights_px = np.array(
         [np.nan if face is None else face_height_px(face.points, width, height) for face in main_faces], np.float64
     )
     match curve:
         case RuleCurve.FACE_PX:
-            return _make_limit_evidence(frames, curve, face_heights_px, threshold, at_most=False)
+            return make_limit_evidence(frames, curve, face_heights_px, threshold, at_most=False)
         case RuleCurve.FACE_IN_CROP:
             # The tightest crop is enlarged by `max_upscale` to the `HEIGHT` of a sample.
-            return _make_limit_evidence(
+            return make_limit_evidence(
                 frames, curve, face_heights_px * config.crop.max_upscale / HEIGHT, threshold, at_most=False
             )
         case RuleCurve.FACE_SHARE:
-            return _make_limit_evidence(frames, curve, face_heights_px / census.content[3], threshold)
+            return make_limit_evidence(frames, curve, face_heights_px / census.content[3], threshold)
     return _make_empty_evidence(frames)
 
 
@@ -188,21 +188,21 @@ def _make_track_evidence(curve: RuleCurve, clip: FollowedClip) -> Evidence:
     is_lost = ~clip.track.record.found
     frames = np.arange(len(is_lost))
     if curve is RuleCurve.LOST:
-        return _make_flag_evidence(frames, curve, is_lost)
+        return make_flag_evidence(frames, curve, is_lost)
     if curve is RuleCurve.LOST_OR_CUT:
-        return _make_flag_evidence(frames, curve, is_lost | clip.track.starts)
-    return _make_flag_evidence(frames, curve, is_lost | clip.track.starts | ~clip.clear)
+        return make_flag_evidence(frames, curve, is_lost | clip.track.starts)
+    return make_flag_evidence(frames, curve, is_lost | clip.track.starts | ~clip.clear)
 
 
 def _make_hand_evidence(trace: Trace, window: Candidate, hands: HandFinder) -> Evidence:
     """Run the hand detector on sampled frames of a window, and flag those with a hand in front of the face."""
     assert trace.sampling is not None
     assert trace.reader is not None
-    frames = _sample_frame_indices(window.start, window.stop, trace.sampling.fps)
+    frames = sample_frame_indices(window.start, window.stop, trace.sampling.fps)
     points = window.record.points[frames - window.start]
     images = trace.reader.frames(trace.sampling.indices[frames])
     has_hand = [hand_before(image, face_points, hands) for image, face_points in zip(images, points, strict=True)]
-    return _make_flag_evidence(frames, "1 where a hand is in front of the face", has_hand)
+    return make_flag_evidence(frames, "1 where a hand is in front of the face", has_hand)
 
 
 def _make_window_evidence(
@@ -224,29 +224,29 @@ def _make_window_evidence(
 
         # The height of the camera biases the pitch, so nodding is measured from the median.
         baseline_deg = np.nanmedian(angles) if curve is RuleCurve.NOD else 0.0
-        return _make_limit_evidence(frames, curve, np.abs(angles - baseline_deg), threshold)
+        return make_limit_evidence(frames, curve, np.abs(angles - baseline_deg), threshold)
     match curve:
         case RuleCurve.POSE:
-            return _make_limit_evidence(frames, curve, pose_ratio(trial.pose), threshold)
+            return make_limit_evidence(frames, curve, pose_ratio(trial.pose), threshold)
         case RuleCurve.SPEED:
             # Speeds lie between frames, so the first frame has none.
             speed = np.append([np.nan], angular_speed_deg_s(trial.pose, clip.sampling.fps))
-            return _make_limit_evidence(frames, curve, speed, threshold)
+            return make_limit_evidence(frames, curve, speed, threshold)
         case RuleCurve.COVERED:
             is_covered = occluded(track.skin[window_slice], track.forehead[window_slice], config.occlusion, trial.pose)
-            return _make_flag_evidence(frames, curve, is_covered)
+            return make_flag_evidence(frames, curve, is_covered)
         case RuleCurve.OUTSIDE:
             boxes = [landmark_box(points, record.width, record.height) for points in record.points[record.found]]
             is_outside = np.zeros(len(frames), bool)
             is_outside[record.found] = outside(
                 np.array([[box.x0, box.y0, box.x1, box.y1] for box in boxes]), trial.judged_region
             )
-            return _make_flag_evidence(frames, curve, is_outside)
+            return make_flag_evidence(frames, curve, is_outside)
         case RuleCurve.CHANGE:
             change = np.where(np.isfinite(trial.change), trial.change, np.nan)
             # A frame that changes by exactly `still_change` is still a repeat, so the limit lies just above that.
             min_change = np.nextafter(config.quality.still_change, np.inf)
-            return _make_limit_evidence(frames, curve, change, float(min_change), at_most=False)
+            return make_limit_evidence(frames, curve, change, float(min_change), at_most=False)
         case RuleCurve.SHARPNESS:
-            return _make_limit_evidence(frames, curve, track.sharpness[window_slice], threshold, at_most=False)
+            return make_limit_evidence(frames, curve, track.sharpness[window_slice], threshold, at_most=False)
     return _make_empty_evidence(frames)

@@ -16,8 +16,8 @@ from typing import Any
 
 import numpy as np
 
-from faceloom.audit.cuts import _read_shots
-from faceloom.audit.prediction.block import _CLIP_COLUMNS
+from faceloom.audit.cuts import read_shots
+from faceloom.audit.prediction.block import CLIP_COLUMNS
 from faceloom.curation.analysis.lanes import AnalysedLane, list_detections
 from faceloom.curation.analysis.store.stored_rows import read_clip_analyses
 from faceloom.curation.config import CurationConfig, recorded_config
@@ -90,7 +90,7 @@ def read_face_paths(dataset: Path, config: CurationConfig, clips: Iterable[_Row]
         clips: The clips' ledger rows, each with its ``part``, the number of the block that holds it.
     """
     rows_by_part: defaultdict[int, dict[str, _Row]] = defaultdict(dict)
-    for row in clips if config._fills_shots else ():  # Other datasets have no boxes in their stretches.
+    for row in clips if config.fills_shots else ():  # Other datasets have no boxes in their stretches.
         rows_by_part[row["part"]][row["clip_id"]] = row
 
     paths_by_clip = {}
@@ -99,7 +99,7 @@ def read_face_paths(dataset: Path, config: CurationConfig, clips: Iterable[_Row]
             record = read_record(dataset, part)
             names = [name for name in record.tables if name not in _UNNEEDED_TABLES]
             for clip_id, tables in read_clip_analyses(dataset, part, record, names, rows).items():
-                shots = _read_shots(rows[clip_id], tables, config, with_tracks=False)
+                shots = read_shots(rows[clip_id], tables, config, with_tracks=False)
                 paths_by_clip[clip_id] = [
                     path for lanes in shots for lane in lanes if (path := FacePath.from_lane(lane))
                 ]
@@ -110,7 +110,7 @@ def look_up_face_paths(dataset: Path, part: int, clip_id: str) -> list[FacePath]
     """Return the paths of all faces in one clip of the block ``part``, or nothing if they cannot be read."""
     with suppress(UserError, KeyError):
         config = recorded_config(DatasetRecord.load(dataset).config)
-        row = ClipTable(dataset, [part]).find([clip_id], _CLIP_COLUMNS)[clip_id]
+        row = ClipTable(dataset, [part]).find([clip_id], CLIP_COLUMNS)[clip_id]
         return read_face_paths(dataset, config, [{**row, "clip_id": clip_id, "part": part}])[clip_id]
     return []
 

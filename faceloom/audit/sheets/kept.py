@@ -23,7 +23,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.audit.explain import _resolve_name
+from faceloom.audit.explain import resolve_name
 from faceloom.audit.sheets.heat import FLOW_TITLE, LEGEND_HEIGHT, draw_legend, overlay_heatmap
 from faceloom.audit.sheets.layout import (
     BACKGROUND,
@@ -45,7 +45,7 @@ from faceloom.audit.sheets.layout import (
     write_sheet,
     write_text,
 )
-from faceloom.audit.sheets.rejected import _write_sheets
+from faceloom.audit.sheets.rejected import write_sheets
 from faceloom.audit.sheets.stretch_evidence import Row
 from faceloom.audit.views import views
 from faceloom.curation.flow.estimator import STRIDE
@@ -104,7 +104,7 @@ def inspect(
     row_filter = pc.scalar(True)
     if clip is not None:
         # This turns the path of a video into its source key, or into ``dataset/key``.
-        clip = _resolve_name(dataset, clip)
+        clip = resolve_name(dataset, clip)
         qualified_keys = pc.binary_join_element_wise(pc.field("dataset"), pc.field("source_key"), pc.scalar("/"))
         row_filter = (pc.field("clip_id") == clip) | (pc.field("source_key") == clip) | (qualified_keys == clip)
     rejected_rows, stretches = _find_rejected(ledger.to_batches(filter=row_filter), ledger.schema, rules, most)
@@ -119,7 +119,7 @@ def inspect(
         raise UserError(
             f"{dataset} has no video{name_text} that was rejected{' by ' + ' or '.join(rules or ()) if rules else ''}"
         )
-    yield from _write_sheets(dataset, out, rejected_rows, stretches, by_source)
+    yield from write_sheets(dataset, out, rejected_rows, stretches, by_source)
 
 
 def _find_rejected(

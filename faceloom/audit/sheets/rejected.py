@@ -112,8 +112,8 @@ class Seen:
     note: str
     chart: Picture | None = None
     frames: tuple[tuple[Picture, str], ...] = ()
-    _cuts_s: Sequence[tuple[float, float]] = ()
-    _jump_cuts_s: Sequence[float] = ()
+    cuts_s: Sequence[tuple[float, float]] = ()
+    jump_cuts_s: Sequence[float] = ()
     """The start and end time of each cut. If there are any, ``frames`` holds pairs from before and after a cut."""
 
 
@@ -132,7 +132,7 @@ class _RejectedSheetRequest(NamedTuple):
     measured: Sequence[Row]
 
 
-def _write_sheets(
+def write_sheets(
     dataset: Path, out: Path, rows: pa.Table, stretches_per_row: Sequence[Sequence[Row | None]], by_source: bool
 ) -> Iterator[Path]:
     """Write the sheets of rejected ledger rows and stretches into the folder ``out``, and yield their paths.
@@ -217,13 +217,13 @@ def draw_rejected(row: Mapping[str, Any], seen: Seen, config: CurationConfig | N
     """
     reason = in_words(row["rule"], row["value"], row["threshold"], config) if find_rule(row["rule"], config) else ""
     reason = describe_stretch_outcome(row, config) if "face" in row else reason  # Only a stretch has `face`.
-    reason = describe_cuts(seen._cuts_s, row["threshold"], seen._jump_cuts_s) if seen._cuts_s else reason
+    reason = describe_cuts(seen.cuts_s, row["threshold"], seen.jump_cuts_s) if seen.cuts_s else reason
     statistics = {name: row[name] for name in STATISTICS if row.get(name) is not None}
 
     # Lay out the sheet: three lines of text, the chart, the rows of thumbnails, and the statistics.
     top = 2 * GAP + 3 * LINE
     thumb_height = max((len(image) for image, _ in seen.frames), default=0)
-    frames_per_row = 2 * _CUTS_PER_ROW if seen._cuts_s else THUMBS
+    frames_per_row = 2 * _CUTS_PER_ROW if seen.cuts_s else THUMBS
     num_rows = max(1, -(len(seen.frames) // -frames_per_row))
     images_height = num_rows * (thumb_height + 2 * LINE) + (0 if seen.chart is None else _CHART_HEIGHT + GAP)
     sheet: Picture = np.full(
@@ -245,7 +245,7 @@ def draw_rejected(row: Mapping[str, Any], seen: Seen, config: CurationConfig | N
         grid_row, grid_column = divmod(i, frames_per_row)
 
         # Cuts come as pairs of frames, with half a thumbnail of extra space between the pairs.
-        x = GAP + grid_column * (THUMB_WIDTH + GAP) + grid_column // 2 * (THUMB_WIDTH // 2) * bool(seen._cuts_s)
+        x = GAP + grid_column * (THUMB_WIDTH + GAP) + grid_column // 2 * (THUMB_WIDTH // 2) * bool(seen.cuts_s)
         paste(sheet, x, thumb_y := y + grid_row * (thumb_height + 2 * LINE), image)
         write_text(sheet, x, thumb_y + thumb_height, caption, _FAILURE_COLOUR if caption.endswith("!") else FAINT)
     if statistics:
@@ -276,7 +276,7 @@ def _collect_evidence(request: _RejectedSheetRequest) -> list[Seen] | str:
         if request.row["rule"] == "damaged":
             return _DAMAGED_NOTE
         with request.source.open() as probed:
-            return "it is a photo" if probed._photo else list(_reprocess_clip(request, probed))
+            return "it is a photo" if probed.photo else list(_reprocess_clip(request, probed))
     except SourceChangedError as error:
         return str(error)
     except Exception as error:  # A decoder or a model may raise anything.
@@ -442,9 +442,9 @@ def _annotate_thumbnail(image: np.ndarray, frame_index: int, rule: str, trace: T
         crop = trace.window.crop
         draw_box(Box(crop.x, crop.y, crop.x + crop.w, crop.y + crop.h), _CROP_COLOUR)
 
-    # Overlays are captions and logos, and `_passers` are the areas that people walk through, both in source pixels.
+    # Overlays are captions and logos, and `passers` are the areas that people walk through, both in source pixels.
     if trace.window is not None and rule in {"overlay", "passer"}:
-        for box in trace.window._overlays if rule == "overlay" else trace.window._passers:
+        for box in trace.window.overlays if rule == "overlay" else trace.window.passers:
             draw_box(box, _OTHER_COLOUR)
     if trace.window is not None and rule in {"text", "face_text"}:
         image_width, image_height = image.shape[1::-1]

@@ -20,16 +20,16 @@ from typing import Any
 import numpy as np
 import pyarrow.compute as pc
 
-from faceloom.audit.sheets.evidence import Evidence, _make_flag_evidence, _make_limit_evidence
+from faceloom.audit.sheets.evidence import Evidence, make_flag_evidence, make_limit_evidence
 from faceloom.curation.analysis.lanes import AnalysedLane
 from faceloom.curation.analysis.per_frame import Span
-from faceloom.curation.config import CurationConfig, _list_packaged_measures
+from faceloom.curation.config import CurationConfig, list_packaged_measures
 from faceloom.curation.measure.cover import Cover
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.table import Rule
 from faceloom.curation.rules.telling import RuleCurve
-from faceloom.curation.selection.candidates import Candidate, _build_candidate
-from faceloom.curation.selection.measures import _MAX_NOSE_DISTANCE, _NOSE_LANDMARK, MEASURES_TABLE
+from faceloom.curation.selection.candidates import Candidate, build_candidate
+from faceloom.curation.selection.measures import MAX_NOSE_DISTANCE, MEASURES_TABLE, NOSE_LANDMARK
 from faceloom.curation.selection.trial import WindowTrial
 from faceloom.errors import UserError
 from faceloom.shards.side_tables import analysis
@@ -91,7 +91,7 @@ def evaluate_span_as_window(lane: AnalysedLane, span: Span, config: CurationConf
         start = max(shot[0], span[0])
         stop = min(shot[1], span[1])
         if clip and stop - start > 2 and clip.track.record.found[start:stop].any():
-            return _build_candidate(clip, WindowTrial(clip, shot, (start, stop), config), config)
+            return build_candidate(clip, WindowTrial(clip, shot, (start, stop), config), config)
     return None
 
 
@@ -117,11 +117,11 @@ def trace_cover(
         model cannot be loaded, if the face was not tracked, or if none of the checked frames is covered.
     """
     # A user's own measure may have the same name, so check that this one comes with Faceloom.
-    if rule.name != "cover_on_face" or Cover.name not in _list_packaged_measures(config) or lane.followed is None:
+    if rule.name != "cover_on_face" or Cover.name not in list_packaged_measures(config) or lane.followed is None:
         return None
 
     # Use the versions of the model weights with which the dataset was curated.
-    cover = Cover(**config.measures[Cover.name])._with_versions(config.weights)
+    cover = Cover(**config.measures[Cover.name]).with_weight_versions(config.weights)
     record = lane.followed.track.record
     try:
         finder = cover.load("cpu")
@@ -132,7 +132,7 @@ def trace_cover(
     frames = frames[:: len(frames) // _MAX_OCCLUSION_FRAMES + 1]
     points = record.points[frames, :, :2] * [record.width, record.height]
     is_covered = [*map(cover.is_covered, map(finder.estimate, reader.frames(lane.sampling.indices[frames]), points))]
-    return _make_flag_evidence(frames, "1 where the mouth or eyes are covered", is_covered) if any(is_covered) else None
+    return make_flag_evidence(frames, "1 where the mouth or eyes are covered", is_covered) if any(is_covered) else None
 
 
 def trace_windows(
@@ -157,7 +157,7 @@ def trace_windows(
     if np.isnan(values[frames]).all():
         values[:] = row["value"]
         description = "the value that was recorded for this time span"
-    return _make_limit_evidence(frames, description, values[frames], row["threshold"], rule.at_most)
+    return make_limit_evidence(frames, description, values[frames], row["threshold"], rule.at_most)
 
 
 def _iter_window_statistics(
@@ -176,8 +176,8 @@ def _iter_window_statistics(
         start, stop = np.searchsorted(
             lane.sampling.times_s + 0.5 / lane.sampling.fps, [measure_result["t0_s"], measure_result["t1_s"]]
         ).tolist()
-        noses = lane.followed.track.record.points[start:stop, _NOSE_LANDMARK, :2]
-        if (np.abs(noses - measure_result["nose"]).max(axis=1) <= _MAX_NOSE_DISTANCE).any():
+        noses = lane.followed.track.record.points[start:stop, NOSE_LANDMARK, :2]
+        if (np.abs(noses - measure_result["nose"]).max(axis=1) <= MAX_NOSE_DISTANCE).any():
             yield (start, stop), dict(measure_result["numbers"])
 
     length = config.window.min_frames

@@ -39,7 +39,7 @@ def calibration_lines(calibration: Calibration) -> Iterator[str]:
     yield from _format_proposals(calibration)
 
 
-def _format_brief_calibration(calibration: Calibration) -> Iterator[str]:
+def format_brief_calibration(calibration: Calibration) -> Iterator[str]:
     """Yield the text report, omitting the statistics whose limits reject no clip and have no proposed cut."""
     rows = calibration.statistics
     shown_rows = tuple(

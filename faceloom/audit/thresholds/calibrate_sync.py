@@ -15,7 +15,7 @@ import numpy as np
 from faceloom.curation.audio.lip_sync import MARK, LipSync, lip_features, lip_shape, sound_features
 from faceloom.curation.audio.speech import SOUND_RATE, SPEECH_FILE, SpeechFinder
 from faceloom.curation.audio.sync_fit import Talk, fit, found_share, speech_in_steps
-from faceloom.curation.config import _read_weight_versions
+from faceloom.curation.config import read_weight_versions
 from faceloom.curation.samples import kept_clips
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
@@ -106,7 +106,7 @@ def calibrate_sync(
     for fold in range(_NUM_FOLDS):
         fold_model = fit([talk for i, talk in enumerate(talks) if i % _NUM_FOLDS != fold])
         fold_accuracies.append(found_share(fold_model, talks[fold::_NUM_FOLDS]))
-    version = _read_weight_versions(DatasetRecord.load(dataset).config).lip_sync
+    version = read_weight_versions(DatasetRecord.load(dataset).config).lip_sync
     builtin_accuracy = found_share(LipSync.read(version=version), talks)
 
     calibration = SyncCalibration(fit(talks), len(talks), speech_s, float(np.mean(fold_accuracies)), builtin_accuracy)

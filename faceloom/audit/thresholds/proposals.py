@@ -75,7 +75,7 @@ def from_reviews(
     """
     rows = np.array(sorted(reviews), int)
     should_keep = np.array([reviews[row].keep for row in rows.tolist()], bool)
-    for setting_limits, sign, badness in _group_limits_by_setting(
+    for setting_limits, sign, badness in group_limits_by_setting(
         limits, {name: column[rows] for name, column in columns.items()}
     ):
         rules = {limit.rule for limit in setting_limits}
@@ -86,7 +86,7 @@ def from_reviews(
             yield proposal
 
 
-def _group_limits_by_setting(
+def group_limits_by_setting(
     limits: Sequence[Limit], columns: Mapping[str, Values]
 ) -> Iterator[tuple[list[Limit], float, Values]]:
     """Group the limits by their setting, for those settings that reviews can change.

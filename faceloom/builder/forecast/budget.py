@@ -21,7 +21,7 @@ from rich.table import Table
 from faceloom.audit.sql import ask
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.curation.preflight import _UNLIMITED_WINDOWS, SAMPLE_MIB, CurationPlan, prepare
+from faceloom.curation.preflight import SAMPLE_MIB, UNLIMITED_WINDOWS, CurationPlan, prepare
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.dataset import TRIAL_FOLDER
@@ -105,7 +105,7 @@ class Budget:
             "storage, GB": self.storage_gb,
         }.items():
             if estimate is not None:
-                value, low, high = (_format_two_digits(number) for number in vars(estimate).values())
+                value, low, high = (format_two_digits(number) for number in vars(estimate).values())
                 table.add_row(name, value, f"{low} to {high}")
         return table
 
@@ -177,7 +177,7 @@ def _count_analysis_bytes(trial: Path, num_clips: int) -> npt.NDArray[np.float64
 
 def _get_max_samples(config: CurationConfig) -> int | None:
     """Return the maximum number of samples that one clip can give, or None if it is practically unlimited."""
-    return config.window.most if config.window.most < _UNLIMITED_WINDOWS else None
+    return config.window.most if config.window.most < UNLIMITED_WINDOWS else None
 
 
 def sample(plan: CurationPlan, count: int) -> tuple[list[Clip], int]:
@@ -232,6 +232,6 @@ def _scale_estimate(estimate: Estimate, factor: float) -> Estimate:
     return Estimate(estimate.value * factor, estimate.low * factor, high)
 
 
-def _format_two_digits(value: float | None) -> str:
+def format_two_digits(value: float | None) -> str:
     """Format a number with two significant digits, because the third is never known. None becomes ``unknown``."""
     return "unknown" if value is None else f"{float(f'{value:.2g}'):,.10g}"

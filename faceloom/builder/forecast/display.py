@@ -6,13 +6,13 @@ the process that runs the command. An export is *precut* if its clips are cut du
 memory.
 
 A *plan* lists the clips of a run, and ``plan.done`` holds the blocks that earlier runs have finished. ``plan._pieces``
-is None unless long clips are split, and ``plan._original_manifest`` lists the clips before that split.
+is None unless long clips are split, and ``plan.original_manifest`` lists the clips before that split.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
 
 from faceloom.builder.forecast import overhead
-from faceloom.builder.forecast.budget import _format_two_digits
+from faceloom.builder.forecast.budget import format_two_digits
 from faceloom.builder.forecast.capacity import advise_on_pool, count_startable_workers, warn_of_surplus_workers
 from faceloom.builder.forecast.footage import FootageSize, estimate_remaining_footage
 from faceloom.builder.forecast.gpus import A800
@@ -149,7 +149,7 @@ def _estimate_run_size(
     The numbers of files and blocks are the plan's, unless ``hours`` asks for another amount of footage. The number of
     blocks is also estimated if some clips have an unknown length.
     """
-    num_files: float = plan._original_manifest.clips
+    num_files: float = plan.original_manifest.clips
     num_unread: float = footage.unread
     num_blocks: float = plan.blocks_left
 
@@ -162,7 +162,7 @@ def _estimate_run_size(
         piece_s = compute_piece_s(plan.config)
         has_tokens = plan.config.face.encoder != "none"
         num_blocks_by_length = (
-            overhead.estimate_num_blocks(footage.seconds / 3600, piece_s, tokens=has_tokens) if plan._pieces else 1.0
+            overhead.estimate_num_blocks(footage.seconds / 3600, piece_s, tokens=has_tokens) if plan.pieces else 1.0
         )
 
         # A block is limited both in its duration and in its number of clips, so take the larger of the two counts.
@@ -170,13 +170,13 @@ def _estimate_run_size(
     source_bytes = footage.seconds * (footage.pixels_per_s or PIXELS_PER_S_720P) * overhead.SOURCE_BYTES_PER_PIXEL
     return overhead.RunSize(
         files=num_files,
-        unread=num_unread if plan._pieces else 0,
+        unread=num_unread if plan.pieces else 0,
         pieces=footage.pieces,
         samples=work.samples,
         blocks=num_blocks,
         dataset_bytes=work.dataset_bytes,
         export_bytes=work.export_bytes,
-        fetched_bytes=source_bytes * plan._original_manifest._has_urls(),
+        fetched_bytes=source_bytes * plan.original_manifest.has_urls(),
         remote_out=is_remote(plan.out),
         prompts_s=work.closing_s,
         clips=work.clips,
@@ -191,7 +191,7 @@ def _format_rows(
     length_text = f"{footage.seconds / 3600:,.1f} h" if footage.seconds >= 3600 else _format_time(footage.seconds)
     size_text = "of unknown resolution, assumed to be"
     if footage.pixels_per_s:
-        size_text = f"with {_format_two_digits(footage.pixels_per_s / PIXELS_PER_S_720P)} times the pixels of"
+        size_text = f"with {format_two_digits(footage.pixels_per_s / PIXELS_PER_S_720P)} times the pixels of"
     unread_text = f"; the average length is assumed for {pluralize(footage.unread, 'video')}" if footage.unread else ""
 
     # ``added_s`` has the phases that come on top of curation and export.
@@ -211,10 +211,10 @@ def _format_rows(
         "footage": f"{length_text}, {size_text} 720p at 30 fps{unread_text}",
         "time": (
             f"{_format_time(wall_time.seconds)}, or "
-            f"{_format_two_digits(footage.seconds / wall_time.seconds)} h of footage per hour"
+            f"{format_two_digits(footage.seconds / wall_time.seconds)} h of footage per hour"
         ),
         "breakdown": ", ".join(f"{name} {_format_time(seconds)}" for name, seconds in phase_seconds.items() if seconds),
-        "samples": _format_two_digits(round(work.samples)),
+        "samples": format_two_digits(round(work.samples)),
         "storage": _format_size(work.dataset_bytes + work.export_bytes) + export_text,
         "bottleneck": _describe_bottleneck(wall_time, remedies),
         "busy": ", ".join(f"{name} {percent:.0f} %" for name, percent in busy_percent.items()) + " during curation",
@@ -224,7 +224,7 @@ def _format_rows(
 def _describe_low_yield(work: WorkEstimate, wall_time: WallTimeEstimate) -> str:
     """Summarise the forecast for footage of which only :data:`_LOW_YIELD` is kept."""
     return (
-        f"if only {100 * _LOW_YIELD:g} % is kept, as in a web crawl: {_format_two_digits(round(work.samples))} "
+        f"if only {100 * _LOW_YIELD:g} % is kept, as in a web crawl: {format_two_digits(round(work.samples))} "
         f"samples, and at most {_format_size(work.dataset_bytes + work.export_bytes)} and "
         f"{_format_time(wall_time.seconds)}, with curation limited by {wall_time.bottleneck}"
     )
@@ -251,7 +251,7 @@ def _iter_uncounted_effects(request: BuildRequest, options: ExportOptions | None
     if request.target is not None:
         if plan.done:
             yield "exporting the samples of earlier runs"
-        if target_of(request.target, None)._has_transcripts and "transcript" not in plan.config.measures:
+        if target_of(request.target, None).has_transcripts and "transcript" not in plan.config.measures:
             yield "transcripts"
 
     # ``--take`` is not listed, because the estimate of the export already applies it.
@@ -279,4 +279,4 @@ def _format_in_units(value: float, units: Sequence[tuple[float, str]]) -> str:
         units: The size and name of each unit, largest first.
     """
     unit, name = next((candidate for candidate in units if value >= candidate[0]), units[-1])
-    return f"{_format_two_digits(value / unit)} {name}"
+    return f"{format_two_digits(value / unit)} {name}"

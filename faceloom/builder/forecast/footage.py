@@ -82,19 +82,19 @@ def _read_remaining_lengths(plan: CurationPlan) -> tuple[NDArray[np.float64], in
         The seconds of each remaining piece or of each clip that was read, the number of unread clips, and the mean
         seconds of the clips that were read.
     """
-    if plan._pieces is not None:
+    if plan.pieces is not None:
         lengths_s = np.concatenate(
             [
                 np.zeros(0),
                 *(
                     block_lengths_s
-                    for block_index, block_lengths_s in plan._clip_seconds_by_block().items()
+                    for block_index, block_lengths_s in plan.clip_seconds_by_block().items()
                     if block_index not in plan.done
                 ),
             ]
         )
-        clip_lengths_s = np.nan_to_num(plan._pieces.lengths["seconds"])
-        num_unread = plan._pieces.unread
+        clip_lengths_s = np.nan_to_num(plan.pieces.lengths["seconds"])
+        num_unread = plan.pieces.unread
     else:
         clips = (clip for _, block in plan.blocks() for clip in block)
 

@@ -5,7 +5,7 @@ A multiply-add counts as two operations. Tests compare these formulas with torch
 
 from dataclasses import dataclass
 
-from faceloom.curation.flow.estimator import RAFT_MULTIPLE, STRIDE, FlowConfig, _round_up_raft_side
+from faceloom.curation.flow.estimator import RAFT_MULTIPLE, STRIDE, FlowConfig, round_up_raft_side
 from faceloom.curation.measure.transcript import CPU_MODEL, GPU_MODEL
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS, FRAMES, HEIGHT, WIDTH
 
@@ -69,8 +69,8 @@ def count_raft_operations(config: FlowConfig, width: int = WIDTH, frames: int = 
         return OperationCounts()
     cell_costs = _RAFT_CELL_COSTS[config.model.removesuffix("-torchvision")]
     num_cells = (
-        _round_up_raft_side(round(width * config.scale))
-        * _round_up_raft_side(round(HEIGHT * config.scale))
+        round_up_raft_side(round(width * config.scale))
+        * round_up_raft_side(round(HEIGHT * config.scale))
         // RAFT_MULTIPLE**2
     )
 

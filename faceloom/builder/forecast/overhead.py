@@ -14,14 +14,14 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from faceloom.curation.planning.lengths import _NUM_READERS, uses_cluster
+from faceloom.curation.planning.lengths import NUM_READERS, uses_cluster
 from faceloom.curation.planning.pieces import count_block_pieces
-from faceloom.runtime.engine import _WRITERS_PER_NODE
+from faceloom.runtime.engine import WRITERS_PER_NODE
 from faceloom.runtime.task_queue import MAX_CONCURRENT_TASKS
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS
 from faceloom.stills.needs import MAX_STILLS
-from faceloom.stills.runner import _MAX_PEOPLE_PER_TASK, _MIN_TASKS
-from faceloom.storage.whole_files import _CONNECTIONS
+from faceloom.stills.runner import MAX_PEOPLE_PER_TASK, MIN_TASKS
+from faceloom.storage.whole_files import CONNECTIONS
 
 # These costs are measured CPU seconds. `python -m bench.scale` prints most of them.
 PLAN_S_PER_FILE = 0.00011
@@ -174,7 +174,7 @@ def estimate_overhead(load: RunSize, nodes: int, cores: float) -> BuildOverhead:
 
     # Durations are read by the driver's own subprocesses, or by tasks if there are several nodes and enough unread
     # files. Computing is limited by the cores, whereas all readers can wait for requests at once.
-    num_readers = num_tasks if nodes > 1 and uses_cluster(load.unread, lambda: cores) else _NUM_READERS
+    num_readers = num_tasks if nodes > 1 and uses_cluster(load.unread, lambda: cores) else NUM_READERS
     length_s_per_file = (REMOTE_LENGTH_S_PER_FILE if is_footage_remote else LENGTH_S_PER_FILE) / min(num_readers, cores)
     length_s_per_file += is_footage_remote * LENGTH_REQUESTS_PER_FILE * REQUEST_LATENCY_S / num_readers
 
@@ -204,7 +204,7 @@ def estimate_overhead(load: RunSize, nodes: int, cores: float) -> BuildOverhead:
     # A sample may cross the network twice: to the worker that computes its flow, and back.
     network_bytes = transferred_bytes + load.dataset_bytes * (load.remote_out + 2 * (nodes - 1) / nodes)
     busy_s = {
-        WRITERS_LABEL: writing_s / min(_WRITERS_PER_NODE * nodes, load.blocks),
+        WRITERS_LABEL: writing_s / min(WRITERS_PER_NODE * nodes, load.blocks),
         DISPATCH_LABEL: (load.pieces + load.samples) * DISPATCH_S_PER_CALL / min(nodes, load.blocks),
         DRIVER_LABEL: (nodes > 1) * load.blocks * DEALING_S_PER_BLOCK,
         NETWORK_LABEL: network_bytes / NODE_BYTES_PER_S / nodes,
@@ -214,9 +214,9 @@ def estimate_overhead(load: RunSize, nodes: int, cores: float) -> BuildOverhead:
 
 def _estimate_closing_s(run_size: RunSize, cores: float) -> float:
     """Estimate the wall-clock seconds of the closing steps."""
-    # The parallel work includes waiting for requests, of which each task makes ``_CONNECTIONS`` at a time.
+    # The parallel work includes waiting for requests, of which each task makes ``CONNECTIONS`` at a time.
     parallel_s = run_size.samples * (TASKS_S_PER_SAMPLE + run_size.samples * COPIES_S_PER_PAIR)
-    parallel_s += run_size.remote_out * run_size.blocks * CLOSING_REQUESTS_PER_BLOCK * REQUEST_LATENCY_S / _CONNECTIONS
+    parallel_s += run_size.remote_out * run_size.blocks * CLOSING_REQUESTS_PER_BLOCK * REQUEST_LATENCY_S / CONNECTIONS
     sample_s = CLOSING_S_PER_SAMPLE + PEOPLE_S_PER_SAMPLE / min(cores, _MAX_PEOPLE_TASKS)
 
     # The parallel work is divided into at most one task per ``VOLUME_BLOCKS`` consecutive blocks.
@@ -232,9 +232,9 @@ def _estimate_stills_s(run_size: RunSize, num_tasks: float) -> float:
     # With remote footage, each try is assumed to fetch one source file of the mean size.
     try_s = STILLS_S_PER_TRY + run_size.fetched_bytes / max(1.0, run_size.files) / STREAM_BYTES_PER_S
 
-    # The people are divided among the tasks. There are at least ``_MIN_TASKS`` if there are so many people, and more if
+    # The people are divided among the tasks. There are at least ``MIN_TASKS`` if there are so many people, and more if
     # a task would get too many.
-    num_parallel = max(1.0, min(num_tasks, run_size.people, max(_MIN_TASKS, run_size.people / _MAX_PEOPLE_PER_TASK)))
+    num_parallel = max(1.0, min(num_tasks, run_size.people, max(MIN_TASKS, run_size.people / MAX_PEOPLE_PER_TASK)))
     return run_size.stills * (
         DRIVER_S_PER_STILL + (_LANES_PER_STILL * lane_s + _TRIES_PER_STILL * try_s) / num_parallel
     )
@@ -248,7 +248,7 @@ def _estimate_placing_s(run_size: RunSize, num_nodes: int, num_tasks: float) -> 
         serial_s += run_size.clips * _LIST_BYTES_PER_CLIP / STREAM_BYTES_PER_S
         serial_s += run_size.blocks * _LISTED_FILES_PER_BLOCK * REMOTE_LISTING_S_PER_FILE
         num_requests = (
-            run_size.clips * PLACING_REQUESTS_PER_CLIP / _CONNECTIONS + run_size.blocks * PLACING_REQUESTS_PER_BLOCK
+            run_size.clips * PLACING_REQUESTS_PER_CLIP / CONNECTIONS + run_size.blocks * PLACING_REQUESTS_PER_BLOCK
         )
         parallel_s = run_size.clips * REMOTE_PLACING_S_PER_CLIP + num_requests * REQUEST_LATENCY_S
 

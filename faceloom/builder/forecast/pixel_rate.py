@@ -10,9 +10,9 @@ from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.location import location
 from faceloom.storage.transfers import plain
 from faceloom.storage.urls import is_remote
-from faceloom.video.containers import _find_video_stream, _open_stream, open_footage
+from faceloom.video.containers import find_video_stream, open_footage, open_stream
 from faceloom.video.files.length import BAD_FILE_ERRORS
-from faceloom.video.files.remote_length import _RANGE_BYTES
+from faceloom.video.files.remote_length import RANGE_BYTES
 from faceloom.video.playlists.names import is_composite, split_fps_suffix
 
 _MAX_PLAUSIBLE_FPS = 240
@@ -41,18 +41,18 @@ def read_pixel_rate(path: str) -> float | None:
 
                     # The form of a packed frame is (codec, width, height).
                     return math.prod(packet_and_form[1][1:]) * pattern_and_fps[1] if packet_and_form else None
-                container = _open_stream(io.BytesIO(first_media))
+                container = open_stream(io.BytesIO(first_media))
             elif split_member_path(path):  # The video is inside an archive.
-                container = _open_stream(stack.enter_context(source.open("rb")))
+                container = open_stream(stack.enter_context(source.open("rb")))
             elif is_remote(source):
                 # Fetch only the byte ranges that the demuxer reads. ``plain`` asks a web server not to compress them.
                 file = stack.enter_context(
-                    source.fs.open(source.path, "rb", block_size=_RANGE_BYTES, **plain(source.fs))
+                    source.fs.open(source.path, "rb", block_size=RANGE_BYTES, **plain(source.fs))
                 )
-                container = _open_stream(file)
+                container = open_stream(file)
             else:
                 container = open_footage(str(source))
-            stream = _find_video_stream(stack.enter_context(container))
+            stream = find_video_stream(stack.enter_context(container))
             if stream is None or stream.codec_context is None:
                 return None
             frame_rates = [

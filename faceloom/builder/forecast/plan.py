@@ -61,16 +61,16 @@ def show_plan(setup: BuildSetup, machine: str | None, hours: float | None) -> No
     with setup.temporary_manifest(downloads=False) as manifest:
         setup.prompts.check(downloads=False)
 
-        # Without an earlier plan (None), the result is only for display. It lists missing models in `_lacking` instead
+        # Without an earlier plan (None), the result is only for display. It lists missing models in `lacking` instead
         # of raising an error. `sizes` are the numbers of workers in each pool.
         plan, sizes = setup.fit_plan(manifest, None, other_hardware)
         if is_connected():
-            require_on_nodes("source", *plan._list_first_files())
+            require_on_nodes("source", *plan.list_first_files())
         _print_plan(setup, _add_siglip(plan), sizes, other_hardware)
         setup.print_lines(setup.neighbours.format_plan_lines())
         hardware = other_hardware or ClusterHardware.from_cluster(setup.request.address)
         setup.print_lines(format_forecast(setup.request, setup.options, plan, hardware, sizes, hours))
-        setup.print_lines(f"missing: {model}" for model in plan._lacking)
+        setup.print_lines(f"missing: {model}" for model in plan.lacking)
 
 
 def estimate_build_cost(setup: BuildSetup, clips: int) -> "Budget":
@@ -121,7 +121,7 @@ def _print_plan(
     table = plan_table(plan, setup.count_resources(other_hardware), sizes)
 
     # The dataset already exists, so show how the listed files and clips differ from those that it has.
-    if plan._before is not None:
+    if plan.before is not None:
         relisting = Relisting(request, plan, setup.sources)
         setup.print_lines(relisting.describe_changes())
         for name, counts in {"videos": setup.sources.counts, "rows": relisting.count_changes()}.items():

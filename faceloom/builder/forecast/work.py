@@ -17,9 +17,9 @@ from faceloom.builder.forecast.footage import FootageSize
 from faceloom.builder.forecast.gpus import GpuKind
 from faceloom.builder.forecast.yields import YieldEstimate, estimate_yield
 from faceloom.builder.request import ExportOptions
-from faceloom.curation.config import CurationConfig, _list_packaged_measures
-from faceloom.curation.planning.hardware import _WHISPER_CPU_S_PER_S, _get_whisper_model
-from faceloom.exports.clips.cutting import _has_skeleton
+from faceloom.curation.config import CurationConfig, list_packaged_measures
+from faceloom.curation.planning.hardware import WHISPER_CPU_S_PER_S, get_whisper_model
+from faceloom.exports.clips.cutting import has_skeleton
 from faceloom.exports.clips.landmarks import MEASURED
 from faceloom.exports.targets.sizes import area
 from faceloom.exports.targets.target import Target
@@ -141,7 +141,7 @@ def add_export_work(
         "face" in target.parts
     )
     gigapixels = num_clips * clip_frames * pixels_per_frame / 1e9
-    cost_per_exported_s = _SKELETON_S * _has_skeleton(target) + work.decoding_s * (not is_precut)
+    cost_per_exported_s = _SKELETON_S * has_skeleton(target) + work.decoding_s * (not is_precut)
     export_s = gigapixels * costs.export_s + cost_per_exported_s * num_clips * clip_frames / target.fps
 
     # ``MEASURED`` names the parts that are made from landmarks. All but ``landmarks`` itself are videos that have to be
@@ -167,7 +167,7 @@ def list_unknown_costs(config: CurationConfig) -> Iterator[str]:
     """Yield a phrase for each enabled model or measure whose cost the forecast does not include."""
     # These built-in measures count as covered by the benchmark's times, unless a user's own measure has taken the name.
     # Whisper is estimated separately, if its model is known.
-    counted_measures = _list_packaged_measures(config) & {
+    counted_measures = list_packaged_measures(config) & {
         "acoustics",
         "backlight",
         "company",
@@ -175,7 +175,7 @@ def list_unknown_costs(config: CurationConfig) -> Iterator[str]:
         "picture",
         "speaker",
     }
-    counted_measures |= {"transcript"} if _get_whisper_model(config) else set()
+    counted_measures |= {"transcript"} if get_whisper_model(config) else set()
     yield from (f"the measure {name}" for name in config.measures if name not in counted_measures)
     is_used = {
         "SMIRK": config.landmarks.backend == "smirk",
@@ -213,8 +213,8 @@ def _estimate_flow_worker_s(
 
 def _estimate_whisper_s(config: CurationConfig, window_s: float, gpu: GpuKind) -> tuple[float, float]:
     """Return the CPU seconds and the GPU seconds for transcribing one window. Both are 0 without a known Whisper model."""
-    if (model := _get_whisper_model(config)) is None:
+    if (model := get_whisper_model(config)) is None:
         return 0.0, 0.0
     if config.run.measure.gpus or config.run.face.gpus:
         return 0.0, gpu.estimate_seconds(operations.count_whisper_operations(model, _TOKENS_PER_S * window_s))
-    return _WHISPER_CPU_S_PER_S[model] * window_s, 0.0
+    return WHISPER_CPU_S_PER_S[model] * window_s, 0.0

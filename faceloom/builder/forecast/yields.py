@@ -45,7 +45,7 @@ def estimate_yield(footage: FootageSize, config: CurationConfig, kept_fraction: 
 
     # A piece that is too short for a full sample may have a lower minimum length.
     min_frames = np.where(
-        lengths_s < (FRAMES - 1) / fps, config._min_take_frames or window.min_frames, window.min_frames
+        lengths_s < (FRAMES - 1) / fps, config.min_take_frames or window.min_frames, window.min_frames
     )
     num_full_windows, leftover_frames = np.divmod(piece_frames, window.frames)
     has_partial_window = leftover_frames >= min_frames

@@ -125,7 +125,7 @@ class PersonQuery:
         embedded_photos, stranger_distance = read_photos(
             [file for photo_files in files_by_path.values() for file in photo_files],
             config.people.model,
-            config._head_geometry,
+            config.head_geometry,
         )
         photo_by_file = {photo.path: photo for photo in embedded_photos}
         photos = {
@@ -159,8 +159,7 @@ class PersonQuery:
         if not people.photos or not self.faces.keys() >= set(people.photos):
             return config
 
-        # This private attribute carries the embeddings during the build, and is not saved with the settings.
-        people._faces = tuple(tuple(self.faces[photo].tolist()) for photo in people.photos)
+        people = people.with_faces(tuple(tuple(self.faces[photo].tolist()) for photo in people.photos))
         return config.model_copy(update={"people": people})
 
     def refuse_without_photos(self, config: CurationConfig) -> None:
@@ -169,7 +168,7 @@ class PersonQuery:
         Args:
             config: The result of :meth:`apply_to_config`.
         """
-        if config.people.photos and not config.people._faces:
+        if config.people.photos and not config.people.faces:
             photos_text = pluralize(len(config.people.photos), "photo")
             raise UserError(
                 f"{self.request.out} was started with {photos_text} and skips other people, but photos are not "

@@ -18,11 +18,11 @@ from faceloom.builder.request import BuildRequest
 from faceloom.builder.sources.listing import is_clip_list, is_given_manifest
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, open_manifest, write_batches
 from faceloom.curation.planning.revisions import hash_manifest_sources
-from faceloom.curation.preflight import _refuse_absent_footage
+from faceloom.curation.preflight import refuse_absent_footage
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
-from faceloom.host.messages.terminal import _escape_unprintable
+from faceloom.host.messages.terminal import escape_unprintable
 from faceloom.storage.whole_files import resolve
 
 _RENAME_ADVICE = "give it a different name with `faceloom ingest ... --dataset NAME`"
@@ -67,8 +67,8 @@ def combine_manifests(request: BuildRequest, out: Path, *, is_new: bool) -> list
         if first.datasets & second.datasets:
             _refuse_shared_sources(first, second)
     for part in parts if is_new else ():
-        _refuse_absent_footage(part.manifest)
-    write_batches((rows.cast(SCHEMA) for part in parts for _, rows in part.manifest._iter_row_batches()), out)
+        refuse_absent_footage(part.manifest)
+    write_batches((rows.cast(SCHEMA) for part in parts for _, rows in part.manifest.iter_row_batches()), out)
     return parts
 
 
@@ -112,7 +112,7 @@ def _open_corpus_manifest(path: Path) -> CorpusManifest:
     # Read the column ``dataset`` of all rows. None means no limit.
     datasets = (
         name
-        for _, rows in manifest._iter_row_batches(None, ["dataset"])
+        for _, rows in manifest.iter_row_batches(None, ["dataset"])
         for name in rows["dataset"].unique().to_pylist()
     )
     return CorpusManifest(manifest, frozenset(datasets), hash_manifest_sources(manifest))
@@ -124,14 +124,14 @@ def _refuse_shared_sources(first: CorpusManifest, second: CorpusManifest) -> Non
     Two files under one name would share their ids, review decisions and takedowns.
     """
     if (is_shared := np.isin(second.sources, first.sources)).any():
-        clip = next(second.manifest._iter_chosen_clips(is_shared))
+        clip = next(second.manifest.iter_chosen_clips(is_shared))
         raise UserError(
             f"{first.manifest.path} and {second.manifest.path} both list "
-            f"{_escape_unprintable(f'{clip.dataset}/{clip.source_key}')}; list each video in only one manifest, or, "
+            f"{escape_unprintable(f'{clip.dataset}/{clip.source_key}')}; list each video in only one manifest, or, "
             f"if one is a different dataset, {_RENAME_ADVICE}"
         )
 
 
 def _join_names(datasets: frozenset[str]) -> str:
     """Return the corpus names, sorted and separated by commas, for a message."""
-    return ", ".join(map(_escape_unprintable, sorted(datasets)))
+    return ", ".join(map(escape_unprintable, sorted(datasets)))

@@ -98,7 +98,7 @@ class Relisting:
 
         # Rows can be removed only by the user's own list, and only if --limit does not cut it short.
         # `request.manifest` is the manifest that the build itself writes.
-        is_unlimited = plan._original_manifest.count(request.limit) == plan._original_manifest.clips
+        is_unlimited = plan.original_manifest.count(request.limit) == plan.original_manifest.clips
         if is_from_list and is_unlimited and request.footage.absolute() != request.manifest.absolute():
             present_sources = pa.array(hash_manifest_sources(plan.manifest))
 
@@ -254,8 +254,8 @@ def _read_listed(plan: CurationPlan, *, with_paths: bool) -> pa.Table:
     tables = [CLIPS.empty_table()]
 
     # The dataset is new if it had no record when the run was planned, and no block is finished.
-    is_new = plan._before is None and not plan.done
-    for _, batch in () if is_new else plan.manifest._iter_row_batches(plan.limit, CLIPS.names):
+    is_new = plan.before is None and not plan.done
+    for _, batch in () if is_new else plan.manifest.iter_row_batches(plan.limit, CLIPS.names):
         rows = pa.table(batch).select(CLIPS.names).cast(CLIPS)
         tables.append(rows if with_paths else with_columns(rows, path=pa.nulls(len(rows))))
     return pa.concat_tables(tables)

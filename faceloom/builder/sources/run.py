@@ -52,7 +52,7 @@ from faceloom.curation.planning.revisions import (
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
-from faceloom.host.messages.terminal import _escape_unprintable
+from faceloom.host.messages.terminal import escape_unprintable
 from faceloom.ingest.changes.detect import find_changed
 from faceloom.ingest.changes.joining import join_sources
 from faceloom.ingest.changes.renaming import find_taken_down_files, restore_known_names, write_renamed_manifest
@@ -69,7 +69,7 @@ from faceloom.ingest.changes.tables import (
     stamp_paths,
     to_bool_mask,
 )
-from faceloom.shards.dataset import DatasetRecord, _Revision
+from faceloom.shards.dataset import DatasetRecord, Revision
 from faceloom.shards.side_tables.receipts import KeptOut, Receipt, read_receipts
 from faceloom.shards.side_tables.sources import PATH_COLUMNS, SCHEMA, SOURCES_NAME, read_sources, strip_audio_checksums
 from faceloom.storage.whole_files import write_table
@@ -89,7 +89,7 @@ class SourceComparison:
     """
 
     dataset: Path
-    revision: _Revision | None
+    revision: Revision | None
     continues: bool
     """Whether the footage belongs to the dataset, even if none of its clips is there yet."""
     lines: list[str]
@@ -449,7 +449,7 @@ def _note_unread_photos(request: BuildRequest, listing: pa.Table) -> pa.Table:
     if request.stills is not None:
         return listing.filter(listing["unread_photos"].is_null())
     num_photos = sum(get_listing_cache().unread_photos.values())
-    footage = _escape_unprintable(str(request.footage.absolute()))
+    footage = escape_unprintable(str(request.footage.absolute()))
     if not num_photos or is_clip_list(request.footage):
         return listing.filter(~to_bool_mask(pc.equal(listing["unread_photos"], footage)))
 
@@ -556,4 +556,4 @@ def format_source_note(rows: pa.Table, message: str) -> Iterator[str]:
     """Yield one note that names the sources in ``rows`` and ends with ``message``, or nothing if there are no rows."""
     if len(keys := rows["source_key"].unique()):
         total_text = f", … {len(keys):,} in all" if len(keys) > _MAX_NAMED_SOURCES else ""
-        yield f"note: {', '.join(map(_escape_unprintable, keys[:_MAX_NAMED_SOURCES].to_pylist()))}{total_text}: {message}"
+        yield f"note: {', '.join(map(escape_unprintable, keys[:_MAX_NAMED_SOURCES].to_pylist()))}{total_text}: {message}"

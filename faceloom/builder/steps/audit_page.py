@@ -120,21 +120,21 @@ def update_audit_page(dataset: Path, page: Path) -> None:
         export_lookup = export.for_page(dataset) if export else None
         list_commands = partial(list_rebuild_commands, dataset)
 
-        # ``_on_cluster`` says that the cluster's nodes can read the dataset, and ``_sparing`` limits how much source
-        # video is decoded for thumbnails. ``_second_cuts`` supplies the commands that the page suggests for rebuilding.
+        # ``on_cluster`` says that the cluster's nodes can read the dataset, and ``sparing`` limits how much source
+        # video is decoded for thumbnails. ``second_cuts`` supplies the commands that the page suggests for rebuilding.
         page_result = write_page(
             dataset,
             page,
             export=export_lookup,
             stamp=stamp,
-            _on_cluster=True,
-            _sparing=True,
-            _second_cuts=list_commands,
+            on_cluster=True,
+            sparing=True,
+            second_cuts=list_commands,
         )
 
     # The page has added up how much footage was kept and lost. Cache that, so that the build's result need not redo it.
-    if page_result._account is not None:
-        cache_time_breakdown(dataset, ledger, page_result._account)
+    if page_result.account is not None:
+        cache_time_breakdown(dataset, ledger, page_result.account)
 
 
 def add_tried_changes(request: BuildRequest, tried: Sequence[TriedChange]) -> None:

@@ -4,7 +4,7 @@ The *manifest* is the table of clips that was listed from the footage. A *takedo
 from the builds in ``--reuse`` are passed on to this one before anything is curated.
 
 The curation *plan* says which clips there are, and which *blocks* (groups of clips that are committed together) are
-``done``. Its ``_original_manifest`` is the listing before long videos were split into pieces. A *relisting* holds the
+``done``. Its ``original_manifest`` is the listing before long videos were split into pieces. A *relisting* holds the
 differences between that listing and the clips that the dataset already has, such as changed labels or clips that are no
 longer listed. It can be applied only to a complete dataset.
 """
@@ -52,7 +52,7 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
     # Fetch the models before starting Ray, so that an unavailable one is reported at once.
     fetch_large_models(setup.config)
     plan = setup.prepare_plan(setup.config, manifest)
-    num_beyond_limit = plan._original_manifest.clips - plan._original_manifest.count(request.limit)
+    num_beyond_limit = plan.original_manifest.clips - plan.original_manifest.count(request.limit)
     relisting = Relisting(request, plan, setup.sources)
     setup.print_lines(relisting.describe_changes())
 
@@ -98,7 +98,7 @@ def run_curation_step(setup: BuildSetup, manifest: Path, begin: Callable[[], Non
     for earlier_build in setup.earlier:
         earlier_build.register()
     if request.reuse:
-        setup.print_lines(runner._reused.format_summary(request.reused_build_names))
+        setup.print_lines(runner.reused.format_summary(request.reused_build_names))
     return num_beyond_limit
 
 
@@ -123,7 +123,7 @@ def _store_listing(setup: BuildSetup, plan: CurationPlan, seen: pa.Table) -> Non
         if taken_down := kept_out(plan.out):
             from faceloom.takedown.erasure.beside import write_manifest_without
 
-            write_manifest_without(plan._original_manifest, taken_down, request.manifest)
+            write_manifest_without(plan.original_manifest, taken_down, request.manifest)
             return
-        with plan._original_manifest.file.open("rb") as manifest_file:
+        with plan.original_manifest.file.open("rb") as manifest_file:
             write_atomic(request.manifest, lambda stream: shutil.copyfileobj(manifest_file, stream))

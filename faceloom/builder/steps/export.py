@@ -31,11 +31,11 @@ from faceloom.exports.clips.precuts import can_precut, can_precut_videos, remove
 from faceloom.exports.clips.precutting import Precutter
 from faceloom.exports.display import empty_note, outcome_lines
 from faceloom.exports.outcomes import committed_parts, exported_clips, read_outcomes
-from faceloom.exports.plan import ExportPlan, _plan_resumed_export, _sync_with_dataset, prepare
+from faceloom.exports.plan import ExportPlan, plan_resumed_export, prepare, sync_with_dataset
 from faceloom.exports.record import RECORD, read_record
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.refusing import remove_export_on_refusal
-from faceloom.exports.run import ExportRunner, _finish_without_cutting
+from faceloom.exports.run import ExportRunner, finish_without_cutting
 from faceloom.exports.states import ClipExportState
 from faceloom.exports.stills import list_stills
 from faceloom.exports.storage import read_bytes_if_exists
@@ -101,7 +101,7 @@ def make_precutter(request: BuildRequest, options: ExportOptions | None, config:
     if "control" in target.parts:
         export_record = read_record(request.export) if read_bytes_if_exists(request.export / RECORD) else None
         target = replace(
-            target, _thickness=export_record.line_thickness if export_record else choose_thickness(crops.sizes)
+            target, thickness=export_record.line_thickness if export_record else choose_thickness(crops.sizes)
         )
     return Precutter(str(request.dataset.absolute()), target, options.frames, export_crops)
 
@@ -132,7 +132,7 @@ def run_export_step(setup: BuildSetup, report_progress: Callable[[int, int], Non
             pairs=request.pairs,
             **options.as_arguments(),
         )
-        if not _finish_without_cutting(plan):
+        if not finish_without_cutting(plan):
             checksums = _load_checksums(setup)
             if num_copied := _cut_clips(plan, request.address, setup.console, checksums):
                 setup.print_lines(
@@ -174,7 +174,7 @@ def _cut_clips(plan: ExportPlan, address: str | None, console: Console, checksum
     with logs.log_file(log_path, command="export"), progress_display(console, "exporting") as report:
         runner = ExportRunner(plan, report, checksums)
         runner.run(resources)
-    return runner._copied
+    return runner.copied
 
 
 def _load_checksums(setup: BuildSetup) -> ExportChecksums | None:
@@ -238,10 +238,10 @@ def sync_existing_export(dataset: Path, address: str | None) -> list[str]:
     # are not saved. The second branch cuts nothing: the scope "review" applies takedowns, dropped samples and changed
     # captions, but not changes to the near-duplicates or the choice of people.
     if may_cut and (dataset / DECISIONS_NAME).exists() and not export_record.target.paired:
-        summary, *notes = finish_export(_plan_resumed_export(dataset, export), address, unchanged="")
+        summary, *notes = finish_export(plan_resumed_export(dataset, export), address, unchanged="")
     else:
         with Lease(lease_path(export), "export"):
-            changes = _sync_with_dataset(dataset, export, "review")
+            changes = sync_with_dataset(dataset, export, "review")
         summary = changes.format_summary()
         notes = list(changes.iter_notes(export_record.target))
     return [f"{export}: {summary}"] * bool(summary) + notes
@@ -260,7 +260,7 @@ def finish_export(plan: ExportPlan, address: str | None, unchanged: str) -> list
     """
     # Compare the exported clips before and after, to report how many were added and removed.
     ids_before = ClipIds(clip for clip, _ in exported_clips(plan.out, committed_parts(plan.out, plan.parts)))
-    must_cut = not _finish_without_cutting(plan)
+    must_cut = not finish_without_cutting(plan)
     if must_cut:
         _cut_as_recorded(plan, address)
     ids_after = ClipIds(clip for clip, _ in exported_clips(plan.out, range(plan.parts)))
@@ -270,9 +270,9 @@ def finish_export(plan: ExportPlan, address: str | None, unchanged: str) -> list
     # `plan._followed` holds what planning has already changed in the export. If the export ends up with neither clips
     # nor still images, and a reviewer has dropped some clips, a note says so.
     return [
-        plan._followed.format_summary(ids_after.count_outside(ids_before), ids_before.count_outside(ids_after))
+        plan.followed.format_summary(ids_after.count_outside(ids_before), ids_before.count_outside(ids_after))
         or unchanged,
-        *plan._followed.iter_notes(plan.target),
+        *plan.followed.iter_notes(plan.target),
         *failure_lines(failed_rows, "source_key"),
         *([] if ids_after or list_stills(plan.out) else empty_note(read_outcomes(plan.out, plan.parts))),
     ]

@@ -61,5 +61,5 @@ def _list_manifests(setup: BuildSetup) -> Iterator[Manifest]:
         # List the footage into a temporary file, and give its sources the names that they have in the dataset.
         file = current().scratch.file(".parquet")
         setup.write_listing(file)
-        rename_for_repair(setup.request, file, setup._join_running_cluster)
+        rename_for_repair(setup.request, file, setup.join_running_cluster)
         yield open_manifest(file)

@@ -2,7 +2,7 @@
 
 *Stills* are single images of a person, which some trainers accept beside clips. The option is their number per person.
 
-A *target* describes the export format of the trainer that ``--for`` names, and its ``_takes_stills`` says whether that
+A *target* describes the export format of the trainer that ``--for`` names, and its ``takes_stills`` says whether that
 format can include stills. The export's *record* stores the options of earlier runs, which apply unless they are passed
 again. ``--control`` adds a conditioning video to each clip. *Reused* datasets are those that ``--reuse`` names.
 """
@@ -36,8 +36,8 @@ def validate_stills_option(request: BuildRequest, config: CurationConfig) -> Non
         return
     export_record = read_record(request.export) if (request.export / RECORD).is_file() else None
     trainer = request.target or (export_record.trainer if export_record else None)
-    if trainer is None or not target_of(trainer, None)._takes_stills:
-        stills_trainers = ", ".join(name for name, target in TARGETS.items() if target._takes_stills)
+    if trainer is None or not target_of(trainer, None).takes_stills:
+        stills_trainers = ", ".join(name for name, target in TARGETS.items() if target.takes_stills)
         raise UserError(
             "--stills requires a trainer that accepts images as well as clips; pass --for with one of "
             f"{stills_trainers}"
@@ -47,7 +47,7 @@ def validate_stills_option(request: BuildRequest, config: CurationConfig) -> Non
 
     # Adding control videos can turn a target that takes stills into one that does not.
     control = parse_control(request.control) or (export_record.control if export_record else ())
-    if not add_control_videos(trainer, target_of(trainer, None), control)._takes_stills:
+    if not add_control_videos(trainer, target_of(trainer, None), control).takes_stills:
         raise UserError("--stills and --control cannot be combined, because an image has no control video")
 
     # Stills are chosen per person and from the stored analysis of the faces. A dataset that has been begun already has

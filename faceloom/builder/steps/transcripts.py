@@ -60,7 +60,7 @@ class LateTranscripts:
 
         # A target has transcripts if the spoken words appear in its prompts or in its packed samples (tar shards). Only
         # for a packed target can the user turn them off.
-        is_needed = target is not None and target._has_transcripts and not (target._packed and is_off)
+        is_needed = target is not None and target.has_transcripts and not (target.packed and is_off)
         if not is_needed and _find_transcript_record(request.dataset) is None:
             return request, None
         transcript_overrides = [

@@ -35,7 +35,7 @@ from faceloom.captions.prompts.inheriting import inherit_captions
 from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.exports.job import EXPORT_JOB_NAME
-from faceloom.exports.plan import _plan_resumed_export
+from faceloom.exports.plan import plan_resumed_export
 from faceloom.exports.record import RECORD
 from faceloom.exports.updates.edits import is_moved
 from faceloom.host.messages.commands import quote_path
@@ -163,7 +163,7 @@ def update_export(dataset: Path, export: Path) -> list[str]:
     def update_clips() -> ExportSummary:
         moved = "updated the paths in the export's file lists, because the folder was moved"
         unchanged = moved if is_moved(export) else "the export was already up to date"
-        return ExportSummary(None, finish_export(_plan_resumed_export(dataset, export), None, unchanged))
+        return ExportSummary(None, finish_export(plan_resumed_export(dataset, export), None, unchanged))
 
     silent_steps = StepDisplay(Console(quiet=True), hidden=set(BuildStep))
 

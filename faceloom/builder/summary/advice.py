@@ -32,7 +32,7 @@ from faceloom.builder.summary.cache import memoise_in_catalogue
 from faceloom.builder.summary.gains import GainEstimate, estimate_gains
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON
 from faceloom.curation.accounting.words import format_footage_duration
-from faceloom.curation.config import CurationConfig, _list_packaged_measures, reconfigured
+from faceloom.curation.config import CurationConfig, list_packaged_measures, reconfigured
 from faceloom.curation.rules.expressions import Setting, read_setting
 from faceloom.curation.rules.table import RULES, rules_under
 from faceloom.errors import UserError
@@ -252,7 +252,7 @@ def _estimate_gains_cached(
 def _list_looser_limits(recipe: BuildRecipe, config: CurationConfig, steps: int) -> Iterator[_CandidateChange]:
     """Yield a change for each adjustable threshold, including those of added measures, loosened by ``steps`` steps."""
     rules = rules_under(config)
-    fixed_prefixes = tuple(f"measures.{name}." for name in _list_packaged_measures(config) & _FIXED_MEASURES)
+    fixed_prefixes = tuple(f"measures.{name}." for name in list_packaged_measures(config) & _FIXED_MEASURES)
 
     # The rules of added measures follow the built-in ``RULES``. Such a rule can be loosened if its threshold is a plain
     # setting, whose key is ``threshold.path``.

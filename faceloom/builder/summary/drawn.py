@@ -1,7 +1,7 @@
 """Warn if a build has samples whose faces look drawn or rendered, using the SigLIP face tokens that they already store.
 
 The score is that of the *measure* (scoring plug-in) ``words``. SigLIP compares the face with captions for drawings
-(``_DRAWN_FACE_PHRASE.text``) and for photographs (``against``), and the score is the softmax probability of the former.
+(``DRAWN_FACE_PHRASE.text``) and for photographs (``against``), and the score is the softmax probability of the former.
 """
 
 from collections.abc import Callable, Iterator
@@ -11,10 +11,10 @@ import numpy as np
 
 from faceloom.builder.summary.cache import memoise_in_catalogue
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.face_tokens.encoder import FaceConfig, _is_paper_model, describe_encoder
+from faceloom.curation.face_tokens.encoder import FaceConfig, describe_encoder, is_paper_model
 from faceloom.curation.face_tokens.siglip_head import PoolingHead
 from faceloom.curation.measure.view import Window
-from faceloom.curation.measure.words import _DRAWN_FACE_PHRASE, Words
+from faceloom.curation.measure.words import DRAWN_FACE_PHRASE, Words
 from faceloom.features.columns.stored_window import StoredSample, StoredWindow, iter_stored_samples
 from faceloom.host.messages.plural import pluralize
 from faceloom.host.messages.progress_hook import iter_with_progress
@@ -87,7 +87,7 @@ def _load_scorer(model: str, embeddings_path: Path) -> Callable[[Window], float]
             scale. ``bench.drawn`` writes this file.
     """
     # For any other model there are no stored caption embeddings, so the whole measure is loaded.
-    if not (_is_paper_model(model) and (folder := hub.cached(model))):
+    if not (is_paper_model(model) and (folder := hub.cached(model))):
         words_measure = Words(model=model)
         words_measure = words_measure.using(words_measure.load("cpu"))
         return lambda window: words_measure(window)["drawn"]
@@ -95,7 +95,7 @@ def _load_scorer(model: str, embeddings_path: Path) -> Callable[[Window], float]
     encoder = describe_encoder(FaceConfig(encoder="siglip", siglip_model=model))
     with np.load(embeddings_path, allow_pickle=False) as stored_embeddings:
         caption_embeddings = np.stack(
-            [stored_embeddings[text] for text in (*_DRAWN_FACE_PHRASE.text, *_DRAWN_FACE_PHRASE.against)]
+            [stored_embeddings[text] for text in (*DRAWN_FACE_PHRASE.text, *DRAWN_FACE_PHRASE.against)]
         )
 
     def score(window: Window) -> float:
@@ -103,7 +103,7 @@ def _load_scorer(model: str, embeddings_path: Path) -> Callable[[Window], float]
             raise ValueError(f"their face tokens were not computed by {model}")
         logits = caption_embeddings @ pooling_head(tokens)
         odds = np.exp(logits - logits.max())
-        return float(odds[: len(_DRAWN_FACE_PHRASE.text)].sum() / odds.sum())
+        return float(odds[: len(DRAWN_FACE_PHRASE.text)].sum() / odds.sum())
 
     return score
 

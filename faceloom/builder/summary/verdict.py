@@ -13,7 +13,7 @@ from typing import Any
 from faceloom.builder.result import BuildResult, describe_failure
 from faceloom.builder.steps.export import ExportSummary
 from faceloom.errors import UserError
-from faceloom.runtime.logs import _JSON_ONLY
+from faceloom.runtime.logs import JSON_ONLY
 
 logger = logging.getLogger(__name__)
 
@@ -66,11 +66,11 @@ def report_build_verdict(
     failure = describe_failure(result)
     totals = _count_totals(result, exported)
     # ``failure`` says why the build as a whole has failed, and may name a source file. The logged line names none, so a
-    # takedown (the removal of a source and its traces) need not erase it. ``_JSON_ONLY`` keeps the line out of the
+    # takedown (the removal of a source and its traces) need not erase it. ``JSON_ONLY`` keeps the line out of the
     # human-readable log.
     faults = ["no samples were made"] * bool(failure) + breaches
     message = f"build failed: {'; '.join(faults)}" if faults else "build complete"
-    logger.log(logging.ERROR if faults else logging.INFO, "%s", message, extra=totals | _JSON_ONLY)
+    logger.log(logging.ERROR if faults else logging.INFO, "%s", message, extra=totals | JSON_ONLY)
 
     # Each reason says why some footage or photos were lost: because of a filter, for example, or an error.
     reasons = [asdict(reason) for reason in (*result.reasons, *result.photo_reasons)]

@@ -94,7 +94,7 @@ def predict_rebuild(
         0,
         old_config.video.piece_frames,
     )
-    if not (has_same_pieces and config._fills_shots):
+    if not (has_same_pieces and config.fills_shots):
         if changes_export or samples is not None:
             raise UserError(
                 "the stored analysis cannot predict the result if videos are split into other segments "

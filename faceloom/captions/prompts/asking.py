@@ -19,7 +19,7 @@ from faceloom.captions.prompts.pictures import read_captioner_frames
 from faceloom.captions.prompts.storing import needs_captioner
 from faceloom.captions.prompts.view import ClipFormat
 from faceloom.captions.selection import CaptionAnswer, CaptionFailureCounter, iter_kept_samples
-from faceloom.captions.sources import Sample, _CaptionImages
+from faceloom.captions.sources import CaptionImages, Sample
 from faceloom.curation.pipeline.judged import COLUMNS, SourceFinder
 from faceloom.errors import UserError
 from faceloom.shards.contents.clips import ClipTable
@@ -162,11 +162,11 @@ class SampleCaptioningWork:
         sources = finder.find([rows[sample.clip_id] for sample in samples], [part] * len(samples))
         entries = zip(samples, sources, describe_samples(self._root, part, samples, self._view), strict=True)
         for sample, source, description in sorted(entries, key=lambda entry: entry[1].clip.path):
-            # A damaged sample has an error instead of a description. `_shown` replaces what the model would see by
+            # A damaged sample has an error instead of a description. `shown` replaces what the model would see by
             # default: it has a function that reads the frames, and a hint (`told`) on whether the person talks.
             if isinstance(description, ClipDescription):
                 read_frames = partial(read_captioner_frames, sample, description.meta, source, self._view)
-                yield replace(sample, _shown=_CaptionImages(read_frames, description.told))
+                yield replace(sample, shown=CaptionImages(read_frames, description.told))
 
     def _iter_pending_parts(self) -> Iterator[int]:
         """Yield the numbers of the parts that have a sample for the captioner."""

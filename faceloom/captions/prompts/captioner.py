@@ -13,7 +13,7 @@ from rich.console import Console
 from faceloom.captions import sources
 from faceloom.captions.endpoint import list_served_models
 from faceloom.captions.prompts.asking import strip_max_tokens_hint
-from faceloom.captions.run import _request_captions
+from faceloom.captions.run import request_captions
 from faceloom.captions.selection import CaptionWorkload
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
@@ -107,7 +107,7 @@ class BuildCaptioner:
 
         # The default question has been reworded. The fingerprint uses its earlier wording, so that stored answers stay
         # valid.
-        wording = sources._ORIGINAL_PROMPTS.get(self.question, self.question)
+        wording = sources.ORIGINAL_PROMPTS.get(self.question, self.question)
         self.fingerprint = fingerprint(captioner=captioner, question=wording)
         if of_stills:
             self.question = _STILL_WITHOUT_LOOKS if trigger else _STILL_WITH_LOOKS
@@ -132,9 +132,9 @@ class BuildCaptioner:
                 self._name = self._connect_to_server()
             else:
                 # Imported late, because it imports torch.
-                from faceloom.captions.local_model import _refuse_unusable_model
+                from faceloom.captions.local_model import refuse_unusable_model
 
-                _refuse_unusable_model(folder, f"--captioner {self.given}")
+                refuse_unusable_model(folder, f"--captioner {self.given}")
                 self._name = folder.name if folder == Path(self.given) else self.given
         return self._name
 
@@ -165,7 +165,7 @@ class BuildCaptioner:
                 console.status("running the captioner") as status,
                 lease_for_writing(root, "build", "captions") as lease,
             ):
-                _request_captions(
+                request_captions(
                     source,
                     work,
                     lease,
@@ -195,7 +195,7 @@ class BuildCaptioner:
             model_names = [requested_name] if requested_name else list_served_models(self._url, api_key)
             if len(model_names) == 1:
                 self._server = sources.of_model(self._url, model_names[0], self.question, api_key, _CONCURRENT_REQUESTS)
-                sources._try_model(self._server)
+                sources.try_model(self._server)
         except UserError as error:
             raise UserError(
                 f"--captioner {self.given} did not return a caption: {strip_max_tokens_hint(str(error))}; check that "

@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
-from faceloom.captions.measured import _FaceMotion
+from faceloom.captions.measured import FaceMotion
 from faceloom.curation.analysis.store.cache import read_cell
 from faceloom.shards.side_tables.analysis import AnalysisError, BlockAnalysis, ClipTables
 
@@ -25,7 +25,7 @@ _FRAME_SHAPES = {"points": (478, 3), "blendshapes": (52,), "pose": (4, 4)}
 """The shape of each array of a track, per frame."""
 
 
-def find_motion(fields: Mapping[str, Any], seconds: float, fetch_analysis: Callable[[], ClipTables]) -> _FaceMotion:
+def find_motion(fields: Mapping[str, Any], seconds: float, fetch_analysis: Callable[[], ClipTables]) -> FaceMotion:
     """Return the face's motion during the first ``seconds`` from the start of a sample.
 
     If that is longer than the sample and no stored track covers more, only the sample's own frames are returned.
@@ -35,7 +35,7 @@ def find_motion(fields: Mapping[str, Any], seconds: float, fetch_analysis: Calla
         fetch_analysis: Returns the stored analysis of the sample's clip. It is called only if the sample is too short.
     """
     meta = fields["meta.json"]
-    sample_motion = _FaceMotion.from_fields(fields.__getitem__)
+    sample_motion = FaceMotion.from_fields(fields.__getitem__)
 
     # `pts_s` has the time of each frame in the source video, and `n_valid` is the number of frames before the padding.
     times_s = np.array(meta["pts_s"][: meta["n_valid"]])
@@ -57,7 +57,7 @@ def find_motion(fields: Mapping[str, Any], seconds: float, fetch_analysis: Calla
             points = track["points"][is_in_span][..., :2]
             if np.abs(points[0] - first_points_px / source_size).mean() < _MAX_LANDMARK_OFFSET:
                 blendshapes, pose = (track[name][is_in_span].astype(np.float64) for name in ("blendshapes", "pose"))
-                return _FaceMotion(points * source_size, blendshapes, pose, sample_motion.fps)
+                return FaceMotion(points * source_size, blendshapes, pose, sample_motion.fps)
     return sample_motion
 
 

@@ -19,7 +19,7 @@ import numpy as np
 from PIL import Image
 
 from faceloom.captions.prompts.view import ClipFormat
-from faceloom.captions.sources import Sample, _sample_frames_evenly
+from faceloom.captions.sources import Sample, sample_frames_evenly
 from faceloom.curation.crop.window import render_window
 from faceloom.curation.pipeline.fetch import FetchError
 from faceloom.curation.pipeline.judged import CuratedSource, SourceOpener
@@ -86,7 +86,7 @@ class _SourceFrameReader:
                     )
                 frames = (
                     render_window(frame, crop)
-                    for frame in FrameReader(curated_probe).frames(_sample_frames_evenly(frame_indices))
+                    for frame in FrameReader(curated_probe).frames(sample_frames_evenly(frame_indices))
                 )
                 # A local file is decoded lazily, after the lock is released. A fetched copy may be gone by then.
                 return frames if curated_probe.path == source.clip.path else list(frames)
@@ -142,7 +142,7 @@ def read_captioner_frames(
     x0, x1 = meta["valid_x0x1"]
     return [
         Image.fromarray(frame)
-        for frame in _sample_frames_evenly(decode_video(sample.field("video.mp4"))[:num_frames, :, x0:x1])
+        for frame in sample_frames_evenly(decode_video(sample.field("video.mp4"))[:num_frames, :, x0:x1])
     ]
 
 

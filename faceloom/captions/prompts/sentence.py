@@ -8,9 +8,9 @@ import numpy as np
 
 from faceloom.captions.claims import MIN_SMILE_SCORE, find_head_move, is_smile, smooth_by_median
 from faceloom.captions.measured import (
-    _MAX_HEAD_TRAVEL,
-    _FaceMotion,
-    _join_with_and,
+    MAX_HEAD_TRAVEL,
+    FaceMotion,
+    join_with_and,
 )
 from faceloom.captions.prompts.voice import VoiceOwner
 from faceloom.landmarks.angles import Floats, head_pose_deg
@@ -31,7 +31,7 @@ _MIN_FACING_FRACTION = 0.85
 """The fraction of the frames in which the person must face one way for the caption to say so."""
 
 
-def compose_measured_caption(motion: _FaceMotion, shot: str | None, voice: VoiceOwner | None) -> str:
+def compose_measured_caption(motion: FaceMotion, shot: str | None, voice: VoiceOwner | None) -> str:
     """Return a sentence such as "A close-up of a person who faces the camera and talks."
 
     Args:
@@ -44,7 +44,7 @@ def compose_measured_caption(motion: _FaceMotion, shot: str | None, voice: Voice
 
     # `travel` is how far the face's centre moves, in distances between the eyes. A face that moves far is seen from
     # another side even if it does not turn, so no specific move is claimed for it.
-    if motion.travel < _MAX_HEAD_TRAVEL:
+    if motion.travel < MAX_HEAD_TRAVEL:
         turns = _describe_turn(yaw)
         # Perspective makes a head that turns seem to tilt. So a tilt is named only if there is neither a turn nor a
         # nod.
@@ -61,7 +61,7 @@ def compose_measured_caption(motion: _FaceMotion, shot: str | None, voice: Voice
         *moves,
     ]
     text = f"A {shot or 'video'} of a person"
-    text += f" who {_join_with_and(actions)}" if actions else ""
+    text += f" who {join_with_and(actions)}" if actions else ""
     return f"{text}{' while someone else speaks' if voice == 'other' else ''}."
 
 
@@ -79,7 +79,7 @@ def _describe_facing(yaw: Floats, pitch: Floats) -> list[str]:
     return [phrase for phrase, fraction in fractions.items() if fraction >= _MIN_FACING_FRACTION]
 
 
-def _describe_smile(motion: _FaceMotion) -> list[str]:
+def _describe_smile(motion: FaceMotion) -> list[str]:
     """Return a phrase for how the person smiles, or an empty list if they do not."""
     smile, blink = (motion.blendshapes[:, pair].mean(axis=1) for pair in (SMILE_BLENDSHAPES, BLINK_BLENDSHAPES))
     if not is_smile(smile, blink, motion.fps):

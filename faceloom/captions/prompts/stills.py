@@ -21,7 +21,7 @@ from faceloom.captions.prompts.asking import track_captioner_failures
 from faceloom.captions.prompts.captioner import BuildCaptioner
 from faceloom.captions.prompts.pictures import shrink_for_captioner
 from faceloom.captions.selection import CaptionAnswer, CaptionFailureCounter
-from faceloom.captions.sources import Sample, _CaptionImages
+from faceloom.captions.sources import CaptionImages, Sample
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize
@@ -154,7 +154,7 @@ class _StillCaptioningWork:
     def _make_sample(self, still: StillRow) -> Sample:
         """Wrap a still as a sample whose image is read on demand."""
         read_image = partial(_read_still_image, self._root, f"{STILLS_FOLDER}/{still['file']}")
-        return Sample(still["still_id"], still["source_key"], still.get, _CaptionImages(read_image))
+        return Sample(still["still_id"], still["source_key"], still.get, CaptionImages(read_image))
 
 
 def _read_still_image(root: Path, name: str) -> list[Image.Image]:

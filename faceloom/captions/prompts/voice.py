@@ -10,7 +10,7 @@ the padding. ``longer`` is a longer span around the sample, from which a long cl
 
 from typing import Any, Literal
 
-from faceloom.captions.measured import _MIN_SPEECH_FRACTION, _MIN_TALKING_HZ
+from faceloom.captions.measured import MIN_SPEECH_FRACTION, MIN_TALKING_HZ
 from faceloom.curation.audio.roles import LISTENING_COLUMN, MAX_LISTENING_S
 from faceloom.curation.audio.said import Transcript
 
@@ -37,7 +37,7 @@ def identify_voice(
     """
     statistics = meta["statistics"]
     start_s = meta["pts_s"][0]
-    are_lips_talking = lips_hz >= _MIN_TALKING_HZ
+    are_lips_talking = lips_hz >= MIN_TALKING_HZ
 
     # The transcript has the source's times, so undo the shift by which curation has corrected the sync. Its
     # `reliable_text` is "" only if it is known that nobody speaks, and None if it cannot be relied on.
@@ -50,7 +50,7 @@ def identify_voice(
     speaking_s = statistics.get("speaker_speaking_s")
     listening_s = statistics.get(LISTENING_COLUMN)
     if speaking_s is None or listening_s is None:
-        return "own" if are_lips_talking and statistics.get("speech_share", 1.0) >= _MIN_SPEECH_FRACTION else None
+        return "own" if are_lips_talking and statistics.get("speech_share", 1.0) >= MIN_SPEECH_FRACTION else None
 
     # The statistics cover the sample's whole span, and the speech may lie in the part that the clip omits.
     last_s = meta["longer"]["pts_s"][-1] if "longer" in meta else meta["pts_s"][meta["n_valid"] - 1]

@@ -16,7 +16,7 @@ import cv2
 
 from faceloom.errors import UserError
 from faceloom.evaluation.held_out.drivers import choose_driving_samples
-from faceloom.evaluation.pairs import VIDEOS, Pair, _list_files_by_stem
+from faceloom.evaluation.pairs import VIDEOS, Pair, list_files_by_stem
 from faceloom.host.messages.commands import quote_path
 from faceloom.lineage.originals import register_evaluation
 from faceloom.shards.cache import shared_cache
@@ -27,7 +27,7 @@ from faceloom.shards.reader import ShardedDataset
 from faceloom.shards.reading.skipped import LEFT_OUT_KEY, SkippedSamples
 from faceloom.shards.schema import CLIP_ID, FRAMES
 from faceloom.shards.side_tables.derivatives import DRIVEN_BY_SEPARATOR
-from faceloom.shards.video import _decode_audio, _iter_frames, _open_video_stream, decode_video
+from faceloom.shards.video import decode_audio, decode_video, iter_frames, open_video_stream
 from faceloom.splits.sample_people import find_first_samples
 from faceloom.storage.overwriting import refuse_foreign
 from faceloom.storage.urls import is_remote
@@ -123,11 +123,11 @@ def _drop_padding(video_bytes: bytes, meta: Mapping[str, Any]) -> bytes:
     """Remove the frozen frames that pad a short sample's MP4, because they would be scored as if they were motion."""
     if meta["n_valid"] == FRAMES:
         return video_bytes
-    audio = _decode_audio(video_bytes, AUDIO_RATE)[None, : round(meta["n_valid"] / meta["fps"] * AUDIO_RATE)]
+    audio = decode_audio(video_bytes, AUDIO_RATE)[None, : round(meta["n_valid"] / meta["fps"] * AUDIO_RATE)]
     # Re-encode the decoded frames directly, because a detour through RGB would darken them.
-    with _open_video_stream(video_bytes) as stream:
+    with open_video_stream(video_bytes) as stream:
         return encode_sample(
-            _iter_frames(stream, meta["n_valid"]), meta["fps"], audio if audio.any() else None, _LOSSLESS
+            iter_frames(stream, meta["n_valid"]), meta["fps"], audio if audio.any() else None, _LOSSLESS
         )
 
 
@@ -147,7 +147,7 @@ def pair_results(results: Path, folder: Path, names: Collection[str]) -> list[Pa
     Raises:
         UserError: If none of the generated videos exists.
     """
-    result_paths = _list_files_by_stem(results, "--results", VIDEOS)
+    result_paths = list_files_by_stem(results, "--results", VIDEOS)
     if result_paths.keys().isdisjoint(names):
         raise UserError(f"--results: {results} has no video of these samples; animate {folder / TABLE} first")
     input_paths = {name: _get_input_paths(folder, name) for name in names}

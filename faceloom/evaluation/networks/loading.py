@@ -59,12 +59,12 @@ def _find_stand_in(name: str) -> Path | None:
     return hub.weights_in(folder)[0] if folder else None
 
 
-def _find_weights(name: str) -> Path:
+def find_weights(name: str) -> Path:
     """Return the path of the user's weight file, or else of its stand-in. Raise :class:`UserError` if neither exists."""
     return models.locate_user_file(name) or _find_stand_in(name) or models.user_path(name, "faceloom evaluate")
 
 
-def _fetch_dlib() -> set[str]:
+def fetch_dlib() -> set[str]:
     """Fetch dlib's weights if necessary, and return a set with their name, or an empty set if that fails.
 
     A failure is not an error, because only one metric needs them.
@@ -111,7 +111,7 @@ def load_networks(available: Collection[str], device: Device) -> Networks:
     from faceloom.evaluation.networks.openpose import OpenPose
 
     target_device = torch_device(device, "device")
-    weight_paths = {name: _find_weights(name) for name in user_file_names}
+    weight_paths = {name: find_weights(name) for name in user_file_names}
     return Networks(
         scrfd=Scrfd(weight_paths["scrfd"]) if "scrfd" in weight_paths else None,
         arcface=Recogniser("arcface", weight_paths["arcface"], "faceloom evaluate")

@@ -12,7 +12,7 @@ from typing import Any
 import cv2
 import numpy as np
 
-from faceloom.curation.pipeline.fetch import _read_version_and_checksum
+from faceloom.curation.pipeline.fetch import read_version_and_checksum
 from faceloom.errors import UserError
 from faceloom.evaluation.footage import of_file
 from faceloom.evaluation.pairing.agreement import compare
@@ -56,7 +56,7 @@ def measure(candidate: Candidate, max_seconds: float) -> Row:
 
         # Append each file's checksum to its state, as a fourth word.
         for side, path in zip(SIDES, candidate, strict=True):
-            row[f"{side}_state"] += f" {_read_version_and_checksum(str(path))[1]}"
+            row[f"{side}_state"] += f" {read_version_and_checksum(str(path))[1]}"
         return row | {f"{side}_boxes": _boxes(video_view) for side, video_view in zip(SIDES, views, strict=True)}
     except (VideoError, UserError) as error:
         # The text after the last semicolon is a remedy for other commands.

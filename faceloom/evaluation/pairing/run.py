@@ -18,7 +18,7 @@ from faceloom.evaluation.pairing.candidates import Candidate
 from faceloom.evaluation.pairing.config import PairsConfig
 from faceloom.evaluation.pairing.measuring import Row, measure, start, state
 from faceloom.evaluation.pairing.rules import decide
-from faceloom.exports.pairs import SCHEMA, SIDES, _split_state, read_pairs
+from faceloom.exports.pairs import SCHEMA, SIDES, read_pairs, split_state
 from faceloom.host.machine import cores
 from faceloom.landmarks.landmarker import landmarker_file
 from faceloom.runtime.subprocesses import apart
@@ -114,12 +114,12 @@ def _load_reusable_rows(ledger_path: Path, candidates: Sequence[Candidate], max_
     rows = {candidate: rows_by_paths.get((str(candidate.video), str(candidate.driving))) for candidate in candidates}
 
     # A file's *state* is its size, its modification time and ``max_seconds``. The ledger stores it with a checksum
-    # appended, which ``_split_state`` separates.
+    # appended, which ``split_state`` separates.
     return {
         candidate: row
         for candidate, row in rows.items()
         if row is not None
-        and [*state(candidate, max_seconds).values()] == [_split_state(row, side)[0] for side in SIDES]
+        and [*state(candidate, max_seconds).values()] == [split_state(row, side)[0] for side in SIDES]
     }
 
 

@@ -51,9 +51,9 @@ def view(footage: Footage, faces: FaceTracker) -> View:
                 )
             yield frame
 
-    # A ``Footage`` gets its frames from ``_read``. Replacing that lets one decoding pass serve both tracking and
+    # A ``Footage`` gets its frames from ``read_frames``. Replacing that lets one decoding pass serve both tracking and
     # buffering.
-    face = faces.track(replace(footage, _read=iter_and_buffer_frames))
+    face = faces.track(replace(footage, read_frames=iter_and_buffer_frames))
     thumbnails = np.full((len(buffered_frames), 32, 32), np.nan, np.float32)
     for thumbnail_index, luma in enumerate(buffered_frames):
         # Scale the landmarks to the shrunk frame. They are in px, so ``landmark_box`` gets a frame size of 1×1.

@@ -91,7 +91,7 @@ def list_folders(
         else:
             # The rows' paths already include the folder, so the listing's root is the current directory.
             rows = find_videos(folder, reading_target)
-            yield Listing._from_lengths(
+            yield Listing.from_lengths(
                 rows, reading_target, requested_lengths or entry.lengths, target.fps, Path(), entry.bucket
             )
 

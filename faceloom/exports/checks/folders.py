@@ -67,7 +67,7 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
     adapter = _find_configuration_reader(target)
     yield from _check_moved_paths(move, target)
     if target.together:  # Control videos that were not requested are checked if they exist.
-        optional_controls = {column: part for part, column in target._controls.items() if part not in target.parts}
+        optional_controls = {column: part for part, column in target.controls.items() if part not in target.parts}
         target = replace(
             target, columns={**target.columns, **optional_controls}, nullable=target.nullable.union(optional_controls)
         )
@@ -75,27 +75,23 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
     if target.loader.lists:
         path = _find_list_file(given, Path(target.listing).stem) if given.is_dir() else given
         target = add_optional_columns(path, _apply_former_column_names(path, target))
-        listing = Listing._from_lengths(listed(path, target), target, lengths, target.fps, path.parent)
+        listing = Listing.from_lengths(listed(path, target), target, lengths, target.fps, path.parent)
         # A row may name an image only for the trainers whose configuration Faceloom writes (`recipe`), and not if every
         # row needs a reference voice.
-        yield replace(listing, _stills=target.recipe is not None and "voice" not in target.parts)
+        yield replace(listing, stills=target.recipe is not None and "voice" not in target.parts)
     elif target.loader.settings and (path := given if given.is_file() else given / adapter.configuration).is_file():
         configured_listings = list(adapter.read_configuration(path, target, requested_lengths, move))
         yield from configured_listings
-        if (
-            given.is_dir()
-            and target._list_stills(given)
-            and not any(listing._stills for listing in configured_listings)
-        ):
+        if given.is_dir() and target.list_stills(given) and not any(listing.stills for listing in configured_listings):
             yield make_fault_listing(
                 path, target, Fault("does not list the stills", "ignores them", f"add {IMAGES}/ as a dataset")
             )
-    elif given.is_dir() and target.together and target._list_stills(given):
+    elif given.is_dir() and target.together and target.list_stills(given):
         # This is a generic export with stills. Their captions are text files, whereas those of the clips are JSON.
-        yield Listing._from_lengths(beside(given / target.folder, target), target, lengths, target.fps, Path())
+        yield Listing.from_lengths(beside(given / target.folder, target), target, lengths, target.fps, Path())
         yield list_images(given / IMAGES, replace(target, loader=replace(target.loader, beside=".txt"), together=False))
     elif given.is_dir():
-        yield Listing._from_lengths(find_videos(given, target, named=False), target, lengths, target.fps, Path())
+        yield Listing.from_lengths(find_videos(given, target, named=False), target, lengths, target.fps, Path())
     else:
         raise UserError(f"{given} is a file, but this trainer reads a folder; pass the folder that contains the videos")
 
@@ -106,7 +102,7 @@ def _find_configuration_reader(target: Target) -> TrainerAdapter:
     """
     return next(
         candidate for candidate in (*TARGETS.values(), target) if candidate.loader.settings == target.loader.settings
-    )._trainer
+    ).trainer
 
 
 def _apply_former_column_names(path: Path, target: Target) -> Target:
@@ -117,7 +113,7 @@ def _apply_former_column_names(path: Path, target: Target) -> Target:
         renamed_target = replace(
             target,
             columns={former_name if name == column else name: part for name, part in target.columns.items()},
-            _control_columns={part: former_name if name == column else name for part, name in target._controls.items()},
+            control_columns={part: former_name if name == column else name for part, name in target.controls.items()},
         )
 
         # Read the list without requiring any column, and let its first readable row decide.
@@ -165,7 +161,7 @@ def _check_moved_paths(move: Move, target: Target) -> Iterator[Listing]:
                 return
 
 
-def _read_exported_control(folder: Path, trainer: str) -> list[str]:
+def read_exported_control(folder: Path, trainer: str) -> list[str]:
     """Return the ``--control`` values of the export in ``folder``, or an empty list if it is not an export for
     ``trainer``.
     """

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from faceloom.exports.targets.frames import Lengths
-from faceloom.exports.targets.rows import Fault, Row, _iter_still_rows, beside, listed
+from faceloom.exports.targets.rows import Fault, Row, beside, iter_still_rows, listed
 from faceloom.exports.targets.sizes import Size
 from faceloom.exports.targets.target import ASIDE, Target
 from faceloom.shards.decisions.left_out import DROPPED_REASON
@@ -39,13 +39,13 @@ class Listing:
     """
     longer: tuple[int, ...] = ()
     """The other lengths, in ascending order. A video is trained at the longest length for which it has enough frames."""
-    _folder: Path = Path()
+    folder: Path = Path()
     """The list's folder, to which the paths of references are relative."""
-    _stills: bool = False
+    stills: bool = False
     """Whether a row may name an image instead of a video."""
 
     @classmethod
-    def _from_lengths(
+    def from_lengths(
         cls,
         rows: Iterator[Row],
         target: Target,
@@ -67,14 +67,14 @@ def add_optional_columns(path: Path, target: Target, form: str = "") -> Target:
         path: The list.
         form: The list's format, such as ``.jsonl``. By default, its extension decides.
     """
-    # `optional` maps a column to the kind of data in it. `_controls` maps the other way, from a kind of control video
+    # `optional` maps a column to the kind of data in it. `controls` maps the other way, from a kind of control video
     # to its column.
-    optional_columns = {**target.optional, **{column: part for part, column in target._controls.items()}}
+    optional_columns = {**target.optional, **{column: part for part, column in target.controls.items()}}
     present_columns = {
         column for row in (listed(path, target, form) if optional_columns else ()) for column in row.cells or ()
     }
     used_columns = {column: part for column, part in optional_columns.items() if column in present_columns}
-    nullable = target.nullable | (used_columns.keys() - target.columns.keys() if target._trainer.takes_null else set())
+    nullable = target.nullable | (used_columns.keys() - target.columns.keys() if target.trainer.takes_null else set())
     return replace(target, columns={**target.columns, **used_columns}, nullable=nullable)
 
 
@@ -118,7 +118,7 @@ def list_images(folder: Path, target: Target) -> Listing:
 
     def find_rows() -> Iterator[Row]:
         row = None
-        for row in _iter_still_rows(folder, target):
+        for row in iter_still_rows(folder, target):
             yield replace(row, name=f"{folder.name}/{row.name}")
         if row is None:
             fault = (
@@ -129,4 +129,4 @@ def list_images(folder: Path, target: Target) -> Listing:
             yield Row(str(folder), None, (fault,))
 
     reading_target = replace(target, columns={"video": "video", "caption": "caption"})
-    return Listing(find_rows(), reading_target, 1, target.fps, Path(), _stills=True)
+    return Listing(find_rows(), reading_target, 1, target.fps, Path(), stills=True)

@@ -21,7 +21,7 @@ from faceloom.curation.frames.changes import ChangeFinder
 from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.shots.repeats import estimate_unique_fps, repeated_frame_fraction
 from faceloom.exports.targets.rows import Fault
-from faceloom.video.mp4 import _as_frame
+from faceloom.video.mp4 import as_frame
 from faceloom.video.probe import FrameReader, VideoConfig, VideoError, probe
 
 _MAX_REPEAT_FRACTION = VideoConfig().max_repeated_share
@@ -48,7 +48,7 @@ class RepeatedFrameMonitor:
         if not self._can_predict:
             return
         finder = self._finder
-        thumbnail = self._shrinker.reformat(_as_frame(picture), *finder.shape, "gray", interpolation="AREA", threads=1)
+        thumbnail = self._shrinker.reformat(as_frame(picture), *finder.shape, "gray", interpolation="AREA", threads=1)
         finder.add(len(finder) / self._fps, thumbnail.to_ndarray())
 
     def is_far_below(self, max_fraction: float) -> bool:
@@ -73,7 +73,7 @@ def measure_repeat_fraction(path: Path, num_frames: int, fps: float) -> float:
     # Asking for the first and the last frame makes the reader pass every frame between them to the finder. The deque
     # only exhausts the iterator.
     first_and_last = np.array([0, min(num_frames, len(probed.pts_s)) - 1])
-    deque(FrameReader(probed)._iter_watched_frames(first_and_last, finder.shape, finder.add), maxlen=0)
+    deque(FrameReader(probed).iter_watched_frames(first_and_last, finder.shape, finder.add), maxlen=0)
     fraction = repeated_frame_fraction(estimate_unique_fps(finder.changes()), fps)
     return round(fraction, 6)  # 3 of 10 must not exceed 0.3 through a rounding error.
 

@@ -43,7 +43,7 @@ from faceloom.exports.checks.tracks import VoiceFaultFinder, find_audio_track_fa
 from faceloom.exports.checks.voice_faults import find_voice_faults
 from faceloom.exports.targets.frames import Frames
 from faceloom.exports.targets.loader import AT_START, ON_ROW
-from faceloom.exports.targets.rows import _IMAGE_SUFFIXES, Fault, Row
+from faceloom.exports.targets.rows import IMAGE_SUFFIXES, Fault, Row
 from faceloom.exports.targets.target import TEXTS, Part, Target
 from faceloom.exports.tars.check import check_shards
 from faceloom.shards.reading.decord_reader import import_decord
@@ -91,7 +91,7 @@ def check(
             number of frames, or decord is requested but not available.
     """
     given = location(given)
-    if target._packed:
+    if target.packed:
         yield from check_shards(given)
         return
     _skim.cache_clear()  # The files may have changed since the last check.
@@ -154,7 +154,7 @@ def _find_still(cells: Mapping[str, Any], listing: Listing) -> Path | None:
     video_cell = next((cells.get(column) for column, part in listing.target.columns.items() if part == "video"), None)
     return (
         listing.root / str(video_cell)
-        if listing._stills and Path(str(video_cell)).suffix.lower() in _IMAGE_SUFFIXES
+        if listing.stills and Path(str(video_cell)).suffix.lower() in IMAGE_SUFFIXES
         else None
     )
 
@@ -270,7 +270,7 @@ def _check_cells(cells: Mapping[str, Any], listing: Listing, speech: bool) -> It
                 problem = str(error).rpartition(";")[0] or str(error)
                 yield Fault(f"{column}: {problem}", loader.broken, "restore the file or delete the row")
     if loader.references:
-        yield from find_reference_list_faults(cells, listing._folder, video.path if video else None, check_voice)
+        yield from find_reference_list_faults(cells, listing.folder, video.path if video else None, check_voice)
 
 
 def _check_reference_shape(row: Row, listing: Listing, row_by_shape: dict[tuple[int, int], str]) -> Iterator[Fault]:
@@ -504,7 +504,7 @@ def _check_companion_file(
         yield from find_voice_reference_faults(path, column, video.path if video else None, check_voice)
     elif part == "points":
         yield from _check_pose_points(column, path, video)
-    elif part in target._controls:
+    elif part in target.controls:
         yield from _check_control_video(column, path, video, listing)
     elif part == "reference":
         size = image_size(path)
@@ -540,7 +540,7 @@ def _check_control_video(column: str, path: Path, video: _VideoInfo | None, list
     loader = listing.target.loader
 
     # Some trainers also accept something other than a video here, such as an image or a folder of frames.
-    if listing.target._trainer.is_control_substitute(path) and path.exists():
+    if listing.target.trainer.is_control_substitute(path) and path.exists():
         return
     control = _VideoInfo(column, path)
     if video is None:

@@ -30,7 +30,7 @@ from faceloom.curation.analysis.store.cache import hash_inputs
 from faceloom.errors import UserError
 from faceloom.exports.clips.copying import REUSABLE_FILES_SCHEMA
 from faceloom.exports.clips.cutting import Cut
-from faceloom.exports.outcomes import _open_fragments, is_set_aside
+from faceloom.exports.outcomes import is_set_aside, open_fragments
 from faceloom.exports.record import read_record
 from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.exports.targets.target import ASIDE
@@ -79,7 +79,7 @@ class ExportChecksums:
         """Store the checksums of one part's newly cut clips. Do nothing if the part has no stored analysis.
 
         Args:
-            cuts: The results of cutting. ``_written`` holds a clip's cache key and the checksum of each kind of file.
+            cuts: The results of cutting. ``written`` holds a clip's cache key and the checksum of each kind of file.
                 Clips without it get no rows.
             listed: The clips in the part's existing fragment. Those that are not in ``cuts`` keep their stored
                 checksums.
@@ -87,10 +87,10 @@ class ExportChecksums:
         if read_bytes_if_exists(record_path(self.dataset, part)) is None:
             return
         rows = [
-            {"clip": hash_inputs(cut.clip.clip_id), "key": cut._written.key, "part": name, "sha256": sha256}
+            {"clip": hash_inputs(cut.clip.clip_id), "key": cut.written.key, "part": name, "sha256": sha256}
             for cut in cuts
-            if cut._written is not None
-            for name, sha256 in sorted(cut._written.sha256.items())
+            if cut.written is not None
+            for name, sha256 in sorted(cut.written.sha256.items())
         ]
         path = table_path(self.dataset, EXPORT_TABLE, part)
         cut_ids = [cut.clip.clip_id for cut in cuts]
@@ -107,7 +107,7 @@ def _list_reusable_files(dataset: Path, export: Path) -> list[pa.Table]:
     """Return the reusable files of an earlier export, as one table per part. Skip whatever cannot be read."""
     try:
         target = read_record(export).target
-        read_fragment = _open_fragments(export, ["clip_id", "outcome", "stage"])
+        read_fragment = open_fragments(export, ["clip_id", "outcome", "stage"])
     except (UserError, OSError):
         return []
     folder = str(export.absolute())
@@ -117,7 +117,7 @@ def _list_reusable_files(dataset: Path, export: Path) -> list[pa.Table]:
         """Map the id of each packed clip in a volume (a group of parts) to ``TAR/CLIP_ID``. It is empty if the export
         has no tars.
         """
-        slots = contents.read_slots(export, volume, state="exported") if target._packed else None
+        slots = contents.read_slots(export, volume, state="exported") if target.packed else None
         return {slot.clip_id: f"{folder}/shards/{slot.shard}.tar/{slot.clip_id}" for slot in slots or ()}
 
     def list_part_files(part: int) -> pa.Table:

@@ -3,7 +3,7 @@
 A *part* is the files of one block of consecutive clips in the dataset. Writing its *fragment*, the table with the
 export's outcome for each of those clips, commits it.
 
-A ``Cut`` is the result of cutting one clip, and its ``_written`` holds the checksums of its files, if they are
+A ``Cut`` is the result of cutting one clip, and its ``written`` holds the checksums of its files, if they are
 recorded. A later build uses them to copy the files instead of cutting again. The ``record`` holds the export's options.
 """
 
@@ -14,7 +14,7 @@ from pathlib import Path
 from faceloom.exports.clip_files import remove_stale_attempt_files, remove_superseded_files
 from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.clips.cutting import Cut
-from faceloom.exports.outcomes import _find_fragment, write_fragment
+from faceloom.exports.outcomes import find_fragment, write_fragment
 from faceloom.exports.record import ExportRecord
 from faceloom.storage.transfers import StorageConfig, attempts
 
@@ -55,7 +55,7 @@ class ExportPartCommitter:
         with attempts(self.storage):
             if self.dataset is not None:
                 ExportChecksums.load(self.dataset).write(
-                    part, cuts, _find_fragment(self.out, part)["clip_id"].to_pylist()
+                    part, cuts, find_fragment(self.out, part)["clip_id"].to_pylist()
                 )
 
             # Delete what an earlier attempt may have uploaded for clips that now have failed or are left out, and
@@ -78,4 +78,4 @@ class ExportPartCommitter:
             # A clip that was once left out may have old files in a separate folder. They can go once its new row is
             # stored.
             remove_superseded_files(self.out, target, cuts)
-        return PartCommitResult(sum(cut._written.copied for cut in cuts if cut._written))
+        return PartCommitResult(sum(cut.written.copied for cut in cuts if cut.written))

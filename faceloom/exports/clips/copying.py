@@ -61,17 +61,19 @@ def copy_or_write(
     # Find the rows with this key by binary search.
     start, stop = (bisect(earlier["key"], key, key=lambda cell: cell.as_py()) for bisect in (bisect_left, bisect_right))
     rows = {row["part"]: row for row in earlier.slice(start, stop - start).to_pylist()}
-    data_by_part = {part: _read_verified(row["path"], row["sha256"], part) for part, row in rows.items()}
+    data_by_part = {part: read_verified(row["path"], row["sha256"], part) for part, row in rows.items()}
     intact_files = {part: data for part, data in data_by_part.items() if data is not None}
     if intact_files.keys() != paths.keys():
         write()
-        return ClipFileChecksums(key, {part: _sha256(path.read_bytes()) for part, path in paths.items()}, copied=False)
+        return ClipFileChecksums(
+            key, {part: compute_sha256(path.read_bytes()) for part, path in paths.items()}, copied=False
+        )
     for part, path in paths.items():
         write_atomic(path, intact_files[part])
     return ClipFileChecksums(key, {part: rows[part]["sha256"] for part in paths}, copied=True)
 
 
-def _read_verified(path: str | Path, sha256: str, part: str = "video") -> bytes | None:
+def read_verified(path: str | Path, sha256: str, part: str = "video") -> bytes | None:
     """Return a file's content, or None if it cannot be read or has another checksum.
 
     Args:
@@ -83,9 +85,9 @@ def _read_verified(path: str | Path, sha256: str, part: str = "video") -> bytes 
         data = read_packed_part(location(tar_match[1]), tar_match[2], part) if tar_match else read_bytes(location(path))
     except OSError:
         return None
-    return data if data is not None and _sha256(data) == sha256 else None
+    return data if data is not None and compute_sha256(data) == sha256 else None
 
 
-def _sha256(data: bytes) -> str:
+def compute_sha256(data: bytes) -> str:
     """Return the SHA-256 of the data in hexadecimal."""
     return hashlib.sha256(data).hexdigest()

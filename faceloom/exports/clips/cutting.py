@@ -11,7 +11,7 @@ a longer span around the sample (``window.longer_s``) may begin earlier. This mo
 - A *precut* is a clip that a build has already cut, while it had the frames in memory.
 - A clip is *set aside* if it was left out after it had been cut. Its files are kept in a separate folder of the export.
 - *Curation* is the run that made the dataset. A *build* is the command that curates and then exports.
-- A clip's *candidates* (``KeptClip._candidates``) are the samples that may provide its references. They are None if the
+- A clip's *candidates* (``KeptClip.candidates``) are the samples that may provide its references. They are None if the
   export does not record origins.
 - ``KeptClip._cut`` is set if a reviewer has cut the clip by hand, which exempts it from the quality rules.
 
@@ -44,7 +44,7 @@ from faceloom.curation.crop.planes import FrameCropper
 from faceloom.curation.crop.window import render_window
 from faceloom.curation.execution.self_test import check_video
 from faceloom.curation.motion.geometry import get_sample_geometry
-from faceloom.curation.pipeline.fetch import FetchError, SourceChangedError, _LastSourceCache
+from faceloom.curation.pipeline.fetch import FetchError, LastSourceCache, SourceChangedError
 from faceloom.curation.pipeline.judged import CuratedSource, DuplicateSources
 from faceloom.exports.checks.repeats import (
     RepeatedFrameMonitor,
@@ -54,7 +54,7 @@ from faceloom.exports.checks.repeats import (
 )
 from faceloom.exports.clips.copying import ClipFileChecksums, copy_or_write
 from faceloom.exports.clips.drivers import same_moments, window_around
-from faceloom.exports.clips.faces import _mesh_boxes, cut_face, face_boxes
+from faceloom.exports.clips.faces import compute_mesh_boxes, cut_face, face_boxes
 from faceloom.exports.clips.landmarks import FACE_MODELS, MEASURED, ClipFaceTracker, write_landmark_file
 from faceloom.exports.clips.mending import extract_own_reference_frame, read_set_aside_files
 from faceloom.exports.clips.poses import POSE_MODELS, PoseModels, encode_points_npy, map_points_to_crop
@@ -81,7 +81,7 @@ from faceloom.landmarks.record import dequantise
 from faceloom.runtime.failures import Failure, message_of
 from faceloom.shards.dataset import tar_path
 from faceloom.shards.index import DamageError, read_field
-from faceloom.shards.schema import _EYES_OPEN_KEY, HEIGHT, WIDTH, decode_field
+from faceloom.shards.schema import EYES_OPEN_KEY, HEIGHT, WIDTH, decode_field
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.transfers import Attempts, StorageConfig, current, upload
 from faceloom.storage.urls import is_remote
@@ -97,7 +97,7 @@ from faceloom.weights.node_models import bring_to_node
 
 _DEFAULT_VIDEO_CONFIG = SampleVideoConfig()
 """The default encoder settings."""
-_REFERENCE_META = "reference.json"
+REFERENCE_META = "reference.json"
 """The key in ``KeptClip.entries`` for the ``meta.json`` of the sample that provides the clip's ``reference.jpg``."""
 
 
@@ -116,12 +116,12 @@ class Cut:
     failure: Failure | None = None
     unfit: str | None = None
     size: tuple[int, int] | None = None
-    _written: ClipFileChecksums | None = None
+    written: ClipFileChecksums | None = None
     """The checksums of the clip's videos, if the export records them for later builds."""
     frames: int | None = None
-    _origins: Mapping[Kind, ReferenceOrigin] = field(default_factory=dict)
+    origins: Mapping[Kind, ReferenceOrigin] = field(default_factory=dict)
     """Where the reference image and voice come from, if the export records that."""
-    _description: str | None = None
+    description: str | None = None
     """The caption from which the prompt was built."""
 
 
@@ -162,8 +162,8 @@ class ClipCutter:
         # These are the lengths of the written videos. They exceed the trained ones if the trainer skips both ends of a
         # video.
         self._lengths = tuple(map(target.written, parse_frames(frames)))
-        self._sources = _LastSourceCache(storage)
-        self._drivers = _LastSourceCache(storage)
+        self._sources = LastSourceCache(storage)
+        self._drivers = LastSourceCache(storage)
         self._shapes = shapes
         self._earlier = earlier
         self._max_repeated_share = max_repeated_share
@@ -174,8 +174,8 @@ class ClipCutter:
 
         # The reframer chooses and checks new crops. It is not needed if curation has already done so for these sizes.
         self._reframer = None if shapes is None or shapes.matches_curation else Reframer(shapes)
-        self._poses = PoseModels() if _has_skeleton(target) else None
-        self._measured = sorted(target.parts & MEASURED)
+        self._poses = PoseModels() if has_skeleton(target) else None
+        self.measured = sorted(target.parts & MEASURED)
         """The parts that are made from landmarks measured on the exported frames, such as control videos."""
         self._reference_extractor = ReferenceExtractor(self._root, storage, shapes, self._reframer)
         self._duplicates = DuplicateSources(self._root)
@@ -188,7 +188,7 @@ class ClipCutter:
         """
         if kept.unfit:
             return Cut(kept, unfit=kept.unfit), None
-        file_names = self._target._list_clip_files(kept.clip_id)
+        file_names = self._target.list_clip_files(kept.clip_id)
         try:
             with self._attempts.in_use():
                 return self._cut(kept, file_names), None
@@ -236,7 +236,7 @@ class ClipCutter:
                 raise
             return mended_cut
 
-        kept_clip = _judge_voices(kept_clip, spec.meta)
+        kept_clip = judge_voices(kept_clip, spec.meta)
         for name in file_names:
             make_folder((self._out / name).parent)
         with clock.step("sound"):
@@ -269,8 +269,8 @@ class ClipCutter:
         Returns None if the clip is not set aside, or if its files are not enough to do that.
         """
         target = self._target
-        row = kept_clip._aside
-        candidates = kept_clip._candidates
+        row = kept_clip.aside
+        candidates = kept_clip.candidates
         if row is None or (set_aside_files := read_set_aside_files(self._export, target, kept_clip.clip_id)) is None:
             return None
 
@@ -279,12 +279,12 @@ class ClipCutter:
         size = (row.get("width", WIDTH), row.get("height", HEIGHT))
         frames = row.get("frames", self._lengths[-1])
         meta = long_enough(sample_meta, target.fps, self._lengths[-1])
-        prompted_clip = _judge_voices(kept_clip, meta)
+        prompted_clip = judge_voices(kept_clip, meta)
         start_s = get_sound_start_s(meta)
         voice = self._find_voice_reference(kept_clip, start_s, frames)
 
         # Copy the clip's own files back into place.
-        for name in target._list_clip_files(kept_clip.clip_id):
+        for name in target.list_clip_files(kept_clip.clip_id):
             make_folder((self._out / name).parent)
         for name, data in set_aside_files.items():
             write_atomic(self._out / name, data)
@@ -325,12 +325,12 @@ class ClipCutter:
             return None
         if (
             precut := StoredPrecut.find(
-                self._precut_path(sample_meta, kept_clip._judged.checksum if kept_clip._judged else None)
+                self._precut_path(sample_meta, kept_clip.judged.checksum if kept_clip.judged else None)
             )
         ) is None:
             return None
         checksums = precut.place_all_files(lambda part: self._output_path(part, kept_clip))
-        remove_precuts([precut.path], self._measured)
+        remove_precuts([precut.path], self.measured)
         return checksums
 
     def _precut_path(self, meta: dict[str, Any], source_checksum: str | None) -> Path:
@@ -344,9 +344,9 @@ class ClipCutter:
             target.hears,
             self._lengths,
             encoder_settings,
-            *self._measured,
+            *self.measured,
         ]
-        options += [target._thickness] * bool(target._thickness)
+        options += [target.thickness] * bool(target.thickness)
         return precut_path(
             self._root, meta, source_checksum, [*options, self._interpolates_frames, self._max_repeated_share]
         )
@@ -361,12 +361,12 @@ class ClipCutter:
         """
         target = self._target
         transcript = kept_clip.said and kept_clip.said.between(start_s, start_s + num_frames / target.fps)
-        caption = add_silence_sentence(kept_clip.caption, kept_clip._silence)
+        caption = add_silence_sentence(kept_clip.caption, kept_clip.silence)
 
         # `target.speech` names the style in which the model's prompts quote speech. An export that was begun with
         # revision 1 of the export rules keeps its stricter test of whether the caption already has the spoken words.
         prompt = build_prompt(
-            target.speech, caption, transcript, music=kept_clip._has_music, loosely=target._revision > 1
+            target.speech, caption, transcript, music=kept_clip.has_music, loosely=target.revision > 1
         )
         if target.names_references:
             prompt = format_reference_prompt(prompt, voice=has_voice)
@@ -386,7 +386,7 @@ class ClipCutter:
                 (self._out / name).unlink(missing_ok=True)
             raise
 
-    def _close(self) -> None:
+    def close(self) -> None:
         """Release the cached source, the reference extractor and the scratch space."""
         self._sources.close()
         self._reference_extractor.close()
@@ -421,9 +421,9 @@ class ClipCutter:
             if self._shapes is None:  # Reject a crop with black bars before fetching anything.
                 window_of(long_enough(sample_meta, self._target.fps, self._lengths[-1]))
 
-        # `_judged` holds what identifies the source as it was curated. If that file is missing or has changed, its
+        # `judged` holds what identifies the source as it was curated. If that file is missing or has changed, its
         # duplicates are tried.
-        probed = self._duplicates.probe(kept_clip._judged or CuratedSource(kept_clip.clip), self._sources, clock)
+        probed = self._duplicates.probe(kept_clip.judged or CuratedSource(kept_clip.clip), self._sources, clock)
         return self._choose_frames_and_crop(kept_clip, sample_meta, landmarks, probed, clock)
 
     def _choose_frames_and_crop(
@@ -463,7 +463,7 @@ class ClipCutter:
             source_frames = shown_frames(probed, meta, target.fps, self._lengths[0])
             num_frames = max(length for length in self._lengths if length <= len(source_frames))
             source_frames = source_frames[: num_frames + later_by(target)]
-            if not kept_clip._cut:
+            if not kept_clip.cut:
                 self._check_repeat_fraction(estimate_repeat_fraction(source_frames[:num_frames], meta, target.fps))
             landmarks_s = np.array(sample_meta["pts_s"][: sample_meta["n_valid"]])
             landmarks = landmarks[: sample_meta["n_valid"]]
@@ -473,7 +473,7 @@ class ClipCutter:
                 crop, unfit_reason = self._reframer.choose_crop(
                     probed, source_frames, target.fps, dequantise(landmarks), landmarks_s, meta
                 )
-                if unfit_reason and not kept_clip._cut:
+                if unfit_reason and not kept_clip.cut:
                     raise UnfitError(unfit_reason)
         return ClipCutSpec(
             kept_clip, meta, probed, source_frames, num_frames, crop or get_stored_crop(meta), landmarks, landmarks_s
@@ -490,7 +490,7 @@ class ClipCutter:
             checksums = self._copy_or_write_videos(spec, audio_track, repeat_monitor)
             self._check_written_repeats(spec, repeat_monitor)
         except (UnfitError, VideoError):
-            for name in self._target._list_clip_files(spec.kept.clip_id):
+            for name in self._target.list_clip_files(spec.kept.clip_id):
                 (self._out / name).unlink(missing_ok=True)
             raise
         return checksums
@@ -508,7 +508,7 @@ class ClipCutter:
         skipped for a clip that a reviewer has cut, or if the monitor has seen far fewer repeats than the limit.
         """
         max_fraction = self._max_repeated_share
-        if max_fraction is None or spec.kept._cut or repeat_monitor.is_far_below(max_fraction):
+        if max_fraction is None or spec.kept.cut or repeat_monitor.is_far_below(max_fraction):
             return
         self._check_repeat_fraction(
             measure_repeat_fraction(self._output_path("video", spec.kept), spec.frames, self._target.fps)
@@ -527,10 +527,10 @@ class ClipCutter:
             return None
         target = self._target
         probed = spec.probed
-        parts = {"video", *self._measured} | (target.parts & ({"face", "pose", "points"} if self._poses else {"face"}))
+        parts = {"video", *self.measured} | (target.parts & ({"face", "pose", "points"} if self._poses else {"face"}))
 
-        # This is the cache key, so it must cover everything that `_write_videos` reads. `_combing` is the plan for
-        # deinterlacing, and `_thickness` is that of the lines in control videos.
+        # This is the cache key, so it must cover everything that `_write_videos` reads. `combing` is the plan for
+        # deinterlacing, and `thickness` is that of the lines in control videos.
         inputs = {
             "frames": [
                 self._sources.get_combined_checksum(probed),
@@ -543,10 +543,10 @@ class ClipCutter:
             "video": [spec.crop, self._compression.model_dump(mode="json"), audio_track],
             "face": [spec.landmarks, spec.landmarks_s, spec.meta["source_wh"]] if len(parts) > 1 else None,
             "poses": [*map(sha256_of, POSE_MODELS)] if self._poses else None,
-            **({"combing": probed._combing} if probed._combing else {}),
-            **({"thickness": target._thickness} if target._thickness else {}),
+            **({"combing": probed.combing} if probed.combing else {}),
+            **({"thickness": target.thickness} if target.thickness else {}),
             **({"even_steps": True} if self._interpolates_frames else {}),
-            **({"measured": [*map(sha256_of, FACE_MODELS), bool(spec.kept._cut)]} if self._measured else {}),
+            **({"measured": [*map(sha256_of, FACE_MODELS), bool(spec.kept.cut)]} if self.measured else {}),
             **(get_sample_geometry(spec.meta).tags if "landmarks" in parts else {}),
         }
         paths: dict[str, Path] = {part: self._output_path(part, spec.kept) for part in parts}
@@ -564,15 +564,13 @@ class ClipCutter:
         kept_clip = spec.kept
         meta = spec.meta
         pose_tracker = None if self._poses is None else self._poses.start_tracking(target.fps)
-        face_tracker = (
-            ClipFaceTracker(spec, target.fps, in_full="landmarks" in target.parts) if self._measured else None
-        )
+        face_tracker = ClipFaceTracker(spec, target.fps, in_full="landmarks" in target.parts) if self.measured else None
 
         # The face video and the pose model work on the whole source frame, and not on the crop.
         if needs_rgb := pose_tracker is not None or "face" in target.parts:
             frame_times_s = spec.probed.pts_s[spec.shown]
             face_crop_boxes = face_boxes(spec.landmarks, meta["source_wh"], spec.landmarks_s, frame_times_s)
-            mesh_boxes = _mesh_boxes(spec.landmarks, meta["source_wh"], spec.landmarks_s, frame_times_s)
+            mesh_boxes = compute_mesh_boxes(spec.landmarks, meta["source_wh"], spec.landmarks_s, frame_times_s)
 
         with ExitStack() as stack:
             sample_rate = AUDIO_RATE if target.track is None else target.track[0]
@@ -604,9 +602,9 @@ class ClipCutter:
 
         if face_tracker is not None:
             landmark_record = face_tracker.finish()
-            for part in self._measured:
+            for part in self.measured:
                 write_landmark_file(
-                    self._output_path(part, kept_clip), part, landmark_record, target.fps, target._thickness
+                    self._output_path(part, kept_clip), part, landmark_record, target.fps, target.thickness
                 )
         if pose_tracker is not None:
             self._write_skeleton(spec, pose_tracker.compute_points()[spec.list_delayed_frames(target.delay)])
@@ -649,7 +647,7 @@ class ClipCutter:
         # recorded for the pair.
         with clock.step("probe"):
             checksum = self._drivers.open(replace(kept_clip.clip, path=driver.path)).read_checksum(clock)
-            driver._verify_checksums(
+            driver.verify_checksums(
                 checksum, kept_clip.clip.path, self._sources.get_combined_checksum(probed).partition("+")[0]
             )
             driver_probe = self._drivers.probe(driver.path)
@@ -692,7 +690,7 @@ class ClipCutter:
             )
         if sound is None or peak_amplitude(sound) <= SILENCE_AMPLITUDE:
             # A muted track does not prove that the person is silent.
-            if not (self._target.hears or spec.kept._silence):
+            if not (self._target.hears or spec.kept.silence):
                 return None
             raise UnfitError("its sound could not be decoded" if audio_status == "unreadable" else "has no sound")
         return np.broadcast_to(sound, (channels, sound.shape[1]))
@@ -715,7 +713,7 @@ class ClipCutter:
             UnfitError: If the trainer needs a reference voice, and none was found.
         """
         target = self._target
-        candidates = kept_clip._candidates
+        candidates = kept_clip.candidates
         if "voice" not in target.parts or target.track is None or candidates is None:
             return None
         clip_span_s = (start_s, start_s + num_frames / target.fps)
@@ -736,8 +734,8 @@ class ClipCutter:
         """
         kept_clip = spec.kept
         path = self._output_path("reference", spec.kept)
-        reference = kept_clip._candidates and self._reference_extractor.extract_image(
-            kept_clip.clip_id, kept_clip._candidates, spec.crop.size, self._target.fps
+        reference = kept_clip.candidates and self._reference_extractor.extract_image(
+            kept_clip.clip_id, kept_clip.candidates, spec.crop.size, self._target.fps
         )
 
         # The clips have the crops of their samples, so the dataset's stored image can be used.
@@ -746,17 +744,17 @@ class ClipCutter:
             if path.suffix == ".png":
                 data = cv2.imencode(".png", cv2.imdecode(np.frombuffer(data, np.uint8), cv2.IMREAD_COLOR))[1].tobytes()
             write_atomic(path, data)
-            if kept_clip._candidates is None:
+            if kept_clip.candidates is None:
                 return None
             reference_meta = self._load_reference_meta(kept_clip)
             return spec.make_reference_origin(reference_meta, _find_reference_frame(reference_meta, spec.probed))
         image, origin = reference or self._read_reference_image(spec)
         _write_image(path, image)
-        return origin if kept_clip._candidates else None
+        return origin if kept_clip.candidates else None
 
     def _load_reference_meta(self, kept_clip: KeptClip) -> Any:
         """Load the ``meta.json`` of the sample that provides a clip's ``reference.jpg``."""
-        return decode_field("meta.json", self._read_field_bytes(kept_clip, _REFERENCE_META))
+        return decode_field("meta.json", self._read_field_bytes(kept_clip, REFERENCE_META))
 
     def _read_reference_image(self, spec: ClipCutSpec) -> tuple[NDArray[np.uint8], ReferenceOrigin]:
         """Decode a reference image from a clip's source, and return it as RGB with its origin.
@@ -767,7 +765,7 @@ class ClipCutter:
         reference frame has open eyes.
         """
         reference_meta = self._load_reference_meta(spec.kept)
-        only_own_eyes_open = spec.meta.get(_EYES_OPEN_KEY) and not reference_meta.get(_EYES_OPEN_KEY, True)
+        only_own_eyes_open = spec.meta.get(EYES_OPEN_KEY) and not reference_meta.get(EYES_OPEN_KEY, True)
         crop = get_stored_crop(reference_meta) if self._reframer is None and not only_own_eyes_open else None
         if crop is None or crop.size != spec.crop.size or reference_meta["source_wh"] != spec.meta["source_wh"]:
             reference_meta = self._load_field(spec.kept, "meta.json")
@@ -775,11 +773,11 @@ class ClipCutter:
 
         frame_index = _find_reference_frame(reference_meta, spec.probed)
         if crop is spec.crop and not spec.shown[0] <= frame_index <= spec.shown[-1]:
-            if _EYES_OPEN_KEY in reference_meta:
+            if EYES_OPEN_KEY in reference_meta:
                 frame_index = self._find_open_eyes(spec, reference_meta)
             # The clip's crop was checked only on the exported frames, so stay within them.
             frame_index = int(np.clip(frame_index, spec.shown[0], spec.shown[-1]))
-        probed = replace(spec.probed, _combing=DecombPlan.from_meta(reference_meta, spec.probed.pts_s))
+        probed = replace(spec.probed, combing=DecombPlan.from_meta(reference_meta, spec.probed.pts_s))
         return render_window(next(FrameReader(probed).frames([frame_index])), crop), spec.make_reference_origin(
             reference_meta, frame_index
         )
@@ -814,7 +812,7 @@ CutWorker: Any = ray.remote(ClipCutter)
 """:class:`ClipCutter` as a Ray actor. Its ``cut`` is called with ``num_returns=2``, as the engine requires."""
 
 
-def _judge_voices(kept_clip: KeptClip, meta: dict[str, Any]) -> KeptClip:
+def judge_voices(kept_clip: KeptClip, meta: dict[str, Any]) -> KeptClip:
     """Return the clip, without its transcript if ``meta`` reports another person's voice.
 
     Only the metadata of a longer span around a sample has the entry ``other_voice``; see :func:`long_enough`.
@@ -822,7 +820,7 @@ def _judge_voices(kept_clip: KeptClip, meta: dict[str, Any]) -> KeptClip:
     Raises:
         UnfitError: If there is another voice although the clip must have only one, unless a reviewer has cut the clip.
     """
-    if (other_voice_reason := meta.get("other_voice")) and kept_clip.one_voice and not kept_clip._cut:
+    if (other_voice_reason := meta.get("other_voice")) and kept_clip.one_voice and not kept_clip.cut:
         raise UnfitError(other_voice_reason)
     return replace(kept_clip, said=None) if other_voice_reason else kept_clip
 
@@ -832,7 +830,7 @@ def _find_reference_frame(meta: dict[str, Any], probed: Probe) -> int:
     return int(np.abs(probed.pts_s - align_meta_times(meta, probed)["pts_s"][meta["reference_frame"]]).argmin())
 
 
-def _has_skeleton(target: Target) -> bool:
+def has_skeleton(target: Target) -> bool:
     """Return whether the export includes body skeletons, as a video or as points."""
     return target.skeleton and bool(target.parts & {"pose", "points"})
 
@@ -841,13 +839,13 @@ def later_by(target: Target) -> int:
     """Return how many source frames an export needs after the video's last, for the files that begin later than the
     video.
     """
-    return target.delay if "face" in target.parts or _has_skeleton(target) else 0
+    return target.delay if "face" in target.parts or has_skeleton(target) else 0
 
 
 def models_of(target: Target, shapes: ExportCrops | None) -> dict[str, str]:
     """Return the models that a :class:`ClipCutter` loads, in the form that :func:`bring_to_node` takes."""
     face_models = FACE_MODELS if target.parts & MEASURED else {}
-    return face_models | (POSE_MODELS if _has_skeleton(target) else {}) | ({} if shapes is None else shapes.models)
+    return face_models | (POSE_MODELS if has_skeleton(target) else {}) | ({} if shapes is None else shapes.models)
 
 
 @contextmanager
@@ -867,7 +865,7 @@ def _open_mp4_writer(
     audio_blocks = iter(() if sound is None else (sound,))
     with (
         replacement(path) as stream,
-        Mp4Writer(stream, fps, audio_blocks, sound_rate=rate, **encoder_config._writer_options) as writer,
+        Mp4Writer(stream, fps, audio_blocks, sound_rate=rate, **encoder_config.writer_options) as writer,
     ):
         yield writer
 

@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.pipeline.fetch import SourceChangedError
 from faceloom.errors import UserError
-from faceloom.exports.pairs import BOX_FPS, SIDES, _split_state, read_pairs
+from faceloom.exports.pairs import BOX_FPS, SIDES, read_pairs, split_state
 from faceloom.fingerprint import fingerprint
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.storage.location import AnyPath, location
@@ -42,7 +42,7 @@ class Driver:
     _compared: tuple[str, str] | None = None
     """The checksums of this file and of its partner when they were compared. Older ledgers have only the sizes."""
 
-    def _verify_checksums(self, checksum: str, partner_path: str, partner_checksum: str) -> None:
+    def verify_checksums(self, checksum: str, partner_path: str, partner_checksum: str) -> None:
         """Raise :class:`SourceChangedError` if this video or its partner has changed since they were compared.
 
         Args:
@@ -71,10 +71,10 @@ class Drivers:
         if not kept_rows:
             raise UserError(f"{ledger} has no pair that passed the filters; compare other videos with `faceloom pairs`")
 
-        # A video's state in the ledger begins with its size. `_split_state` returns the size, modification time and
+        # A video's state in the ledger begins with its size. `split_state` returns the size, modification time and
         # measured duration limit as one string, and then the checksum.
         self.fingerprint = fingerprint(
-            pairs=[[value for side in SIDES for value in (row[side], _split_state(row, side)[0])] for row in kept_rows]
+            pairs=[[value for side in SIDES for value in (row[side], split_state(row, side)[0])] for row in kept_rows]
         )
         self._drivers: dict[str, list[Driver]] = {}
 
@@ -88,7 +88,7 @@ class Drivers:
                     size,
                     row["seconds"],
                     boxes,
-                    (_split_state(row, other_side)[1], _split_state(row, side)[1]),
+                    (split_state(row, other_side)[1], split_state(row, side)[1]),
                 )
                 self._drivers.setdefault(os.path.realpath(row[side]), []).append(driver)
 

@@ -38,7 +38,7 @@ def face_boxes(landmarks: NDArray[np.uint16], source_wh: tuple[int, int], times_
     )
 
 
-def _mesh_boxes(landmarks: NDArray[np.uint16], source_wh: tuple[int, int], times_s: Boxes, at_s: Boxes) -> Boxes:
+def compute_mesh_boxes(landmarks: NDArray[np.uint16], source_wh: tuple[int, int], times_s: Boxes, at_s: Boxes) -> Boxes:
     """Return the tight boxes around all landmarks, ``[N, 4]``, as (x0, y0, x1, y1) in source pixels.
 
     Args:

@@ -21,7 +21,7 @@ from faceloom.curation.crop.export_crop import CropSubject, ExportConfig, choose
 from faceloom.curation.crop.neighbours import boxes_to_array
 from faceloom.curation.crop.window import CropConfig, head_boxes, render_window
 from faceloom.errors import UserError
-from faceloom.exports.clips.landmarks import _MAX_GAP_S, write_control
+from faceloom.exports.clips.landmarks import MAX_GAP_S, write_control
 from faceloom.exports.record import RECORD, ExportRecord, read_record
 from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.host.messages.plural import pluralize
@@ -204,7 +204,7 @@ def _read_motion(
     motion = selector.read(max_gap=0, in_place=True)
     for note in selector.describe(driving, motion, portrait):
         report(f"note: {note}")
-    return interpolate_missing(motion, int(_MAX_GAP_S * target.fps))
+    return interpolate_missing(motion, int(MAX_GAP_S * target.fps))
 
 
 def _encode_portrait(portrait: Picture) -> bytes:

@@ -19,7 +19,7 @@ from av.video.reformatter import VideoReformatter
 from faceloom.curation.crop.planes import Picture
 from faceloom.curation.frames.spans import runs_of
 from faceloom.curation.motion.geometry import get_sample_geometry
-from faceloom.exports.clips.faces import _mesh_boxes
+from faceloom.exports.clips.faces import compute_mesh_boxes
 from faceloom.exports.clips.takes import ClipCutSpec
 from faceloom.exports.targets.target import Part
 from faceloom.exports.timeline import UnfitError
@@ -35,7 +35,7 @@ MEASURED: frozenset[Part] = frozenset({"control", "face_mask", "lip_mask", "keep
 """The parts that are made from the measured landmarks."""
 FACE_MODELS = {"face_landmarker": "the landmarks of exported clips"}
 """The model that is needed, with its purpose, as :func:`bring_to_node` takes it."""
-_MAX_GAP_S = 0.25
+MAX_GAP_S = 0.25
 """The longest time without a face that is filled by interpolation. A sample has the same limit: three frames at 12 fps."""
 
 
@@ -45,7 +45,7 @@ def _load_models(blendshapes: bool) -> tuple[Landmarker, CanonicalFace]:
     once per variant.
     """
     model_file = bring_to_node(FACE_MODELS)["face_landmarker"]
-    return Landmarker(model_file, _blendshapes=blendshapes), read_geometry(model_file)
+    return Landmarker(model_file, blendshapes=blendshapes), read_geometry(model_file)
 
 
 class ClipFaceTracker:
@@ -70,7 +70,7 @@ class ClipFaceTracker:
         # Interpolate the sample's face boxes to the clip's frames, and convert them to pixels of the output.
         crop = take.crop
         frame_times_s = take.probed.pts_s[take.shown[: take.frames]]
-        boxes = _mesh_boxes(take.landmarks, take.meta["source_wh"], take.landmarks_s, frame_times_s)
+        boxes = compute_mesh_boxes(take.landmarks, take.meta["source_wh"], take.landmarks_s, frame_times_s)
         boxes = (boxes - [crop.x, crop.y] * 2) * np.tile(np.divide(crop.size, (crop.w, crop.h)), 2)
         self._sample_start, sample_last = (
             int(np.abs(frame_times_s - time_s).argmin()) for time_s in take.landmarks_s[[0, -1]]
@@ -104,7 +104,7 @@ class ClipFaceTracker:
 
         # First reuse the nearest face's detection, which saves running the detector. If that fails, or gives a box that
         # does not match the expected one in position and size, search around the expected box.
-        face = nearest_face and self._landmarker._track_without_detector(picture, nearest_face)
+        face = nearest_face and self._landmarker.track_without_detector(picture, nearest_face)
         if face is None or not face.box.continues(expected_box):
             face = self._landmarker.follow(picture, expected_box)
         if face is not None:
@@ -119,7 +119,7 @@ class ClipFaceTracker:
         """
         num_frames = self._take.frames
         size = self._take.crop.size
-        max_gap_frames = int(_MAX_GAP_S * self._fps)
+        max_gap_frames = int(MAX_GAP_S * self._fps)
         points = np.full((num_frames, POINTS, 3), np.nan, np.float32)
         blendshapes = np.zeros((num_frames, BLENDSHAPES), np.float32)
         has_face = np.zeros(num_frames, bool)
@@ -129,8 +129,8 @@ class ClipFaceTracker:
             has_face[index] = True
 
         longest_gap = max((stop - start for start, stop in runs_of(~has_face)), default=0)
-        if (longest_gap > max_gap_frames or longest_gap == num_frames) and not self._take.kept._cut:
-            raise UnfitError(f"its face is not found for over {_MAX_GAP_S} s, so it would lack landmarks")
+        if (longest_gap > max_gap_frames or longest_gap == num_frames) and not self._take.kept.cut:
+            raise UnfitError(f"its face is not found for over {MAX_GAP_S} s, so it would lack landmarks")
 
         # The poses follow the same convention as those of the dataset's sample.
         pose = np.tile(np.eye(4, dtype=np.float32), (num_frames, 1, 1))
@@ -177,6 +177,6 @@ def write_control(
         thickness: The line thickness of a drawing. With 0, it depends on the frame's height.
     """
     pixel_format = "yuv444p" if part == "control" else "yuv420p"
-    with Mp4Writer(target, fps, iter(()), crf=0, preset="ultrafast", _layout=pixel_format) as video:
+    with Mp4Writer(target, fps, iter(()), crf=0, preset="ultrafast", pixel_format=pixel_format) as video:
         for points in points_px:
             video.add(draw_control(part, points, size, thickness))

@@ -7,7 +7,7 @@ opening any source video.
 A ``KeptClip`` is a sample of the dataset that is to be exported, and a ``Cut`` is its outcome. In both, ``unfit`` is
 the reason why the clip is left out. A clip without a precut is committed as left out with the state ``WAITING``, so
 that a worker cuts it later. The methods and private attributes that ``_PrecutTaker`` does not define are those of
-``ClipCutter``. Its ``_measured`` lists the kinds of file that are made from landmarks.
+``ClipCutter``. Its ``measured`` lists the kinds of file that are made from landmarks.
 """
 
 from collections import Counter
@@ -17,10 +17,10 @@ from pathlib import Path
 import cv2
 
 from faceloom.exports.clips.committing import ExportPartCommitter
-from faceloom.exports.clips.cutting import ClipCutter, Cut, _judge_voices, long_enough
+from faceloom.exports.clips.cutting import ClipCutter, Cut, judge_voices, long_enough
 from faceloom.exports.clips.precuts import StoredPrecut, remove_precuts
 from faceloom.exports.clips.takes import KeptClip
-from faceloom.exports.plan import _ExportPartPlanner, _ExportPartRequest
+from faceloom.exports.plan import ExportPartPlanner, ExportPartRequest
 from faceloom.exports.reframing import ExportCrops, get_stored_crop
 from faceloom.exports.states import ClipExportState
 from faceloom.exports.timeline import UnfitError, get_sound_start_s
@@ -54,12 +54,12 @@ class PrecutPlacer:
         max_repeated_share: The maximum fraction of repeated frames in a clip, or None if there is no limit.
     """
 
-    planner: _ExportPartPlanner
+    planner: ExportPartPlanner
     committer: ExportPartCommitter
     shapes: ExportCrops | None
     max_repeated_share: float | None
 
-    def place(self, request: _ExportPartRequest) -> PrecutPlacement | None:
+    def place(self, request: ExportPartRequest) -> PrecutPlacement | None:
         """Move a part's precuts into the export, and commit the part. It is safe to repeat this.
 
         Returns:
@@ -73,11 +73,11 @@ class PrecutPlacer:
         clips = self.planner.plan(request)
         taker = _PrecutTaker(self)
         cuts = map_parts(self.committer.out, lambda index: taker.take(clips[index]), range(len(clips)))
-        finished_cuts = [cut for cut in cuts if cut.clip._state is not ClipExportState.WAITING]
+        finished_cuts = [cut for cut in cuts if cut.clip.state is not ClipExportState.WAITING]
         if len(finished_cuts) < len(cuts) and not taker.taken:
             return None
         self.committer.commit(request.part, cuts)
-        remove_precuts(taker.taken, taker._measured)  # Do this after the commit, so that a retry still finds them.
+        remove_precuts(taker.taken, taker.measured)  # Do this after the commit, so that a retry still finds them.
         outcomes = Counter("left out" if cut.unfit else "exported" for cut in finished_cuts)
         return PrecutPlacement(request.part, outcomes, len(finished_cuts) == len(cuts))
 
@@ -118,9 +118,7 @@ class _PrecutTaker(ClipCutter):
         if kept.unfit:
             return Cut(kept, unfit=kept.unfit)
         try:
-            return self._put_in_place(kept) or Cut(
-                replace(kept, _state=ClipExportState.WAITING), unfit=_WAITING_MESSAGE
-            )
+            return self._put_in_place(kept) or Cut(replace(kept, state=ClipExportState.WAITING), unfit=_WAITING_MESSAGE)
         except UnfitError as error:
             return Cut(kept, unfit=str(error))
 
@@ -136,16 +134,16 @@ class _PrecutTaker(ClipCutter):
             return None  # A worker will hit the same error, and record it as the clip's outcome.
 
         # A precut is named after the sample's metadata, the export's options, and the checksum that the source had when
-        # it was curated (`_judged`).
-        path = self._precut_path(sample_meta, kept_clip._judged.checksum if kept_clip._judged else None)
+        # it was curated (`judged`).
+        path = self._precut_path(sample_meta, kept_clip.judged.checksum if kept_clip.judged else None)
         if (precut := StoredPrecut.find(path)) is None:
             return None
 
-        # Use the longer span around the sample if the sample is too short for the clip. `_judge_voices` handles another
+        # Use the longer span around the sample if the sample is too short for the clip. `judge_voices` handles another
         # person's voice in that span. An export with precuts has no voice references.
         meta = long_enough(sample_meta, self._target.fps, self._lengths[-1])
         prompted_clip = self._with_prompt(
-            _judge_voices(kept_clip, meta), get_sound_start_s(meta), precut.frames, has_voice=False
+            judge_voices(kept_clip, meta), get_sound_start_s(meta), precut.frames, has_voice=False
         )
         if (checksums := precut.place_all_files(lambda part: self._output_path(part, kept_clip))) is None:
             return None

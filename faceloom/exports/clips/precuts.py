@@ -22,15 +22,15 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from faceloom.exports.clips.copying import ClipFileChecksums, _read_verified, _sha256, make_cache_key
+from faceloom.exports.clips.copying import ClipFileChecksums, compute_sha256, make_cache_key, read_verified
 from faceloom.exports.clips.landmarks import MEASURED
 from faceloom.exports.reframing import ExportCrops
 from faceloom.exports.s3 import copy_unchanged, is_s3, remove_many, write_video
 from faceloom.exports.targets.target import Part, Target
 from faceloom.host.files import sync_folder
 from faceloom.runtime.tasks import map_tasks
-from faceloom.shards.dataset import _PRECUT_FOLDER, DatasetRecord
-from faceloom.shards.schema import _TOKENS_FROM_KEY
+from faceloom.shards.dataset import PRECUT_FOLDER, DatasetRecord
+from faceloom.shards.schema import TOKENS_FROM_KEY
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import (
     file_names,
@@ -42,7 +42,7 @@ from faceloom.storage.whole_files import (
     write_atomic,
 )
 
-_KEYS_ADDED_AFTER_DRAFT = {"flow", "face_frame", "reference_frame", "face_encoder", "statistics", _TOKENS_FROM_KEY}
+_KEYS_ADDED_AFTER_DRAFT = {"flow", "face_frame", "reference_frame", "face_encoder", "statistics", TOKENS_FROM_KEY}
 """The keys of ``meta`` that may differ between a draft and its finished sample. They must not affect a precut's name."""
 _SUBFOLDER_DIGITS = 2
 """The number of leading digits of a precut's name that form its subfolder. One task can list and empty such a subfolder."""
@@ -83,9 +83,9 @@ def store_precut(path: Path, precut: bytes) -> None:
     def write_file(file: Path, data: bytes) -> tuple[str, str | None]:
         """Write one file, and return its SHA-256 and its ETag, which is None outside S3."""
         if is_s3(file):
-            return _sha256(data), write_video(file, data)
+            return compute_sha256(data), write_video(file, data)
         write_atomic(file, data)
-        return _sha256(data), None
+        return compute_sha256(data), None
 
     stream = io.BytesIO(precut)
     key, frames, *part_sizes = json.loads(stream.readline())
@@ -94,7 +94,7 @@ def store_precut(path: Path, precut: bytes) -> None:
     note = json.dumps(
         [key, frames, *write_file(path, stream.read()), *([other_checksums] if other_checksums else [])]
     ).encode()
-    write_atomic(_locate_note(path), _sha256(note).encode() + b"\n" + note)
+    write_atomic(_locate_note(path), compute_sha256(note).encode() + b"\n" + note)
 
 
 @dataclass(frozen=True)
@@ -157,8 +157,8 @@ class StoredPrecut:
         # Try the cheapest way first: a copy within S3, then a local rename, and finally writing the bytes.
         if self.etag and is_s3(self.path) and is_s3(destination) and copy_unchanged(self.path, destination, self.etag):
             return True
-        if (video := _read_verified(self.path, self.sha256)) is None:
-            return _read_verified(destination, self.sha256) is not None  # A killed run may already have moved it.
+        if (video := read_verified(self.path, self.sha256)) is None:
+            return read_verified(destination, self.sha256) is not None  # A killed run may already have moved it.
         make_folder(destination.parent)
         if not (is_remote(self.path) or is_remote(destination)):
             with suppress(OSError):  # Renaming fails across disks, for example.
@@ -183,7 +183,7 @@ def remove_leftover_precuts(root: Path) -> None:
     """Delete all precuts that remain in the dataset at ``root``. For a large dataset, the work is spread over several
     tasks.
     """
-    folder = root.absolute() / _PRECUT_FOLDER
+    folder = root.absolute() / PRECUT_FOLDER
     if (is_remote(folder) or not folder.is_symlink()) and (names := sorted(file_names(folder))):
         num_tasks = min(len(names), max(1, DatasetRecord.load(root).manifest.blocks // _BLOCKS_PER_TASK))
         list(map_tasks(partial(_remove_entries, folder), [names[index::num_tasks] for index in range(num_tasks)], None))
@@ -209,7 +209,7 @@ def _read_sealed(path: Path) -> bytes | None:
     """
     with suppress(OSError):
         sha256, _, content = read_bytes(path).partition(b"\n")
-        if sha256 == _sha256(content).encode():
+        if sha256 == compute_sha256(content).encode():
             return content
     return None
 
@@ -252,4 +252,4 @@ def precut_path(root: Path, meta: Mapping[str, Any], checksum: str | None, optio
     """
     draft_meta = {name: value for name, value in meta.items() if name not in _KEYS_ADDED_AFTER_DRAFT}
     name = make_cache_key([draft_meta, checksum, options])
-    return root / f"{_PRECUT_FOLDER}/{name[:_SUBFOLDER_DIGITS]}/{name}.video"
+    return root / f"{PRECUT_FOLDER}/{name[:_SUBFOLDER_DIGITS]}/{name}.video"

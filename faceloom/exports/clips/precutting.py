@@ -5,7 +5,7 @@ dataset that still lacks its optical flow and face tokens.
 
 The *face worker* is the process that analyses a clip and cuts its samples. ``shapes.config`` is the dataset's
 configuration. The methods and private attributes that ``_DraftCutter`` does not define are those of ``ClipCutter``. Its
-``_measured`` lists the kinds of file that are made from landmarks.
+``measured`` lists the kinds of file that are made from landmarks.
 """
 
 from contextlib import closing
@@ -15,7 +15,7 @@ from pathlib import Path
 from faceloom.curation.clock import StepClock
 from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.fetch import _LastSourceCache
+from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.errors import UserError
 from faceloom.exports.clips.copying import REUSABLE_FILES_SCHEMA
 from faceloom.exports.clips.cutting import ClipCutter
@@ -51,7 +51,7 @@ class Precutter:
     _can_store: bool = True
 
     def cut(
-        self, clip: Clip, sources: _LastSourceCache, draft: Draft, probed: Probe, reader: FrameReader, clock: StepClock
+        self, clip: Clip, sources: LastSourceCache, draft: Draft, probed: Probe, reader: FrameReader, clock: StepClock
     ) -> Draft:
         """Return the draft with its serialised precut attached, or unchanged if no precut was made.
 
@@ -62,14 +62,14 @@ class Precutter:
         """
         # `_earlier` is non-empty if the draft reuses the video of an earlier build's sample.
         # If an earlier build had the sample's video, its export usually has the clip too.
-        if draft._earlier or not self._can_store:
+        if draft.earlier or not self._can_store:
             return draft
         with clock.step("export"), closing(Attempts(self.shapes.config.storage)) as local_attempts:
             try:
                 precut = _DraftCutter(self, str(local_attempts.scratch.folder)).cut_draft(
                     clip, sources, draft, probed, reader
                 )
-                return replace(draft, _precut=precut.to_bytes())
+                return replace(draft, precut=precut.to_bytes())
             except Exception:  # The export will hit the same error, and record it as the clip's outcome.
                 return draft
 
@@ -79,15 +79,15 @@ class Precutter:
         Args:
             checksum: The ``file_checksum`` of the draft's source.
         """
-        if draft._precut is not None and self._can_store:
+        if draft.precut is not None and self._can_store:
             # This cutter only computes the path, so its output folder does not matter.
             path = _DraftCutter(self, ".").locate(draft, checksum)
             try:
                 with attempts(self.shapes.config.storage):
-                    store_precut(path, draft._precut)
+                    store_precut(path, draft.precut)
             except (OSError, UserError):
                 self._can_store = False  # Waiting for the storage on every clip would make clips miss their deadline.
-        return replace(draft, _precut=None)
+        return replace(draft, precut=None)
 
 
 class _DraftCutter(ClipCutter):
@@ -119,7 +119,7 @@ class _DraftCutter(ClipCutter):
         self._salvage = config.video.salvage
 
     def cut_draft(
-        self, clip: Clip, sources: _LastSourceCache, draft: Draft, probed: Probe, reader: FrameReader
+        self, clip: Clip, sources: LastSourceCache, draft: Draft, probed: Probe, reader: FrameReader
     ) -> Precut:
         """Cut a draft's exported clip, and return its files. Any error that would keep the clip from being exported is
         raised.
@@ -140,11 +140,11 @@ class _DraftCutter(ClipCutter):
         )
         spec = replace(spec, reader=reader if _decodes_same_pixels(probed, spec.probed) else None)
 
-        for name in self._target._list_clip_files(kept_clip.clip_id):
+        for name in self._target.list_clip_files(kept_clip.clip_id):
             make_folder((self._out / name).parent)
         checksums = self._make_videos(spec, self._read_audio_track(spec))
         assert checksums is not None
-        landmark_files = {part: self._output_path(part, kept_clip).read_bytes() for part in self._measured}
+        landmark_files = {part: self._output_path(part, kept_clip).read_bytes() for part in self.measured}
         return Precut(self._output_path("video", kept_clip).read_bytes(), checksums.key, spec.frames, landmark_files)
 
     def locate(self, draft: Draft, checksum: str | None) -> Path:
@@ -157,8 +157,8 @@ def _decodes_same_pixels(worker_probe: Probe, export_probe: Probe) -> bool:
 
     This is not certain for interlaced video, because deinterlacing fills in each field from the neighbouring frames.
     """
-    # `interlaced` is the file's own flag, and `_combing` is set if interlacing was detected in the pixels.
-    is_interlaced = any(probed._combing is not None or probed.interlaced for probed in (worker_probe, export_probe))
+    # `interlaced` is the file's own flag, and `combing` is set if interlacing was detected in the pixels.
+    is_interlaced = any(probed.combing is not None or probed.interlaced for probed in (worker_probe, export_probe))
     return (
         not is_interlaced
         and len({(probed.width, probed.height, len(probed.pts_s)) for probed in (worker_probe, export_probe)}) == 1

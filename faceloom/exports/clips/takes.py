@@ -56,20 +56,20 @@ class KeptClip:
     """The reason why the clip is left out of the export, if that is known before it is cut."""
     one_voice: bool = False
     """Whether to leave the clip out if it extends beyond its sample, and another person's voice is heard there."""
-    _candidates: ClipReferenceCandidates | None = None
+    candidates: ClipReferenceCandidates | None = None
     """The samples that may provide its reference image and voice. It is None if the export does not record where those
     come from.
     """
-    _judged: CuratedSource | None = None
+    judged: CuratedSource | None = None
     """The source as it was when it was curated, which allows a changed file to be detected."""
-    _has_music: bool = False
-    _cut: str | None = None
+    has_music: bool = False
+    cut: str | None = None
     """The id of the reviewer's decision, if a reviewer cut this clip by hand. No quality rule leaves such a clip out."""
-    _state: ClipExportState = ClipExportState.UNFIT
+    state: ClipExportState = ClipExportState.UNFIT
     """The state that is recorded if the clip is left out."""
-    _silence: str | None = None
+    silence: str | None = None
     """``silent`` or ``listening`` if the person is not speaking and the export uses ``--silent-share``. Otherwise None."""
-    _aside: Mapping[str, Any] | None = None
+    aside: Mapping[str, Any] | None = None
     """The clip's row in the export's ``outcomes/``, if its files were exported earlier and then set aside."""
 
 
@@ -121,7 +121,7 @@ class ClipCutSpec:
         reader = self.reader or FrameReader(self.probed)
         cropper = FrameCropper(reader, self.crop, quick)
         rgb_reader = ExactRgbReader(reader)
-        for index, frame in reader._iter_raw_frames(self.shown):
+        for index, frame in reader.iter_raw_frames(self.shown):
             yield cropper.render(frame, index), rgb_reader.convert(frame, index) if needs_rgb else None
 
     def list_delayed_frames(self, delay: int) -> list[int]:
@@ -150,7 +150,7 @@ class ClipCutSpec:
             "source_wh": self.meta["source_wh"],
             "crop_xywh": [crop.x, crop.y, crop.w, crop.h],
             **origins_to_cells(origins),
-            **({"silence": kept_clip._silence} if kept_clip._silence else {}),
+            **({"silence": kept_clip.silence} if kept_clip.silence else {}),
             **(
                 {}
                 if kept_clip.said is None

@@ -24,7 +24,7 @@ from numpy.typing import NDArray
 from faceloom.curation.clock import StepClock
 from faceloom.curation.crop.window import CropWindow, render_window
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.fetch import FetchError, TooLargeError, _LastSourceCache
+from faceloom.curation.pipeline.fetch import FetchError, LastSourceCache, TooLargeError
 from faceloom.curation.pipeline.judged import SourceOpener
 from faceloom.exports.reference_origins import (
     ClipReferenceCandidates,
@@ -48,7 +48,7 @@ from faceloom.landmarks.topology import BLINK_BLENDSHAPES, JAW_OPEN_BLENDSHAPE
 from faceloom.runtime.failures import machine_is_at_fault
 from faceloom.shards.dataset import index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index
-from faceloom.shards.schema import _EYES_OPEN_KEY, decode_field
+from faceloom.shards.schema import EYES_OPEN_KEY, decode_field
 from faceloom.storage.transfers import StorageConfig
 from faceloom.video.audio.hearing import VoiceSource, read_voice_audio
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude, prevent_clipping
@@ -129,7 +129,7 @@ class ReferenceExtractor:
     def _try_candidates(
         self,
         candidates: Iterable[ReferenceCandidate],
-        extract: Callable[[Clip, Fields, Probe, _LastSourceCache], tuple[Taken, float]],
+        extract: Callable[[Clip, Fields, Probe, LastSourceCache], tuple[Taken, float]],
     ) -> tuple[Taken, ReferenceOrigin] | None:
         """Return the reference from the first candidate that can provide one, with its origin, or None if none can.
 
@@ -157,7 +157,7 @@ class ReferenceExtractor:
         deferred_candidates = []
         for candidate in candidates:
             with suppress(*_CANDIDATE_ERRORS):  # `_try_candidates` will hit the same error, and handle it.
-                if not self._make_field_reader(candidate)("meta.json").get(_EYES_OPEN_KEY, True):
+                if not self._make_field_reader(candidate)("meta.json").get(EYES_OPEN_KEY, True):
                     deferred_candidates.append(candidate)
                     continue
             yield candidate
@@ -177,7 +177,7 @@ class ReferenceExtractor:
         _clip: Clip,
         read_sample_field: Fields,
         probed: Probe,
-        _sources: _LastSourceCache,
+        _sources: LastSourceCache,
     ) -> tuple[NDArray[np.uint8], float]:
         """Render a reference image from a good frame of one candidate, and return it with its time from the start of
         the source.
@@ -204,7 +204,7 @@ class ReferenceExtractor:
             crop = window_of(meta) if self._shapes is None else get_stored_crop(meta)
 
         is_usable = np.array(meta["found"][:num_valid])
-        if _EYES_OPEN_KEY in meta:
+        if EYES_OPEN_KEY in meta:
             is_usable = select_open_eye_frames(is_usable, measure_eye_opening(points, meta["source_wh"]))
         frame = _choose_good_frame(
             clip_id, is_usable, read_sample_field("pose.npy"), read_sample_field("blendshapes.npy")
@@ -228,7 +228,7 @@ class ReferenceExtractor:
         clip: Clip,
         read_sample_field: Fields,
         probed: Probe,
-        sources: _LastSourceCache,
+        sources: LastSourceCache,
     ) -> tuple[NDArray[np.float32], float]:
         """Read one candidate's speech as ``[2, N]``, faded at both ends, and return it with its time from the start of
         the source.

@@ -16,7 +16,7 @@ VOICE_REFERENCES_OPTION = "--voice-references"
 
 def add_voice_references(target: Target) -> Target:
     """Return the target with voice references added. A target whose trainer cannot read them is returned unchanged."""
-    return target._trainer.add_voices(target) or target
+    return target.trainer.add_voices(target) or target
 
 
 def validate_voice_references(trainer: str, dataset: Path, config: CurationConfig) -> None:
@@ -24,7 +24,7 @@ def validate_voice_references(trainer: str, dataset: Path, config: CurationConfi
 
     The dataset need not exist yet, if its configuration includes the speaker measurement.
     """
-    capable_trainers = [name for name, target in TARGETS.items() if target._trainer.add_voices(target)]
+    capable_trainers = [name for name, target in TARGETS.items() if target.trainer.add_voices(target)]
     if trainer not in capable_trainers:
         raise UserError(
             f"{VOICE_REFERENCES_OPTION} works only with --for {' and '.join(capable_trainers)}, not with {trainer}; "

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from faceloom.curation.audio import roles as _roles
+from faceloom.curation.audio import roles
 from faceloom.curation.audio.said import TRANSCRIPT_MEASURE
 from faceloom.curation.audio.whisper import CHINESE_SCRIPT_PROMPTS
 from faceloom.curation.config import CurationConfig, recorded_config
@@ -72,7 +72,7 @@ def describe_audio_problems(
     missing_checks = []
     if not (is_judged_later(sound) or sound.fix_sync or sound.max_offset_ms is not None):
         missing_checks.append("sync")
-    if not (plan.record.other_voices or _roles.SPEAKER_MEASURE in config.measures):
+    if not (plan.record.other_voices or roles.SPEAKER_MEASURE in config.measures):
         missing_checks.append("overlapping speech")
     if missing_checks:
         yield (

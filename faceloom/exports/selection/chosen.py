@@ -27,9 +27,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from faceloom.curation.selection.clip_lengths import _TIMESTAMP_ERROR_S
+from faceloom.curation.selection.clip_lengths import TIMESTAMP_ERROR_S
 from faceloom.errors import UserError
-from faceloom.exports.outcomes import _read_fragments
+from faceloom.exports.outcomes import read_fragments
 from faceloom.exports.states import UNCHOSEN_MESSAGE
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.contents.table import SampleTable
@@ -44,7 +44,7 @@ from faceloom.shards.query.traits import SampleTraits, mask_matching_samples, re
 from faceloom.shards.side_tables.receipts import kept_out
 from faceloom.storage.whole_files import parquet_source, write_table
 
-_NAME = "chosen.parquet"
+CHOICE_NAME = "chosen.parquet"
 """The file in the export that stores the selection."""
 _Mask = npt.NDArray[np.bool_]
 
@@ -78,7 +78,7 @@ class ExportClipChoice:
             columns["chosen"] = pa.array(
                 [True] * len(chosen_ids) + [False] * len(self.unwanted) + [None] * len(self.dropped), pa.bool_()
             )
-        write_table(out / _NAME, pa.table(columns, metadata={"parts": str(len(self.parts))}))
+        write_table(out / CHOICE_NAME, pa.table(columns, metadata={"parts": str(len(self.parts))}))
 
 
 @dataclass(frozen=True)
@@ -202,7 +202,7 @@ def _use_clip_durations(traits: SampleTraits, seconds: Sequence[float]) -> Sampl
         seconds: The durations that a clip may have, in ascending order. The first is used if none fits.
     """
     # The tolerance keeps an error in the timestamps from ruling out a length that just fits.
-    num_fitting_lengths = np.searchsorted(seconds, traits.seconds + _TIMESTAMP_ERROR_S, "right")
+    num_fitting_lengths = np.searchsorted(seconds, traits.seconds + TIMESTAMP_ERROR_S, "right")
     return replace(traits, seconds=np.array(seconds)[np.maximum(num_fitting_lengths - 1, 0)])
 
 
@@ -238,7 +238,7 @@ def read_previous_choice(out: Path, parts: Collection[int]) -> dict[int, frozens
         part: frozenset(
             rows["clip_id"].filter(pc.not_equal(rows["message"].fill_null(""), UNCHOSEN_MESSAGE)).to_pylist()
         )
-        for part, rows in _read_fragments(out, parts, ["clip_id", "message"])
+        for part, rows in read_fragments(out, parts, ["clip_id", "message"])
     }
 
 
@@ -250,7 +250,7 @@ def forget_taken_down(dataset: Path, out: Path) -> None:
     taken_down = kept_out(dataset)
     remaining_ids = [rows["clip_id"].combine_chunks() for rows in ClipTable(dataset).iter_samples((), taken_down)]
     write_table(
-        out / _NAME,
+        out / CHOICE_NAME,
         stored_clips.filter(pc.is_in(stored_clips["clip_id"], pa.chunked_array(remaining_ids, pa.string()))),
     )
 
@@ -261,7 +261,7 @@ def _read_stored_choice(out: Path) -> tuple[pa.Table, int] | None:
     Raises:
         UserError: If the file is damaged or cannot be read.
     """
-    path = out / _NAME
+    path = out / CHOICE_NAME
     try:
         table = pq.read_table(parquet_source(path), page_checksum_verification=True)
         return table.select(["clip_id", *{"chosen"}.intersection(table.column_names)]), int(

@@ -5,8 +5,8 @@ or a lip mask. A *target* is a trainer with one of its models, and a *part* is o
 each clip.
 
 ``TARGETS`` holds all targets by their name in ``--for``. A target's ``columns`` map each column of the trainer's list
-of clips to its part, and ``_controls`` maps each control video that the trainer can read to the column for it.
-``_trainer`` has the trainer's own hooks.
+of clips to its part, and ``controls`` maps each control video that the trainer can read to the column for it.
+``trainer`` has the trainer's own hooks.
 """
 
 from collections.abc import Mapping, Sequence
@@ -47,7 +47,7 @@ def add_control_videos(trainer: str, target: Target, control: Sequence[str]) -> 
         UserError: If the trainer cannot read one of the videos.
     """
     target = add_control_columns(trainer, target, control)
-    return target._trainer.add_control(target) if control else target
+    return target.trainer.add_control(target) if control else target
 
 
 def add_control_columns(trainer: str, target: Target, control: Sequence[str]) -> Target:
@@ -72,7 +72,7 @@ def add_control_columns(trainer: str, target: Target, control: Sequence[str]) ->
                 f"--control {control_name}: {trainer} cannot train with this kind of video; remove the option, or "
                 f"pass --for with one of {capable_trainers}"
             )
-        columns[target._controls[part]] = part
+        columns[target.controls[part]] = part
     return replace(target, columns=columns)
 
 
@@ -82,6 +82,6 @@ def _find_part(target: Target, control_name: str) -> Part | None:
     A trainer that expects an inverted face mask gets ``keep_mask`` for ``face-mask``.
     """
     part: Part = (
-        "keep_mask" if control_name == "face-mask" and "keep_mask" in target._controls else CONTROLS[control_name]
+        "keep_mask" if control_name == "face-mask" and "keep_mask" in target.controls else CONTROLS[control_name]
     )
-    return part if part in target._controls else None
+    return part if part in target.controls else None

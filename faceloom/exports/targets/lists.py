@@ -7,7 +7,7 @@ clips.
 
 ``target.loader.lists`` is non-empty for a trainer with a single list, whose file name is ``target.listing``.
 ``target._trainer.bucket_lists`` is set for a trainer with one list per bucket. ``target.recipe``, if there is one,
-generates the configuration files, and ``target._digits`` is non-zero if the clips are spread over subfolders.
+generates the configuration files, and ``target.digits`` is non-zero if the clips are spread over subfolders.
 """
 
 import json
@@ -45,14 +45,14 @@ _PROMPT_PLACEHOLDER = "\ud801"
 
 def find_lists(out: Path, target: Target) -> list[Path]:
     """Return the paths of the lists from which the trainer reads the export's prompts. It is empty if there are no lists."""
-    if bucket_lists := target._trainer.bucket_lists:
+    if bucket_lists := target.trainer.bucket_lists:
         return find_files(out, bucket_lists.pattern)
     return [out / target.listing] if target.loader.lists else []
 
 
 def lacks_added_configuration(out: Path, target: Target) -> bool:
     """Return whether the export lacks a configuration file that was introduced after the export was written."""
-    name = target._trainer.added_configuration
+    name = target.trainer.added_configuration
     return name is not None and not find_files(out, name)
 
 
@@ -81,18 +81,18 @@ def write_all_lists(
     Returns:
         The path of the backup of an edited ``dataset.toml`` that had to be replaced, as a list with at most one entry.
     """
-    if target._packed:  # Its list and README are written together with the tars.
+    if target.packed:  # Its list and README are written together with the tars.
         return []
     buckets: set[tuple[Size, int]] = set()
     list_buffers: dict[str, IO[bytes]] = {}
-    stills = target._list_stills(out)
+    stills = target.list_stills(out)
 
     # Peek at the first clip. The counter advances with each clip that is consumed, so it ends at the number of samples.
     clips = iter(clips)
     first_clips = list(islice(clips, 1))
     sample_counter = count(len(stills))
     clips = (clip for clip, _ in zip(chain(first_clips, clips), sample_counter, strict=False))
-    bucket_lists = target._trainer.bucket_lists
+    bucket_lists = target.trainer.bucket_lists
 
     # If the export has been moved, first correct the paths in its configurations, including those that the user has
     # edited.
@@ -103,7 +103,7 @@ def write_all_lists(
         # A clip without a recorded size has the 720×480 crop of its sample in the dataset. A length is recorded only if
         # there are several.
         bucket = clip.size or SAMPLE_SIZE, clip.frames or lengths[-1]
-        if clip.size or clip.frames or target._digits:
+        if clip.size or clip.frames or target.digits:
             buckets.add(bucket)
         return bucket
 
@@ -133,7 +133,7 @@ def write_all_lists(
         sizes = {size for size, _ in buckets}
         voice_path = target.file("voice", first_clips[0].clip_id) if first_clips and "voice" in target.parts else None
         contents = replace(
-            target._make_contents(out, lengths, sizes, stills, bool(first_clips)), buckets=buckets, voice=voice_path
+            target.make_contents(out, lengths, sizes, stills, bool(first_clips)), buckets=buckets, voice=voice_path
         )
         contents = replace(contents, samples=next(sample_counter))
         config_files = _render_config_files(target, contents, sizes)
@@ -157,8 +157,8 @@ def write_all_lists(
     if config_files:
         write_relocate_script(out)
 
-    arguments = target._format_arguments("$EXPORT", contents, sizes)
-    readme = compose_readme(target._guide, contents, arguments, relocates=bool(config_files))
+    arguments = target.format_arguments("$EXPORT", contents, sizes)
+    readme = compose_readme(target.guide, contents, arguments, relocates=bool(config_files))
     write_unless_edited(out / README, readme, "<!-- {} -->")
     return backups
 
@@ -219,10 +219,10 @@ def _render_config_files(target: Target, contents: ExportContents, sizes: Collec
     The fixed template ``Target.settings`` is used for a plain export of 720×480 clips, and ``Target.recipe`` otherwise.
     """
     is_plain = contents.has_clips and len(contents.lengths) == 1 and not (contents.subfolders or contents.control)
-    if target.settings is not None and target._uses_sample_size(sizes) and is_plain:
+    if target.settings is not None and target.uses_sample_size(sizes) and is_plain:
         quoted_paths = {"videos": quote(contents.videos), "cache": quote(contents.out / "cache")}
         text = target.settings.format(**quoted_paths, frames=contents.frames)
-        return {DATASET_TOML: text + target._trainer.extend_settings(contents)}
+        return {DATASET_TOML: text + target.trainer.extend_settings(contents)}
     return {} if target.recipe is None else target.recipe(contents)
 
 

@@ -104,7 +104,7 @@ class Loader:
     skips: frozenset[str] | None = None
     """For a trainer that tries to open every file as media, the extensions that it skips. It is None for other trainers."""
     hides: bool = False
-    """Whether the trainer skips hidden files and folders, and those named ``_controls``."""
+    """Whether the trainer skips hidden files and folders, and those named ``controls``."""
     all_captions: str = ""
     """The name of a file in the video folder that holds all captions, and overrides the per-video caption files."""
     settings: str = ""
@@ -115,7 +115,7 @@ class Loader:
     """Whether the trainer can mix videos of different lengths, and trains on each at its full length."""
     references: bool = False
     """Whether a row may have a ``references`` column, with images, videos and audio that the prompt refers to."""
-    _trainer: TrainerAdapter = field(default_factory=TrainerAdapter)
+    trainer: TrainerAdapter = field(default_factory=TrainerAdapter)
     """The hooks for the behaviour that these fields cannot express."""
 
 

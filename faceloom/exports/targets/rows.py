@@ -31,7 +31,7 @@ _VIDEO_SUFFIXES = frozenset(
     {".mp4", ".avi", ".mov", ".mkv", ".webm", ".flv", ".wmv", ".m4v", ".mpg", ".mpeg", ".ts", ".mts", ".3gp"}
 )
 """The suffixes by which a file is recognised as a video, whether or not the trainer reads it."""
-_IMAGE_SUFFIXES = frozenset({".jpg", ".jpeg", ".png", ".webp"})
+IMAGE_SUFFIXES = frozenset({".jpg", ".jpeg", ".png", ".webp"})
 
 
 @dataclass(frozen=True)
@@ -149,7 +149,7 @@ def beside(folder: AnyPath, target: Target) -> Iterator[Row]:
                 )
             elif suffix in _VIDEO_SUFFIXES and loader.skips is None:
                 yield Row(row_name, None, (Fault(f"is a {suffix} file", "skips it", "convert it to MP4"),))
-            elif suffix in _IMAGE_SUFFIXES and loader.images:
+            elif suffix in IMAGE_SUFFIXES and loader.images:
                 yield Row(
                     row_name,
                     None,
@@ -165,17 +165,17 @@ def beside(folder: AnyPath, target: Target) -> Iterator[Row]:
 def _is_control_video(path: Path, target: Target) -> bool:
     """Return whether a file is the control video or mask of a clip in the same folder."""
     clip_name, _, part = path.name.removesuffix(".mp4").rpartition(".")
-    return part in target._controls and path.with_name(f"{clip_name}.mp4").exists()
+    return part in target.controls and path.with_name(f"{clip_name}.mp4").exists()
 
 
-def _iter_still_rows(folder: Path, target: Target) -> Iterator[Row]:
+def iter_still_rows(folder: Path, target: Target) -> Iterator[Row]:
     """Yield a row for each image in a folder that the trainer reads as stills. The image's path is in the column
     ``video``.
 
     Videos are skipped. Other files that the trainer would open get a row with a fault.
     """
     no_caption = target.loader.no_caption or "skips it"
-    rows = beside(folder, replace(target, loader=replace(target.loader, videos=_IMAGE_SUFFIXES, no_caption=no_caption)))
+    rows = beside(folder, replace(target, loader=replace(target.loader, videos=IMAGE_SUFFIXES, no_caption=no_caption)))
     return (row for row in rows if Path(row.name).suffix.lower() not in _VIDEO_SUFFIXES)
 
 
@@ -207,7 +207,7 @@ def _read_row_from_caption_file(video: Path, row_name: str, target: Target) -> R
     caption_path = video.with_suffix(target.loader.beside)
     cells: dict[str, Any] = {"video": str(video)}
     if target.together:
-        parts: tuple[Part, ...] = ("reference", "sound", "points", *target._controls)
+        parts: tuple[Part, ...] = ("reference", "sound", "points", *target.controls)
         for part in parts:
             part_path = video.with_name(Path(target.file(part, video.stem)).name)
             cells[part] = str(part_path) if part_path.exists() or part in target.parts - target.nullable else None

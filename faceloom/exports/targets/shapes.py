@@ -46,7 +46,7 @@ def resolve_export_crops(
 
     # `small_size` is a fallback for sources that are too small for `sizes`. The export gets one only if the dataset was
     # built with one, and if the trainer would not upscale it again.
-    small_size = target._choose_small_size(lengths, sizes) if size is None and dataset_crops.small_size else None
+    small_size = target.choose_small_size(lengths, sizes) if size is None and dataset_crops.small_size else None
     return ExportConfig.model_validate(
         {
             "sizes": sizes,
@@ -74,7 +74,7 @@ def resolve_lengths(target: Target, frames: Frames) -> Lengths:
         UserError: If the value is malformed, or if it is ``auto`` or has several lengths and the trainer needs a single
             one.
     """
-    lengths = target._choose_lengths() if is_auto(frames) else parse_frames(frames)
+    lengths = target.choose_lengths() if is_auto(frames) else parse_frames(frames)
     if (is_auto(frames) or len(lengths) > 1) and not target.loader.several_lengths:
         capable_trainers = dict.fromkeys(
             name.partition(":")[0] for name, other_target in TARGETS.items() if other_target.loader.several_lengths

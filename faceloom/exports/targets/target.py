@@ -188,73 +188,73 @@ class Target:
     """Whether the model overlays the pose video on the reference image, which must therefore come from the clip's own
     shot.
     """
-    _digits: int = 0
+    digits: int = 0
     """The number of leading digits of a clip's id that name the subfolder of its files. 0 means that there are no
     subfolders.
     """
-    _guide: ReadmeGuide = ""
+    guide: ReadmeGuide = ""
     """The training instructions for the export's README."""
-    _control_columns: Mapping[Part, str] = field(default_factory=dict)
+    control_columns: Mapping[Part, str] = field(default_factory=dict)
     """Maps each control video that the trainer can read to its column in the list."""
-    _packed: bool = False
+    packed: bool = False
     """Whether the clips are packed into tars. Their files stay in :attr:`folder` only until then."""
-    _thickness: int = 0
+    thickness: int = 0
     """The line thickness of landmark drawings, as OpenCV counts it. 0 makes it depend on each clip's height."""
-    _revision: int = EXPORT_REVISION
+    revision: int = EXPORT_REVISION
     """The version of the export rules with which the export was begun; see ``ExportRecord.revision``."""
 
     @property
-    def _trainer(self) -> TrainerAdapter:
+    def trainer(self) -> TrainerAdapter:
         """The trainer's hooks for special behaviour."""
-        return self.loader._trainer
+        return self.loader.trainer
 
     @property
-    def _controls(self) -> Mapping[Part, str]:
+    def controls(self) -> Mapping[Part, str]:
         """The control videos that this target can have, each with its column. The generic targets can have all that
         ``--control`` names.
         """
-        return {part: part for part in _CONTROL_PARTS} if self.together else self._control_columns
+        return {part: part for part in _CONTROL_PARTS} if self.together else self.control_columns
 
     @property
-    def _takes_stills(self) -> bool:
+    def takes_stills(self) -> bool:
         """Whether the export can include stills.
 
         A trainer that gets voice references or control videos cannot take stills, because it then needs those for every
         sample.
         """
         if self.together:
-            return not self._packed
-        return self.recipe is not None and self.parts.isdisjoint({"voice", *self._controls})
+            return not self.packed
+        return self.recipe is not None and self.parts.isdisjoint({"voice", *self.controls})
 
     @property
-    def _has_transcripts(self) -> bool:
+    def has_transcripts(self) -> bool:
         """Whether the spoken words appear in the prompts or in the packed samples."""
-        return self.speech is not None or self._packed
+        return self.speech is not None or self.packed
 
-    def _list_stills(self, out: Path) -> list[ExportedStill]:
+    def list_stills(self, out: Path) -> list[ExportedStill]:
         """Return the stills of the export in ``out``, or an empty list if this target takes no stills."""
-        return list_stills(out) if self._takes_stills else []
+        return list_stills(out) if self.takes_stills else []
 
-    def _choose_subfolder_digits(self, num_clips: int) -> int:
+    def choose_subfolder_digits(self, num_clips: int) -> int:
         """Return how many leading digits of a clip's id should name its subfolder in a new export, or 0 for no
         subfolders.
 
         Dataset hubs and file browsers need fewer than 10 000 entries per folder, and most clips have two files.
         """
-        allows_subfolders = self.loader.lists or self.loader.subfolders or self._trainer.bucket_lists
+        allows_subfolders = self.loader.lists or self.loader.subfolders or self.trainer.bucket_lists
         return 0 if num_clips < _FLAT_CLIPS or not allows_subfolders else 2 if num_clips < 1_000_000 else 3
 
-    def _list_clip_files(self, clip_id: str) -> list[str]:
+    def list_clip_files(self, clip_id: str) -> list[str]:
         """Return the paths, relative to the export, of all files that a clip may have."""
         # A caption has a file only if the trainer's format has one beside the video (`loader.beside` is its extension).
         has_no_file = {"driver_caption": True, "caption": not self.loader.beside, "pose": not self.skeleton}
         return [self.file(part, clip_id) for part in sorted(self.parts) if not has_no_file.get(part)]
 
-    def _list_own_files(self, clip_id: str) -> set[str]:
+    def list_own_files(self, clip_id: str) -> set[str]:
         """Return the relative paths of a clip's files, except the reference image, voice and driving video, which may
         come from other footage.
         """
-        return set(self._list_clip_files(clip_id)) - {self.file(part, clip_id) for part in self.parts & _BORROWED_PARTS}
+        return set(self.list_clip_files(clip_id)) - {self.file(part, clip_id) for part in self.parts & _BORROWED_PARTS}
 
     @property
     def names_references(self) -> bool:
@@ -290,22 +290,22 @@ class Target:
             )
         return sizes
 
-    def _choose_small_size(self, lengths: Lengths, sizes: Collection[Size]) -> Size | None:
+    def choose_small_size(self, lengths: Lengths, sizes: Collection[Size]) -> Size | None:
         """Return the fallback size for source videos that are too small for ``sizes``, or None if the trainer would
         upscale it again.
         """
         # The presets already have a square size. A trainer that scales all media of one aspect ratio to one size would
         # enlarge a second square, so it gets a slightly narrower one.
-        small_size = SMALL_NON_SQUARE_SIZE if self._trainer.buckets_by_shape else SMALL_SIZE
+        small_size = SMALL_NON_SQUARE_SIZE if self.trainer.buckets_by_shape else SMALL_SIZE
         try:
-            self._trainer.validate_buckets(lengths, (*sizes, small_size))
+            self.trainer.validate_buckets(lengths, (*sizes, small_size))
         except UserError:
             return None
 
         # These trainers accept only one size, or only the sizes of one preset.
         return None if self.loader.one_shape or self.loader.own_buckets else small_size
 
-    def _choose_lengths(self) -> Lengths:
+    def choose_lengths(self) -> Lengths:
         """Return the frame counts for ``--frames auto``.
 
         They range from the longest that fits into 2.6 s to the longest that fits into 5 s, or to the model's usual
@@ -315,7 +315,7 @@ class Target:
         min_frames, max_frames = (self.frames_in(seconds) for seconds in _AUTO_RANGE_S)
         max_frames = max(max_frames, self.usual_frames) if min_frames else self.frames_in(_MAX_CLIP_S)
         lengths = tuple(frames for frames in self._list_frame_counts(_MAX_CLIP_S) if min_frames <= frames <= max_frames)
-        return tuple(frames for frames in lengths if self._round_down(frames) == frames) or lengths
+        return tuple(frames for frames in lengths if self.round_down(frames) == frames) or lengths
 
     def refuse_length(self, frames: int) -> None:
         """Raise :class:`UserError` if the model cannot be trained on this number of frames, or if no exported clip can
@@ -349,30 +349,30 @@ class Target:
             sizes: The sizes of the clips.
         """
         out = location(out)
-        contents = self._make_contents(out, parse_frames(frames), sizes, self._list_stills(out), bool(sizes))
-        return self._format_arguments(shlex.quote(str(contents.out)), contents, sizes)
+        contents = self.make_contents(out, parse_frames(frames), sizes, self.list_stills(out), bool(sizes))
+        return self.format_arguments(shlex.quote(str(contents.out)), contents, sizes)
 
-    def _format_arguments(self, out: str, contents: ExportContents, sizes: Collection[Size]) -> str:
+    def format_arguments(self, out: str, contents: ExportContents, sizes: Collection[Size]) -> str:
         """Fill in the template of the trainer's arguments, and adapt it to the clips' sizes.
 
         Args:
             out: The text to use for the export's path, such as a quoted path or ``$EXPORT``.
         """
-        text = self.arguments + self._trainer.extend_arguments(contents)
-        if self.size_arguments and not self._uses_sample_size(sizes):
+        text = self.arguments + self.trainer.extend_arguments(contents)
+        if self.size_arguments and not self.uses_sample_size(sizes):
             size_text = self.size_arguments(contents)
             text = text.replace(self.sample_arguments, size_text) if self.sample_arguments else f"{text} {size_text}"
         return text.format(out=out, frames=contents.frames)
 
     def notes(self, out: AnyPath, sizes: Collection[Size]) -> list[str]:
         """Return what the user must do to train on the export, besides passing the arguments from :meth:`printed`."""
-        return list(self._trainer.advise(self, location(out), sizes))
+        return list(self.trainer.advise(self, location(out), sizes))
 
-    def _uses_sample_size(self, sizes: Collection[Size]) -> bool:
+    def uses_sample_size(self, sizes: Collection[Size]) -> bool:
         """Return whether 720×480 is this target's default size, and ``sizes`` contains no other."""
         return self.takes_samples and set(sizes) <= {SAMPLE_SIZE}
 
-    def _make_contents(
+    def make_contents(
         self, out: Path, lengths: Lengths, sizes: Collection[Size], stills: Collection[ExportedStill], has_clips: bool
     ) -> ExportContents:
         """Summarise an export for the functions that generate the trainer's arguments, configuration and README.
@@ -388,9 +388,9 @@ class Target:
             root, videos, lengths, self.fps, clip_sizes, size_family, self.multiple, "voice" in self.parts
         )
         contents = replace(contents, control="control" in self.parts, masks="keep_mask" in self.parts)
-        contents = replace(contents, revision=self._revision)
+        contents = replace(contents, revision=self.revision)
         still_sizes = {(still.width, still.height) for still in stills}
-        return replace(contents, subfolders=bool(self._digits), stills=still_sizes, has_clips=has_clips or not stills)
+        return replace(contents, subfolders=bool(self.digits), stills=still_sizes, has_clips=has_clips or not stills)
 
     @property
     def parts(self) -> frozenset[Part]:
@@ -423,10 +423,10 @@ class Target:
         if self.together and part in _CONTROL_PARTS:
             extensions[part] = f".{part}.mp4"
         is_beside_video = self.together or part in ("video", "caption")
-        subfolder = f"{clip_id[: self._digits]}/" if self._digits and clip_id else ""
+        subfolder = f"{clip_id[: self.digits]}/" if self.digits and clip_id else ""
 
         # Clips that will be packed have all their files in one folder, with the part in each name.
-        if self._packed:
+        if self.packed:
             extension = ".jpg" if part == "reference" else extensions.get(part, ".mp4")
             return f"{self.folder}/{subfolder}{clip_id}.{part}{extension}"
         return f"{self.folder if is_beside_video else part}/{subfolder}{clip_id}{extensions.get(part, '.mp4')}"
@@ -478,15 +478,15 @@ class Target:
         Without :attr:`usual`, it is the longest exportable length for a Wan model, and what fits into a full-length
         sample for a generic target.
         """
-        return self.usual or self._round_down(self.frames_in(SAMPLE_S if self.remainder is None else _MAX_CLIP_S))
+        return self.usual or self.round_down(self.frames_in(SAMPLE_S if self.remainder is None else _MAX_CLIP_S))
 
-    def _round_down(self, frames: int) -> int:
+    def round_down(self, frames: int) -> int:
         """Round a default length down to 8n + 1 frames if the clips are packed into tars. Other targets' lengths stay
         as they are.
 
         Tars can hold any length that the user asks for, but 8n + 1 suits both Wan and LTX-2.
         """
-        return frames - (frames - 1) % 8 if self._packed and frames > 8 else frames
+        return frames - (frames - 1) % 8 if self.packed and frames > 8 else frames
 
     def _list_frame_counts(self, seconds: float) -> list[int]:
         """Return, in ascending order, the numbers of trained frames that can be exported from a video that spans

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.curation.analysis.store.cache import hash_inputs
-from faceloom.curation.card.card import ADDRESS_LABEL, _write_unless_edited, declare, declare_field
+from faceloom.curation.card.card import ADDRESS_LABEL, declare, declare_field, write_unless_edited
 from faceloom.curation.card.sections import (
     UNCHECKED_SECTION,
     declare_licence,
@@ -88,13 +88,13 @@ def write_cards(dataset: Path, out: Path, shard_list: ClipShardList) -> None:
         licence for licence_counts in shard_list.origins.values() for _, licence, _ in licence_counts
     )
     text += "\n".join(_iter_summary_lines(dataset, shard_list))
-    _write_unless_edited(
+    write_unless_edited(
         out / CARD_NAME, f"---\n{licence}{top_metadata}---\n\n{text}\n", "<!-- {} -->\n", _EDITED_CARD_REMEDY
     )
     # This file overrides the README's metadata. If that were the only copy and the user edited it, `datasets` would
     # keep serving dropped clips from its cache.
-    _write_unless_edited(out / SHARDS_CARD_NAME, top_metadata, "# {}\n", _EDITED_CARD_REMEDY)
-    _write_unless_edited(out / SHARD_FOLDER / SHARDS_CARD_NAME, shard_folder_metadata, "# {}\n", _EDITED_CARD_REMEDY)
+    write_unless_edited(out / SHARDS_CARD_NAME, top_metadata, "# {}\n", _EDITED_CARD_REMEDY)
+    write_unless_edited(out / SHARD_FOLDER / SHARDS_CARD_NAME, shard_folder_metadata, "# {}\n", _EDITED_CARD_REMEDY)
 
 
 def refresh_cards(dataset: Path, out: Path | None) -> bool:

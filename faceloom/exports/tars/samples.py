@@ -19,7 +19,7 @@ from faceloom.exports.targets.target import Part, Target
 from faceloom.exports.tars.contents import ShardSlot
 from faceloom.shards.format.public_names import redact_source_paths
 from faceloom.shards.format.writer import Member
-from faceloom.shards.video import _open_video_stream
+from faceloom.shards.video import open_video_stream
 from faceloom.storage.whole_files import make_folder, read_bytes, write_atomic
 
 SampleFiles = dict[str, bytes]
@@ -71,7 +71,7 @@ def read_loose_files(root: Path, target: Target, clip_id: str) -> SampleFiles | 
 
         # The prompt becomes a member of its own, whose text comes from the slot.
         meta.pop("caption", None)
-        with _open_video_stream(sample["video.mp4"]) as video:
+        with open_video_stream(sample["video.mp4"]) as video:
             flags = {"has_audio": bool(video.container.streams.audio), "has_transcript": "transcript" in meta}
     except (FileNotFoundError, zipfile.BadZipFile, ValueError, EOFError):
         return None

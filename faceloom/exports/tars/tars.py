@@ -41,7 +41,7 @@ from faceloom.exports.tars.samples import (
 from faceloom.shards.dataset import SHARD_FOLDER
 from faceloom.shards.format.clip_shards import CLIP_LAYER, ClipShape, ClipShard
 from faceloom.shards.format.writer import Member, write_tar
-from faceloom.shards.index import DamageError, Entry, _parse_index, _read_fields, read_field
+from faceloom.shards.index import DamageError, Entry, parse_index, read_field, read_fields
 from faceloom.storage.transfers import current, download
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import map_parts, remove_files
@@ -77,7 +77,7 @@ def rewrite_shard(out: Path, target: Target, shard: str) -> tuple[ClipShard | No
         def read_packed(slot: ShardSlot) -> SampleFiles | None:
             with suppress(DamageError):
                 if tuple(entry.field for entry in entries.get(slot.clip_id, ())) == list_fields(target):
-                    return _read_fields(old_tar, entries[slot.clip_id])
+                    return read_fields(old_tar, entries[slot.clip_id])
             return None
 
         def read_sample(position: int) -> SampleFiles | None:
@@ -120,7 +120,7 @@ def rewrite_shard(out: Path, target: Target, shard: str) -> tuple[ClipShard | No
             )
 
     remove_many(
-        [out / name for slot in exported_slots if not slot.settled for name in target._list_clip_files(slot.clip_id)]
+        [out / name for slot in exported_slots if not slot.settled for name in target.list_clip_files(slot.clip_id)]
     )
     return shard_record, lost_clip_ids
 
@@ -166,7 +166,7 @@ def unpack_clips(out: Path, target: Target, clips: Mapping[str, int], folder: Pa
             for slot in slots:
                 # `entries` is a defaultdict, so it is copied to make a missing clip raise KeyError.
                 with suppress(DamageError, KeyError):
-                    write_loose_files(folder, target, slot, _read_fields(tar, dict(entries)[slot.clip_id]))
+                    write_loose_files(folder, target, slot, read_fields(tar, dict(entries)[slot.clip_id]))
 
 
 def read_packed_video(out: Path, block: int, clip_id: str, part: str = "video") -> bytes | None:
@@ -188,11 +188,9 @@ def read_packed_part(tar: Path, clip_id: str, part: str) -> bytes | None:
     have it intact.
     """
     with suppress(DamageError, KeyError):
-        index = _parse_index(tar.with_suffix(".parquet"), keys=[clip_id])
+        index = parse_index(tar.with_suffix(".parquet"), keys=[clip_id])
         if part == "landmarks":
-            return encode_landmarks_npz(
-                _read_fields(tar, [index.entry(clip_id, name) for name in LANDMARK_ARRAY_SPECS])
-            )
+            return encode_landmarks_npz(read_fields(tar, [index.entry(clip_id, name) for name in LANDMARK_ARRAY_SPECS]))
         return read_field(tar, index.entry(clip_id, f"{part}.mp4"))
     return None
 
@@ -200,7 +198,7 @@ def read_packed_part(tar: Path, clip_id: str, part: str) -> bytes | None:
 def _list_entries(tar: Path, index: Path) -> Iterator[Entry]:
     """Yield the entries of a tar's index. If the index is missing or damaged, scan the tar itself for them."""
     try:
-        yield from _parse_index(index, read_bytes_if_exists(index) or b"").entries
+        yield from parse_index(index, read_bytes_if_exists(index) or b"").entries
     except DamageError:  # This happens after a kill between writing the tar and writing its index.
         with suppress(tarfile.TarError), tarfile.open(tar, "r:") as members:
             for member in members:

@@ -23,7 +23,7 @@ from typing import Any
 import pyarrow as pa
 
 from faceloom.curation.card.card import find_address
-from faceloom.exports.outcomes import _parse_fragment, _store_fragment, read_fragment, without_files
+from faceloom.exports.outcomes import parse_fragment, read_fragment, store_fragment, without_files
 from faceloom.exports.record import ExportRecord
 from faceloom.exports.states import SET_ASIDE_STATES, ClipExportState, read_state
 from faceloom.exports.tars.contents import GONE_STATE, ShardSlot, read_slots, write_slots
@@ -158,7 +158,7 @@ def commit_volume(out: Path, rewritten: tuple[int, set[str]]) -> None:
             else row
             for row in fragment.to_pylist()
         ]
-        _store_fragment(out, part, pa.Table.from_pylist(rows, fragment.schema))
+        store_fragment(out, part, pa.Table.from_pylist(rows, fragment.schema))
     write_slots(
         out,
         volume,
@@ -170,7 +170,7 @@ def _iter_wanted_slots(dataset: Path, out: Path, record: ExportRecord, volume: S
     """Yield a slot, still without a shard, for each clip that is exported, set aside or waiting, in the dataset's order."""
     labels = _read_labels(dataset, {*volume.outcomes, *(twin["part"] for twin in volume.twins.values())})
     for part, data in volume.outcomes.items():
-        for row in _parse_fragment(out, part, io.BytesIO(data)).to_pylist():
+        for row in parse_fragment(out, part, io.BytesIO(data)).to_pylist():
             clip_id = row["clip_id"]
             state = read_state(row)
             if state is ClipExportState.EXPORTED:
@@ -259,7 +259,7 @@ def _weigh(out: Path, record: ExportRecord, slots: Sequence[ShardSlot]) -> int:
     """Estimate the mean size of these clips in bytes, from the files of an evenly spaced subset."""
     measured_slots = slots[:: -(-len(slots) // _MAX_MEASURED_CLIPS)]
     target = record.target
-    files = [out / name for slot in measured_slots for name in target._list_clip_files(slot.clip_id)]
+    files = [out / name for slot in measured_slots for name in target.list_clip_files(slot.clip_id)]
 
     def read_file_size(index: int) -> int:
         with suppress(FileNotFoundError):

@@ -44,7 +44,7 @@ class _AiToolkitAdapter(TrainerAdapter):
 
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
         """Yield a note if the export has stills, but its edited ``train.yaml`` does not mention their folder."""
-        if target._list_stills(out) and f"/{IMAGES}".encode() not in (read_bytes_if_exists(out / TRAIN_YAML) or b""):
+        if target.list_stills(out) and f"/{IMAGES}".encode() not in (read_bytes_if_exists(out / TRAIN_YAML) or b""):
             yield (
                 f"you have edited {out / TRAIN_YAML}, so the stills were not added to it; add {IMAGES}/ to its datasets"
             )
@@ -67,7 +67,7 @@ AI_TOOLKIT = Loader(
     hides=True,
     settings="ai-toolkit",
     several_lengths=True,
-    _trainer=_AiToolkitAdapter(),
+    trainer=_AiToolkitAdapter(),
 )
 """How ai-toolkit reads data for a model without audio."""
 AI_TOOLKIT_AUDIO = replace(
@@ -272,18 +272,18 @@ TARGETS = {
         models.WAN,
         loader=AI_TOOLKIT,
         recipe=_WAN,
-        _guide=partial(_compose_guide, 2 * models.WAN_LORA_GB),
+        guide=partial(_compose_guide, 2 * models.WAN_LORA_GB),
         **_SHARED_TARGET_FIELDS,
     ),
     "ai-toolkit:ltx2": replace(
         models.LTX2,
         loader=AI_TOOLKIT_AUDIO,
         recipe=_LTX2,
-        _guide=partial(_compose_guide, _LTX2_LORA_GB),
+        guide=partial(_compose_guide, _LTX2_LORA_GB),
         **_SHARED_TARGET_FIELDS,
     ),
     "ai-toolkit:h3": replace(
-        models.H3, loader=AI_TOOLKIT_AUDIO, recipe=_H3, _guide=partial(_compose_guide, None), **_SHARED_TARGET_FIELDS
+        models.H3, loader=AI_TOOLKIT_AUDIO, recipe=_H3, guide=partial(_compose_guide, None), **_SHARED_TARGET_FIELDS
     ),
 }
 """This trainer's targets, keyed by the name that ``--for`` accepts."""

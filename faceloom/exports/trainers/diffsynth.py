@@ -47,7 +47,7 @@ class _DiffSynthAdapter(TrainerAdapter):
         inputs = "control_video,reference_image"
         arguments = _ARGUMENTS.format(files=f"video,{inputs}", inputs=inputs)
         columns: Mapping[str, Part] = {**target.columns, "reference_image": "video"}
-        return replace(target, columns=columns, arguments=arguments, _guide=_compose_control_guide)
+        return replace(target, columns=columns, arguments=arguments, guide=_compose_control_guide)
 
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
         """Yield the notes for an export with several sizes or with control videos."""
@@ -64,7 +64,7 @@ DIFFSYNTH = Loader(
     lists=(".json", ".jsonl", ".csv"),
     absent=PANDAS_NA_VALUES,
     several_lengths=True,  # Each step trains on one video, at its own length.
-    _trainer=_DiffSynthAdapter(),
+    trainer=_DiffSynthAdapter(),
 )
 """How DiffSynth-Studio reads its data."""
 
@@ -169,8 +169,8 @@ TARGETS = {
         columns={"video": "video", "prompt": "caption"},
         arguments=_ARGUMENTS.format(files="video", inputs="input_image"),
         **_SHARED_TARGET_FIELDS,
-        _guide=partial(_compose_guide, "Wan2.2-I2V-A14B", experts=True),
-        _control_columns={"control": "control_video"},
+        guide=partial(_compose_guide, "Wan2.2-I2V-A14B", experts=True),
+        control_columns={"control": "control_video"},
     ),
     "diffsynth:animate1": Target(
         loader=DIFFSYNTH,
@@ -188,7 +188,7 @@ TARGETS = {
             inputs="input_image,animate_pose_video,animate_face_video",
         ),
         **_SHARED_TARGET_FIELDS,
-        _guide=partial(
+        guide=partial(
             _compose_guide,
             "Wan2.2-Animate-14B",
             claim="According to the trainer's authors, this model needs 8 GPUs with 80 GB each; one is not enough.",
@@ -205,7 +205,7 @@ TARGETS = {
         delay=1,
         arguments=_ARGUMENTS.format(files="video,input_audio", inputs="input_image,input_audio"),
         **_SHARED_TARGET_FIELDS,
-        _guide=partial(_compose_guide, "Wan2.2-S2V-14B"),
+        guide=partial(_compose_guide, "Wan2.2-S2V-14B"),
     ),
     "diffsynth:animate2": Target(
         loader=DIFFSYNTH,
@@ -223,7 +223,7 @@ TARGETS = {
             inputs="animate2_reference_image,animate2_reference_video,animate2_prompt_ref",
         ),
         **_SHARED_TARGET_FIELDS,
-        _guide=partial(_compose_guide, "Wan2.2-Animate-2-14B", cached=True),
+        guide=partial(_compose_guide, "Wan2.2-Animate-2-14B", cached=True),
     ),
 }
 """This trainer's targets, keyed by the name that ``--for`` accepts."""

@@ -86,7 +86,7 @@ DIFFUSION_PIPE = Loader(
     all_captions="captions.json",
     settings="diffusion-pipe",
     several_lengths=True,
-    _trainer=_DiffusionPipeAdapter(),
+    trainer=_DiffusionPipeAdapter(),
 )
 """How diffusion-pipe reads data for a model without audio."""
 DIFFUSION_PIPE_AUDIO = replace(DIFFUSION_PIPE, mute=NO_AUDIO_EFFECT, short_sound="pads it with silence")
@@ -396,7 +396,7 @@ TARGETS = {
         models.WAN,
         loader=DIFFUSION_PIPE,
         recipe=_WAN,
-        _guide=_WAN.guide,
+        guide=_WAN.guide,
         **_SHARED_TARGET_FIELDS,
     ),
     "diffusion-pipe:h3": replace(
@@ -408,7 +408,7 @@ TARGETS = {
         fewest=17,
         usual=136,
         recipe=_H3,
-        _guide=_H3.guide,
+        guide=_H3.guide,
         **_SHARED_TARGET_FIELDS,
     ),
 }

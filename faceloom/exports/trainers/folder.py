@@ -23,7 +23,7 @@ TARGETS = {
         multiple=2,
         remainder=None,
         together=True,
-        _guide=_GUIDE,
+        guide=_GUIDE,
     ),
 }
 """The description of this format, keyed by the name that ``--for`` accepts."""

@@ -32,7 +32,7 @@ from faceloom.exports.storage import get_trainer_path, read_bytes_if_exists
 from faceloom.exports.targets.contents import TRAIN_YAML, ExportContents
 from faceloom.exports.targets.loader import PANDAS_NA_VALUES, Loader
 from faceloom.exports.targets.readme import PROMPT, describe_disk, describe_run, format_code_block, introduce_inference
-from faceloom.exports.targets.rows import _IMAGE_SUFFIXES
+from faceloom.exports.targets.rows import IMAGE_SUFFIXES
 from faceloom.exports.targets.sizes import Size, format_sizes
 from faceloom.exports.targets.still_buckets import choose_buckets
 from faceloom.exports.targets.target import Target
@@ -118,7 +118,7 @@ class _Ltx2Adapter(TrainerAdapter):
     def advise(self, target: Target, out: Path, sizes: Collection[Size]) -> Iterator[str]:
         """Yield the steps to start training, and the caveats for outdated buckets, voice references and stills."""
         folder = get_trainer_path(out) if is_remote(out) else out
-        stills = target._list_stills(out)
+        stills = target.list_stills(out)
         yield (
             f"with LTX-2 1.6, set the paths of the model weights in {folder / _TRAIN_YAML_1_6}, and pass only "
             "that file to preprocess.py and train.py; these commands are based on its source code, but have not "
@@ -148,7 +148,7 @@ class _Ltx2Adapter(TrainerAdapter):
 
     def is_control_substitute(self, path: Path) -> bool:
         """Return whether the path names an image, which the trainer accepts in place of a control video or mask."""
-        return path.suffix.lower() in _IMAGE_SUFFIXES
+        return path.suffix.lower() in IMAGE_SUFFIXES
 
 
 LTX2 = Loader(
@@ -167,7 +167,7 @@ LTX2 = Loader(
     mute="skips it when training with audio",
     ignores_start=True,
     several_lengths=True,
-    _trainer=_Ltx2Adapter(),
+    trainer=_Ltx2Adapter(),
 )
 """How LTX-2's trainer reads its data."""
 
@@ -429,10 +429,10 @@ TARGETS = {
             for folder in ("videos", IMAGES)
             for kind in ("latents", "audio_latents", "conditions", "decoded_videos", "decoded_audio")
         ),
-        _guide=_compose_guide,
+        guide=_compose_guide,
         # There is no lip mask, because the trainer thresholds masks in cells of 32 px, and most lips are too small for
         # that.
-        _control_columns={"control": "reference_video", "keep_mask": "video_mask"},
+        control_columns={"control": "reference_video", "keep_mask": "video_mask"},
     ),
 }
 """This trainer's target, keyed by the name that ``--for`` accepts."""

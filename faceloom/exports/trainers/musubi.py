@@ -99,7 +99,7 @@ class _MusubiAdapter(TrainerAdapter):
 
     def add_control(self, target: Target) -> Target:
         """Return the target with the README's instructions for Wan Fun-Control."""
-        return replace(target, _guide=_compose_control_guide)
+        return replace(target, guide=_compose_control_guide)
 
     def extend_settings(self, export: ExportContents) -> str:
         """Return the dataset of the stills for ``dataset.toml``, or an empty string if there are none."""
@@ -151,7 +151,7 @@ MUSUBI = Loader(
     beside=".txt",
     settings="musubi",
     several_lengths=True,
-    _trainer=_MusubiAdapter(),
+    trainer=_MusubiAdapter(),
 )
 """How musubi-tuner reads data for Wan."""
 MUSUBI_H3 = replace(
@@ -162,7 +162,7 @@ MUSUBI_H3 = replace(
     audio_column="audio_path",
     references=True,
     sidecars=frozenset({".aac", ".flac", ".m4a", ".mp3", ".ogg", ".opus", ".wav"}),
-    _trainer=_MusubiH3Adapter(),
+    trainer=_MusubiH3Adapter(),
 )
 """How musubi-tuner reads data for MiniMax-H3."""
 
@@ -246,7 +246,7 @@ def _read_datasets(path: Path, target: Target, requested_lengths: Lengths | None
 
     # An export that has only stills is meant to have no videos.
     has_videos = any("video_directory" in dataset or "video_jsonl_file" in dataset for dataset in datasets)
-    if not has_videos and not target._list_stills(path.parent):
+    if not has_videos and not target.list_stills(path.parent):
         yield report_fault("lists no videos", "trains on images only", "add video_directory to a dataset")
 
     seen_caches = set()
@@ -334,7 +334,7 @@ def _read_video_dataset(
     if list_file and not folder and not target.takes_samples:
         # The trainer's versions that support MiniMax-H3 also resolve paths from the list's folder.
         root = _find_list_root(source, reading_target, move)
-    yield replace(Listing._from_lengths(rows, reading_target, source_lengths, source_fps, root), _folder=source.parent)
+    yield replace(Listing.from_lengths(rows, reading_target, source_lengths, source_fps, root), folder=source.parent)
 
 
 def _find_type_fault(target_frames: object, source_fps: object, target: Target) -> Fault | None:
@@ -379,7 +379,7 @@ def _read_folder_rows(folder: Path, control_folder: object, target: Target, move
     """
     reading_target = replace(target, columns={"video": "video", "caption": "caption"})
     rows = find_videos(folder, target)
-    if not (target._controls and control_folder):
+    if not (target.controls and control_folder):
         return rows, reading_target
     control_target = replace(reading_target, columns={**reading_target.columns, "control_path": "control"})
     return _add_control_paths(rows, Path(move.follow(str(control_folder))), target), control_target
@@ -682,11 +682,11 @@ TARGETS = {
         columns=VIDEO_CAPTION_COLUMNS,
         settings=_SAMPLE_SIZE_TOML,
         **_SHARED_TARGET_FIELDS,
-        _guide=_compose_guide,
-        _control_columns={"control": "control_path"},
+        guide=_compose_guide,
+        control_columns={"control": "control_path"},
     ),
     "musubi:h3": replace(
-        models.H3, loader=MUSUBI_H3, fewest=124, most=345, **_SHARED_TARGET_FIELDS, _guide=_compose_h3_guide
+        models.H3, loader=MUSUBI_H3, fewest=124, most=345, **_SHARED_TARGET_FIELDS, guide=_compose_h3_guide
     ),
 }
 """This trainer's targets, keyed by the name that ``--for`` accepts."""

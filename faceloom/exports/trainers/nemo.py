@@ -47,7 +47,7 @@ NEMO = Loader(
     subfolders=True,
     spreads=True,
     own_buckets=True,
-    _trainer=_NeMoAdapter(),
+    trainer=_NeMoAdapter(),
 )
 """How NeMo reads a folder of videos with captions."""
 NEMO_TRIPLETS = Loader(
@@ -57,7 +57,7 @@ NEMO_TRIPLETS = Loader(
     lists=(".jsonl",),
     repeats="repeats frames",
     one_shape=True,
-    _trainer=_NeMoAdapter(),
+    trainer=_NeMoAdapter(),
 )
 """How NeMo reads a list of triplets."""
 
@@ -147,7 +147,7 @@ TARGETS = {
         columns=VIDEO_CAPTION_COLUMNS,
         arguments="--video_dir {out}/videos --caption_format sidecar --target_frames {frames}",
         size_arguments=_format_size_arguments,
-        _guide=_compose_guide,
+        guide=_compose_guide,
     ),
     "nemo:wan-animate2": Target(
         loader=NEMO_TRIPLETS,
@@ -164,7 +164,7 @@ TARGETS = {
         sizes={name: sizes[:1] for name, sizes in WAN_SIZES.items()},
         size_arguments=_format_triplet_size_argument,
         sample_arguments="--resolution_preset 512p",
-        _guide=_compose_triplet_guide,
+        guide=_compose_triplet_guide,
     ),
 }
 """This trainer's targets, keyed by the name that ``--for`` accepts."""

@@ -63,7 +63,7 @@ class _OptionalControlAdapter(_VideoXFunAdapter):
 
     def add_control(self, target: Target) -> Target:
         """Return the target with the README's instructions for Wan Fun-Control."""
-        return replace(target, _guide=_compose_control_guide)
+        return replace(target, guide=_compose_control_guide)
 
     def is_control_substitute(self, path: Path) -> bool:
         """Return whether the path names a text file, which the trainer reads as a camera trajectory."""
@@ -84,11 +84,11 @@ VIDEOX = Loader(
     same_numbers=True,
     decord=True,
     own_buckets=True,
-    _trainer=_OptionalControlAdapter(),
+    trainer=_OptionalControlAdapter(),
 )
 """How VideoX-Fun reads data for its default model."""
 VIDEOX_CONTROLLED = replace(
-    VIDEOX, untyped="treats it as an image, and skips it if width or height is missing", _trainer=_VideoXFunAdapter()
+    VIDEOX, untyped="treats it as an image, and skips it if width or height is missing", trainer=_VideoXFunAdapter()
 )
 """How VideoX-Fun reads data for Wan-Animate."""
 VIDEOX_SPEECH = replace(VIDEOX_CONTROLLED, lists=(".json",))
@@ -219,8 +219,8 @@ TARGETS = {
         sizes=_SIZES,
         arguments=_ARGUMENTS,
         size_arguments=_format_size_arguments_with_images,
-        _guide=partial(_compose_guide, "wan2.2/train_lora.sh", experts=True),
-        _control_columns={"control": "control_file_path"},
+        guide=partial(_compose_guide, "wan2.2/train_lora.sh", experts=True),
+        control_columns={"control": "control_file_path"},
     ),
     "videox-fun:animate": Target(
         loader=VIDEOX_CONTROLLED,
@@ -236,7 +236,7 @@ TARGETS = {
         trains_middle=True,
         pose_on_reference=True,
         **_SHARED_TARGET_FIELDS,
-        _guide=partial(_compose_guide, "wan2.2/train_animate_lora.sh"),
+        guide=partial(_compose_guide, "wan2.2/train_animate_lora.sh"),
     ),
     "videox-fun:s2v": Target(
         loader=VIDEOX_SPEECH,
@@ -245,7 +245,7 @@ TARGETS = {
         columns={**_COLUMNS, "control_file_path": "pose", "audio_path": "sound"},
         remainder=0,
         **_SHARED_TARGET_FIELDS,
-        _guide=partial(_compose_guide, "wan2.2/train_s2v_lora.sh", repair=_S2V_REPAIR),
+        guide=partial(_compose_guide, "wan2.2/train_s2v_lora.sh", repair=_S2V_REPAIR),
     ),
 }
 """This trainer's targets, keyed by the name that ``--for`` accepts."""

@@ -1,4 +1,6 @@
-"""The generic export format ``--for webdataset``, for users' own training code. ``faceloom/exports/tars/`` puts the clips into tars.
+"""The generic export format ``--for webdataset``, for users' own training code.
+
+``faceloom/exports/tars/`` puts the clips into tars.
 
 The ``columns`` are the kinds of file that a clip has, where ``reference`` is an image of the person. They lie
 ``together`` in ``folder`` until they are packed. ``track`` is the sample rate and channel count of the video's audio.
@@ -21,7 +23,7 @@ TARGETS = {
         multiple=2,
         remainder=None,
         together=True,
-        _packed=True,
+        packed=True,
     ),
 }
 """The description of this format, keyed by the name that ``--for`` accepts."""

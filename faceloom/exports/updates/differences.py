@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from faceloom.errors import UserError
-from faceloom.exports.outcomes import _find_fragment, fragment_path
+from faceloom.exports.outcomes import find_fragment, fragment_path
 from faceloom.exports.reason_texts import describe_stored_reason
 from faceloom.exports.record import read_record
 from faceloom.exports.updates.recut import find_exported_twins
@@ -56,9 +56,9 @@ def describe_differences(
     if not samples or root.name != DATASET_FOLDER:
         return {}
     try:
-        if not (record := read_record(export := root.with_name(EXPORT_FOLDER)))._is_from_dataset(base):
+        if not (record := read_record(export := root.with_name(EXPORT_FOLDER))).is_from_dataset(base):
             return {}
-        rows = {row["clip_id"]: row for row in _find_fragment(export, part).to_pylist()}
+        rows = {row["clip_id"]: row for row in find_fragment(export, part).to_pylist()}
         exported_ids = {
             *find_exported_twins(dataset, export),
             *(clip_id for clip_id in rows if rows[clip_id]["outcome"] == "exported"),

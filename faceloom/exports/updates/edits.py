@@ -49,7 +49,7 @@ def back_up_edited_texts(out: Path, target: Target, prompts: Mapping[str, str]) 
     """
     # Clips in tar shards have no loose caption files, nor do those of a trainer without `loader.beside`, their
     # extension.
-    if target._packed:
+    if target.packed:
         return []
     names = [(target.file("caption", clip_id), prompt) for clip_id, prompt in prompts.items() if target.loader.beside]
     files = [(folder / name, prompt) for name, prompt in names for folder in (out, out / ASIDE)]
@@ -70,9 +70,9 @@ def back_up_edited_lists(out: Path, target: Target, parts: Iterable[int]) -> lis
     columns = (column_by_part["video"], column_by_part["caption"])
 
     # A trainer with one list per bucket (a size and length of video) has its own names for these two columns.
-    if bucket_lists := target._trainer.bucket_lists:
+    if bucket_lists := target.trainer.bucket_lists:
         columns = bucket_lists.columns
-    stills = target._list_stills(out) if target.loader.lists else []
+    stills = target.list_stills(out) if target.loader.lists else []
     expected_entries = chain(exported_clips(out, parts), ((still.still_id, still.prompt) for still in stills))
     files = {}
 

@@ -73,7 +73,7 @@ def _describe_outdated_exports(
     for candidate_paths in paths_per_export:
         for out in candidate_paths:
             with suppress(UserError, OSError):
-                if (record := read_record(out))._is_from_dataset(base):
+                if (record := read_record(out)).is_from_dataset(base):
                     if problem := describe_problem(out, record, base):
                         command_words = _build_export_command(dataset, base, out, record)
                         if out is build_export:

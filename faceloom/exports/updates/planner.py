@@ -29,7 +29,7 @@ import pyarrow.compute as pc
 from faceloom.arrow.id_index import is_among
 from faceloom.exports.clip_files import list_files
 from faceloom.exports.clip_ids import ClipIds
-from faceloom.exports.outcomes import _STATE_COLUMNS, _open_fragments, committed_parts, drivers_of
+from faceloom.exports.outcomes import STATE_COLUMNS, committed_parts, drivers_of, open_fragments
 from faceloom.exports.record import ExportRecord
 from faceloom.exports.reference_origins import REFERENCE_KINDS, has_origins
 from faceloom.exports.references.samples import ChosenClipsByPart, group_by_licence
@@ -162,7 +162,7 @@ def plan_changes(
     Raises:
         UserError: If a table is damaged.
     """
-    return _UpdatePlanner(dataset, out, record, scope, chosen, stale).plan(looks=looks and not record.target._packed)
+    return _UpdatePlanner(dataset, out, record, scope, chosen, stale).plan(looks=looks and not record.target.packed)
 
 
 class _UpdatePlanner:
@@ -190,7 +190,7 @@ class _UpdatePlanner:
         committed = committed_parts(out, max([self._base.manifest.blocks, *(part + 1 for part in stale)]))
         self._stale = sorted(set(committed) & set(stale))
         self._parts = sorted(set(committed) - set(stale))
-        self._read_fragment = _open_fragments(out, _FRAGMENT_COLUMNS)
+        self._read_fragment = open_fragments(out, _FRAGMENT_COLUMNS)
         self._chosen_ids = None if chosen is None else frozenset[str]().union(*chosen)
         """The ids of the chosen clips of all parts, including those that stand in for twins. None if no choice was
         passed.
@@ -489,7 +489,7 @@ class _UpdatePlanner:
         Both places count, because a killed run may have left some files unmoved. Nothing is checked for tar shards.
         """
         target = self._target
-        if target._packed:  # The clip may still be in its tar, and packing finds out what is lost.
+        if target.packed:  # The clip may still be in its tar, and packing finds out what is lost.
             return []
 
         # The caption of a paired video is only a cell of the trainer's list, and so is the clip's own unless the
@@ -515,7 +515,7 @@ class _UpdatePlanner:
         return {
             row["clip_id"]
             for rows in map(self._read_fragment, self._parts)
-            for row in rows.select(_STATE_COLUMNS).filter(pc.not_equal(rows["outcome"], "exported")).to_pylist()
+            for row in rows.select(STATE_COLUMNS).filter(pc.not_equal(rows["outcome"], "exported")).to_pylist()
             if read_state(row) in (ClipExportState.FAILED, ClipExportState.UNFIT)
         }
 

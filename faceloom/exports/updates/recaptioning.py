@@ -27,7 +27,7 @@ import pyarrow as pa
 from faceloom.curation.audio.said import Transcript
 from faceloom.exports.clips.spoken import read_clip_speech
 from faceloom.exports.mirror import OUTCOMES
-from faceloom.exports.outcomes import SPOKEN, _find_fragment, _open_fragments, _store_fragment, read_fragment
+from faceloom.exports.outcomes import SPOKEN, find_fragment, open_fragments, read_fragment, store_fragment
 from faceloom.exports.prompts.given_caption import choose_caption
 from faceloom.exports.prompts.words import (
     add_silence_sentence,
@@ -129,7 +129,7 @@ def find_outdated_prompts(
     """
     table = SampleTable(dataset)
     columns = ["part", "clip_id", "caption", "caption_from"]
-    read_rows = _open_fragments(out, ["clip_id", "outcome", "caption", "description", "voice_sample", "silence"])
+    read_rows = open_fragments(out, ["clip_id", "outcome", "caption", "description", "voice_sample", "silence"])
     trigger = table.sources.captions.trigger
 
     # The scope "stored" yields every sample in the dataset's tars, including the dropped and the replaced ones.
@@ -190,7 +190,7 @@ def _rewrite_part_prompts(
     caption_files = {
         clip_id: out / target.file("caption", clip_id)
         for clip_id in changed_prompts
-        if target.loader.beside and not target._packed
+        if target.loader.beside and not target.packed
     }
 
     def for_each_file(action: Callable[[str], object]) -> dict[str, object]:
@@ -219,7 +219,7 @@ def _rewrite_part_prompts(
         schema = fragment.schema
         for column in SPOKEN if target.speech is not None and SPOKEN[0].name not in schema.names else ():
             schema = schema.append(column)
-        _store_fragment(out, part, pa.Table.from_pylist([*(rows | new_rows).values()], schema))
+        store_fragment(out, part, pa.Table.from_pylist([*(rows | new_rows).values()], schema))
         remove_files([journal])
     return len(changed_prompts), [target.file("caption", clip_id) for clip_id in edited_ids]
 
@@ -242,7 +242,7 @@ def _roll_back_journal(out: Path, target: Target, journal_path: Path) -> None:
     """Reset the caption files whose prompts a journal lists to the prompts in their rows, and delete the journal."""
     journal = json.loads(read_bytes_if_exists(journal_path) or "{}")  # A repeated task may find no journal.
     hashes = set(journal.get("hashes", ()))
-    for row in _find_fragment(out, journal["part"]).to_pylist() if hashes else ():
+    for row in find_fragment(out, journal["part"]).to_pylist() if hashes else ():
         file = out / target.file("caption", row["clip_id"])
         if row["outcome"] == "exported" and _hash_prompt(row["clip_id"], read_prompt_file(file)) in hashes:
             _write_prompt_file(file, row["caption"])
@@ -282,7 +282,7 @@ def _build_row_prompt(
 
     # An export that was begun with revision 1 of the export rules keeps its stricter test of whether the caption
     # already has the spoken words.
-    prompt = build_prompt(target.speech, caption, transcript, music=has_music, loosely=target._revision > 1)
+    prompt = build_prompt(target.speech, caption, transcript, music=has_music, loosely=target.revision > 1)
     return (
         format_reference_prompt(prompt, voice=row.get("voice_sample") is not None)
         if target.names_references

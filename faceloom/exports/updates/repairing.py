@@ -8,7 +8,7 @@ import hashlib
 from pathlib import Path
 
 from faceloom.exports.clips.checksums import ExportChecksums
-from faceloom.exports.plan import _sync_with_dataset
+from faceloom.exports.plan import sync_with_dataset
 from faceloom.exports.record import read_record
 from faceloom.exports.storage import back_up_edited_file, read_bytes_if_exists
 from faceloom.exports.tars.check import find_faulty_files
@@ -33,7 +33,7 @@ def repair_export(dataset: Path, out: Path) -> ExportChanges:
     """
     with Lease(lease_path(out), "export"):
         backups = []
-        if not read_record(out).target._packed:
+        if not read_record(out).target.packed:
             altered_files = _find_altered_files(dataset, out)
             # Back them up, because damage cannot be distinguished from the user's retouching.
             backups = [back_up_edited_file(out, file) for file in altered_files]
@@ -49,7 +49,7 @@ def repair_export(dataset: Path, out: Path) -> ExportChanges:
 
         # The scope "review" applies takedowns, drops and captions. `looks` checks that each exported clip has its
         # files, and so finds those that were just deleted.
-        applied_changes = _sync_with_dataset(dataset, out, "review", looks=True)
+        applied_changes = sync_with_dataset(dataset, out, "review", looks=True)
     applied_changes.copies += backups
     return applied_changes
 

@@ -92,6 +92,6 @@ class ExportChanges:
         if (
             self.format_summary()
             and self.may_have_cache
-            and (remedy := target._trainer.advise_on_cache(bool(self.prompts)))
+            and (remedy := target.trainer.advise_on_cache(bool(self.prompts)))
         ):
             yield f"note: the trainer does not detect these changes; if you have already built its cache, {remedy}"

@@ -80,7 +80,7 @@ def sync_stills(
     # Describe the stills as they should be. A trainer that scales all images of one shape alike may need other sizes.
     trigger = prompts.trigger if (prompts := read_prompts(dataset)) else None
     new_stills = {row["still_id"]: _make_list_entry(row, trigger) for row in wanted_rows}
-    if target._trainer.buckets_by_shape:
+    if target.trainer.buckets_by_shape:
         sizes = separate_sizes({still.size for still in new_stills.values()}, target.multiple)
         new_stills = {
             still_id: still.with_size(sizes.get(still.size, still.size)) for still_id, still in new_stills.items()

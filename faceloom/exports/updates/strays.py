@@ -35,7 +35,7 @@ def move_unknown_clips(out: Path, target: Target, block_by_clip: Mapping[str, in
     Args:
         block_by_clip: The dataset block of each clip to move, by id.
     """
-    if target._packed:
+    if target.packed:
         unpack_clips(out, target, block_by_clip, out / UNKNOWN)
     exported_files = list_possible_files(out, target, block_by_clip) if is_remote(out) else list_files(out, target)
     for folder, files in (("", exported_files), (f"{ASIDE}/", list_files(out / ASIDE, target))):

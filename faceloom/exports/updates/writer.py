@@ -33,12 +33,12 @@ from faceloom.exports.clip_files import (
 )
 from faceloom.exports.mirror import OUTCOMES, update_catalogue
 from faceloom.exports.outcomes import (
-    _list_clips,
-    _read_fragments,
-    _remove_fragments,
-    _store_fragment,
-    _store_record,
     drivers_of,
+    list_clips,
+    read_fragments,
+    remove_fragments,
+    store_fragment,
+    store_record,
     with_drivers,
     without_files,
 )
@@ -164,7 +164,7 @@ class _UpdateWriter:
             self._update_prompts_and_stills()
 
         if scope != "run":  # A run does this itself, once it has cut all clips.
-            if target._packed:
+            if target.packed:
                 self._pack_shards()
             elif self._has_changed:
                 self._write_lists()
@@ -224,7 +224,7 @@ class _UpdateWriter:
     def _store(self, record: ExportRecord) -> None:
         """Write ``record`` as the export's record, unless it equals the stored one."""
         if record != self._stored_record:
-            _store_record(self._out, record)
+            store_record(self._out, record)
             self._stored_record = record
 
     def _write_lists(self, *, unchanged: bool = False, keep_listing: bool = False) -> None:
@@ -234,7 +234,7 @@ class _UpdateWriter:
             unchanged: Whether the clips are the same as when ``dataset.toml`` was last written.
             keep_listing: Leave the trainer's list of clips as it is, with any edits by the user.
         """
-        clips = _list_clips(self._out, self._changes.parts)
+        clips = list_clips(self._out, self._changes.parts)
         self._followed.copies += write_all_lists(
             self._out, self._target, self._record.lengths, clips, unchanged, keep_listing=keep_listing
         )
@@ -245,7 +245,7 @@ class _UpdateWriter:
         self._discard(self._changes.stale, lambda _: True)
         if self._changes.scope == "takedowns" and self._should_erase:
             remove_edited_backups(self._out)
-        _remove_fragments(self._out, self._changes.stale)
+        remove_fragments(self._out, self._changes.stale)
 
     def _discard(self, parts: Sequence[int], should_discard: Callable[[str], bool]) -> None:
         """Remove the files of clips that are about to lose their rows.
@@ -271,7 +271,7 @@ class _UpdateWriter:
 
     def _iter_rows_with_files(self, parts: Sequence[int]) -> Iterator[tuple[int, _Row]]:
         """Yield ``(part, row)`` for each clip in ``parts`` that is exported or set aside."""
-        for part, fragment in _read_fragments(self._out, parts):
+        for part, fragment in read_fragments(self._out, parts):
             yield from ((part, row) for row in fragment.to_pylist() if read_state(row) in STATES_WITH_FILES)
 
     def _erase_traces(self) -> None:
@@ -352,8 +352,8 @@ class _UpdateWriter:
         # The JSON files of bereft clips must no longer name the footage from which their references came.
         forget_origins(out, target, changes.bereft)
         with mark_files_dirty(out, target):
-            for part, fragment in _read_fragments(out, parts):
-                _store_fragment(out, part, self._change_rows(part, fragment))
+            for part, fragment in read_fragments(out, parts):
+                store_fragment(out, part, self._change_rows(part, fragment))
             sync_files_with_rows(
                 out, target, changes.is_unwanted, set().union(*changes.actions.values()) - changes.erased
             )
@@ -426,7 +426,7 @@ class _UpdateWriter:
             applied_changes.prompts, applied_changes.edited = sync_prompts(
                 self._dataset, self._out, record, parts, self._begin_change
             )
-        if record._gets_stills and self._changes.scope != "run":
+        if record.gets_stills and self._changes.scope != "run":
             applied_changes.stills = sync_stills(self._dataset, self._out, self._target, self._begin_change)
             applied_changes.prompts += applied_changes.stills.prompts
             applied_changes.edited += applied_changes.stills.edited

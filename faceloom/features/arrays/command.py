@@ -90,7 +90,7 @@ def _run_plan(plan: OwnLayerPlan, num_workers: int, console: Console, log_file: 
                 runner = OwnLayerRunner(plan, num_workers, report_progress)
                 runner.run()
             update_arrays_in_card(root)
-        _report_outcomes(plan, console, [part for part in plan.parts if part not in runner._sealed_parts])
+        _report_outcomes(plan, console, [part for part in plan.parts if part not in runner.sealed_parts])
 
 
 def _report_outcomes(plan: OwnLayerPlan, console: Console, new_parts: Sequence[int]) -> None:

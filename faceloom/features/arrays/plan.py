@@ -13,27 +13,27 @@ from typing import Any, ClassVar
 
 from pydantic import ConfigDict
 
-from faceloom.config import _LAYERS_PART, Section, differences, load, values
-from faceloom.curation.config import CurationConfig, FacePoolConfig, _attach_measures, own_measures
+from faceloom.config import LAYERS_PART, Section, differences, load, values
+from faceloom.curation.config import CurationConfig, FacePoolConfig, attach_measures, own_measures
 from faceloom.curation.measure.layer import Layer
 from faceloom.curation.measure.loading.own import DeclaredMeasure, configure_measure, get_measure_name
 from faceloom.curation.planning.worker_memory import estimate_worker_gib, size_face_pool
 from faceloom.errors import UserError
 from faceloom.features.arrays.values import check_declaration, count_bytes
 from faceloom.features.columns.plan import make_measuring_config
-from faceloom.features.layers.plan import _compute_pool_size
+from faceloom.features.layers.plan import compute_pool_size
 from faceloom.fingerprint import fingerprint
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.derivation.layer_plan import LayerPlan, begun, finished_base, has_parts, resumed
 from faceloom.shards.format.own_arrays import OWN_PREFIX
 from faceloom.shards.index import DamageError, read_layer_file
-from faceloom.shards.layers import _OWN_LAYER_VERSION, LAYERS_FOLDER, LayerRecord, how_to_replace
+from faceloom.shards.layers import LAYERS_FOLDER, OWN_LAYER_VERSION, LayerRecord, how_to_replace
 from faceloom.storage.whole_files import part_numbers
 
 LayerSpec = str | Layer | type[Layer]
 """A user's layer, as ``FILE.py:CLASS`` or ``MODULE:CLASS``, an instance or a class."""
 
-_SETTINGS = (_LAYERS_PART, "run.face", "run.measure.gpus", "run.held_mib", "run.wait_s", "storage")
+_SETTINGS = (LAYERS_PART, "run.face", "run.measure.gpus", "run.held_mib", "run.wait_s", "storage")
 """The sections and settings that have an effect on a user's layer."""
 _FINGERPRINTED_FIELDS = ("revision", "code", "weights", "arrays")
 """The fields of a layer's declaration that determine its arrays, apart from its settings."""
@@ -45,7 +45,7 @@ class _LayerSettings(Section):
     """The settings of users' layers, by the name of the layer. Each class validates its own."""
 
     model_config = ConfigDict(extra="allow")
-    part: ClassVar[str] = _LAYERS_PART
+    part: ClassVar[str] = LAYERS_PART
 
 
 @dataclass(frozen=True)
@@ -91,7 +91,7 @@ class OwnLayerPlan(LayerPlan):
     def count_workers(self, resources: Mapping[str, float]) -> int:
         """Return how many workers fit into a cluster with these resources. Raise :class:`UserError` if none does."""
         worker_gib, _ = estimate_worker_gib(self.config, False)
-        return _compute_pool_size(self.pool, "run.face", resources, 1, worker_gib)
+        return compute_pool_size(self.pool, "run.face", resources, 1, worker_gib)
 
     def with_default_gpus(self, resources: Mapping[str, float]) -> "OwnLayerPlan":
         """Return a plan with one GPU per worker if the layer uses GPUs, the cluster has some, and no setting decides."""
@@ -126,7 +126,7 @@ def plan_own_layers(
     # A file may hold the settings of layers that other commands add, but an override would be lost silently.
     for override in overrides:
         section, _, key = override.partition("=")[0].partition(".")
-        if section == _LAYERS_PART and key.partition(".")[0] not in names:
+        if section == LAYERS_PART and key.partition(".")[0] not in names:
             raise UserError(f"--set {override} does not refer to any of the layers being added: {', '.join(names)}")
 
     plans = []
@@ -136,7 +136,7 @@ def plan_own_layers(
         declared = DeclaredMeasure.from_measure(layer)
         arrays_gib = _COPIES_IN_WORKER * count_bytes(layer.arrays.values()) / 2**30
         declared = replace(declared, memory_gib=declared.memory_gib + arrays_gib)
-        layer_config = _attach_measures(config, {name: values(layer)}, [declared])
+        layer_config = attach_measures(config, {name: values(layer)}, [declared])
         plans.append(_plan_layer(dataset, base, layer_config, may_replace=may_replace))
     return plans
 
@@ -152,8 +152,8 @@ def _load_settings(source: str | None, overrides: Sequence[str]) -> tuple[Curati
                 f"--set {override} has no effect on your own layer, which uses only these settings: "
                 f"{', '.join(_SETTINGS)}"
             )
-        if override.startswith(f"{_LAYERS_PART}."):
-            layer_overrides.append(override.removeprefix(f"{_LAYERS_PART}."))
+        if override.startswith(f"{LAYERS_PART}."):
+            layer_overrides.append(override.removeprefix(f"{LAYERS_PART}."))
         else:
             other_overrides.append(override)
 
@@ -161,7 +161,7 @@ def _load_settings(source: str | None, overrides: Sequence[str]) -> tuple[Curati
     for name, tree in (load(_LayerSettings, source, layer_overrides).model_extra or {}).items():
         if not isinstance(tree, dict | None):
             raise UserError(
-                f"{_LAYERS_PART}.{name} must be a mapping of settings, as in {_LAYERS_PART}.{name}.SETTING=VALUE"
+                f"{LAYERS_PART}.{name} must be a mapping of settings, as in {LAYERS_PART}.{name}.SETTING=VALUE"
             )
         settings[name] = tree or {}
 
@@ -181,7 +181,7 @@ def _plan_layer(dataset: Path, base: DatasetRecord, config: CurationConfig, *, m
     layer_config = declaration.model_dump(mode="json", include={*_FINGERPRINTED_FIELDS})
     layer_config["settings"] = config.measures[declaration.name]
     record = LayerRecord(
-        schema_version=_OWN_LAYER_VERSION,
+        schema_version=OWN_LAYER_VERSION,
         layer=layer,
         complete=False,
         config=layer_config,
@@ -226,5 +226,5 @@ def _has_samples(dataset: Path, record: LayerRecord) -> bool:
 def _describe_changes(stored: LayerRecord, new: LayerRecord, name: str) -> str:
     """Return a phrase that says how two versions of the layer ``name`` differ."""
     changes = [f"its {key} changed" for key in _FINGERPRINTED_FIELDS if stored.config[key] != new.config[key]]
-    changes += differences(stored.config["settings"], new.config["settings"], f"{_LAYERS_PART}.{name}")
+    changes += differences(stored.config["settings"], new.config["settings"], f"{LAYERS_PART}.{name}")
     return "; ".join(changes)

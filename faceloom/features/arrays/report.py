@@ -11,8 +11,8 @@ import pyarrow.compute as pc
 
 from faceloom.features.arrays.plan import OwnLayerPlan
 from faceloom.host.messages.plural import pluralize
-from faceloom.runtime.failures import _MAX_LISTED_FAILURES, failure_lines
-from faceloom.shards.derivation.layer_ledger import _read_fragment
+from faceloom.runtime.failures import MAX_LISTED_FAILURES, failure_lines
+from faceloom.shards.derivation.layer_ledger import read_fragment
 from faceloom.shards.format.own_arrays import COMPRESSED_EXTENSION
 from faceloom.shards.format.own_layers import list_arrays
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord
@@ -47,10 +47,10 @@ def describe_outcomes(plan: OwnLayerPlan, record: LayerRecord, new_parts: Sequen
     counts = Counter[str]()
     first_failures: list[dict[str, object]] = []
     for part in new_parts:
-        rows = _read_fragment(plan.dataset, record.layer, part)
+        rows = read_fragment(plan.dataset, record.layer, part)
         counts.update(rows["outcome"].to_pylist())
         first_failures += rows.filter(pc.equal(rows["outcome"], "failed")).to_pylist()
-        del first_failures[_MAX_LISTED_FAILURES:]
+        del first_failures[MAX_LISTED_FAILURES:]
 
     num_stored = sum(file.samples for file in record.shards)
     size_mb = sum(file.bytes for file in record.shards) / 1e6

@@ -42,7 +42,7 @@ class OwnLayerRunner(LayerRunner[OwnLayerPlan]):
         """Return how a result is counted. A failed or skipped sample has no arrays to write."""
         if result.failure is not None:
             return Verdict.failed(result.failure, result.worn)
-        return Verdict("skipped", passed=False, worn=result.worn) if result._is_skipped else super().verdict(result)
+        return Verdict("skipped", passed=False, worn=result.worn) if result.is_skipped else super().verdict(result)
 
     def decided(self, item: Any, result: Encoded, /) -> None:
         """Log a failed sample. Raise :class:`UserError` if a new layer seems to fail on all samples."""

@@ -50,7 +50,7 @@ class _OwnLayerWork:
                 results = self._layer(window)
             if results is not None:
                 fields = encode_arrays(self._layer, results, window.length)
-            outcome = Encoded(sample.clip_id, _is_skipped=fields is None)
+            outcome = Encoded(sample.clip_id, is_skipped=fields is None)
         except (Exception, SystemExit) as error:
             outcome = Encoded(sample.clip_id, self._describe_failure(error))
         return replace(outcome, worn=resident_mib() > self._max_resident_mib), fields

@@ -22,9 +22,9 @@ from faceloom.curation.audio.said import TRANSCRIPT_MEASURE
 from faceloom.curation.config import (
     CurationConfig,
     MeasurePoolConfig,
-    _keep_weight_versions,
-    _read_weight_versions,
+    keep_weight_versions,
     own_measures,
+    read_weight_versions,
     with_measures,
 )
 from faceloom.curation.measure.base import Measure
@@ -32,7 +32,7 @@ from faceloom.curation.measure.loading.own import DeclaredMeasure
 from faceloom.curation.planning.worker_memory import estimate_worker_gib, size_face_pool
 from faceloom.errors import UserError
 from faceloom.features.columns.names import find_taken_columns
-from faceloom.features.layers.plan import _compute_pool_size
+from faceloom.features.layers.plan import compute_pool_size
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS
@@ -44,8 +44,8 @@ from faceloom.shards.side_tables.measures import (
     MeasureColumn,
     MeasureRecord,
     SearchPhrase,
-    _format_restart_advice,
     find_measure,
+    format_restart_advice,
     read_blocks,
 )
 from faceloom.shards.side_tables.receipts import COLUMNS, kept_out, refuse_put_back
@@ -120,7 +120,7 @@ class MeasurePlan:
         """
         # Measures run in the face pool, so a worker needs one thread and a face worker's memory, the first of the two
         # estimates.
-        return _compute_pool_size(
+        return compute_pool_size(
             size_face_pool(self.config), "run.face", resources, 1, estimate_worker_gib(self.config, False)[0]
         )
 
@@ -168,8 +168,8 @@ def load_settings(dataset: Path, source: str | None, overrides: Sequence[str], c
     Raises:
         UserError: If the dataset is unfinished, or an override names a setting that measuring would ignore.
     """
-    weight_versions = _read_weight_versions(DatasetRecord.load_complete(dataset).config)
-    config = _keep_weight_versions(load(CurationConfig, source, overrides), weight_versions)
+    weight_versions = read_weight_versions(DatasetRecord.load_complete(dataset).config)
+    config = keep_weight_versions(load(CurationConfig, source, overrides), weight_versions)
     for override in overrides:
         if not any(f"{override.partition('=')[0].strip()}.".startswith(f"{setting}.") for setting in _SETTINGS):
             raise UserError(
@@ -261,7 +261,7 @@ def plan_measure(
         if replace and (change or stored_record.complete):
             done_parts = set()
         elif change:
-            advice = _format_restart_advice(record.path(dataset, 0).parent) if record.has_vectors else "add --replace"
+            advice = format_restart_advice(record.path(dataset, 0).parent) if record.has_vectors else "add --replace"
             raise UserError(f"{dataset} has {change}; to measure all samples again, {advice}")
         done_parts = _find_complete_parts(dataset, base, stored_record, sorted(done_parts))
 

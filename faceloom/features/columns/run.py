@@ -107,7 +107,7 @@ class _Measurer:
 
                 # A measure that gives an embedding for searching is called directly. The others give numbers and texts.
                 statistics, texts = (
-                    (measure(window), {}) if measure._gives_vector else self._measure.compute_results(window)
+                    (measure(window), {}) if measure.returns_packed_vector else self._measure.compute_results(window)
                 )
         except Exception as error:
             # The message is stored, so remove the dataset's path, which changes when the dataset is copied.
@@ -143,7 +143,7 @@ class MeasureRunner(SinglePoolRunner[StoredSample, _SampleResult]):
         )
         self._plan = plan
         if not plan.record.has_vectors:  # Only the driver writes, so nodes need only read the dataset.
-            self._watch._needs = [NodeRequirement.from_path("folder", plan.dataset)]
+            self._watch.needs = [NodeRequirement.from_path("folder", plan.dataset)]
 
     def run(self) -> MeasureRecord:
         """Measure the remaining parts, and return the measure's complete record.

@@ -28,12 +28,12 @@ from faceloom.features.read_measures import read_measure_rows
 from faceloom.host.messages.commands import quote_path
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
-from faceloom.shards.derivation.layer_plan import _get_base_files, _read_base_samples, begun
+from faceloom.shards.derivation.layer_plan import begun, get_base_files, read_base_samples
 from faceloom.shards.derivation.layer_work import whole_video
 from faceloom.shards.index import DamageError, Entry, read_field, read_index
 from faceloom.shards.layers import layer_ledger_path
-from faceloom.shards.schema import _TOKENS_FROM_KEY, BASE_LAYER, FRAMES, HEIGHT, TOKENS_LAYER, WIDTH, decode_field
-from faceloom.shards.video import _decode_audio, _decode_selected_frames
+from faceloom.shards.schema import BASE_LAYER, FRAMES, HEIGHT, TOKENS_FROM_KEY, TOKENS_LAYER, WIDTH, decode_field
+from faceloom.shards.video import decode_audio, decode_selected_frames
 from faceloom.storage import transfers
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
 from faceloom.video.sample_video import read_sound
@@ -66,7 +66,7 @@ def iter_stored_samples(
     """Yield the number of each of ``parts`` with the list of its samples. Raise :class:`UserError` if an index is
     damaged.
     """
-    base_files = _get_base_files(base)
+    base_files = get_base_files(base)
 
     # The added layer may be unfinished. Its tokens are used for the parts whose ledger file has been written.
     tokens_layer = begun(root, TOKENS_LAYER, base)
@@ -83,7 +83,7 @@ def iter_stored_samples(
                 ) from None
 
         samples = []
-        for sample in _read_base_samples(root, base_files[part], _FIELDS):
+        for sample in read_base_samples(root, base_files[part], _FIELDS):
             entries = {entry.field: entry for entry in sample.entries}
             tokens = {}
             if _TOKENS_FIELD in entries and "face_tokens" in base.fingerprints:
@@ -124,7 +124,7 @@ class StoredWindow(Window):
         self._borrows = borrows
         self._root = root
         self._sample = sample
-        self._statistics = sample.statistics
+        self.known_statistics = sample.statistics
         self._meta = self._read_field(sample.entries["meta.json"])
         self.fps = float(self._meta["fps"])
         self.length = int(self._meta["n_valid"])
@@ -138,7 +138,7 @@ class StoredWindow(Window):
             return None
         if self._former_audio:
             return self._read_former_audio()
-        waveform = _decode_audio(self._video, SOUND_RATE)
+        waveform = decode_audio(self._video, SOUND_RATE)
         if self.length < FRAMES:
             waveform = waveform[: round(self.length / self.fps * SOUND_RATE)]
         return None if peak_amplitude(waveform[None]) <= SILENCE_AMPLITUDE else waveform
@@ -168,7 +168,7 @@ class StoredWindow(Window):
         if fingerprint not in self._sample.tokens:
             return None
         layer, entry = self._sample.tokens[fingerprint]
-        if layer == BASE_LAYER and _TOKENS_FROM_KEY in self._meta and not self._borrows:
+        if layer == BASE_LAYER and TOKENS_FROM_KEY in self._meta and not self._borrows:
             return None
         return np.array(self._read_field(entry, layer))
 
@@ -176,17 +176,17 @@ class StoredWindow(Window):
         """Decode the middle frame, and return it without its black side bars, as uint8 RGB ``[480, W, 3]``."""
         middle_index = self.length // 2
         (left, right) = self._meta["valid_x0x1"]
-        return _decode_selected_frames(self._video, [middle_index])[middle_index][:, left:right]
+        return decode_selected_frames(self._video, [middle_index])[middle_index][:, left:right]
 
-    def _audio_start_s(self) -> float:
+    def audio_start_s(self) -> float:
         """Return the time in the source at which the sample's audio begins, allowing for a correction of its sync."""
         return float(self._meta["pts_s"][0] - self._meta.get("audio_moved_ms", 0) / 1000)
 
-    def _frames(self, at: np.ndarray) -> Iterable[np.ndarray]:
+    def frames_at(self, at: np.ndarray) -> Iterable[np.ndarray]:
         """Return the frames at the indices ``at``. The first use decodes the whole video."""
         return (self._decoded_frames[position] for position in at)
 
-    def _landmarks(self, at: np.ndarray) -> np.ndarray:
+    def landmarks_at(self, at: np.ndarray) -> np.ndarray:
         """Return the landmarks of the frames at the indices ``at``, in px of the crop."""
         points = dequantise(self._read_field(self._sample.entries["landmarks.u16.npy"])[at])
         return to_crop(points, self._meta["source_wh"], self._meta["crop_xywh"], (WIDTH, HEIGHT))

@@ -70,8 +70,8 @@ def prepare(
     source: str | None = None,
     overrides: Sequence[str] = (),
     *,
-    _fit_flow: _HardwareFitter | None = None,
-    _fit_pools: _HardwareFitter | None = None,
+    fit_flow: _HardwareFitter | None = None,
+    fit_pools: _HardwareFitter | None = None,
 ) -> AddPlan:
     """Plan adding a layer to a dataset, or resuming it.
 
@@ -80,8 +80,8 @@ def prepare(
         source: The value of ``--config``. Without it, the overrides apply to the ``flow`` settings that the layer was
             begun with, or else to the dataset's.
         overrides: The values of ``--set``.
-        _fit_flow: Chooses flow settings for the hardware. It is called only for a new flow.
-        _fit_pools: Chooses worker settings for the hardware. It is called only if workers or a GPU are needed. The
+        fit_flow: Chooses flow settings for the hardware. It is called only for a new flow.
+        fit_pools: Chooses worker settings for the hardware. It is called only if workers or a GPU are needed. The
             user's settings take precedence over the results of both functions.
 
     Raises:
@@ -105,7 +105,7 @@ def prepare(
     # `existing_layer` is the record that an earlier run has left, or None. Its settings are fixed once a part is
     # committed.
     is_fixed = existing_layer is not None and has_parts(dataset, layer)
-    defaults = _choose_flow_defaults(layer, source, overrides, recorded_settings, is_fixed, _fit_flow)
+    defaults = _choose_flow_defaults(layer, source, overrides, recorded_settings, is_fixed, fit_flow)
     config = _load_layer_config(layer, source, overrides, defaults)
 
     # The layer's record holds only the settings that determine its content.
@@ -138,8 +138,8 @@ def prepare(
     in_base = existing_layer is None and not base_shares_tokens and fingerprints.items() <= base.fingerprints.items()
     plan = AddPlan(config, dataset, base, record, done_parts, in_base)
 
-    if _fit_pools and (not plan.finished or "cuda" in (config.flow.device, config.face.device)):
-        config = _load_layer_config(layer, source, overrides, [*defaults, _fit_pools(config)])
+    if fit_pools and (not plan.finished or "cuda" in (config.flow.device, config.face.device)):
+        config = _load_layer_config(layer, source, overrides, [*defaults, fit_pools(config)])
     device_key, device = (
         ("flow.device", config.flow.device) if layer == FLOW_LAYER else ("face.device", config.face.device)
     )
@@ -157,12 +157,12 @@ def pool_size(config: CurationConfig, resources: Mapping[str, float]) -> int:
         UserError: If no worker fits. The message names the missing resource.
     """
     _, worker_gib = estimate_worker_gib(config, bool(config.run.flow.gpus))
-    return _compute_pool_size(
+    return compute_pool_size(
         config.run.flow, "run.flow", subtract_shared_memory(config, resources), config.flow.threads, worker_gib
     )
 
 
-def _compute_pool_size(pool: ClipPoolConfig, key: str, resources: Mapping[str, float], threads: int, gib: float) -> int:
+def compute_pool_size(pool: ClipPoolConfig, key: str, resources: Mapping[str, float], threads: int, gib: float) -> int:
     """Return the size of one of curation's pools when it has the cluster to itself, or ``pool.workers`` if that is set.
 
     Args:

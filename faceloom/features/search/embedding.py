@@ -40,7 +40,7 @@ class Search(Measure):
     memory_gib = 2.0
     window_s = 30.0
     uses_gpu = True
-    _gives_vector = True
+    returns_packed_vector = True
 
     def fetch(self) -> None:
         """Download the model if it is not on this machine. The default model takes 1.5 GB."""

@@ -60,8 +60,8 @@ def _warn_about_torch_build() -> None:
     """
     from faceloom.host import installation, machine
 
-    if rows := machine._query_nvidia_smi("driver_version"):
-        for fault in filter(None, (installation.cuda_fault(rows[0][0]), installation._check_conv3d_bug())):
+    if rows := machine.query_nvidia_smi("driver_version"):
+        for fault in filter(None, (installation.cuda_fault(rows[0][0]), installation.check_conv3d_bug())):
             getLogger(__name__).warning("%s", fault)
 
 

@@ -41,7 +41,7 @@ def list_old_gpu_names() -> list[str]:
     names = [gpu.name for gpu in machine.gpus()]
 
     # Capabilities are integers, such as 75 for 7.5. A GPU that reports none is omitted from the list.
-    capabilities = machine._read_capabilities()
+    capabilities = machine.read_capabilities()
     if len(capabilities) != len(names):
         return [*filter(is_old_gpu_name, names)]
     return [

@@ -7,7 +7,7 @@ from importlib import metadata
 
 import faceloom
 from faceloom.fingerprint import fingerprint
-from faceloom.host.installation import _iter_requirements, _strip_folders, version
+from faceloom.host.installation import iter_requirements, strip_folders, version
 
 REINSTALL_ADVICE = "install the tested versions from Faceloom's checkout: pip install --constraint constraints.txt ."
 
@@ -19,7 +19,7 @@ def identify_installation() -> str:
     with suppress(metadata.PackageNotFoundError):
         # Holds the commit, or the wheel's hash.
         origin = metadata.distribution("faceloom").read_text("direct_url.json")
-    libraries = {requirement.name: version(requirement.name) for requirement in _iter_requirements()}
+    libraries = {requirement.name: version(requirement.name) for requirement in iter_requirements()}
     return fingerprint(code=[faceloom.__version__, origin], python=platform.python_version(), libraries=libraries)[:12]
 
 
@@ -28,7 +28,7 @@ def describe_broken_install(task: str, error: Exception) -> str:
 
     Absolute paths in the error are reduced to their file names, because folders may reveal user names.
     """
-    return f"this installation cannot {task} ({type(error).__name__}: {_strip_folders(str(error))}); {REINSTALL_ADVICE}"
+    return f"this installation cannot {task} ({type(error).__name__}: {strip_folders(str(error))}); {REINSTALL_ADVICE}"
 
 
 def describe_missing_package(error: ImportError) -> str | None:
@@ -37,7 +37,7 @@ def describe_missing_package(error: ImportError) -> str | None:
     Returns None if the error is not about a missing module, or if all requirements are installed.
     """
     if not isinstance(error, ModuleNotFoundError) or all(
-        version(requirement.name) for requirement in _iter_requirements()
+        version(requirement.name) for requirement in iter_requirements()
     ):
         return None
     return (

@@ -19,7 +19,7 @@ def printable(text: str) -> str:
     return _CONTROL_CHARACTER.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
 
 
-def _escape_unprintable(name: str) -> str:
+def escape_unprintable(name: str) -> str:
     """Escape the characters that a terminal must not receive. The name may come from an untrusted file or table."""
     if name.isprintable():
         return name

@@ -30,7 +30,7 @@ from numpy.typing import NDArray
 
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.nulls import null_unless, null_where
-from faceloom.curation.manifest.clips import SCHEMA, Manifest, _with_ids, write_batches
+from faceloom.curation.manifest.clips import SCHEMA, Manifest, with_ids, write_batches
 from faceloom.curation.manifest.survey import UNKNOWN
 from faceloom.curation.pipeline.aliases import find_aliases
 from faceloom.curation.pipeline.contents import SourceChecksumReader
@@ -387,6 +387,6 @@ def write_renamed_manifest(manifest: Manifest, names: pa.Table, path: Path) -> N
             duplicate_of=duplicate_keys,
         )
         table = table.filter(new_names["source"].is_valid())
-        return _with_ids({name: table[name].combine_chunks() for name in SCHEMA.names})
+        return with_ids({name: table[name].combine_chunks() for name in SCHEMA.names})
 
-    write_batches((rename(rows) for _, rows in manifest._iter_row_batches()), path)
+    write_batches((rename(rows) for _, rows in manifest.iter_row_batches()), path)

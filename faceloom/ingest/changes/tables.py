@@ -22,7 +22,7 @@ from faceloom.curation.blame import are_defects
 from faceloom.curation.manifest.clips import Manifest
 from faceloom.curation.manifest.stamps import STAMP_DTYPE, read_stamps
 from faceloom.curation.planning.revisions import RevisionIndex, iter_current_rows
-from faceloom.shards.dataset import RECORD_NAME, _Revision
+from faceloom.shards.dataset import RECORD_NAME, Revision
 from faceloom.shards.decisions.replaced import list_replaced_ids
 from faceloom.shards.side_tables.sources import PATH_COLUMNS, hash_sources, hash_texts, strip_audio_checksums
 from faceloom.shards.side_tables.stored_checksums import read_stored_checksums
@@ -52,7 +52,7 @@ def list_sources(manifest: Manifest) -> pa.Table:
         gives the clips of one source different files, the path is null, so that it is neither compared nor followed.
     """
     clips = pa.Table.from_batches(
-        batch for _, batch in manifest._iter_row_batches(None, [*SOURCE_NAME_COLUMNS, *PATH_COLUMNS, "t0_s", "t1_s"])
+        batch for _, batch in manifest.iter_row_batches(None, [*SOURCE_NAME_COLUMNS, *PATH_COLUMNS, "t0_s", "t1_s"])
     )
     sources = hash_sources(clips)
     first_rows = np.sort(np.unique(sources, return_index=True)[1])
@@ -98,7 +98,7 @@ def stamp_paths(paths: pa.ChunkedArray) -> NDArray[np.void]:
     return stamps
 
 
-def read_curated_sources(dataset: Path, revisions: Sequence[_Revision]) -> pa.Table:
+def read_curated_sources(dataset: Path, revisions: Sequence[Revision]) -> pa.Table:
     """Return one row for each source in the dataset's ledger, with its name, paths, ``duplicate_of`` and first ``part``.
 
     The other columns are:
@@ -166,7 +166,7 @@ def read_curated_sources(dataset: Path, revisions: Sequence[_Revision]) -> pa.Ta
     )
 
 
-def _read_clips(dataset: Path, revisions: Sequence[_Revision]) -> pa.Table:
+def _read_clips(dataset: Path, revisions: Sequence[Revision]) -> pa.Table:
     """Read the ledger's current rows of clips and of errors, with their ``source`` hashes.
 
     A source that still waits to be curated again keeps its rows, but their ids, outcomes and checksums are null.

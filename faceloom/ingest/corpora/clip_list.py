@@ -42,7 +42,7 @@ from faceloom.storage.location import AnyPath, location
 from faceloom.tables.cell_values import is_missing, truth
 from faceloom.tables.delimited import is_text
 from faceloom.tables.row_parts import split_row
-from faceloom.tables.tables import BadCell, NoHeader, Row, Table, _download_if_remote
+from faceloom.tables.tables import BadCell, NoHeader, Row, Table, download_if_remote
 
 _UNIT_NAMES = {"ms": "milliseconds", "us": "microseconds", "ns": "nanoseconds", "min": "minutes", "frame": "frames"}
 """How the notice about the columns spells out each unit of time other than seconds."""
@@ -264,7 +264,7 @@ def _open_table(path: Path, explicit_meanings: Mapping[str, str]) -> tuple[Seque
     """
     if not path.exists():
         raise UserError(f"{path} does not exist; pass a video list to --table")
-    local_path = _download_if_remote(path)
+    local_path = download_if_remote(path)
 
     # The known names only serve to find the header row of a text table, which must have the column ``path``. With
     # ``by_heading``, the cells keep their headings, and ``table.others`` lists all of them except those of columns of

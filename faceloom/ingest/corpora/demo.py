@@ -126,7 +126,7 @@ def landmark_videos(dataset: AnyPath, videos: AnyPath, folder: AnyPath) -> tuple
     make_folder(folder.absolute())
     full_portrait, woman_video = bring_to_node(dict.fromkeys((PORTRAIT, DEMO[0].footage), "the demo")).values()
     portrait = videos / full_portrait.name
-    if _is_outdated(portrait, full_portrait):
+    if is_outdated(portrait, full_portrait):
         Image.fromarray(read_image(full_portrait)[_HEAD_CROP]).save(portrait)
 
     landmarks_path = folder / DEMO[0].name
@@ -134,17 +134,17 @@ def landmark_videos(dataset: AnyPath, videos: AnyPath, folder: AnyPath) -> tuple
 
     # `DEMO[0]` is the woman's clip. The dataset's record is rewritten by each run, so its date stands for the
     # dataset's.
-    if _is_outdated(landmarks_path, dataset / RECORD_NAME):
+    if is_outdated(landmarks_path, dataset / RECORD_NAME):
         clips = manifest_rows(ClipTable(dataset).read(["source_key", "of_clip"])).to_pylist()
         render_clip(
             dataset, next(clip["clip_id"] for clip in clips if clip["source_key"] == DEMO[0].name), landmarks_path
         )
-    if _is_outdated(retargeted_path, portrait, woman_video):
+    if is_outdated(retargeted_path, portrait, woman_video):
         retarget(portrait, woman_video, retargeted_path)
     return landmarks_path, retargeted_path
 
 
-def _is_outdated(output: Path, *sources: Path) -> bool:
+def is_outdated(output: Path, *sources: Path) -> bool:
     """Return whether ``output`` is missing, or older than one of the files that it is made from."""
     output_mtime_ns = output.stat().st_mtime_ns if output.is_file() else 0
     return any(source.stat().st_mtime_ns > output_mtime_ns for source in sources)

@@ -29,19 +29,17 @@ _EMOTIONS = ("happy", "sad", "neutral", "angry", "surprise", "disgust", "fear")
 """The emotions of the labels 1 to 7."""
 _SMALL_CLIPS_PREFIX = "clip_224x224"
 """How the names of the folders with the clips of 224 px begin."""
-_WORKBOOK = "Annotation/annotation.xlsx"
+WORKBOOK = "Annotation/annotation.xlsx"
 _WORKBOOK_MAX_BYTES = 256 << 20
 """The largest unpacked size of the workbook that is read."""
 _CLIP_COLUMNS = ("order", "clip_name", "video_name")
 """The names of the column with the clip's number: in the workbook, in its README, and in the splits."""
 # The README says train(single_labeled), the archive has train(single-labeled).
-_SPLIT_FILE_PATTERN = re.compile(
-    r"EmoLabel_DataSplit/(train|test)(?:\(single[-_]labeled\))?/set_([1-5])\.csv", re.ASCII
-)
+SPLIT_FILE_PATTERN = re.compile(r"EmoLabel_DataSplit/(train|test)(?:\(single[-_]labeled\))?/set_([1-5])\.csv", re.ASCII)
 _SET_NUMBERS = range(1, 6)
 
 _WORKBOOK_ONLY_NOTE = (
-    f"videos without a single label, or in which the authors detected no face, are listed only in {_WORKBOOK}"
+    f"videos without a single label, or in which the authors detected no face, are listed only in {WORKBOOK}"
 )
 _BAD_ROW_REASON = "a row without a valid video number and label"
 _NO_VIDEO_REASON = "a labelled video that is missing from Clip/original"
@@ -144,13 +142,13 @@ def _read_labels(tree: Tree, annotations: dict[int, _ClipAnnotation]) -> Iterato
     """
     found_splits: set[tuple[str, int]] = set()
     for key in tree.annotations:
-        match = _SPLIT_FILE_PATTERN.fullmatch(key)
+        match = SPLIT_FILE_PATTERN.fullmatch(key)
         if match:
             split = match[1]
             set_number = int(match[2])
             found_splits.add((split, set_number))
             yield from _read_split(tree, key, split, set_number, annotations)
-        elif key != _WORKBOOK:
+        elif key != WORKBOOK:
             yield Ignored(PurePosixPath(key).suffix)
     missing_files = [
         f"{split_name}/set_{expected_number}.csv"
@@ -163,10 +161,10 @@ def _read_labels(tree: Tree, annotations: dict[int, _ClipAnnotation]) -> Iterato
             f"not in {tree.root}/EmoLabel_DataSplit: {', '.join(missing_files)}; the videos do not get the labels "
             "from these files"
         )
-    if _WORKBOOK in tree.annotations:
-        yield from _read_workbook(tree.path(_WORKBOOK), annotations)
+    if WORKBOOK in tree.annotations:
+        yield from _read_workbook(tree.path(WORKBOOK), annotations)
     else:
-        yield Notice(f"{_WORKBOOK} is not in {tree.root}: {_WORKBOOK_ONLY_NOTE}")
+        yield Notice(f"{WORKBOOK} is not in {tree.root}: {_WORKBOOK_ONLY_NOTE}")
 
 
 def _read_split(
@@ -204,20 +202,20 @@ def _read_workbook(path: Path, annotations: dict[int, _ClipAnnotation]) -> Itera
         # the zip states, so checking that is enough.
         if unpacked_bytes > _WORKBOOK_MAX_BYTES:
             yield Notice(
-                f"{_WORKBOOK} is not used: it unpacks to {unpacked_bytes >> 20} MiB, but the original has only a few"
+                f"{WORKBOOK} is not used: it unpacks to {unpacked_bytes >> 20} MiB, but the original has only a few"
             )
             return
         rows = load_workbook(path, read_only=True, data_only=True).worksheets[0].iter_rows(values_only=True)
         header = [str(cell or "").strip().lower() for cell in next(rows, ())]
         columns = _find_workbook_columns(header)
         if columns is None:
-            yield Notice(f"{_WORKBOOK} is not used: its columns are {', '.join(header)[:200]!a}")
+            yield Notice(f"{WORKBOOK} is not used: its columns are {', '.join(header)[:200]!a}")
             return
         for line, row in enumerate(rows, 2):
             if any(cell is not None for cell in row):
-                yield from _read_workbook_row(f"{_WORKBOOK}:{line}", row, columns, annotations)
+                yield from _read_workbook_row(f"{WORKBOOK}:{line}", row, columns, annotations)
     except (OSError, BadZipFile, InvalidFileException, KeyError, ValueError, IndexError, SyntaxError) as error:
-        yield Notice(f"{_WORKBOOK} cannot be read completely ({type(error).__name__}); download it again")
+        yield Notice(f"{WORKBOOK} cannot be read completely ({type(error).__name__}); download it again")
 
 
 def _find_workbook_columns(header: list[str]) -> dict[str, int] | None:

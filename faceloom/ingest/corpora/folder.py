@@ -43,11 +43,11 @@ def entries_of_tree(tree: Tree) -> Iterator[Entry]:
         dataset_name = get_archive_stem(dataset_name.removesuffix("!"))
 
     # Pass on the walk's messages for the user, for example about archives that were not read.
-    yield from map(Notice, tree._notes)
+    yield from map(Notice, tree.notes)
 
     # Match videos with separate audio files by name. ``tree.videos`` may also hold photos, which have no audio. The
     # walk counted all audio files as ignored, so the paired ones are subtracted in the report.
-    pairs = pair_audio_files([*filterfalse(is_photo, tree.videos)], tree._audio)
+    pairs = pair_audio_files([*filterfalse(is_photo, tree.videos)], tree.audio)
     yield from pairs.adjust_report(tree.passed_over)
 
     # Remote files are not searched for duplicates, because they would have to be downloaded.
@@ -57,5 +57,5 @@ def entries_of_tree(tree: Tree) -> Iterator[Entry]:
     # The audio stream of a download may have a video's suffix, as in ``talk.f251.webm``. Once paired, it is not a clip
     # of its own. ``_locate`` turns a key into the file's real path or URL.
     for key in filterfalse(pairs.audio_only_files.__contains__, tree.videos):
-        audio_path = tree._locate(pairs.audio[key]) if key in pairs.audio else None
-        yield Clip(dataset_name, key, tree._locate(key), licence=FOLDER.licence, audio_path=audio_path)
+        audio_path = tree.locate(pairs.audio[key]) if key in pairs.audio else None
+        yield Clip(dataset_name, key, tree.locate(key), licence=FOLDER.licence, audio_path=audio_path)

@@ -25,10 +25,10 @@ from faceloom.ingest.corpora.table import HDTF
 from faceloom.ingest.tree import YOUTUBE_NAME, Tree, read_tree
 from faceloom.storage.location import AnyPath, location
 
-_SUBSETS = ("RD", "WDA", "WRA")
-_TIMES_TABLE = "annotion_time"
-_TABLES = (_TIMES_TABLE, "video_url", "crop_wh", "crop_ratio", "resolution")
-_TABLE_NAME_PATTERN = re.compile(rf"({'|'.join(_SUBSETS)})_({'|'.join(_TABLES)})\.txt")
+SUBSETS = ("RD", "WDA", "WRA")
+TIMES_TABLE = "annotion_time"
+_TABLES = (TIMES_TABLE, "video_url", "crop_wh", "crop_ratio", "resolution")
+TABLE_NAME_PATTERN = re.compile(rf"({'|'.join(SUBSETS)})_({'|'.join(_TABLES)})\.txt")
 _SPAN_PATTERN = re.compile(r"(\d{1,3}):([0-5]\d)-(\d{1,3}):([0-5]\d)", re.ASCII)
 _CUT_NAME_PATTERN = re.compile(r"(.+)_(\d{1,3})", re.ASCII | re.DOTALL)
 """Matches the stem of a file that was cut to one clip. The groups are the video's name and the clip's index."""
@@ -56,7 +56,7 @@ class _Subset:
 
     def count_clips(self, video: str) -> int:
         """Return how many time spans ``annotion_time`` lists for a video, or 0 if the video is not in it."""
-        return len(self.cells(_TIMES_TABLE, video) or ())
+        return len(self.cells(TIMES_TABLE, video) or ())
 
 
 @dataclass(frozen=True)
@@ -117,10 +117,10 @@ def entries(root: AnyPath) -> Iterator[Entry]:
 
     # List the clips in the order of the tables.
     for subset in subsets.values():
-        for video, (where, spans) in subset.rows[_TIMES_TABLE].items():
+        for video, (where, spans) in subset.rows[TIMES_TABLE].items():
             yield from _iter_video_entries(tree, key_by_role, footage, subset, video, where, spans)
         for video, (where, _) in subset.rows.get("video_url", {}).items():
-            if video not in subset.rows[_TIMES_TABLE]:
+            if video not in subset.rows[TIMES_TABLE]:
                 yield LeftOut(f"{where} {video}", "a video without time spans")
     if footage.overlapping:
         examples = ", ".join(footage.overlapping[:3]) + (", …" if len(footage.overlapping) > 3 else "")
@@ -135,7 +135,7 @@ def _index_footage(subsets: Mapping[str, _Subset]) -> _FootageIndex:
     """
     videos: defaultdict[str, list[_FileRole]] = defaultdict(list)
     for subset in subsets.values():
-        for video in subset.rows[_TIMES_TABLE]:
+        for video in subset.rows[TIMES_TABLE]:
             if youtube_id := _parse_youtube_id(subset.cells("video_url", video)):
                 videos[youtube_id].append(_FileRole(subset.name, video, None))
     people: dict[str, str] = {}
@@ -302,7 +302,7 @@ def _read_tables(tree: Tree, subsets: dict[str, _Subset]) -> Iterator[Entry]:
     """
     table_keys: dict[tuple[str, str], str] = {}
     for key in tree.annotations:
-        match = _TABLE_NAME_PATTERN.fullmatch(PurePosixPath(key).name)
+        match = TABLE_NAME_PATTERN.fullmatch(PurePosixPath(key).name)
         if match is None:
             yield Ignored(".txt")
             continue
@@ -316,17 +316,15 @@ def _read_tables(tree: Tree, subsets: dict[str, _Subset]) -> Iterator[Entry]:
                 f"{tree.root} contains two versions, {table_keys[table]} and {key}; keep only the right one"
             )
 
-    for name in _SUBSETS:
+    for name in SUBSETS:
         missing_tables = [kind for kind in _TABLES if (name, kind) not in table_keys]
         if missing_tables:
             missing_files = ", ".join(f"{name}_{kind}.txt" for kind in missing_tables)
-            consequence = (
-                "its videos cannot be listed" if _TIMES_TABLE in missing_tables else "their labels are missing"
-            )
+            consequence = "its videos cannot be listed" if TIMES_TABLE in missing_tables else "their labels are missing"
             yield Notice(
                 f"not in {tree.root}: {missing_files}; {consequence}; get them from {HDTF.origin.partition(';')[0]}"
             )
-        if _TIMES_TABLE in missing_tables:
+        if TIMES_TABLE in missing_tables:
             continue
         subset = subsets[name] = _Subset(name)
         for kind in _TABLES:
@@ -355,7 +353,7 @@ def _read_table(tree: Tree, key: str, table: str, rows: dict[str, tuple[str, lis
             yield LeftOut(f"{where} {name[:80]}", "a row that does not begin with a plain file name")
         elif name in rows:
             yield LeftOut(f"{where} {name[:80]}", "a second row for the same video or segment")
-        elif table == _TIMES_TABLE and not cells:
+        elif table == TIMES_TABLE and not cells:
             yield LeftOut(f"{where} {name[:80]}", "a video without time spans")
         elif not _has_valid_cells(table, cells):
             yield LeftOut(f"{where} {name[:80]}", f"a row with values that are not valid for {table}")

@@ -20,8 +20,8 @@ from faceloom.ingest.corpora.table import NERSEMBLE
 from faceloom.ingest.tree import Tree, read_tree
 from faceloom.storage.location import AnyPath, location
 
-_CALIBRATION_FILE = "camera_params.json"
-_SEQUENCES_FILE = "metadata_sequences.csv"
+CALIBRATION_FILE = "camera_params.json"
+SEQUENCES_FILE = "metadata_sequences.csv"
 _FRONTAL_SERIAL = "222200037"
 """The serial number of the camera in front of the face, according to the example in the dataset's README."""
 _MAX_CAMERAS = 2
@@ -105,11 +105,11 @@ def entries(root: AnyPath) -> Iterator[Entry]:
         UserError: If ``root`` is neither a folder nor an archive, or if its table of sequences cannot be read.
     """
     root = location(root)
-    tree = read_tree(root, lambda name: name in (_CALIBRATION_FILE, _SEQUENCES_FILE))
+    tree = read_tree(root, lambda name: name in (CALIBRATION_FILE, SEQUENCES_FILE))
     yield from tree.passed_over
     sequences: defaultdict[tuple[str, str], dict[str, str]] = defaultdict(dict)
     for key in tree.videos:
-        parsed_key = _parse_video_key(key)
+        parsed_key = parse_video_key(key)
         if parsed_key is None:
             yield LeftOut(key, _MISPLACED_REASON)
         else:
@@ -118,9 +118,9 @@ def entries(root: AnyPath) -> Iterator[Entry]:
 
     # Compare the sequences on disk with the table of those that can be downloaded.
     available_sequences: dict[tuple[str, str], str] | None = None
-    if _SEQUENCES_FILE in tree.annotations:
+    if SEQUENCES_FILE in tree.annotations:
         available_sequences = {}
-        for row in _iter_available_sequences(tree.path(_SEQUENCES_FILE)):
+        for row in _iter_available_sequences(tree.path(SEQUENCES_FILE)):
             if isinstance(row, LeftOut):
                 yield row
             else:
@@ -130,11 +130,11 @@ def entries(root: AnyPath) -> Iterator[Entry]:
                 yield LeftOut(cell_description, "an available sequence without a video on disk")
     else:
         yield Notice(
-            f"{_SEQUENCES_FILE} is not in {tree.root}, so missing sequences cannot be reported; current versions of "
+            f"{SEQUENCES_FILE} is not in {tree.root}, so missing sequences cannot be reported; current versions of "
             "nersemble-data download it"
         )
     for key in tree.annotations:
-        if key != _SEQUENCES_FILE and not re.fullmatch(rf"\d{{3}}/calibration/{_CALIBRATION_FILE}", key, re.ASCII):
+        if key != SEQUENCES_FILE and not re.fullmatch(rf"\d{{3}}/calibration/{CALIBRATION_FILE}", key, re.ASCII):
             yield Ignored(PurePosixPath(key).suffix)
 
     angles_by_participant: dict[str, dict[str, tuple[float, float]] | str] = {}
@@ -143,14 +143,14 @@ def entries(root: AnyPath) -> Iterator[Entry]:
             angles_by_participant[participant] = _read_camera_angles(tree, participant)
         angles_or_reason = angles_by_participant[participant]
         if available_sequences is not None and (participant, sequence) not in available_sequences:
-            yield from (LeftOut(key, f"{_SEQUENCES_FILE} does not list its sequence") for key in key_by_serial.values())
+            yield from (LeftOut(key, f"{SEQUENCES_FILE} does not list its sequence") for key in key_by_serial.values())
         elif isinstance(angles_or_reason, str):
             yield from (LeftOut(key, angles_or_reason) for key in key_by_serial.values())
         else:
             yield from _choose_cameras(tree, participant, sequence, key_by_serial, angles_or_reason)
 
 
-def _parse_video_key(key: str) -> tuple[str, str, str] | None:
+def parse_video_key(key: str) -> tuple[str, str, str] | None:
     """Return ``(participant, sequence, camera serial)`` from a video's relative path, or None if it does not fit the
     layout.
     """
@@ -207,24 +207,24 @@ def _choose_cameras(
                 ),
             )
     for serial in sorted(set(key_by_serial) - set(off_axis_by_serial)):
-        yield LeftOut(key_by_serial[serial], f"its camera is not in {_CALIBRATION_FILE}")
+        yield LeftOut(key_by_serial[serial], f"its camera is not in {CALIBRATION_FILE}")
 
 
 def _read_camera_angles(tree: Tree, participant: str) -> dict[str, tuple[float, float]] | str:
     """Return the ``(yaw, pitch)`` in degrees of a participant's cameras by serial, or a text that says why they are
     unknown.
     """
-    key = f"{participant}/calibration/{_CALIBRATION_FILE}"
+    key = f"{participant}/calibration/{CALIBRATION_FILE}"
     if key not in tree.annotations:
         return (
-            f"its participant has no calibration/{_CALIBRATION_FILE}, which is needed to find the frontal cameras; "
+            f"its participant has no calibration/{CALIBRATION_FILE}, which is needed to find the frontal cameras; "
             "download it"
         )
     try:
         matrices = json.loads(tree.path(key).read_text("utf-8-sig"))["world_2_cam"]
         return camera_angles({str(serial): np.asarray(matrix, np.float64) for serial, matrix in matrices.items()})
     except (OSError, ValueError, KeyError, TypeError, AttributeError, RecursionError):
-        return f"its participant's calibration/{_CALIBRATION_FILE} cannot be used; download it again"
+        return f"its participant's calibration/{CALIBRATION_FILE} cannot be used; download it again"
 
 
 def _iter_available_sequences(path: Path) -> Iterator[tuple[tuple[str, str], str] | LeftOut]:
@@ -234,7 +234,7 @@ def _iter_available_sequences(path: Path) -> Iterator[tuple[tuple[str, str], str
     A row that cannot be used yields a :class:`LeftOut`.
     """
     seen_participants: set[str] = set()
-    for row in csv_rows(path, _SEQUENCES_FILE, ["ID"]):
+    for row in csv_rows(path, SEQUENCES_FILE, ["ID"]):
         if isinstance(row, LeftOut):
             yield row
             continue
@@ -247,7 +247,7 @@ def _iter_available_sequences(path: Path) -> Iterator[tuple[tuple[str, str], str
                 if participant in seen_participants
                 else "a row whose ID is not a participant"
             )
-            yield LeftOut(f"{_SEQUENCES_FILE}:{line} {id_text[:80]}", reason)
+            yield LeftOut(f"{SEQUENCES_FILE}:{line} {id_text[:80]}", reason)
             continue
         seen_participants.add(participant)
 
@@ -255,4 +255,4 @@ def _iter_available_sequences(path: Path) -> Iterator[tuple[tuple[str, str], str
         # use marks too, but are not performances.
         for sequence, mark in cells.items():
             if mark in ("x", "m") and sequence not in ("BACKGROUND", "wears_glasses"):
-                yield (participant, sequence), f"{_SEQUENCES_FILE}:{line} {participant} {sequence}"
+                yield (participant, sequence), f"{SEQUENCES_FILE}:{line} {participant} {sequence}"

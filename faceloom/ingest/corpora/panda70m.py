@@ -28,10 +28,10 @@ from faceloom.runtime.subprocesses import apart
 from faceloom.storage.file_kinds import VIDEO_SUFFIXES
 from faceloom.storage.location import AnyPath, location
 
-_SHARD_PATTERN = re.compile(r"\d{5}", re.ASCII)
-_VIDEO_NAME_PATTERN = re.compile(r"((\d{5})\d{1,5})_(\d{5})\.mp4", re.ASCII)
+SHARD_PATTERN = re.compile(r"\d{5}", re.ASCII)
+VIDEO_NAME_PATTERN = re.compile(r"((\d{5})\d{1,5})_(\d{5})\.mp4", re.ASCII)
 """Matches a clip's file name. The groups are the row's number, the shard's name and the clip's index."""
-_REQUIRED_COLUMNS = ("videoID", "url", "timestamp")
+REQUIRED_COLUMNS = ("videoID", "url", "timestamp")
 _PROBE_DEADLINE_S = 60.0
 """How many seconds reading the height of one video may take."""
 _MIN_HEIGHT_PX = 480
@@ -105,7 +105,7 @@ def entries(root: AnyPath) -> Iterator[Entry]:
 
     first_clip_path: Path | None = None
     has_filter_columns = True
-    for row_index, row in enumerate(csv_rows(csv_path, csv_path.name, _REQUIRED_COLUMNS)):
+    for row_index, row in enumerate(csv_rows(csv_path, csv_path.name, REQUIRED_COLUMNS)):
         yield from cursor.iter_entries_before(row_index)
         video = cursor.pop_video(row_index)
         if isinstance(row, LeftOut):
@@ -291,7 +291,7 @@ def _scan_root(root: Path) -> Generator[Entry, None, tuple[Path, list[Path]]]:
         if path.suffix.lower() in VIDEO_SUFFIXES:
             yield LeftOut(shown(path, root), COMPANION if is_companion(entry.name) else _MISPLACED_REASON)
         elif entry.is_dir():
-            if _SHARD_PATTERN.fullmatch(entry.name):
+            if SHARD_PATTERN.fullmatch(entry.name):
                 shards.append(path)
             else:
                 yield LeftOut(f"{shown(path, root)}/", "a folder that is not a shard (five digits)")
@@ -320,7 +320,7 @@ def _scan_shards(root: Path, shards: list[Path]) -> Iterator[_DownloadedVideo | 
             yield cannot_be_listed(shard, root, error)
             continue
         for name in names:
-            match = _VIDEO_NAME_PATTERN.fullmatch(name)
+            match = VIDEO_NAME_PATTERN.fullmatch(name)
             suffix = os.path.splitext(name)[1].lower()  # noqa: PTH122
             if is_companion(name) and suffix in VIDEO_SUFFIXES:
                 yield LeftOut(shown(shard / name, root), COMPANION)

@@ -17,7 +17,7 @@ from faceloom.ingest.corpora.table import RAVDESS
 from faceloom.ingest.tree import read_tree
 from faceloom.storage.location import AnyPath, location
 
-_FILE_NAME_PATTERN = re.compile(r"(0[1-3])-(0[12])-(0[1-8])-(0[12])-(0[12])-(0[12])-(0[1-9]|1\d|2[0-4])", re.ASCII)
+FILE_NAME_PATTERN = re.compile(r"(0[1-3])-(0[12])-(0[1-8])-(0[12])-(0[12])-(0[12])-(0[1-9]|1\d|2[0-4])", re.ASCII)
 # The speech and song archives of one actor hold folders with the same name. People rename them (Actor_01_speech), or
 # macOS does (Actor_01 2).
 _ACTOR_FOLDER_PATTERN = re.compile(r"Actor_(\d\d)(?!\d).*", re.ASCII | re.IGNORECASE | re.DOTALL)
@@ -54,7 +54,7 @@ def entries(root: AnyPath) -> Iterator[Entry]:
     takes_by_channel_and_actor: defaultdict[tuple[str, str], set[str]] = defaultdict(set)
     for key in tree.videos:
         name = PurePosixPath(key).stem
-        match = _FILE_NAME_PATTERN.fullmatch(name) if key.lower().endswith(".mp4") else None
+        match = FILE_NAME_PATTERN.fullmatch(name) if key.lower().endswith(".mp4") else None
         reason = _find_exclusion_reason(key, match, stems_on_disk, listed_stems)
         if match is None or reason:
             yield LeftOut(key, reason)
@@ -94,7 +94,7 @@ def _find_exclusion_reason(
 
     Args:
         key: The video's path relative to the dataset's folder.
-        match: The match of its stem with :data:`_FILE_NAME_PATTERN`, or None if it is not a well-named MP4 file.
+        match: The match of its stem with :data:`FILE_NAME_PATTERN`, or None if it is not a well-named MP4 file.
         stems_on_disk: The stems of all videos.
         listed_stems: The stems of the videos that have become clips so far.
     """

@@ -24,7 +24,7 @@ from faceloom.curation.card.card import update_card
 from faceloom.ingest.corrections.comparing import LABEL_COLUMNS, Row
 from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE, read_verified_fragment
 from faceloom.shards.catalogue.tables import Catalogue
-from faceloom.shards.dataset import DatasetRecord, _Revision, ledger_path
+from faceloom.shards.dataset import DatasetRecord, Revision, ledger_path
 from faceloom.shards.decisions.places import iter_ledger_fragments
 from faceloom.shards.decisions.sample_captions import CAPTION_FROM_LABEL
 from faceloom.shards.format.leases import lease_for_writing
@@ -73,7 +73,7 @@ def amend_dataset(
             "continues": (*old_record.continues, old_record.checksum),
             "grown_from": {**old_record.grown_from, old_record.checksum: old_record.manifest.blocks},
         }
-        new_record = new_record.model_copy(update=record_changes)._with_history_from(
+        new_record = new_record.model_copy(update=record_changes).with_history_from(
             old_record, "labels" if new_digests else "rows"
         )
 
@@ -85,18 +85,18 @@ def amend_dataset(
 
         # This switches to the prepared files with a single write. The ledger's cache and the dataset card are refreshed
         # afterwards.
-        old_record._commit_prepared_files(root)
+        old_record.commit_prepared_files(root)
         Catalogue(root, new_record).update([LEDGER_CATALOGUE_TABLE])
         update_card(root, new_record)
 
 
-def _make_unlisted_revision(root: Path, clips: pa.Table) -> _Revision | None:
+def _make_unlisted_revision(root: Path, clips: pa.Table) -> Revision | None:
     """Return a revision that lists the ledger rows of ``clips`` and of their further samples, or None if there are none."""
     clip_ids = set(clips["clip_id"].to_pylist())
     parts = sorted(clips["part"].unique().to_pylist())
     rows = (row for _, block in iter_ledger_fragments(root, ["clip_id", "of_clip"], parts) for row in block.to_pylist())
     row_ids = tuple(row["clip_id"] for row in rows if (row.get("of_clip") or row["clip_id"]) in clip_ids)
-    return _Revision(replaced=row_ids, parts=tuple(parts)) if row_ids else None
+    return Revision(replaced=row_ids, parts=tuple(parts)) if row_ids else None
 
 
 def _relabel_part(root: Path, record: DatasetRecord, labels: Mapping[int, Mapping[str, Row]], part: int) -> str:

@@ -39,7 +39,7 @@ def find_audio_column(layout: ColumnLayout, preview: ColumnPreview) -> str | Non
             for row in preview.get_filled_rows(heading)
         )
     ]
-    return layout._require_unique("audio", explicit_headings) or next(iter(detected_headings), None)
+    return layout.require_unique("audio", explicit_headings) or next(iter(detected_headings), None)
 
 
 def read_audio_path(row: Row, heading: str, folder: Path, file_finder: MisplacedFileFinder) -> str | None:

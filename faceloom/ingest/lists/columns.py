@@ -244,7 +244,7 @@ class ColumnLayout:
             raise UserError(f"--column: {self.path} has no column {heading!r}; it has {_quote_headings(headings)}")
         return matches[0]
 
-    def _require_unique(self, name: str, candidates: Sequence[str]) -> str | None:
+    def require_unique(self, name: str, candidates: Sequence[str]) -> str | None:
         """Return the only candidate heading for the meaning ``name``, or None. Raise :class:`UserError` if there are
         several.
         """
@@ -269,13 +269,13 @@ class ColumnLayout:
                 or (heading in self._nested_headings and plain(_get_last_key(heading)) in names)
             ]
             if matches:
-                return self._require_unique(name, matches)
+                return self.require_unique(name, matches)
         return None
 
     def _choose_named_columns(self, headings: Sequence[str]) -> None:
         """Fill :attr:`named`. Raise :class:`UserError` if a name is ambiguous, or if no column names the videos."""
         for name, aliases in _COLUMN_ALIASES.items():
-            explicit_heading = self._require_unique(
+            explicit_heading = self.require_unique(
                 name, [heading for heading, meaning in self.given.items() if meaning == name]
             )
             if chosen_heading := explicit_heading or self._find_by_name(name, aliases, self._top_headings):
@@ -368,7 +368,7 @@ class ColumnLayout:
         best_by_part = {column.part: column for column in reversed(ranked_columns)}
         self.times = {part: best_by_part[part] for part in self._parts(best_by_part)}
         for part, chosen_column in self.times.items():
-            self._require_unique(
+            self.require_unique(
                 part,
                 [
                     column.heading

@@ -30,10 +30,10 @@ from faceloom.ingest.tree import absolute
 from faceloom.storage.archives.names import is_archive, split_member_path
 from faceloom.storage.file_kinds import is_video
 from faceloom.storage.location import location
-from faceloom.storage.urls import _is_url
+from faceloom.storage.urls import is_url
 from faceloom.video.playlists.names import split_fps_suffix
 
-_TABLE_FOLDER_PATTERN = re.compile(
+TABLE_FOLDER_PATTERN = re.compile(
     r"(?:.*[_-])?(?:csvs?|annotations?|meta|metadata|labels?|lists?|splits?)|data|train|test|val|valid|validation",
     re.IGNORECASE,
 )
@@ -151,7 +151,7 @@ class MisplacedFileFinder:
                 path = location(stored_path)
 
         # Return a file that is in its place. A remote one is checked only if there is a search by name to fall back on.
-        if is_remote := _is_url(path_text):
+        if is_remote := is_url(path_text):
             if not self._searches_by_name or self._survey.stamp(path_text)[0] != MISSING_SIZE:
                 return path_text
         elif self._survey.stamp(path_text)[0] >= 0:
@@ -314,7 +314,7 @@ class MisplacedFileFinder:
                 has_videos = any(any(folder_files.list_videos()) for folder_files in contents.places.values())
                 if (
                     has_videos
-                    or not _TABLE_FOLDER_PATTERN.fullmatch(folder.name)
+                    or not TABLE_FOLDER_PATTERN.fullmatch(folder.name)
                     or folder.parent in (Path("/"), Path.home())
                 ):
                     break

@@ -20,7 +20,7 @@ from faceloom.ingest.lists.elsewhere import MisplacedFileFinder
 from faceloom.ingest.lists.notation import TIMECODE_PATTERN
 from faceloom.ingest.lists.sections import DownloadedSection, read_section, shift_span
 from faceloom.ingest.tree import YOUTUBE_NAME, Tree, read_tree
-from faceloom.runtime.subprocesses import _SubprocessPool
+from faceloom.runtime.subprocesses import SubprocessPool
 from faceloom.storage.location import location
 from faceloom.storage.urls import is_remote
 from faceloom.tables.cell_values import file_path
@@ -255,7 +255,7 @@ class RowVideoFinder:
             relative_path = tree.renamed.get(key, key)
             path = self._folder / (relative_path if normalise_nfc(relative_path) == key else key)
             if normalise_nfc(relative_path) != key:
-                self._packed[path] = tree._locate(key)
+                self._packed[path] = tree.locate(key)
             for name in {f"{talkvid_match[1]}/"} if talkvid_match else {stem, id_match[1] if id_match else stem}:
                 videos_by_name[name].append(path)
         return dict(videos_by_name)
@@ -292,9 +292,9 @@ def _read_in_subprocess(read: Callable[[str], _T | None], path: Path) -> _T | No
 
 
 @cache
-def _get_subprocess_pool(read: Callable[[str], Any], _pid: int) -> _SubprocessPool[str, Any]:
+def _get_subprocess_pool(read: Callable[[str], Any], _pid: int) -> SubprocessPool[str, Any]:
     """Return the subprocess pool that runs ``read``, which all lists share.
 
     The process id is part of the cache key, because a forked process must not use its parent's pool.
     """
-    return _SubprocessPool(read)
+    return SubprocessPool(read)

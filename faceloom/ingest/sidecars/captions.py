@@ -29,7 +29,7 @@ from faceloom.ingest.changes.tables import hash_originals, to_bool_mask
 from faceloom.ingest.sidecars.folders import read_small_file
 from faceloom.ingest.sidecars.readings import SidecarReadCache, parse_read_result
 from faceloom.ingest.sidecars.unused import UnusedFiles
-from faceloom.runtime.jobs.lease import _check_held_leases
+from faceloom.runtime.jobs.lease import check_held_leases
 from faceloom.runtime.tasks import map_tasks
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS, Catalogue
 from faceloom.shards.contents.clips import ROW_COLUMN, ClipTable
@@ -240,7 +240,7 @@ def _sync_part_group(
             new_captions[clip_id].source == FROM_FILE for clip_id in clip_ids if clip_id in new_captions
         )
         if new_captions != old_captions:
-            _check_held_leases()
+            check_held_leases()
             write_captions(dataset, part, new_captions)
     return result
 

@@ -14,20 +14,20 @@ from typing import NamedTuple
 
 from faceloom.curation.manifest.folders.contents import FolderFiles
 from faceloom.curation.manifest.folders.names import escape_non_utf8
-from faceloom.curation.manifest.survey import _iter_path_and_parents
+from faceloom.curation.manifest.survey import iter_path_and_parents
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
 from faceloom.ingest.corpora import dfew, hdtf, nersemble, panda70m, ravdess
 from faceloom.ingest.corpora.table import DFEW, HDTF, NERSEMBLE, PANDA70M, RAVDESS, Dataset
 from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.location import location
-from faceloom.storage.urls import _is_url
+from faceloom.storage.urls import is_url
 
 Places = Mapping[str, FolderFiles]
 """The files of each folder of a walk, by the folder's path."""
 _NERSEMBLE_FOLDER_PATTERN = re.compile(r"(.*)/\d{3}/sequences/[^/]+/images", re.DOTALL)
 _DFEW_FOLDER_PATTERN = re.compile(r"(.*)/Clip/original(?:/.*)?", re.DOTALL)
-_HDTF_TIME_TABLES = frozenset(f"{subset}_{hdtf._TIMES_TABLE}.txt" for subset in hdtf._SUBSETS)
+_HDTF_TIME_TABLES = frozenset(f"{subset}_{hdtf.TIMES_TABLE}.txt" for subset in hdtf.SUBSETS)
 _MAX_TABLES_CHECKED = 3
 """How many CSV files in one folder are opened to look for the header of Panda-70M."""
 _HEADER_BYTES = 1024
@@ -76,7 +76,7 @@ def advise_ingest(corpora: Sequence[DetectedCorpus]) -> Iterator[str]:
         # Two downloads of Panda-70M use the same clip numbers, so a repeated corpus needs its own dataset name.
         name_args = ["--dataset", name] if any(earlier.dataset is dataset for earlier in corpora[:index]) else []
         preparation, root_arg = (
-            ("copy or unpack it to a local DIR, and ", "DIR") if _is_url(f"{root}/") else ("", Path(root))
+            ("copy or unpack it to a local DIR, and ", "DIR") if is_url(f"{root}/") else ("", Path(root))
         )
         yield (
             f"note: {escape_non_utf8(root)} looks like the public dataset {dataset.name}, but is read as plain "
@@ -101,24 +101,24 @@ def _find_hdtf(places: Places) -> set[str]:
     video_folders = (
         (folder for folder, place in places.items() if any(_iter_video_names(place))) if table_folders else ()
     )
-    folders_with_videos = {ancestor for folder in video_folders for ancestor in _iter_path_and_parents(folder)}
+    folders_with_videos = {ancestor for folder in video_folders for ancestor in iter_path_and_parents(folder)}
     roots = {
         root
         for folder in table_folders
         if (
             root := next(
-                (ancestor for ancestor in _iter_path_and_parents(folder) if ancestor in folders_with_videos), None
+                (ancestor for ancestor in iter_path_and_parents(folder) if ancestor in folders_with_videos), None
             )
         )
     }
     # Two repositories have the tables, so drop a root that lies inside another root.
-    return {root for root in roots if roots.isdisjoint(list(_iter_path_and_parents(root))[1:])}
+    return {root for root in roots if roots.isdisjoint(list(iter_path_and_parents(root))[1:])}
 
 
 def _find_dfew(places: Places) -> set[str]:
     """Return the roots of DFEW: folders with ``Clip/original`` and with its workbook or its folder of label splits."""
     roots = {match[1] for folder in places if (match := _DFEW_FOLDER_PATTERN.fullmatch(folder))}
-    label_names = (dfew._WORKBOOK, "EmoLabel_DataSplit")
+    label_names = (dfew.WORKBOOK, "EmoLabel_DataSplit")
     return {root for root in roots if any(_exists(f"{root}/{name}") for name in label_names)}
 
 
@@ -132,7 +132,7 @@ def _find_ravdess(places: Places) -> set[str]:
     take_folders = [
         posixpath.dirname(member[0]) if (member := split_member_path(folder)) else folder
         for folder, place in places.items()
-        if all(ravdess._FILE_NAME_PATTERN.fullmatch(name.removesuffix(".mp4")) for name in _iter_video_names(place))
+        if all(ravdess.FILE_NAME_PATTERN.fullmatch(name.removesuffix(".mp4")) for name in _iter_video_names(place))
         if any(name.startswith("01-") for name in _iter_video_names(place))
     ]
 
@@ -146,7 +146,7 @@ def _find_nersemble(places: Places) -> set[str]:
         match[1]
         for folder, place in places.items()
         if (match := _NERSEMBLE_FOLDER_PATTERN.fullmatch(folder))
-        if any(nersemble._parse_video_key(f"{folder[len(match[1]) + 1 :]}/{name}") for name in _iter_video_names(place))
+        if any(nersemble.parse_video_key(f"{folder[len(match[1]) + 1 :]}/{name}") for name in _iter_video_names(place))
     }
 
 
@@ -158,8 +158,8 @@ def _find_panda70m(places: Places) -> set[str]:
     roots = {
         posixpath.dirname(folder)
         for folder, place in places.items()
-        if panda70m._SHARD_PATTERN.fullmatch(posixpath.basename(folder))
-        if any(map(panda70m._VIDEO_NAME_PATTERN.fullmatch, place.names))
+        if panda70m.SHARD_PATTERN.fullmatch(posixpath.basename(folder))
+        if any(map(panda70m.VIDEO_NAME_PATTERN.fullmatch, place.names))
     }
     tables = {root: [name for name in places[root].names if name.endswith(".csv")] for root in roots & places.keys()}
     return {
@@ -173,7 +173,7 @@ def _has_panda70m_header(table: str) -> bool:
     """Return whether a CSV file has the columns of Panda-70M. An unreadable file does not."""
     with suppress(OSError, UserError), location(table).open("rb") as file:
         header = file.read(_HEADER_BYTES).decode(errors="replace").partition("\n")[0]
-        return {*panda70m._REQUIRED_COLUMNS, "matching_score"} <= {*re.findall(r"\w+", header)}
+        return {*panda70m.REQUIRED_COLUMNS, "matching_score"} <= {*re.findall(r"\w+", header)}
     return False
 
 
@@ -185,10 +185,10 @@ def _exists(path: str) -> bool:
 
 
 _LAYOUTS: tuple[tuple[Dataset, Callable[[Places], set[str]], str], ...] = (
-    (HDTF, _find_hdtf, rf"(?:.*/)?{hdtf._TABLE_NAME_PATTERN.pattern}"),
-    (DFEW, _find_dfew, f"{dfew._SPLIT_FILE_PATTERN.pattern}|{re.escape(dfew._WORKBOOK)}"),
+    (HDTF, _find_hdtf, rf"(?:.*/)?{hdtf.TABLE_NAME_PATTERN.pattern}"),
+    (DFEW, _find_dfew, f"{dfew.SPLIT_FILE_PATTERN.pattern}|{re.escape(dfew.WORKBOOK)}"),
     (RAVDESS, _find_ravdess, ""),
     (PANDA70M, _find_panda70m, r"[^/]+\.csv"),
-    (NERSEMBLE, _find_nersemble, rf"\d{{3}}/calibration/{nersemble._CALIBRATION_FILE}|{nersemble._SEQUENCES_FILE}"),
+    (NERSEMBLE, _find_nersemble, rf"\d{{3}}/calibration/{nersemble.CALIBRATION_FILE}|{nersemble.SEQUENCES_FILE}"),
 )
 """Each corpus, with the function that finds its roots and the pattern of its tables' relative paths."""

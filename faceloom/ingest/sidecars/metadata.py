@@ -18,21 +18,21 @@ from typing import NamedTuple
 
 from faceloom.curation.manifest.folders.archives import unpack_path
 from faceloom.curation.manifest.folders.names import normalise_nfc
-from faceloom.curation.manifest.survey import FolderListing, _iter_path_and_parents
+from faceloom.curation.manifest.survey import FolderListing, iter_path_and_parents
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
-from faceloom.ingest.lists.elsewhere import _TABLE_FOLDER_PATTERN, MisplacedFileFinder
+from faceloom.ingest.lists.elsewhere import TABLE_FOLDER_PATTERN, MisplacedFileFinder
 from faceloom.ingest.lists.headings import has_only_time_words, parse_time_heading, parse_time_unit
 from faceloom.ingest.sidecars.folders import INFO_JSON_SUFFIX, FootageFolders, split_video_path
 from faceloom.ingest.sidecars.unused import UnusedFiles
 from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.file_kinds import is_video
 from faceloom.storage.location import location
-from faceloom.storage.urls import _is_url
+from faceloom.storage.urls import is_url
 from faceloom.tables.caption_tables import CaptionTable, crosses_splits, normalise_source_path
 from faceloom.tables.json_rows import OutOfMemory
 from faceloom.tables.paired_lines import CAPTION_LIST_FILES, VIDEO_LIST_FILES, UnequalLines, find_paired_file
-from faceloom.tables.tables import NoHeader, _download_if_remote
+from faceloom.tables.tables import NoHeader, download_if_remote
 from faceloom.text.captions import SEVERAL_CAPTIONS_NOTE, find_captions, rank_headings
 from faceloom.text.cells import plain
 
@@ -107,7 +107,7 @@ class MetadataCaptions:
                         f"it is larger than {max_mib} MiB; {_TABLE_AS_FOOTAGE_ADVICE}" if size > 0 else "it is empty",
                     )
                     continue
-                local_path = str(local_copy := _download_if_remote(location(path)))
+                local_path = str(local_copy := download_if_remote(location(path)))
 
                 # A list such as `videos.txt` is read together with its list of captions, line by line. With
                 # `given=False`, below, a column must really look like captions, because the user has not named this
@@ -150,7 +150,7 @@ class MetadataCaptions:
             posixpath.dirname(member[0] if (member := split_member_path(footage_folder)) else footage_folder)
             for footage_folder in footage_folders
         }
-        for folder in {parent for parent in parent_folders if not _is_url(parent)} | footage_folders - {root}:
+        for folder in {parent for parent in parent_folders if not is_url(parent)} | footage_folders - {root}:
             paths = (f"{folder}/{name}" for name in (survey.list_folder(folder) or FolderListing()).names)
             tables.update(path for path in paths if _has_conventional_name(path) and self._is_table(path))
         if len(json_tables := {path for path in tables if path.endswith(".json")}) > _MAX_JSON_TABLES:
@@ -295,7 +295,7 @@ class MetadataCaptions:
         is_folder_local = (
             name == file_name
             and "/metadata." in table
-            and not (_TABLE_FOLDER_PATTERN.fullmatch(folder_name) or rank_headings([folder_name]))
+            and not (TABLE_FOLDER_PATTERN.fullmatch(folder_name) or rank_headings([folder_name]))
         )
 
         # A table that is kept apart from the videos, as in `annotations/`, may also give paths from the footage's root.
@@ -347,7 +347,7 @@ class MetadataCaptions:
     def _folders_with_videos(self) -> set[str]:
         """The folders that contain a listed video at any depth."""
         folders = {posixpath.dirname(video) for video in self._list_videos()}
-        return {ancestor for folder in folders for ancestor in _iter_path_and_parents(folder)}
+        return {ancestor for folder in folders for ancestor in iter_path_and_parents(folder)}
 
 
 def _normalise_path(path: str) -> str:

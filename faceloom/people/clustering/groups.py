@@ -120,7 +120,7 @@ class LaneClusters:
         """
         subset = LaneClusters(np.empty((len(clusters), 0)), apart, np.full(len(clusters), -1))
         subset.means, subset.spreads, subset.sizes, subset._marks = (
-            column.take(clusters, 0) for column in self._list_columns()
+            column.take(clusters, 0) for column in self.list_columns()
         )
         return subset
 
@@ -134,10 +134,10 @@ class LaneClusters:
         """Repeat the merges that were made in a copy of ``clusters`` from :meth:`copy_subset`."""
         targets, grown_clusters, grown_copy = unions
         self._parents[clusters] = clusters[targets]
-        for column, values in zip(self._list_columns(), grown_copy._list_columns(), strict=True):
+        for column, values in zip(self.list_columns(), grown_copy.list_columns(), strict=True):
             column[clusters[grown_clusters]] = values
 
-    def _list_columns(self) -> tuple[np.ndarray, ...]:
+    def list_columns(self) -> tuple[np.ndarray, ...]:
         """Return the arrays that hold the statistics of the clusters."""
         return self.means, self.spreads, self.sizes, self._marks
 

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from faceloom.reading.shapes import ShapeOrder, ShapePlan
 from faceloom.shards.format.clip_shards import ClipShape
-from faceloom.shards.plan import PERIOD, DatasetShape, Draw, Plan, _draw_numbers, _EpochOrder
+from faceloom.shards.plan import PERIOD, DatasetShape, Draw, EpochOrder, Plan, draw_numbers
 
 
 class _ShapeRun(NamedTuple):
@@ -101,7 +101,7 @@ class MixLayout:
         ):
             if dataset in (None, run.dataset):
                 # Shuffle the offsets within the run, and omit the original sample.
-                numbers = _draw_numbers(sum(run.sizes), own - run.first if run is original_run else None, *key)
+                numbers = draw_numbers(sum(run.sizes), own - run.first if run is original_run else None, *key)
                 yield from (self.locate(run.first + number) for number in numbers)
 
 
@@ -112,7 +112,7 @@ class _UnweightedOrder:
         self._runs = runs
         self._starts = [0, *accumulate(sum(run.sizes) for run in runs)]
         combined = DatasetShape(str(runs[0].shape), tuple(chain.from_iterable(run.sizes for run in runs)))
-        self._order = _EpochOrder(combined, seed, fixed_windows=False)
+        self._order = EpochOrder(combined, seed, fixed_windows=False)
 
     def __len__(self) -> int:
         return len(self._order)
@@ -186,7 +186,7 @@ class MixPlan(ShapePlan):
         # `_shapes` holds the order of each shape. With only one, positions need not be grouped into batches.
         return super()._draw(position) if len(self._shapes) > 1 else self._shapes[0].at(position)
 
-    def _draw_replacements(self, position: int, dataset: int) -> Iterator[Draw]:
+    def draw_replacements(self, position: int, dataset: int) -> Iterator[Draw]:
         """Yield other samples in the order in which they replace the one at ``position``.
 
         With one shape, they all come from ``dataset``. With several, that argument is ignored, and the same shape in

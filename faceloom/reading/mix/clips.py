@@ -3,8 +3,8 @@
 A *layer* is a group of fields with its own tars, such as latents. A *takedown* removes samples for good, possibly while
 they are being read.
 
-Each member of the mix is a :class:`ClipDataset`, whose ``_reader`` reads a sample's stored fields, and whose
-``_decoder`` turns them into the requested ones. A :class:`MixLayout` (``_groups``) numbers the samples dataset after
+Each member of the mix is a :class:`ClipDataset`, whose ``reader`` reads a sample's stored fields, and whose
+``decoder`` turns them into the requested ones. A :class:`MixLayout` (``_groups``) numbers the samples dataset after
 dataset, and creates their shuffled order. A *plan* is the endless sample order of the resumable loader.
 """
 
@@ -22,7 +22,7 @@ from faceloom.reading.mix.encoders import describe_encoders, refuse_differences
 from faceloom.reading.mix.keys import DATASET_INDEX_KEY, MixKeys
 from faceloom.reading.shapes import ShapeSampler
 from faceloom.shards.plan import DatasetShape, Plan
-from faceloom.shards.reader import _make_all_taken_down_error
+from faceloom.shards.reader import make_all_taken_down_error
 from faceloom.shards.reading.gaps import TakenDown
 from faceloom.shards.schema import TOKENS_LAYER
 
@@ -43,19 +43,19 @@ class MixedClipDataset(ClipDataset):
     _groups: MixLayout
 
     def __init__(self, listed: Sequence[ClipDataset | None], quotas: Sequence[int] | None, keys: MixKeys) -> None:
-        self._keys = keys
-        self._listed = listed
+        self.keys = keys
+        self.listed = listed
         self._has_sampler = False
-        self._places = [list_index for list_index, dataset in enumerate(listed) if dataset is not None]
+        self.places = [list_index for list_index, dataset in enumerate(listed) if dataset is not None]
         """For each dataset that has samples, its index in the user's list."""
         self._parts = [dataset for dataset in listed if dataset is not None]
-        refuse_differences((dataset._reader.root, _describe_fields(dataset)) for dataset in self._parts)
-        sizes = [dataset._sizes for dataset in self._parts]
+        refuse_differences((dataset.reader.root, _describe_fields(dataset)) for dataset in self._parts)
+        sizes = [dataset.sizes for dataset in self._parts]
         self._groups = MixLayout(sizes, quotas)
         self.shapes = dict(sum((Counter(dataset.shapes) for dataset in self._parts), Counter()))
 
     @property
-    def _members(self) -> Sequence[ClipDataset]:
+    def members(self) -> Sequence[ClipDataset]:
         """The datasets of the mix that have samples."""
         return self._parts
 
@@ -78,11 +78,11 @@ class MixedClipDataset(ClipDataset):
 
             # The reader must raise instead of choosing a replacement itself, because it knows only its own dataset.
             with suppress(TakenDown):
-                clip = member._decoder(member._reader._read_without_fallback(sample, member._reader._read_sample))
-                clip[DATASET_INDEX_KEY] = self._places[dataset]
-                clip["__key__"] = self._keys.get_key(self._places[dataset], clip["__key__"])
+                clip = member.decoder(member.reader.read_without_fallback(sample, member.reader.read_sample))
+                clip[DATASET_INDEX_KEY] = self.places[dataset]
+                clip["__key__"] = self.keys.get_key(self.places[dataset], clip["__key__"])
                 return clip
-        raise _make_all_taken_down_error([nonempty_dataset._reader for nonempty_dataset in self._parts])
+        raise make_all_taken_down_error([nonempty_dataset.reader for nonempty_dataset in self._parts])
 
     def __getitems__(self, indexes: Sequence[int]) -> list[dict[str, Any]]:
         """Return the samples of a ``DataLoader``'s batch. Warn if the mix has weights but :meth:`sampler` was never
@@ -100,9 +100,9 @@ class MixedClipDataset(ClipDataset):
         self._has_sampler = True
         return super().sampler(*arguments, **options)
 
-    def _make_plan(self, seed: int, batch: int) -> Plan:
+    def make_plan(self, seed: int, batch: int) -> Plan:
         """Create the plan, or endless sample order, that a loader follows. ``batch`` is the global batch size."""
-        datasets = [DatasetShape(member._reader.digest, member._reader.shard_sizes) for member in self._parts]
+        datasets = [DatasetShape(member.reader.digest, member.reader.shard_sizes) for member in self._parts]
         return MixPlan(datasets, self._groups, seed, batch)
 
     def __repr__(self) -> str:
@@ -115,11 +115,11 @@ def _describe_fields(clips: ClipDataset) -> Mapping[str, object]:
     Besides types and shapes, they identify the encoders, because latents and tokens of different models can have the
     same shape.
     """
-    reader = clips._reader
+    reader = clips.reader
     facts = dict[str, object]()
 
     # These are the requested metadata columns. The value that replaces null reveals the type, unless it is None.
-    for key, null_value in clips._decoder.keys.items():
+    for key, null_value in clips.decoder.keys.items():
         if null_value is not None:
             facts[key] = "a text" if isinstance(null_value, str) else "a number"
 
@@ -129,4 +129,4 @@ def _describe_fields(clips: ClipDataset) -> Mapping[str, object]:
         for field, (dtype, shape) in reader.arrays.items():
             facts[f"{field} of samples {list(*clips.shapes)}"] = f"{dtype} {list(shape)}"
 
-    return facts | describe_encoders(reader.root, reader.fields, has_tokens_layer=TOKENS_LAYER in reader._join.layers)
+    return facts | describe_encoders(reader.root, reader.fields, has_tokens_layer=TOKENS_LAYER in reader.join.layers)

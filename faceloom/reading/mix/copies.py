@@ -63,7 +63,7 @@ def find_cross_dataset_copies(tables: Mapping[int, SampleTable]) -> dict[int, pa
         # A sample is left out if its better version is in another dataset, or if an earlier dataset has the same clip
         # of the same file.
         is_copy = pc.or_(is_among(get_track_ids(rows), worse_tracks), is_among(content_keys, earlier_keys))
-        copies[index] = left_out._make_left_out_rows(rows.filter(is_copy), _LEFT_OUT_REASON)
+        copies[index] = left_out.make_left_out_rows(rows.filter(is_copy), _LEFT_OUT_REASON)
         earlier_keys = pa.concat_arrays([earlier_keys, content_keys.drop_null().combine_chunks()])
     return copies
 

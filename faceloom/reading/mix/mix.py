@@ -3,7 +3,7 @@
 A *scope* selects samples by their review status; see :class:`Dataset`. A *copy* is a near-duplicate of other footage. A
 member of a mix can also be an *export*, which holds clips that were cut for another trainer.
 
-The inherited ``torch``, ``loader`` and ``webdataset`` get their samples from ``_open_clips`` and ``_select_samples``,
+The inherited ``torch``, ``loader`` and ``webdataset`` get their samples from ``open_clips`` and ``select_samples``,
 which the mix overrides to combine the results of its members.
 """
 
@@ -30,7 +30,7 @@ from faceloom.reading.selection import SelectedSamples
 from faceloom.shards.contents.table import SampleTable, Scope
 from faceloom.shards.format.build_folder import DATASET_FOLDER
 from faceloom.shards.format.finding import is_build
-from faceloom.shards.plan import DatasetShape, _compute_quotas
+from faceloom.shards.plan import DatasetShape, compute_quotas
 
 if TYPE_CHECKING:
     from faceloom.reading.clips import ClipDataset
@@ -62,7 +62,7 @@ class DatasetMix(Dataset):
         # name for errors are needed, so the shard sizes are empty.
         weighted_datasets = zip(datasets, self.weights or (), strict=False)
         self._quotas = (
-            _compute_quotas([DatasetShape(str(dataset.path), (), weight) for dataset, weight in weighted_datasets])
+            compute_quotas([DatasetShape(str(dataset.path), (), weight) for dataset, weight in weighted_datasets])
             if self.weights
             else None
         )
@@ -70,7 +70,7 @@ class DatasetMix(Dataset):
         # Reject a dataset that is listed twice. The checksum of its list of tars reveals it even under another path.
         datasets_by_checksum: dict[str, Dataset] = {}
         for dataset in datasets:
-            if (first := datasets_by_checksum.setdefault(dataset._read_checksum(), dataset)) is not dataset:
+            if (first := datasets_by_checksum.setdefault(dataset.read_checksum(), dataset)) is not dataset:
                 raise UserError(
                     f"{first.path} and {dataset.path} are the same dataset; list it once, and give it a larger weight"
                 )
@@ -112,7 +112,7 @@ class DatasetMix(Dataset):
         # A member omits the columns of an outdated table. If another member has them, they must not appear as nulls.
         for dataset in self._exclude_duplicates() if member_columns is None else ():
             with _name_dataset_in_errors(dataset):
-                dataset._read_table().require_complete_measures(schema.names)
+                dataset.read_table().require_complete_measures(schema.names)
         schema = schema.append(pa.field(DATASET_INDEX_KEY, pa.int64()))
         schema = schema if requested_columns is None else pa.schema(map(schema.field, dict.fromkeys(requested_columns)))
         batches = (_conform_to_schema(batch, index, schema) for index, reader in enumerate(readers) for batch in reader)
@@ -159,7 +159,7 @@ class DatasetMix(Dataset):
         """Raise :class:`UserError`, because the SQL views belong to the individual datasets."""
         raise UserError("a mix has no SQL views; use samples(where=…), or call sql() on each of its `datasets`")
 
-    def _select_samples(self, fields: Sequence[str] | None, where: str | None, scope: Scope) -> SelectedSamples:
+    def select_samples(self, fields: Sequence[str] | None, where: str | None, scope: Scope) -> SelectedSamples:
         """Select the samples of all datasets for :meth:`webdataset`. Raises :class:`UserError` if the mix has weights."""
         if self.weights:
             raise UserError(
@@ -167,12 +167,12 @@ class DatasetMix(Dataset):
                 "its sampler"
             )
         warn_of_mixed_poses(self.datasets, fields)
-        selections = self._map_datasets(lambda dataset: dataset._select_samples(fields, where, scope))
+        selections = self._map_datasets(lambda dataset: dataset.select_samples(fields, where, scope))
         return MixedSelection(
             {index: selection for index, selection in enumerate(selections) if selection is not None}, self._read_keys()
         )
 
-    def _open_clips(
+    def open_clips(
         self,
         fields: Sequence[str],
         where: str | None,
@@ -192,7 +192,7 @@ class DatasetMix(Dataset):
         warn_of_mixed_poses(self.datasets, fields)
 
         def open_clips(dataset: Dataset, dataset_state: Mapping[str, Any] | None = None) -> "ClipDataset":
-            return dataset._open_clips(fields, where, scope, audio_rate, cache, dataset_state)
+            return dataset.open_clips(fields, where, scope, audio_rate, cache, dataset_state)
 
         if not state:
             return MixedClipDataset(self._map_datasets(open_clips), self._quotas, self._read_keys())
@@ -241,14 +241,14 @@ class DatasetMix(Dataset):
 
         # Exports are not compared, because they lack the tables that record copies.
         tables = {
-            index: dataset._read_table()
+            index: dataset.read_table()
             for index, dataset in enumerate(datasets)
             if not isinstance(dataset, ExportDataset)
         }
 
-        # A dataset treats the rows in its `_copies` as left out of training.
+        # A dataset treats the rows in its `copies` as left out of training.
         for index, rows in find_cross_dataset_copies(tables).items():
-            datasets[index]._copies = rows
+            datasets[index].copies = rows
         return datasets
 
     def _read_keys(self) -> MixKeys:

@@ -37,6 +37,6 @@ def warn_of_mixed_poses(datasets: Sequence[Dataset], fields: Sequence[str] | Non
 def _has_poses_as_seen(dataset: Dataset) -> bool:
     """Return whether the poses of a dataset or an export have the convention of new builds."""
     if isinstance(dataset, ExportDataset):
-        return AS_SEEN.tags.keys() <= set(ExportTable(dataset.path, dataset._read_shard_list()).meta_keys)
+        return AS_SEEN.tags.keys() <= set(ExportTable(dataset.path, dataset.read_shard_list()).meta_keys)
     fixes = DatasetRecord.load(dataset.path).config.get("history", {}).get("fixes", 0)
     return choose_head_geometry(fixes) is AS_SEEN

@@ -43,7 +43,7 @@ class MixedSelection(SelectedSamples):
             (
                 selection.root,
                 describe_encoders(
-                    str(selection.root), selection._fields, has_tokens_layer=TOKENS_LAYER in selection._files
+                    str(selection.root), selection._fields, has_tokens_layer=TOKENS_LAYER in selection.files
                 ),
             )
             for selection in selections.values()

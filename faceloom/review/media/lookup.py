@@ -31,7 +31,7 @@ from faceloom.curation.analysis.combs import detect_interlacing_around
 from faceloom.curation.clock import StepClock
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline import judged
-from faceloom.curation.pipeline.fetch import FetchError, SourceChangedError, _LastSourceCache
+from faceloom.curation.pipeline.fetch import FetchError, LastSourceCache, SourceChangedError
 from faceloom.errors import UserError
 from faceloom.exports.files import find_exported_file
 from faceloom.exports.record import RECORD, read_record
@@ -86,7 +86,7 @@ class MediaLookup:
 
     def __init__(self, job: MediaRequest) -> None:
         self._reading = ExitStack()
-        self._opened_source: tuple[Clip, _LastSourceCache] | None = None
+        self._opened_source: tuple[Clip, LastSourceCache] | None = None
         self.job = job
         self.versions = dict[Path, FileVersion]()
         root = job.dataset
@@ -366,7 +366,7 @@ class MediaLookup:
         """
         # This format packs its clips into tars (shards). Until they are packed, they are loose files, which are tried
         # next.
-        if target is not None and target._packed:
+        if target is not None and target.packed:
             self._record_version(export / RECORD)
             if data := read_packed_video(export, block, clip_id, part):
                 (local_copy := self.job.folder / Path(target.file(part, "fetched")).name).write_bytes(data)

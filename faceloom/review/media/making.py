@@ -31,10 +31,10 @@ from faceloom.review.media.jobs import MAX_STRETCH_VIDEO_S, MediaFile, MediaRequ
 from faceloom.review.media.lookup import SAMPLE_FILE, MediaLookup
 from faceloom.review.media.signals import overlay_signal
 from faceloom.shards.index import DamageError
-from faceloom.video.containers import _find_video_stream, open_footage
-from faceloom.video.mp4 import Mp4Writer, _write_with_sound
+from faceloom.video.containers import find_video_stream, open_footage
+from faceloom.video.mp4 import Mp4Writer, write_with_sound
 from faceloom.video.photo_file import probe_photo, shrink_photo
-from faceloom.video.probe import FrameReader, Probe, VideoError, _part_at, in_span, probe, sample_indices
+from faceloom.video.probe import FrameReader, Probe, VideoError, in_span, part_at, probe, sample_indices
 
 _PREVIEW_SIDE_PX = 640
 """The maximum length of the longer side of a stretch's video."""
@@ -129,7 +129,7 @@ def _make_playable(video: Path, out: Path, read_missing_audio: Callable[[float],
     """
     probed = probe(str(video))
     with open_footage(probed.path) as container:
-        stream = _find_video_stream(container)
+        stream = find_video_stream(container)
         assert stream is not None
         is_video_playable = (
             "mp4" in container.format.name and probed.codec == "h264" and stream.profile in _BROWSER_H264_PROFILES
@@ -151,7 +151,7 @@ def _make_playable(video: Path, out: Path, read_missing_audio: Callable[[float],
         return _write_video(out, frames, fps, audio)
     if audio is None:
         return video
-    _write_with_sound(probed.path, audio, start_s, str(out))
+    write_with_sound(probed.path, audio, start_s, str(out))
     return out
 
 
@@ -195,7 +195,7 @@ def _describe_scene(lookup: MediaLookup) -> dict[str, Any]:
     frame_indices, middle_frame = _select_frames(probed, *lookup.span)
 
     # A video may change its size midway. Use the size of the middle frame.
-    size_span = _part_at(probed, middle_frame)
+    size_span = part_at(probed, middle_frame)
     frame_s = 1 / (probed.fps or 1.0)
     first_s, last_s = (probed.pts_s[frame_indices[[0, -1]]] - probed.pts_s[0]).tolist()
     scene = {
@@ -248,7 +248,7 @@ def _make_still_image(lookup: MediaLookup) -> bytes:
     probed = probe_photo(str(lookup.find_still_file(file))) if file else lookup.open_showable_source()
     frame_index = 0 if lookup.job.item.t0_s is None else _select_frames(probed, *lookup.span)[1]
     image = next(
-        FrameReader(shrink_photo(probed) if probed._photo else _scale_probe(probed, frame_index, math.inf)).frames(
+        FrameReader(shrink_photo(probed) if probed.photo else _scale_probe(probed, frame_index, math.inf)).frames(
             [frame_index]
         )
     )
@@ -346,7 +346,7 @@ def _scale_probe(probed: Probe, frame_index: int, longest_px: float) -> Probe:
 
     The frame matters because the size of a video may change midway.
     """
-    native_size = shrink_photo(probed) if probed._photo else _part_at(probed, frame_index)
+    native_size = shrink_photo(probed) if probed.photo else part_at(probed, frame_index)
     scale = min(1.0, longest_px / max(native_size.width, native_size.height))
     width, height = (max(2, round(side * scale / 2) * 2) for side in (native_size.width, native_size.height))
     return replace(probed, width=width, height=height)
@@ -381,7 +381,7 @@ def _write_video(out: Path, frames: Iterable[np.ndarray], fps: float, audio: np.
     """Encode RGB frames and optional audio as an MP4 file that is quick to make and to seek in, and return its path."""
     audio_blocks = iter(() if audio is None else (audio,))
     with Mp4Writer(str(out), fps, audio_blocks, crf=_CRF, preset=_PRESET, faststart=True, quick=True) as writer:
-        writer._video.codec_context.gop_size = _KEYFRAME_INTERVAL
+        writer.video.codec_context.gop_size = _KEYFRAME_INTERVAL
         for frame in frames:
             writer.add(frame)
     return out

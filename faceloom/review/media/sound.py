@@ -122,6 +122,6 @@ def _read_source_audio(lookup: MediaLookup, meta: dict[str, Any], duration_s: fl
     shown_frames(probed, meta, 1, 1)  # This raises if the source has other frames than when it was curated.
     if voice_source.from_file:
         probed = lookup.with_audio_file(probed)
-        if probed._audio_file is None or Path(probed._audio_file.path).stat().st_size != meta["audio_file_bytes"]:
+        if probed.audio_file is None or Path(probed.audio_file.path).stat().st_size != meta["audio_file_bytes"]:
             raise SourceChangedError
     return read_voice_audio(probed, voice_source, get_sound_start_s(meta), duration_s)

@@ -6,7 +6,7 @@ import os
 
 from faceloom.host.stderr import silence_stderr
 from faceloom.review.media.jobs import MediaFile, MediaRequest
-from faceloom.runtime.subprocesses import _SubprocessWorker
+from faceloom.runtime.subprocesses import SubprocessWorker
 
 DEADLINE_S = 120.0
 """How many seconds one request may take before its process is killed."""
@@ -18,12 +18,12 @@ class MediaWorker:
     """A process that handles one request at a time. After a crash or a timeout, it is started again for the next request."""
 
     def __init__(self) -> None:
-        self._process: _SubprocessWorker[MediaRequest, MediaFile | str] | None = None
+        self._process: SubprocessWorker[MediaRequest, MediaFile | str] | None = None
 
-    def start(self) -> _SubprocessWorker[MediaRequest, MediaFile | str]:
+    def start(self) -> SubprocessWorker[MediaRequest, MediaFile | str]:
         """Start the process unless it is running, and return it."""
         if self._process is None or not self._process.lives:
-            self._process = _SubprocessWorker(_make_file, _prepare_process)
+            self._process = SubprocessWorker(_make_file, _prepare_process)
         return self._process
 
     async def run_request(self, job: MediaRequest) -> MediaFile | str:

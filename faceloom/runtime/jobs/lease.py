@@ -36,22 +36,22 @@ from faceloom.host.messages.waiting import list_wait_reasons
 from faceloom.runtime.jobs.lease_file import (
     RENEW_S,
     Holder,
-    _read_version,
-    _replace_if_unchanged,
     clock,
     create,
     exclusively,
     parse,
     read,
+    read_version,
     remove,
     remove_leftover,
+    replace_if_unchanged,
     token_of,
     write,
 )
 from faceloom.storage.guard import suspend_guard
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.runs import LeaseClaim, find_driver
-from faceloom.storage.storage_errors import _may_be_outage, is_refused, reason, remedy
+from faceloom.storage.storage_errors import is_refused, may_be_outage, reason, remedy
 from faceloom.storage.transfers import current
 from faceloom.storage.urls import is_remote
 
@@ -61,15 +61,15 @@ EXPIRY_S = 60.0
 """How long a file must stay unchanged before its driver counts as dead."""
 _SETTLE_S = 2.0
 """How long a driver that cannot lock the folder waits after writing the file before it reads it back."""
-_held_leases: list["Lease"] = []
+held_leases: list["Lease"] = []
 """The leases that this process has entered and not yet left."""
 
 
-def _check_held_leases() -> None:
+def check_held_leases() -> None:
     """Raise :class:`UserError` if a lease of this process, or an earlier remote lease of its run, was lost or cannot be
     renewed.
     """
-    for lease in _held_leases.copy():
+    for lease in held_leases.copy():
         lease.check()
     if driver := find_driver():
         driver.check_leases()
@@ -81,7 +81,7 @@ def _infer_last_renewal(holder: Holder, renew_s: float) -> float | None:
     This lets one wait serve for all leases of a dead driver. Return None if no such lease was last renewed at about the
     same time.
     """
-    for dead_holder, first_seen_at in filter(None, (lease._expired_holder for lease in _held_leases.copy())):
+    for dead_holder, first_seen_at in filter(None, (lease.expired_holder for lease in held_leases.copy())):
         offset_s = holder.renewed_at - dead_holder.renewed_at
         if dead_holder.process == holder.process and abs(offset_s) < 2 * renew_s:
             return first_seen_at + max(0.0, offset_s)
@@ -107,7 +107,7 @@ class Lease:
         self._renew_s = renew_s
         self._expiry_s = expiry_s
         self._state: Mapping[str, Any] = {}
-        self._me: Holder | None = None
+        self.me: Holder | None = None
         """This driver's entry in the file, or None until the lease is acquired."""
         self._taken_over_by: Holder | str | None = None
         """The driver that has taken over the lease, or a description of it. None unless a takeover has been noticed."""
@@ -116,7 +116,7 @@ class Lease:
         self._is_released = False
         self._has_news = False
         """Whether the next check must write the state at once."""
-        self._expired_holder: tuple[Holder, float] | None = None
+        self.expired_holder: tuple[Holder, float] | None = None
         """The holder whose lease we saw expire, and the time at which we first saw its last renewal."""
         self._renewed = 0.0
         """When the last successful renewal began, according to :func:`clock`."""
@@ -131,7 +131,7 @@ class Lease:
             driver.check_leases()
         try:
             # After an outage, the wait for expiry starts again, because the holder could not renew its lease either.
-            current()._retry(f"writing {self.path}", lambda: self._acquire(own_holder), only_in_run=True)
+            current().retry(f"writing {self.path}", lambda: self._acquire(own_holder), only_in_run=True)
         except UserError:
             raise
         except Exception as error:  # every fsspec backend has exceptions of its own
@@ -139,9 +139,9 @@ class Lease:
             if is_remote(self.path):
                 explanation = f"{reason(error)}; {remedy(error)}"
             raise UserError(f"cannot write {self.path}: {explanation}") from None
-        self._me = own_holder
+        self.me = own_holder
         self._claim()
-        _held_leases.append(self)
+        held_leases.append(self)
         threading.Thread(target=self._run_renewal_loop, name="lease", daemon=True).start()
         return self
 
@@ -149,7 +149,7 @@ class Lease:
         self, _kind: type[BaseException] | None, _error: BaseException | None, _: TracebackType | None
     ) -> None:
         self._ended.set()
-        _held_leases.remove(self)
+        held_leases.remove(self)
         try:
             if _error is None:  # The next step of the run may need this lease again.
                 self._retry_during_outage(self._release)
@@ -203,7 +203,7 @@ class Lease:
             except Exception as error:
                 # The credentials may allow writing the file but not deleting it. A refusal therefore counts as an
                 # outage only if renewing has failed too.
-                if not driver or not (_may_be_outage(error) or (is_refused(error) and self._has_failed)):
+                if not driver or not (may_be_outage(error) or (is_refused(error) and self._has_failed)):
                     raise
 
                 # Sleep until the next try. This ends the run if the outage has lasted too long.
@@ -213,13 +213,13 @@ class Lease:
 
     def _claim(self) -> None:
         """Register a remote lease and its last renewal with the run, so that workers can verify it before they write."""
-        assert self._me is not None
+        assert self.me is not None
         if is_remote(self.path) and (driver := find_driver()):
             # Workers trust a recent renewal without reading the file. The time 0 makes them read it.
-            renewed_at = 0.0 if self._has_failed or self._taken_over_by else self._me.renewed_at
+            renewed_at = 0.0 if self._has_failed or self._taken_over_by else self.me.renewed_at
             path: Any = self.path
             driver.claims[str(path)] = LeaseClaim(
-                getattr(path.fs, "storage", ""), path.path, self._me.token, renewed_at, self.check
+                getattr(path.fs, "storage", ""), path.path, self.me.token, renewed_at, self.check
             )
 
     @suspend_guard()
@@ -238,7 +238,7 @@ class Lease:
                 # Of the takeovers, only that of an expired lease is a conditional write (on S3). It needs the file's
                 # ETag, which must be read before the content.
                 version = (
-                    _read_version(self.path) if watched_content and clock() - watch_began_at >= self._expiry_s else None
+                    read_version(self.path) if watched_content and clock() - watch_began_at >= self._expiry_s else None
                 )
                 content = read(self.path)
                 holder = parse(content)
@@ -260,7 +260,7 @@ class Lease:
                 elif is_free:
                     self._tell_of_takeover(holder)
                     if is_expired and holder is not None:
-                        self._expired_holder = holder, watch_began_at
+                        self.expired_holder = holder, watch_began_at
                     self._write(me, version, content)
                     if holder is not None:
                         remove_leftover(self.path, holder)
@@ -343,27 +343,27 @@ class Lease:
     @suspend_guard()
     def _renew(self) -> None:
         """Rewrite the file with the current state, or record that another driver has taken over the lease."""
-        assert self._me is not None
+        assert self.me is not None
         try:
             with exclusively(self.path):
                 # Repeat if a conditional write finds that the file has changed since it was read.
                 while self._taken_over_by is None:
                     started_at = clock()
-                    version = _read_version(self.path)
+                    version = read_version(self.path)
                     content = read(self.path)
 
                     # After a long silence, a missing file may have been taken over and then released. Otherwise, it is
                     # simply written again.
                     if content is None and self._is_in_doubt():
                         self._taken_over_by = "a process that has since ended"
-                    elif content is not None and token_of(content) != self._me.token:
+                    elif content is not None and token_of(content) != self.me.token:
                         self._taken_over_by = parse(content) or "an unknown process"
                     else:
-                        renewed_holder = replace(self._me, renewed_at=time.time(), renewals=self._me.renewals + 1)
+                        renewed_holder = replace(self.me, renewed_at=time.time(), renewals=self.me.renewals + 1)
                         if self._write(
                             replace(renewed_holder, state=self._state, waiting=list_wait_reasons()), version, content
                         ):
-                            self._me = renewed_holder
+                            self.me = renewed_holder
                             self._renewed = started_at
                             self._has_failed = False
                             return
@@ -381,18 +381,18 @@ class Lease:
             content: The bytes that the file had when it was read, or None if it did not exist.
         """
         if version and content is not None:
-            return _replace_if_unchanged(self.path, holder, version, content)
+            return replace_if_unchanged(self.path, holder, version, content)
         write(self.path, holder)
         return True
 
     @suspend_guard()
     def _release(self) -> None:
         """Remove the file if it still names this driver, and unregister the lease from the run unless it was lost."""
-        assert self._me is not None
+        assert self.me is not None
         if is_remote(self.path):
             self._renew_if_needed()  # Nobody may take over between reading the file and removing it.
         with self._block_renewals(), exclusively(self.path):
-            if token_of(read(self.path)) == self._me.token:
+            if token_of(read(self.path)) == self.me.token:
                 self._is_released = True
                 remove(self.path)
             if self._taken_over_by is None and (driver := find_driver()):

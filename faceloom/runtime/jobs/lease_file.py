@@ -18,9 +18,8 @@ from typing import Any, Literal
 
 from pydantic import TypeAdapter, ValidationError
 
-from faceloom.host import locks as _locks
-from faceloom.host import processes as _processes
-from faceloom.storage.storage_errors import _may_be_outage
+from faceloom.host import locks, processes
+from faceloom.storage.storage_errors import may_be_outage
 from faceloom.storage.urls import is_remote
 
 RENEW_S = 5.0
@@ -64,12 +63,12 @@ class Holder:
     def this_process(cls, doing: str) -> "Holder":
         """Create the holder of a new lease for this process, which runs the command named ``doing``."""
         now = time.time()
-        start_ticks = _processes.read_start_ticks(os.getpid())
+        start_ticks = processes.read_start_ticks(os.getpid())
         assert start_ticks is not None
         return cls(
             doing,
             socket.gethostname(),
-            _processes.identify_machine(),
+            processes.identify_machine(),
             os.getuid(),
             os.getpid(),
             start_ticks,
@@ -88,9 +87,9 @@ class Holder:
         """Whether the driver is running, or None if its process is on another machine or may be hidden from this user."""
         if self.ended:
             return False
-        if self.machine != _processes.identify_machine():
+        if self.machine != processes.identify_machine():
             return None
-        is_running = _processes.read_start_ticks(self.pid) == self.started
+        is_running = processes.read_start_ticks(self.pid) == self.started
         # On macOS, and where /proc is mounted with hidepid, the processes of other users are invisible.
         return is_running if is_running or os.getuid() in (0, self.user) else None
 
@@ -154,7 +153,7 @@ def sighting(path: Path) -> Sighting | None:
 
 def clock() -> float:
     """Return the time in seconds on a clock that keeps running while this machine sleeps."""
-    return _processes.read_uptime_s()
+    return processes.read_uptime_s()
 
 
 @cache
@@ -196,7 +195,7 @@ def _locked(folder_fd: int) -> bool:
     """Try for about five seconds to lock an open folder, and return whether that succeeded."""
     for _ in range(_MAX_LOCK_ATTEMPTS):
         try:
-            if _locks.try_lock(folder_fd):
+            if locks.try_lock(folder_fd):
                 return True
         except OSError:  # NFS cannot lock folders
             return False
@@ -214,18 +213,18 @@ def read(path: Path) -> bytes | None:
 
 def _read_remote(path: Any) -> bytes:
     """Return the content of the file at a remote path."""
-    return _read_remote_file(path.fs, path.path)
+    return read_remote_file(path.fs, path.path)
 
 
-def _read_remote_file(filesystem: Any, key: str) -> bytes:
+def read_remote_file(filesystem: Any, key: str) -> bytes:
     """Read a remote file with a single GET. If it may use several connections, s3fs first asks for the file's size."""
     return bytes(filesystem.cat_file(key, **({"max_concurrency": 1} if "s3" in filesystem.protocol else {})))
 
 
-def _read_version(path: Any) -> str | None:
+def read_version(path: Any) -> str | None:
     """Return the file's ETag on S3, or None if it is missing or stored elsewhere.
 
-    To use it with :func:`_replace_if_unchanged`, read it before the content.
+    To use it with :func:`replace_if_unchanged`, read it before the content.
     """
     with suppress(FileNotFoundError):
         if is_remote(path) and "s3" in path.fs.protocol:
@@ -233,7 +232,7 @@ def _read_version(path: Any) -> str | None:
     return None
 
 
-def _replace_if_unchanged(path: Any, holder: Holder, version: str, content: bytes) -> bool:
+def replace_if_unchanged(path: Any, holder: Holder, version: str, content: bytes) -> bool:
     """Replace a file on S3 unless it has changed, however late the request arrives, and return whether it was replaced.
 
     Args:
@@ -244,7 +243,7 @@ def _replace_if_unchanged(path: Any, holder: Holder, version: str, content: byte
         path.fs.pipe_file(path.path, _serialise_holder(holder), IfMatch=version)
     except OSError as error:
         # A transient error or a lack of credentials says nothing about the condition, so leave it to the caller.
-        if _may_be_outage(error):
+        if may_be_outage(error):
             raise
         if read(path) != content:
             return False
@@ -281,7 +280,7 @@ def _create_remote(path: Any, holder: Holder) -> None:
             return
         except OSError as error:
             # A transient error or a lack of credentials says nothing about the condition, so leave it to the caller.
-            if _may_be_outage(error):
+            if may_be_outage(error):
                 raise
             if read(path) is not None:
                 return

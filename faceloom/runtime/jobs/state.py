@@ -23,7 +23,7 @@ from typing import Any, Literal, NoReturn, Self
 
 from faceloom.errors import CheckFailed, UserError
 from faceloom.host.messages.step_labels import label_step
-from faceloom.runtime.jobs.lease import Lease, _held_leases
+from faceloom.runtime.jobs.lease import Lease, held_leases
 from faceloom.runtime.jobs.lease_file import (
     Holder,
     Sighting,
@@ -69,7 +69,7 @@ class JobLease(Lease):
     recorded, because the command may only need to read.
 
     The base class acquires and renews the lease, and calls the hooks that are overridden here. It keeps this driver's
-    holder in ``_me``, which is None until the lease is acquired, and the state for the next renewal in ``_state``.
+    holder in ``me``, which is None until the lease is acquired, and the state for the next renewal in ``_state``.
 
     Args:
         path: The job file.
@@ -108,7 +108,7 @@ class JobLease(Lease):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
-        if self._me is None:
+        if self.me is None:
             return
         try:
             self._final_fields = {"ended": "stopped"}  # This stands if a second Ctrl-C interrupts the next line.
@@ -129,9 +129,9 @@ class JobLease(Lease):
             UserError: If the lease is held but cannot be renewed.
         """
         self.update_state(**state)
-        if self._me is None:  # Nothing was recorded so far, but the output may have become writable.
+        if self.me is None:  # Nothing was recorded so far, but the output may have become writable.
             self.__enter__()
-        if self._me is not None:
+        if self.me is not None:
             # This flag makes `check` renew the lease, and thereby write the state, immediately.
             self._has_news = True
             self.check()
@@ -177,9 +177,9 @@ class JobLease(Lease):
 
     def _is_holder_dead(self, holder: Holder) -> bool:
         """Return whether ``holder`` has ended, or belongs to this process but no longer holds its lease."""
-        # An earlier call in this process may have been unable to record that it ended. `_held_leases` lists the leases
+        # An earlier call in this process may have been unable to record that it ended. `held_leases` lists the leases
         # that this process has entered and not yet left.
-        is_held = any(lease._me is not None and lease._me.token == holder.token for lease in _held_leases)
+        is_held = any(lease.me is not None and lease.me.token == holder.token for lease in held_leases)
         is_this_process = holder.process == Holder.this_process("").process
         return super()._is_holder_dead(holder) or (is_this_process and not is_held)
 
@@ -198,11 +198,11 @@ class JobLease(Lease):
     @suspend_guard()
     def _release(self) -> None:
         """Remove the job file or record the ending in it, unless another driver has taken it over."""
-        assert self._me is not None
+        assert self.me is not None
         with self._block_renewals(), exclusively(self.path):
-            if token_of(read(self.path)) != self._me.token:
+            if token_of(read(self.path)) != self.me.token:
                 return
-            final_holder = replace(self._me, renewed_at=time.time(), state=self._state)
+            final_holder = replace(self.me, renewed_at=time.time(), state=self._state)
             if self._final_fields is not None:
                 write(self.path, replace(final_holder, **self._final_fields))
                 return
@@ -218,9 +218,9 @@ def _is_interruption(error: BaseException) -> bool:
     Libraries turn these signals into errors of their own, so the driver's state and the chain of exceptions are checked.
     """
     # `stopped` is set both by an interruption and when the driver gives up waiting for remote storage. Only the latter,
-    # which is a failure, also sets `_gave_up`.
+    # which is a failure, also sets `gave_up`.
     if (driver := find_driver()) and driver.stopped.is_set():
-        return driver._gave_up is None
+        return driver.gave_up is None
     return is_caused_by_interrupt(error) or isinstance(error, SystemExit)
 
 

@@ -16,7 +16,7 @@ from faceloom.runtime.failures import Failure
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.metrics import RunMetrics
 from faceloom.runtime.jobs.termination import SIGTERM_EXIT_CODE, SigtermHandler
-from faceloom.runtime.logs import _JSON_ONLY, _choose_level
+from faceloom.runtime.logs import JSON_ONLY, choose_level
 from faceloom.runtime.nodes.needs import NodeRequirement, requirement_scope
 from faceloom.runtime.progress import Progress
 from faceloom.storage.runs import run_as_driver
@@ -41,13 +41,13 @@ class Watch:
     """
 
     def __init__(self, command: str, lease: Path | Lease, output: Path, show: Callable[[Progress], None]) -> None:
-        self._command = command
-        self._output = str(output)
+        self.command = command
+        self.output = str(output)
         self._lease = lease if isinstance(lease, Lease) else Lease(lease, command)
         self._show = show
         self._progress: Progress | None = None
         self._logged_at = time.monotonic()
-        self._needs = [NodeRequirement.from_path("output", output)]
+        self.needs = [NodeRequirement.from_path("output", output)]
         self._metrics: RunMetrics | None = None
 
     def __enter__(self) -> "Watch":
@@ -57,10 +57,10 @@ class Watch:
             stack.enter_context(self._lease)
 
             # Make each node of a cluster prove that it can write to the output before it gets work.
-            stack.enter_context(requirement_scope(*self._needs))
+            stack.enter_context(requirement_scope(*self.needs))
             self._termination = stack.enter_context(SigtermHandler())
             self._entered = stack.pop_all()
-        logger.info("%s of %s started", self._command, self._output)
+        logger.info("%s of %s started", self.command, self.output)
         return self
 
     def __exit__(
@@ -68,9 +68,9 @@ class Watch:
     ) -> None:
         error_suffix = "" if error is None else f" ({type(error).__name__}: {error})"
 
-        # `_JSON_ONLY` keeps the line out of the human-readable log.
-        totals = self._count_progress() | _JSON_ONLY
-        logger.log(_choose_level(error), "%s of %s ended%s", self._command, self._output, error_suffix, extra=totals)
+        # `JSON_ONLY` keeps the line out of the human-readable log.
+        totals = self._count_progress() | JSON_ONLY
+        logger.log(choose_level(error), "%s of %s ended%s", self.command, self.output, error_suffix, extra=totals)
         self._entered.__exit__(kind, error, trace)
         if self._termination.received:  # A CLI command never gets here, because it handles the signal itself.
             raise SystemExit(SIGTERM_EXIT_CODE) from None
@@ -79,7 +79,7 @@ class Watch:
     def metrics(self) -> RunMetrics:
         """The metrics of the run. Ray must be connected when they are first used."""
         if self._metrics is None:
-            self._metrics = RunMetrics(self._command, self._output)
+            self._metrics = RunMetrics(self.command, self.output)
         return self._metrics
 
     def check(self) -> None:
@@ -100,7 +100,7 @@ class Watch:
         if time.monotonic() - self._logged_at >= _LOG_EVERY_S:
             self._logged_at = time.monotonic()
             counts = self._count_progress() | {"left_s": progress.state()["left_s"]}
-            logger.info("%s: %d of %d done", self._command, progress.decided, progress.clips, extra=counts)
+            logger.info("%s: %d of %d done", self.command, progress.decided, progress.clips, extra=counts)
 
     def _count_progress(self) -> dict[str, Any]:
         """Return the progress counts as fields of a log line.
@@ -133,6 +133,6 @@ class Watch:
                 "stage": failure.stage,
                 "cause": failure.error,
                 "traceback": None if failure.of_item else failure.traceback,
-                **(_JSON_ONLY if failure.of_item else {}),
+                **(JSON_ONLY if failure.of_item else {}),
             },
         )

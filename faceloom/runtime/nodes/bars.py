@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from logging import getLogger
 
 from faceloom.runtime.nodes.check import PathSnapshot
-from faceloom.storage import board as _board
+from faceloom.storage import board
 
 logger = getLogger(__name__)
 
@@ -59,7 +59,7 @@ class BarredNodes(dict[str, Bar]):
         self.newest_at = -math.inf
         self._lifted: dict[str, Bar] = {}
         """The last lifted bar of each node, from which the pause of its next bar is derived."""
-        _board.put_shared_value("barred", [])
+        board.put_shared_value("barred", [])
 
     def add(self, node: str, host: str, told: str, sights: Sequence[PathSnapshot] = (), pause_s: float = 0.0) -> None:
         """Bar ``node`` with a pause of at least ``pause_s``. If it is barred already, only the reason is updated.
@@ -119,5 +119,5 @@ class BarredNodes(dict[str, Bar]):
 
     def _post(self, node: str) -> None:
         """Publish the list of barred nodes, and whether ``node`` may work."""
-        _board.put_shared_value("barred", list(self))
-        _board.put_shared_value(f"passed/{node}", node not in self)
+        board.put_shared_value("barred", list(self))
+        board.put_shared_value(f"passed/{node}", node not in self)

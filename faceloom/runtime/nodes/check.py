@@ -33,10 +33,10 @@ from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.guard import suspend_guard
 from faceloom.storage.location import location
 from faceloom.storage.scratch import Scratch
-from faceloom.storage.storage_errors import _is_throttled, is_refused, reason, scrubbed
+from faceloom.storage.storage_errors import is_refused, is_throttled, reason, scrubbed
 from faceloom.storage.transfers import plain
 from faceloom.storage.urls import is_remote
-from faceloom.storage.whole_files import _TEMPORARY_SUFFIX, read_range, remove_files, write_atomic
+from faceloom.storage.whole_files import TEMPORARY_SUFFIX, read_range, remove_files, write_atomic
 
 NFS_CACHE_S = 65.0
 """How long to wait for a file to appear, because an NFS client may not see a new file for a minute (``acdirmax``)."""
@@ -143,12 +143,12 @@ def take_path_snapshot(requirement: NodeRequirement) -> PathSnapshot:
             return _add_file(snapshot, file) if is_remote(file) or file.is_file() else snapshot
         if not is_remote(path):
             folder = _find_nearest_folder(path)
-            snapshot = snapshot._replace(folder=str(folder), disk=_identify_disk(folder))
+            snapshot = snapshot._replace(folder=str(folder), disk=identify_disk(folder))
         if requirement.kind == "output":
             token = secrets.token_hex(8)
             # Locally, use a new name, which no cache knows. In a bucket, use a fixed one, so that the next run replaces
             # the marker of a driver that was killed.
-            marker = path / f".check{'' if is_remote(path) else token}{_TEMPORARY_SUFFIX}"
+            marker = path / f".check{'' if is_remote(path) else token}{TEMPORARY_SUFFIX}"
             write_atomic(marker, token.encode())
             return snapshot._replace(file=str(marker), digest=_hash_bytes(token.encode()), is_marked=True)
 
@@ -230,7 +230,7 @@ def compare_path_snapshot(snapshot: PathSnapshot, until: float = 0.0) -> str | N
     if snapshot.is_marked and not message:
         try:
             with tempfile.NamedTemporaryFile(
-                buffering=0, dir=snapshot.folder, prefix=".", suffix=_TEMPORARY_SUFFIX
+                buffering=0, dir=snapshot.folder, prefix=".", suffix=TEMPORARY_SUFFIX
             ) as test_file:
                 test_file.write(b"check")
         except OSError as error:
@@ -245,7 +245,7 @@ def _compare_local(snapshot: PathSnapshot) -> str | None:
     advice = "mount it at the same path there, or use a bucket" if is_source else _SHARING_ADVICE
     try:
         if snapshot.folder is not None:
-            disk = _identify_disk(Path(snapshot.folder))
+            disk = identify_disk(Path(snapshot.folder))
 
             # Without a marker, a folder on another local disk than the driver's is only a namesake, and counts as
             # missing.
@@ -284,7 +284,7 @@ def _compare_remote(snapshot: PathSnapshot, file: Path) -> str | None:
     except Exception as error:  # every fsspec backend has its own exceptions
         if is_refused(error):
             return f"cannot {verb} {path}: {reason(error)}; {_CREDENTIALS_ADVICE}"
-        if not _is_throttled(error):
+        if not is_throttled(error):
             return f"cannot reach {path}: {reason(error)}; check its network, and {_ENDPOINT_PHRASE} there"
     return None
 
@@ -340,7 +340,7 @@ def _hash_bytes(head: bytes) -> str:
 def _may_lag(snapshot: PathSnapshot) -> bool:
     """Return whether the path may be on a network file system, whose cache can hide recent changes."""
     with suppress(OSError):
-        return _identify_disk(_find_nearest_folder(Path(snapshot.need.path))) is None
+        return identify_disk(_find_nearest_folder(Path(snapshot.need.path))) is None
     return True
 
 
@@ -349,7 +349,7 @@ def _find_nearest_folder(path: Path) -> Path:
     return next(filter(os.path.isdir, (path, *path.parents)))
 
 
-def _identify_disk(folder: Path) -> str | None:
+def identify_disk(folder: Path) -> str | None:
     """Return a string that identifies ``folder`` across machines if it is on a local disk, and otherwise None.
 
     Raises:

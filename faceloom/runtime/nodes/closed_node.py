@@ -14,7 +14,7 @@ import ray
 from ray._private import ray_constants
 
 from faceloom.host.user_folders import in_home
-from faceloom.runtime.nodes.lean_node import _patch_attribute
+from faceloom.runtime.nodes.lean_node import patch_attribute
 
 
 @contextmanager
@@ -25,7 +25,7 @@ def restrict_node_access() -> Iterator[None]:
     """
     if "RAY_AUTH_MODE" not in os.environ:  # Ray 2.60 does this by itself, but 2.52 does not.
         os.environ["RAY_AUTH_MODE"] = "token"
-        ray._config.initialize("")  # Reload the settings, which Ray read when it was imported.
+        ray._config.initialize("")  # Reload the settings, which Ray read when it was imported.  # noqa: SLF001
     has_user_token = os.environ.get("RAY_AUTH_TOKEN") or os.environ.get("RAY_AUTH_TOKEN_PATH")
     if os.environ["RAY_AUTH_MODE"].lower() == "token" and not has_user_token:
         # Prefer the token file, because a variable would hide that file from a cluster that this process joins later.
@@ -36,7 +36,7 @@ def restrict_node_access() -> Iterator[None]:
         # Listening only on loopback is Ray's default on macOS. The setting is undone after the block, because this
         # process may join a cluster later.
         if (cluster_variable := ray_constants.ENABLE_RAY_CLUSTERS_ENV_VAR) not in os.environ:
-            _patch_attribute(undo, ray_constants, "ENABLE_RAY_CLUSTER", False)
+            patch_attribute(undo, ray_constants, "ENABLE_RAY_CLUSTER", False)
             undo.callback(os.environ.pop, cluster_variable)
             os.environ[cluster_variable] = "0"
         yield

@@ -23,7 +23,7 @@ from ray.exceptions import RayError, RpcError
 from faceloom.errors import UserError
 from faceloom.host import machine
 from faceloom.host.files import MAX_SOCKET_PATH_BYTES
-from faceloom.runtime.cluster import _SOCKET_PATH_SUFFIX
+from faceloom.runtime.cluster import SOCKET_PATH_SUFFIX
 from faceloom.runtime.nodes.losses import NodeRecord, format_node_label, read_node_records
 from faceloom.runtime.nodes.node_size import divide_node_memory
 from faceloom.runtime.nodes.slow_start import extend_startup_timeouts
@@ -207,5 +207,5 @@ def _choose_temp_folder() -> str:
     folder = tempfile.gettempdir()
 
     # The digits stand for the eight random characters that `mkdtemp` adds, and the suffix is what Ray appends.
-    is_short_enough = len(os.fsencode(f"{folder}/ray-12345678{_SOCKET_PATH_SUFFIX}")) <= MAX_SOCKET_PATH_BYTES
+    is_short_enough = len(os.fsencode(f"{folder}/ray-12345678{SOCKET_PATH_SUFFIX}")) <= MAX_SOCKET_PATH_BYTES
     return folder if is_short_enough else "/tmp"  # noqa: S108 - the node makes a folder of its own there

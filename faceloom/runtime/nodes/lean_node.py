@@ -63,12 +63,12 @@ def use_lean_startup(variables: Mapping[str, str], folder: Path) -> Iterator[Non
         return original_start(command, process_type, **keywords)
 
     with ExitStack() as undo:
-        _patch_attribute(undo, services, "start_ray_process", start_process)
+        patch_attribute(undo, services, "start_ray_process", start_process)
         for method in _SKIPPED_NODE_METHODS:
             if hasattr(Node, method):
-                _patch_attribute(undo, Node, method, lambda *_arguments, **_named: None)
+                patch_attribute(undo, Node, method, lambda *_arguments, **_named: None)
         if without_agent:  # Ray would import all the agent's dependencies here, just to see if they are installed.
-            _patch_attribute(undo, utils, "get_dashboard_dependency_error", ImportError)
+            patch_attribute(undo, utils, "get_dashboard_dependency_error", ImportError)
         for name in settings.keys() - os.environ.keys():
             undo.callback(os.environ.pop, name, None)
             os.environ[name] = settings[name]
@@ -89,7 +89,7 @@ def _with_idle_agent(raylet_command: list[str]) -> list[str]:
     ]
 
 
-def _patch_attribute(undo: ExitStack, owner: object, name: str, value: object) -> None:
+def patch_attribute(undo: ExitStack, owner: object, name: str, value: object) -> None:
     """Set an attribute of ``owner``, and register a callback with ``undo`` that restores it."""
     undo.callback(setattr, owner, name, getattr(owner, name))
     setattr(owner, name, value)

@@ -48,7 +48,7 @@ from faceloom.runtime.nodes.check import NodeFault, PathSnapshot
 from faceloom.runtime.nodes.losses import report_lost_nodes
 from faceloom.runtime.nodes.needs import NodeRequirement, RequirementScope, find_scope
 from faceloom.runtime.ray_errors import reason
-from faceloom.storage import board as _board
+from faceloom.storage import board
 from faceloom.storage.guard import suspend_guard
 from faceloom.storage.transfers import current
 
@@ -131,7 +131,7 @@ def list_barred_nodes() -> list[str]:
     """Return the ids of the barred nodes. This works in the driver and in its workers."""
     if roster := _find_roster():
         return list(roster.bars)
-    return (_board.is_ray_worker() and _board.get_shared_value("barred")) or []
+    return (board.is_ray_worker() and board.get_shared_value("barred")) or []
 
 
 def describe_barred_nodes(needs: Resources) -> str | None:
@@ -149,21 +149,21 @@ def can_host_worker(node_resources: Resources, needs: Resources) -> bool:
 
 def is_checking_nodes() -> bool:
     """Return whether this process, or the driver that it works for, checks nodes."""
-    return _find_roster() is not None or (_board.is_ray_worker() and _board.get_shared_value("barred") is not None)
+    return _find_roster() is not None or (board.is_ray_worker() and board.get_shared_value("barred") is not None)
 
 
 def has_passed_check(node: str) -> bool:
     """Return whether ``node`` has passed its check, or True if nodes are not checked. The driver waits for a pending
     result.
     """
-    if not is_checking_nodes() or _board.get_shared_value(f"passed/{node}"):
+    if not is_checking_nodes() or board.get_shared_value(f"passed/{node}"):
         return True
-    return not _board.is_ray_worker() and node not in check_nodes(wait=True)
+    return not board.is_ray_worker() and node not in check_nodes(wait=True)
 
 
 def refuse_unchecked_node() -> None:
     """Raise :class:`UncheckedNodeError` if this is a Ray worker on a node that has not passed its check."""
-    if _board.is_ray_worker() and not has_passed_check(ray.get_runtime_context().get_node_id()):
+    if board.is_ray_worker() and not has_passed_check(ray.get_runtime_context().get_node_id()):
         time.sleep(_POLL_INTERVAL_S)  # Slow down, because a node's engine retries at once.
         raise UncheckedNodeError
 
@@ -207,7 +207,7 @@ def _find_roster() -> "_NodeRoster | None":
     node = global_worker.node
 
     # `node.head` is true if this process has started the cluster itself.
-    if scope is None or node is None or node.head or _board.is_ray_worker() or not (job_id := _board.get_ray_job_id()):
+    if scope is None or node is None or node.head or board.is_ray_worker() or not (job_id := board.get_ray_job_id()):
         return None
     with _lock:
         # A new connection to Ray has a new job id, under which nothing has been published yet.
@@ -333,10 +333,10 @@ class _NodeRoster:
         """Remove the markers, and clear the published results."""
         with suppress(Exception), suspend_guard():  # cluster or storage may be gone
             self._remove_markers()
-            if _board.get_ray_job_id() == self.job:
-                _board.put_shared_value("barred", None)
+            if board.get_ray_job_id() == self.job:
+                board.put_shared_value("barred", None)
                 for node in {*self._passed, *self.bars}:
-                    _board.put_shared_value(f"passed/{node}", None)
+                    board.put_shared_value(f"passed/{node}", None)
 
     def _list_suitable_nodes(self, needs: Resources) -> list[str]:
         """Return the live nodes, barred or not, that have the resources ``needs``."""
@@ -469,7 +469,7 @@ class _NodeRoster:
         self._passed.setdefault(node, set()).update(checked_needs)
         self._seen_problems.discard(node)
         if node not in self.bars:
-            _board.put_shared_value(f"passed/{node}", True)
+            board.put_shared_value(f"passed/{node}", True)
         elif set(checked_needs) >= set(self._needs or ()):
             self.bars.lift(node)
 

@@ -14,7 +14,7 @@ import threading
 import time
 from types import FrameType
 
-from faceloom.host import processes as _processes
+from faceloom.host import processes
 
 _POLL_INTERVAL_S = 0.2
 """The interval at which the memory is measured."""
@@ -28,7 +28,7 @@ class MemoryLimitError(MemoryError):
 
 def resident_mib() -> float:
     """Return the resident memory of this process in MiB, without file-backed and shared pages."""
-    return _processes.measure_private_bytes() / 2**20
+    return processes.measure_private_bytes() / 2**20
 
 
 def limit_memory(mib: int) -> None:

@@ -63,7 +63,7 @@ _MAX_NODE_BOUND_JOBS_PER_WORKER = 16
 """How much each worker of the pool raises the limit on jobs that wait for a particular node."""
 
 
-class _CannotStaff(UserError):
+class CannotStaff(UserError):
     """The error that a pool cannot get any worker. Other nodes may not have the same fault."""
 
     seat: str | None = None
@@ -119,7 +119,7 @@ class PoolSpec(Generic[ItemT, ResultT]):
 
     Items with the same URL go to the same node, unless other nodes would stay idle.
     """
-    _files: Callable[[ItemT], Sequence[str]] | None = None
+    files: Callable[[ItemT], Sequence[str]] | None = None
     """Returns the files that a worker opens for an item. A node that cannot read them gets no work."""
 
 
@@ -227,15 +227,15 @@ class Pool(Generic[ItemT, ResultT]):
             find_cached_sources() if spec.source else {}
         )
         """The node of each source, and the jobs that have left ``queue`` to wait for such a node."""
-        self._pause = OutagePause()
+        self.pause = OutagePause()
         """Holds back all jobs for a while after one has met an outage. The engine starts the pause."""
-        self._seats: Mapping[str, int] = {}
+        self.seats: Mapping[str, int] = {}
         """The number of workers to place on each node. It is empty if Ray may place them freely."""
         self._is_placement_strict = False
         self._num_failed_starts = 0
         self._num_lost_starts = 0
         self._num_consecutive_failures = 0
-        self._worked_at = -math.inf
+        self.worked_at = -math.inf
         """When a worker last finished an item without coming under suspicion."""
         self.resize(spec.workers)
 
@@ -280,7 +280,7 @@ class Pool(Generic[ItemT, ResultT]):
         """Give queued jobs to idle workers, and start more workers up to the target. Do nothing during a pause for an
         outage.
         """
-        if self._pause.remaining_s:
+        if self.pause.remaining_s:
             return
         if self._affinity.waiting:
             self.idle = [worker for worker in self.idle if not self._assign_node_bound_job(worker)]
@@ -350,7 +350,7 @@ class Pool(Generic[ItemT, ResultT]):
             )
             if self._num_failed_starts >= _MAX_FAILED_STARTS or self._num_lost_starts >= _MAX_LOST_STARTS:
                 if not self.living and not self.starting:
-                    staffing_error = _CannotStaff(f"{name} workers cannot start: {reason(error)}")
+                    staffing_error = CannotStaff(f"{name} workers cannot start: {reason(error)}")
                     staffing_error.seat = worker.seat
                     raise staffing_error from None
                 self.target -= 1  # perhaps workers cannot start on just one node of many
@@ -384,14 +384,14 @@ class Pool(Generic[ItemT, ResultT]):
     def release(self, worker: Worker[ItemT, ResultT], verdict: Verdict) -> None:
         """Take a worker back after its job. It is replaced if it may have caused a failure, or is due to be recycled."""
         # A result shows that an outage is over, provided that the job started after the outage had begun.
-        self._pause.end(worker.since)
+        self.pause.end(worker.since)
         if verdict.suspicion is not None:
             self._close([worker])
             self.count_failure(verdict.suspicion)
             self.replace(worker, None)
             return
         self._num_consecutive_failures = 0
-        self._worked_at = time.monotonic()
+        self.worked_at = time.monotonic()
         self.gpus.record_success(worker.gpu)
         if verdict.worn or worker.served >= (self.spec.recycle_after or math.inf):
             self._close([worker])
@@ -497,7 +497,7 @@ class Pool(Generic[ItemT, ResultT]):
 
     def stop(self) -> None:
         """Kill all workers."""
-        self._pause.end()
+        self.pause.end()
         self._close(self.idle)
         for worker in (*self._list_workers(), *self._benched):
             ray.kill(worker.actor)
@@ -506,7 +506,7 @@ class Pool(Generic[ItemT, ResultT]):
         """Return all workers except the benched ones."""
         return [*self.idle, *self.busy.values(), *self.starting.values(), *self.doubted.values(), *self.unheard]
 
-    def _set_node_quotas(self, seats: Mapping[str, int], *, insist: bool) -> None:
+    def set_node_quotas(self, seats: Mapping[str, int], *, insist: bool) -> None:
         """Resize the pool to a number of workers per node. While it has seats, it starts one worker even without jobs.
 
         Args:
@@ -514,30 +514,30 @@ class Pool(Generic[ItemT, ResultT]):
             insist: Keep workers off all other nodes. Without this, a replacement may drift to any node with room,
                 because its predecessor's place is not yet free when it is created.
         """
-        self._seats = seats
+        self.seats = seats
         self._is_placement_strict = insist
         self._close(misplaced_workers := list(filter(self._must_leave, self.idle)))
-        self._kill_idle(misplaced_workers)
+        self.kill_idle(misplaced_workers)
         self.resize(sum(seats.values()))
 
     def _must_leave(self, worker: Worker[ItemT, ResultT]) -> bool:
         """Return whether placement is strict and the worker was created for a node on which the pool no longer has seats."""
-        return self._is_placement_strict and worker.seat not in self._seats
+        return self._is_placement_strict and worker.seat not in self.seats
 
-    def _kill_idle(self, workers: Collection[Worker[ItemT, ResultT]]) -> None:
+    def kill_idle(self, workers: Collection[Worker[ItemT, ResultT]]) -> None:
         """Remove these idle workers from the pool and kill them, without letting them clean up."""
         for worker in workers:
             self.idle.remove(worker)
             ray.kill(worker.actor)
 
-    def _free_scratch(self, node: str) -> None:
+    def free_scratch(self, node: str) -> None:
         """Free disk space on ``node`` by stopping its idle workers that have had a job, as each keeps a copy of its
         last source.
         """
         self._close(workers_with_copies := [worker for worker in self.idle if worker.node == node and worker.served])
-        self._kill_idle(workers_with_copies)
+        self.kill_idle(workers_with_copies)
 
-    def _restart_pending_workers(self) -> None:
+    def restart_pending_workers(self) -> None:
         """Replace the workers that are still starting, because they would keep avoiding nodes that were barred at their
         creation.
         """
@@ -610,7 +610,7 @@ class Pool(Generic[ItemT, ResultT]):
             if benched_worker.node in num_gpus_by_node and self.gpus.is_bad(benched_worker.gpu)
         }
         if not self.living and sum(len(gpu.ids) for gpu in bad_gpus if gpu) >= sum(num_gpus_by_node.values()):
-            raise _CannotStaff(
+            raise CannotStaff(
                 f"the {self.spec.name} pool has no GPU left: {self.gpus.fault}; fix the GPU or, if it is out of "
                 "memory, stop other programs or use fewer workers; then run the same command again"
             )
@@ -628,7 +628,7 @@ class Pool(Generic[ItemT, ResultT]):
 
     def _needs_another_worker(self) -> bool:
         """Return whether more jobs are queued than the workers can soon take, or the pool has seats but no worker at all."""
-        if self._seats and not self.size:
+        if self.seats and not self.size:
             return True
         return self.queued > len(self.idle) + len(self.starting) + self.size * self.spec.backlog
 
@@ -644,10 +644,10 @@ class Pool(Generic[ItemT, ResultT]):
 
     def _choose_seat(self) -> str | None:
         """Return the node that has the smallest fraction of its seats taken, or None if the pool has no seats."""
-        if len(self._seats) < 2:
-            return next(iter(self._seats), None)
+        if len(self.seats) < 2:
+            return next(iter(self.seats), None)
         num_workers_by_node = Counter(worker.seat for worker in self._list_workers())
-        return min(self._seats, key=lambda node: num_workers_by_node[node] / self._seats[node])
+        return min(self.seats, key=lambda node: num_workers_by_node[node] / self.seats[node])
 
     def _submit(self, worker: Worker[ItemT, ResultT], job: Job[ItemT, ResultT]) -> None:
         """Send ``job`` to ``worker``, set its deadline, and mark the worker as busy."""

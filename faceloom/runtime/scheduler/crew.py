@@ -45,13 +45,13 @@ MAX_TURN_S = 10.0
 class DelegableProcedure(Procedure[Any, Any], Protocol):
     """A procedure of which each node engine gets a copy, called its deputy.
 
-    For the blocks of node engines, the original in the driver only receives calls of ``committed`` and ``_reopen``.
+    For the blocks of node engines, the original in the driver only receives calls of ``committed`` and ``reopen``.
     """
 
     progress: Progress
-    _watch: Watch
+    watch: Watch
 
-    def _reopen(self, block: int, /) -> None:
+    def reopen(self, block: int, /) -> None:
         """Record that another node engine may already have written files of this block."""
 
 
@@ -65,7 +65,7 @@ def copy_procedure_for_node(procedure: _DelegableT) -> _DelegableT:
     """
     deputy = copy.copy(procedure)
     deputy.progress = Progress(0)
-    deputy._watch = _NodeWatch(procedure._watch)
+    deputy.watch = _NodeWatch(procedure.watch)
     return deputy
 
 
@@ -73,8 +73,8 @@ class _NodeWatch(Watch):
     """A :class:`Watch` for a node engine, which logs failures and records metrics but holds no lease."""
 
     def __init__(self, watch: Watch) -> None:
-        self._command = watch._command
-        self._output = watch._output
+        self.command = watch.command
+        self.output = watch.output
         self._metrics = None
 
     def check(self) -> None:
@@ -206,7 +206,7 @@ class NodeEngine(Engine[Any, Any]):
         # computes the rates of the whole run itself.
         open_cases = [case for block in (*self._open.values(), *self._writing.values()) for case in block.cases]
         return TurnReport(
-            replace(self._progress, pace=Pace(), _footage_pace=Pace()),
+            replace(self._progress, pace=Pace(), footage_pace=Pace()),
             sum(case.decided for case in open_cases),
             Counter(self._label(case) for case in open_cases if 0 in case.results),
             self._new_commits,
@@ -234,14 +234,14 @@ class NodeEngine(Engine[Any, Any]):
         # Resize the last pool first, so that an earlier one cannot take its room. `seats` is the number of workers per
         # node. Only the first pool's workers must stay on those nodes, while the others may go wherever there is room.
         for pool, seats in reversed(list(zip(self._pools, orders.share, strict=True))):
-            if seats != pool._seats:
-                pool._set_node_quotas(seats, insist=pool is self._pools[0])
+            if seats != pool.seats:
+                pool.set_node_quotas(seats, insist=pool is self._pools[0])
 
         # Retry or give up the jobs that were set aside because of a full disk, or let them keep waiting.
         self._unpark(orders.rulings)
         if orders.block is not None:
             if orders.is_redone:
-                self._deputy._reopen(orders.block[0])
+                self._deputy.reopen(orders.block[0])
             self._pools[0].queue.extend(self._open_block(*orders.block))
 
     def _wants_block(self) -> bool:

@@ -37,16 +37,16 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.host.messages.waiting import set_wait_reason
 from faceloom.runtime.blocks import ItemT, ResultT
 from faceloom.runtime.engine import (
-    _FINAL_WRITE_TIMEOUT_S,
-    _LOADING_MESSAGE,
-    _LOADING_TIMEOUT_S,
-    _RESIZE_INTERVAL_S,
-    _SLOW_START_S,
-    _TICK_S,
+    FINAL_WRITE_TIMEOUT_S,
+    LOADING_MESSAGE,
+    LOADING_TIMEOUT_S,
+    RESIZE_INTERVAL_S,
+    SLOW_START_S,
+    TICK_S,
     Engine,
-    _wait_for_any,
+    wait_for_any,
 )
-from faceloom.runtime.jobs.lease import _check_held_leases
+from faceloom.runtime.jobs.lease import check_held_leases
 from faceloom.runtime.nodes.bars import MAX_BAR_S
 from faceloom.runtime.nodes.placing import AutoscalerDemand, list_checked_nodes, list_nodes
 from faceloom.runtime.nodes.room import FullDiskRuling
@@ -58,7 +58,7 @@ from faceloom.runtime.nodes.roster import (
     list_barred_nodes,
     record_work_started,
 )
-from faceloom.runtime.pools.pool import _CannotStaff
+from faceloom.runtime.pools.pool import CannotStaff
 from faceloom.runtime.ray_errors import reason
 from faceloom.runtime.scheduler.crew import (
     MAX_TURN_S,
@@ -226,7 +226,7 @@ class BlockScheduler(Engine[ItemT, ResultT]):
             while self._deck.count(1) or any(engine.blocks for engine in self._engines_by_home.values()):
                 if any(engine.is_staffed for engine in self._engines_by_home.values()):
                     unstaffed_s = 0.0
-                if now - self._resized >= _RESIZE_INTERVAL_S or not self._engines_by_home:
+                if now - self._resized >= RESIZE_INTERVAL_S or not self._engines_by_home:
                     self._resized = now
                     self._drop_unresponsive_engines(now)
                     self._rebalance_engines(engine_spec)
@@ -238,12 +238,12 @@ class BlockScheduler(Engine[ItemT, ResultT]):
                     return
 
                 self._give_turns()
-                if now - self._ticked >= _TICK_S:
+                if now - self._ticked >= TICK_S:
                     self._ticked = now
                     self._report_cluster_progress(unstaffed_s)
 
                 # Limit each step of `unstaffed_s`, so that time in which the driver stood still hardly counts.
-                ended_calls, pending_calls = _wait_for_any([*self._turns, *self._leaving])
+                ended_calls, pending_calls = wait_for_any([*self._turns, *self._leaving])
                 unstaffed_s += min(time.monotonic() - now, MAX_TURN_S)
                 now = time.monotonic()
                 for call in (
@@ -328,7 +328,7 @@ class BlockScheduler(Engine[ItemT, ResultT]):
             orders = TurnOrders(engine.share, held_mib, block, is_redone, has_more, engine.rulings)
 
             # An engine may write during its turn, so raise if another driver has taken over the lock on the output.
-            _check_held_leases()
+            check_held_leases()
             engine.called_at = time.monotonic()
             self._turns[engine.actor.take_turn.remote(orders)] = engine
 
@@ -367,7 +367,7 @@ class BlockScheduler(Engine[ItemT, ResultT]):
         if is_unfit:
             self._kill_engine(engine)
             self._resized = -math.inf
-        elif isinstance(report.error, _CannotStaff):
+        elif isinstance(report.error, CannotStaff):
             # One of the engine's pools cannot get any worker. `seat` is the node on which the last one should have
             # started, if that is known.
             self._handle_lost_engine(
@@ -391,8 +391,8 @@ class BlockScheduler(Engine[ItemT, ResultT]):
         engine.stuck_s = engine.stuck_s + MAX_TURN_S if is_stuck and not report.committed else 0.0
         if engine.is_waiting and engine.stuck_s >= _NODE_TIMEOUT_S:
             self._handle_lost_engine(engine, f"is still {report.waiting[0]}", broken_node=engine.home)
-        elif not engine.is_waiting and engine.stuck_s >= _LOADING_TIMEOUT_S:
-            self._handle_lost_engine(engine, f"one of its pools has had no worker for {_LOADING_TIMEOUT_S:g} s")
+        elif not engine.is_waiting and engine.stuck_s >= LOADING_TIMEOUT_S:
+            self._handle_lost_engine(engine, f"one of its pools has had no worker for {LOADING_TIMEOUT_S:g} s")
 
     def _handle_lost_engine(self, engine: _NodeEngineHandle, message: str, broken_node: str | None = None) -> None:
         """Kill an engine that has failed and requeue its blocks. Bar its node if this keeps happening.
@@ -443,7 +443,7 @@ class BlockScheduler(Engine[ItemT, ResultT]):
 
         # Tell the procedure that files of these blocks may already exist.
         for block in engine.blocks:
-            cast(DelegableProcedure, self._procedure)._reopen(block)
+            cast(DelegableProcedure, self._procedure).reopen(block)
         if engine.last is not None:
             subtract_uncommitted(self._progress, engine.last)
         return self._engines_by_home.pop(engine.home)
@@ -465,7 +465,7 @@ class BlockScheduler(Engine[ItemT, ResultT]):
         try:
             if self._leaving:
                 ray.wait(
-                    list(self._leaving), num_returns=len(self._leaving), timeout=MAX_TURN_S + _FINAL_WRITE_TIMEOUT_S
+                    list(self._leaving), num_returns=len(self._leaving), timeout=MAX_TURN_S + FINAL_WRITE_TIMEOUT_S
                 )
         finally:
             while self._leaving:
@@ -485,10 +485,10 @@ class BlockScheduler(Engine[ItemT, ResultT]):
         progress.waiting = {}
         for spec, seats in zip(self._specs, self._seats, strict=True):
             min_workers = min((report.progress.workers[spec.name] for report in reports), default=0)
-            if not seats or (unstaffed_s >= _SLOW_START_S and not min_workers):
+            if not seats or (unstaffed_s >= SLOW_START_S and not min_workers):
                 self._report_waiting(
                     spec.name,
-                    _LOADING_MESSAGE if seats else "no node has enough free resources for it",
+                    LOADING_MESSAGE if seats else "no node has enough free resources for it",
                     previous_reasons,
                 )
         set_wait_reason(self._deck, next((line for report in reports for line in report.waiting), None))

@@ -48,4 +48,4 @@ def update_live_progress(total: Progress, pools: Sequence[str], reports: Sequenc
 
     # Update the estimates of items per second, and of seconds of footage per second.
     total.pace.note(total.decided, now)
-    total._footage_pace.note(total._decided_s, now)
+    total.footage_pace.note(total.decided_s, now)

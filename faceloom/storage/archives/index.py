@@ -23,7 +23,7 @@ from functools import cache, cached_property
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from faceloom.host import locks as _locks
+from faceloom.host import locks
 from faceloom.host.user_folders import temporary_folder
 from faceloom.storage.archives.entries import ArchiveEntry, ArchiveError
 from faceloom.storage.archives.gzips import GzipAccessPoint
@@ -169,7 +169,7 @@ class ArchiveIndex:
         lock_path = self._file.with_suffix(".lock")
         with lock_path.open("w") as lock_file:
             # This waits for the lock, so another process may have written the index by the time it returns.
-            temporary_path = _locks.claim_temporary_path(lock_file.fileno(), self._file)
+            temporary_path = locks.claim_temporary_path(lock_file.fileno(), self._file)
             if not self._file.exists():
                 temporary_path.unlink(missing_ok=True)  # A process that failed may have left it.
                 if not copy_index(ensure_index_folder, self.key, temporary_path):
@@ -220,7 +220,7 @@ def remove_indexes() -> None:
             file.unlink(missing_ok=True)
         elif file.suffix == ".draft":
             with file.with_suffix(".lock").open("w") as lock, suppress(OSError):
-                if _locks.try_lock(lock.fileno()):
+                if locks.try_lock(lock.fileno()):
                     file.unlink(missing_ok=True)
 
 

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from faceloom.host import locks as _locks
+from faceloom.host import locks
 from faceloom.storage.archives.entries import CHUNK_BYTES, ArchiveEntry
 from faceloom.storage.archives.index import ArchiveIndex, ensure_index_folder
 from faceloom.storage.archives.pages import SNAPPY_BLOCK_BYTES, SNAPPY_METHOD, ArrowFile, ParquetPageReader
@@ -52,7 +52,7 @@ def read_parquet_video(index: ArchiveIndex, entry: ArchiveEntry, first_request_b
     cache_path = ensure_index_folder() / f"{index.key}-{entry.start}"
     with cache_path.with_suffix(".lock").open("w") as lock:
         # This waits for the lock, so only one process decompresses the page.
-        temporary_path = _locks.claim_temporary_path(lock.fileno(), cache_path)
+        temporary_path = locks.claim_temporary_path(lock.fileno(), cache_path)
         try:
             # Mark the page as recently used, so that it is evicted last.
             os.utime(cache_path)

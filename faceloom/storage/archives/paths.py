@@ -23,7 +23,7 @@ from faceloom.storage.archives.names import clean_name
 from faceloom.storage.archives.reading import MemberFile, is_too_large, read_chunks
 from faceloom.storage.archives.shelf import move_from_member_cache
 from faceloom.storage.transfers import TooLarge
-from faceloom.storage.urls import _is_url, parse_path
+from faceloom.storage.urls import is_url, parse_path
 
 T = TypeVar("T")
 
@@ -105,7 +105,7 @@ class MemberPath:
 
     def is_absolute(self) -> bool:
         """Return whether the archive is given by a URL or an absolute path."""
-        return _is_url(self.archive) or self.archive.startswith("/")
+        return is_url(self.archive) or self.archive.startswith("/")
 
     def absolute(self) -> "MemberPath":
         """Return the path with the archive's location made absolute."""
@@ -117,7 +117,7 @@ class MemberPath:
         A link to the archive itself is kept, because its target may have a name that is not recognised as an archive.
         """
         file = Path(self.archive)
-        return self if _is_url(self.archive) else replace(self, archive=str(file.parent.resolve() / file.name))
+        return self if is_url(self.archive) else replace(self, archive=str(file.parent.resolve() / file.name))
 
     def exists(self) -> bool:
         """Return whether the archive exists and has a file or folder at this path."""

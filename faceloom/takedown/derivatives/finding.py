@@ -90,7 +90,7 @@ class LocatedDerivative:
             return None
         with suppress(UserError, OSError):
             owner = resolve(location(owner_path) if self.entry.relative is None else resolve(self.path) / owner_path)
-            if owner != resolve(self.origin) and read_record(self.path)._is_from_dataset(DatasetRecord.load(owner)):
+            if owner != resolve(self.origin) and read_record(self.path).is_from_dataset(DatasetRecord.load(owner)):
                 return owner
         return None
 
@@ -117,7 +117,7 @@ def find_derivatives(root: Path, record: DatasetRecord, named: Sequence[Path]) -
         # Look among the named datasets only if the id is distinctive. A second cut with the same settings has the id of
         # `root`, and so that of its backups.
         derivatives.append(
-            locate_derivative(root, record, entry, () if entry.dataset_id in (None, record._id) else named)
+            locate_derivative(root, record, entry, () if entry.dataset_id in (None, record.id) else named)
         )
 
     # ``through`` is None for the dataset's own derivatives, so these are always yielded.
@@ -134,7 +134,7 @@ def record_origin(root: Path, origin: Path) -> None:
     """
     record = DatasetRecord.load(origin)
     register_derivative(
-        root, origin_entry := Derivative.from_output(root, "origin", origin, record._id if record.complete else None)
+        root, origin_entry := Derivative.from_output(root, "origin", origin, record.id if record.complete else None)
     )
     for derivative in (*find_own_export(origin, record), *find_derivatives(origin, record, ())):
         entry = derivative.entry
@@ -168,7 +168,7 @@ def locate_derivative(
                     is_ahead = (
                         entry.kind == "export"
                         and not entry.through
-                        and bool(read_record(path)._find_stale_parts(record))
+                        and bool(read_record(path).find_stale_parts(record))
                     )
                     return LocatedDerivative(root, entry, path, is_ahead=is_ahead)
     except (UserError, OSError, ValueError) as error:
@@ -270,10 +270,10 @@ def _is_derivative_at(path: Path, entry: Derivative, root: Path, record: Dataset
 
     # An export with ``through`` was made from the origin, so it cannot be checked against this dataset's record.
     if entry.kind == "export":
-        return read_record(path)._is_from_dataset(record) or entry.through is not None
+        return read_record(path).is_from_dataset(record) or entry.through is not None
     if entry.kind == "evaluation":
         return bool(file_names(path))
     if entry.kind == "run":
         return find_run_samples(path, root, record) is not None
     read_bytes(path / RECORD_NAME)  # Its error tells a missing dataset from one that cannot be read.
-    return entry.dataset_id in (None, DatasetRecord.load(path)._id)
+    return entry.dataset_id in (None, DatasetRecord.load(path).id)

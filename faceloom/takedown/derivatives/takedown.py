@@ -86,11 +86,11 @@ class TakedownPlan:
         """
         self.outputs = self._list_outputs()
         """The files to clean after the datasets: the outputs of each dataset's build, and its other reached exports."""
-        self.findings = find(reach.datasets, request, _derived=set(reach.datasets).difference(named))
+        self.findings = find(reach.datasets, request, derived=set(reach.datasets).difference(named))
 
         # With ``checked``, the keys of all present gaps count as checked, and are recorded as such in the receipts.
         self._checked_keys = {
-            dataset_findings.root: {key for gap in dataset_findings._gaps for key in gap.keys if checked}
+            dataset_findings.root: {key for gap in dataset_findings.gaps for key in gap.keys if checked}
             for dataset_findings in self.findings.found
         }
         self._found_by_dataset = {
@@ -147,7 +147,7 @@ class TakedownPlan:
             "derivatives": len(self.left),
             "unexplained": len(self.unexplained),
             "unsearched": sum(
-                len(gap.sources) or 1 for dataset_findings in self.findings.found for gap in dataset_findings._gaps
+                len(gap.sources) or 1 for dataset_findings in self.findings.found for gap in dataset_findings.gaps
             ),
             "doubtful": len(
                 {doubt.track.name for dataset_findings in self.findings.found for doubt in dataset_findings.doubts}
@@ -171,7 +171,7 @@ class TakedownPlan:
         found_with_runs = tuple(
             replace(
                 dataset_findings,
-                _runs=tuple(run.entry.name for run in self.runs if run.origin == dataset_findings.root),
+                runs=tuple(run.entry.name for run in self.runs if run.origin == dataset_findings.root),
             )
             for dataset_findings in self.findings.found
         )
@@ -218,7 +218,7 @@ class TakedownPlan:
         them again.
         """
         for root, dataset_findings in self._found_by_dataset.items():
-            for layer, parts in dataset_findings._stray_parts.items():
+            for layer, parts in dataset_findings.stray_parts.items():
                 yield (
                     f"{root}: {pluralize(len(parts), 'shard')} of the layer {layer} deleted; to recompute the layer "
                     f"for the remaining samples, run the same `{layer_command(root, layer)}` command again"
@@ -310,14 +310,14 @@ class TakedownPlan:
         """Return a dataset's findings without the gaps that the user has checked, now or according to the continued
         receipts.
         """
-        receipts = self._list_receipts(dataset_findings.root) if dataset_findings._gaps else []
+        receipts = self._list_receipts(dataset_findings.root) if dataset_findings.gaps else []
 
         # An earlier check counts only if no continued receipt has the same gap unchecked.
         unchecked_keys = {key for receipt in receipts for key in set(receipt.unsearched).difference(receipt.checked)}
         checked_keys = {key for receipt in receipts for key in receipt.checked} - unchecked_keys | self._checked_keys[
             dataset_findings.root
         ]
-        return dataset_findings._with_gaps([gap for gap in dataset_findings._gaps if not gap.keys <= checked_keys])
+        return dataset_findings.with_gaps([gap for gap in dataset_findings.gaps if not gap.keys <= checked_keys])
 
     def _names_removed_person(self, derivative: LocatedDerivative) -> bool:
         """Return whether the ``--where`` condition that chose the samples of a derivative names a person who is taken

@@ -18,7 +18,7 @@ from faceloom.audit.page.page import is_page_of
 from faceloom.curation.manifest.clips import Manifest, is_manifest, open_manifest, record_batches, write_batches
 from faceloom.curation.manifest.unboxed import is_clip_taken_down
 from faceloom.errors import UserError
-from faceloom.exports.plan import _sync_with_dataset
+from faceloom.exports.plan import sync_with_dataset
 from faceloom.exports.record import read_record
 from faceloom.exports.stills import list_stills
 from faceloom.exports.updates.report import ExportChanges
@@ -156,7 +156,7 @@ class BuildOutputs:
 
         # The scope "takedowns" applies only removals, and the withholding of samples that may show a removed person.
         # ``looks`` also searches the export for files that its tables do not list.
-        changes = _sync_with_dataset(self.dataset, export, "takedowns", looks=True)
+        changes = sync_with_dataset(self.dataset, export, "takedowns", looks=True)
         self.unexplained[:] = changes.unexplained
         removed_counts = {
             "clip": changes.removed,
@@ -215,7 +215,7 @@ def _is_export_of(folder: Path, record: DatasetRecord) -> bool:
         UserError: If remote storage fails for a reason other than a missing file or missing permissions.
     """
     try:
-        return read_record(folder)._is_from_dataset(record)
+        return read_record(folder).is_from_dataset(record)
     except (UserError, FileNotFoundError, PermissionError):
         return False
     except OSError as error:

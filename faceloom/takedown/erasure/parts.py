@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.shards.contents.stored_layer import StoredLayer, read_fragment
-from faceloom.shards.dataset import DatasetRecord, LayerFile, _RewrittenPart
+from faceloom.shards.dataset import DatasetRecord, LayerFile, RewrittenPart
 from faceloom.shards.format.tracks import Span, prepare_track_removal
 from faceloom.shards.layers import LayerRecord
 from faceloom.shards.repair.gaps import describe_rewrite
@@ -37,7 +37,7 @@ class PreparedPart:
     """The new tars, by layer."""
     ledger: dict[str, str] = field(default_factory=dict)
     """The sha256 of each new ledger fragment, by layer."""
-    rewritten: list[_RewrittenPart] = field(default_factory=list)
+    rewritten: list[RewrittenPart] = field(default_factory=list)
     """The changes of each layer, described for readers that started before the takedown. It is empty for a part of an
     unfinished run.
     """

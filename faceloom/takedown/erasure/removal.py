@@ -46,14 +46,14 @@ from faceloom.shards.catalogue.parallel_map import count_shard_bytes, map_large_
 from faceloom.shards.contents.erasing import DatasetErasure, erase_rows, read_table_for_takedown
 from faceloom.shards.contents.kinds import find_file_kind
 from faceloom.shards.dataset import (
-    _PRECUT_FOLDER,
     NEXT_RECORD_NAME,
+    PRECUT_FOLDER,
     TRIAL_FOLDER,
     DatasetRecord,
     LayerFile,
     ManifestSummary,
-    _RewrittenPart,
-    _TakedownEntry,
+    RewrittenPart,
+    TakedownEntry,
     ledger_path,
 )
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, write_decisions
@@ -63,7 +63,7 @@ from faceloom.shards.format.inventory import read_inventory, write_inventory
 from faceloom.shards.format.layer_files import remove_layer_parts
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord
-from faceloom.shards.repair.discarding import _remove_unfinished_blocks
+from faceloom.shards.repair.discarding import remove_unfinished_blocks
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.side_tables.captions import CAPTIONS_FOLDER, captions_file
 from faceloom.shards.side_tables.people import read_people, write_people
@@ -185,7 +185,7 @@ def _commit_staged_files(root: Path, record: DatasetRecord, new_record: DatasetR
     staged_names = ("/".join(path.parts[len(staging_folder.parts) :]) for path in files_below(staging_folder))
     receipt = receipt.model_copy(update={"files": tuple(sorted(staged_names))})
     write_receipt(staging_folder, receipt)
-    record._commit_prepared_files(root)
+    record.commit_prepared_files(root)
     return receipt
 
 
@@ -334,7 +334,7 @@ class _DatasetRemoval:
         """For each part, the number of clips that lose their own row but stay, because another of their samples takes
         its place.
         """
-        self._rewritten: list[_RewrittenPart] = []
+        self._rewritten: list[RewrittenPart] = []
         self._record = survey.record
         self._latest_record = self._record.in_work(self._root)
         """The record of an unfinished run that is adding clips, or else the same object as ``_record``."""
@@ -364,7 +364,7 @@ class _DatasetRemoval:
             "continues": (*record.continues, record.checksum) if record.complete else record.continues,
             **self._make_fields_without_rows(record),
         }
-        new_record = record.model_copy(update=update)._with_history_from(record, "takedown")
+        new_record = record.model_copy(update=update).with_history_from(record, "takedown")
         if record.complete:
             new_record = new_record.model_copy(update=self._make_fields_for_readers(withheld))
 
@@ -415,8 +415,8 @@ class _DatasetRemoval:
         parts = self._survey.committed if withheld and record.repacked else {lane.part for lane in withheld}
         samples = read_sample_spans(self._root, sorted(self._survey.committed & parts))
         withheld_ids = samples["clip_id"].filter(pc.is_in(samples["track"], tracks)).to_pylist()
-        withheld_hashes = tuple(sorted(map(_TakedownEntry.hash_id, withheld_ids)))
-        entry = _TakedownEntry(base=record.checksum, rewritten=tuple(self._rewritten), doubtful=withheld_hashes)
+        withheld_hashes = tuple(sorted(map(TakedownEntry.hash_id, withheld_ids)))
+        entry = TakedownEntry(base=record.checksum, rewritten=tuple(self._rewritten), doubtful=withheld_hashes)
         return {
             "grown_from": {**record.grown_from, entry.base: record.manifest.blocks},
             "removals": (*record.removals, entry),
@@ -542,11 +542,11 @@ def _remove_uncommitted(root: Path) -> None:
     That includes its trial dataset and the export clips that it cut in advance. Raise :class:`UserError` if one of
     these two local folders cannot be deleted.
     """
-    for folder in (root / TRIAL_FOLDER, root / _PRECUT_FOLDER):
+    for folder in (root / TRIAL_FOLDER, root / PRECUT_FOLDER):
         remove_folder(folder)
         if not is_remote(folder) and os.path.lexists(folder):  # It is a link, or has another user's files.
             raise UserError(
                 f"{folder} may contain this footage, but cannot be deleted; delete it and its files yourself, then "
                 "run the same command again"
             )
-    _remove_unfinished_blocks(root)
+    remove_unfinished_blocks(root)

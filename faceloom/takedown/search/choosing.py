@@ -45,7 +45,7 @@ from faceloom.errors import UserError
 from faceloom.people.ids import is_person_id
 from faceloom.shards.format.source_identity import format_sources, match_source_name
 from faceloom.shards.format.tracks import get_track_ids
-from faceloom.shards.side_tables.receipts import KeptOut, _hash_person_name, file_key, key_of
+from faceloom.shards.side_tables.receipts import KeptOut, file_key, hash_person_name, key_of
 from faceloom.storage.archives.names import split_member_path
 from faceloom.takedown.erasure.lanes import StoredLane
 from faceloom.takedown.findings import Request
@@ -323,7 +323,7 @@ class TakedownSelection:
 
         The keys for the content of videos come from :meth:`collect_content_keys`.
         """
-        # Bar the requested names, both as they were written and with the prefix of each corpus. ``_hash_person_name``
+        # Bar the requested names, both as they were written and with the prefix of each corpus. ``hash_person_name``
         # also bars a person's name in any other list, whatever its case and spacing.
         sources = qualify_names(self._ledger, "source_key")
         keys = {key_of("licence", name) for name in request.licences}
@@ -333,7 +333,7 @@ class TakedownSelection:
                 keys |= {
                     key_of(kind, name_variant) for name_variant in (name, *(f"{corpus}/{name}" for corpus in corpora))
                 }
-        keys.update(map(_hash_person_name, self._list_names_to_bar(request.persons)))
+        keys.update(map(hash_person_name, self._list_names_to_bar(request.persons)))
 
         # Bar a source as a whole if nothing of it stays. Of any other source, bar only the removed clips and tracks.
         is_barred = (self.why != "") & (self.why != "licence") & (self.why != _REPLACED)

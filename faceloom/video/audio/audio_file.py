@@ -6,8 +6,8 @@ from pathlib import Path
 import av
 
 from faceloom.video.audio.sound import list_audio_tracks
-from faceloom.video.containers import _find_video_stream, open_footage, packets_of
-from faceloom.video.probe import Probe, VideoError, _AudioFile
+from faceloom.video.containers import find_video_stream, open_footage, packets_of
+from faceloom.video.probe import AudioFile, Probe, VideoError
 
 _MAX_LENGTH_DIFFERENCE_S = 0.5
 """By how many seconds the two lengths may differ. Encoders pad audio by about 0.05 s, while separate recordings differ
@@ -48,8 +48,8 @@ def with_audio_file(probed: Probe, path: str, *, is_beside: bool = False) -> Pro
     # A salvaged video may be truncated while its audio file is complete, so compare with the length that it should
     # have. To *salvage* a video is to read past its damage. Only then is `_packets` set, and its `end_s` is when the
     # video would end if it were not truncated.
-    if probed._packets is not None and audio_s > video_s:
-        video_s = min(audio_s, probed._packets.end_s - float(probed.pts_s[0]))
+    if probed.packets is not None and audio_s > video_s:
+        video_s = min(audio_s, probed.packets.end_s - float(probed.pts_s[0]))
     if abs(audio_s - video_s) > _MAX_LENGTH_DIFFERENCE_S:
         raise UnpairedError(
             f"lasts {audio_s:.1f} s, but the video lasts {video_s:.1f} s; if they belong together, trim them to the "
@@ -60,14 +60,14 @@ def with_audio_file(probed: Probe, path: str, *, is_beside: bool = False) -> Pro
 
     # The arguments are the path, the seconds to add to a video time to get the same moment in the audio file, and
     # whether the file is preferred to the video's own tracks.
-    audio_file = _AudioFile(path, start_s - float(probed.pts_s[0]), not is_extract)
-    return replace(probed, has_audio=True, _audio_file=audio_file)
+    audio_file = AudioFile(path, start_s - float(probed.pts_s[0]), not is_extract)
+    return replace(probed, has_audio=True, audio_file=audio_file)
 
 
 def has_only_audio(path: str) -> bool:
     """Return whether a file has audio but no video stream. Raise ``av.FFmpegError`` if it cannot be opened."""
     with open_footage(path) as container:
-        return bool(container.streams.audio) and _find_video_stream(container) is None
+        return bool(container.streams.audio) and find_video_stream(container) is None
 
 
 def _read_audio_timing(path: str) -> tuple[float, float, int]:
@@ -79,7 +79,7 @@ def _read_audio_timing(path: str) -> tuple[float, float, int]:
         UnpairedError: If the file is a video, or has no audio that can be decoded.
     """
     with open_footage(path) as container:
-        if _find_video_stream(container) is not None:
+        if find_video_stream(container) is not None:
             raise UnpairedError("is a video itself; rename it, or extract its audio")
         if not (tracks := list_audio_tracks(container)):
             raise UnpairedError("has no audio that can be decoded; convert it to WAV")

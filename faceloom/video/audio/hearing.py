@@ -3,7 +3,7 @@
 A :class:`VoiceSource` records this choice, so that the measures (plug-ins that score the footage), the samples and the
 exports all get the same audio.
 
-A :class:`Probe` holds the properties of a video file. Its ``_audio_file`` is a separate file with the video's audio, if
+A :class:`Probe` holds the properties of a video file. Its ``audio_file`` is a separate file with the video's audio, if
 there is one, and that file's ``first`` says whether it is preferred to the video's own tracks.
 """
 
@@ -69,7 +69,7 @@ def list_voice_sources(probed: Probe) -> list[VoiceSource]:
         ]
 
     video_sources = list_file_sources(probed.path, False)
-    audio_file = probed._audio_file
+    audio_file = probed.audio_file
     if audio_file is None:
         return video_sources
     return (
@@ -124,12 +124,12 @@ def iter_voice_blocks(
     # video is being salvaged, which means that its damaged parts are read past.
     path = probed.path
     joined = probed.joined
-    salvage = probed._packets is not None
+    salvage = probed.packets is not None
     if voice_source.from_file:
-        assert probed._audio_file is not None
-        path = probed._audio_file.path
+        assert probed.audio_file is not None
+        path = probed.audio_file.path
         joined = False
-        start_s = start_s + probed._audio_file.ahead_s
+        start_s = start_s + probed.audio_file.ahead_s
 
     # To pick or add channels, both must be decoded, even if the result is to be mono.
     max_decoded_channels: Literal[1, 2] = 2 if voice_source.channel else max_channels

@@ -14,7 +14,7 @@ import av
 import numpy as np
 
 from faceloom.video.audio.mixing import align_polarity, mix_to_mono, prevent_clipping
-from faceloom.video.containers import _can_ignore_error, _demux_with_recordings, _is_broadcast, _is_salvaged
+from faceloom.video.containers import can_ignore_error, demux_with_recordings, is_broadcast_container, is_salvaged
 from faceloom.video.timeline import TICKS_PER_SECOND, RecordingSpan
 
 _GAP_S = 0.05
@@ -32,7 +32,7 @@ It replaces the usual limit of half of :data:`_GAP_S`.
 """
 _SETTLING_S = 0.5
 """Decoding starts this many seconds early, because decoders need some time before their output is correct."""
-_PRIMING_TICKS = TICKS_PER_SECOND // 20
+PRIMING_TICKS = TICKS_PER_SECOND // 20
 """The allowance for the priming samples that encoders put in front of a recording."""
 _ROUNDING_TICKS = TICKS_PER_SECOND // 2000
 """The tolerance for rounding errors in timestamps."""
@@ -201,18 +201,18 @@ def _decode_audio_frames(
     # start below 0. Such a broadcast is read without seeking if ``from_s`` is negative too, and a joined one always is.
     starts_before_zero = from_s < 0 and (track.start_time or 0) < 0
     try:
-        if track.time_base and not ((joined or starts_before_zero) and _is_broadcast(container)):
+        if track.time_base and not ((joined or starts_before_zero) and is_broadcast_container(container)):
             container.seek(int(max(0.0, from_s) / float(track.time_base)), stream=track)
     except av.FFmpegError:
         container.seek(int(max(0.0, from_s) * av.time_base))  # FLV can only seek to video frames
     decoder = track.codec_context
-    is_broadcast = _is_broadcast(container)
+    is_broadcast = is_broadcast_container(container)
     last_frame: av.AudioFrame | None = None
     last_error: av.FFmpegError | None = None
     expected_pts = np.nan
-    for recording, packet in _demux_with_recordings(container, track, joined):
+    for recording, packet in demux_with_recordings(container, track, joined):
         # A recording's audio may last longer than its video. Drop the excess, which would play over another recording.
-        first_tick = max(recording.start - _PRIMING_TICKS, from_s * TICKS_PER_SECOND)
+        first_tick = max(recording.start - PRIMING_TICKS, from_s * TICKS_PER_SECOND)
         if is_broadcast:
             if (
                 joined
@@ -224,16 +224,16 @@ def _decode_audio_frames(
             start = np.nan if packet.pts is None else packet.pts
             duration = packet.duration or np.nan
             # Exactly one frame is missing before this packet, so insert silence in its place.
-            if last_frame and abs(start - expected_pts - duration) < _ROUNDING_TICKS and _is_salvaged(container):
+            if last_frame and abs(start - expected_pts - duration) < _ROUNDING_TICKS and is_salvaged(container):
                 yield recording, _make_silent_frame(last_frame)
             expected_pts = start + duration
         try:
             frames = decoder.decode(packet)
         except av.FFmpegError as error:  # broadcasts are cut and joined in the middle of packets
-            if not (is_broadcast or _can_ignore_error(container, error)):
+            if not (is_broadcast or can_ignore_error(container, error)):
                 raise
             last_error = error
-            frames = [_make_silent_frame(last_frame)] if last_frame and _can_ignore_error(container, error) else []
+            frames = [_make_silent_frame(last_frame)] if last_frame and can_ignore_error(container, error) else []
         last_frame = frames[-1] if frames else last_frame
         yield from ((recording, frame) for frame in frames)
     if last_error and not last_frame:

@@ -27,16 +27,16 @@ import av
 import numpy as np
 
 from faceloom.video.containers import (
-    _choose_decoder,
-    _find_video_stream,
-    _make_flush_packet,
-    _ResizeSafeDecoder,
+    ResizeSafeDecoder,
+    choose_decoder,
+    find_video_stream,
+    make_flush_packet,
     packets_of,
 )
 from faceloom.video.damage.log import capture_log
 from faceloom.video.damage.packets import Span
 from faceloom.video.probe import Probe
-from faceloom.video.seeking import _SEEK_LEADS_S, settling_s
+from faceloom.video.seeking import SEEK_LEADS_S, settling_s
 
 # Undamaged files also cause errors in the log, about metadata and the quirks of cameras. So only these messages count.
 _DAMAGE_LOG_PATTERN = re.compile(
@@ -65,9 +65,9 @@ class DamageInspection:
     """
 
     def __init__(self, probed: Probe, first: int, last: int) -> None:
-        assert probed._packets is not None
+        assert probed.packets is not None
         self._probed = probed
-        self._packets = probed._packets
+        self._packets = probed.packets
         packet_frames = self._packets.frames
         key_packets = np.flatnonzero(self._packets.keys)
 
@@ -141,24 +141,24 @@ class DamageInspection:
         """Yield the inspected frames while recording damage. If seeking is not possible, decode from the file's start."""
         probed = self._probed
         if self._start_packet and probed.timed and not probed.joined:
-            with probed._open() as container:
+            with probed.open() as container:
                 if (packets := self._seek_to_start(container)) and (
                     yield from self._check_packets(container, packets, self._start_packet)
                 ):
                     return
-        with probed._open() as container:
+        with probed.open() as container:
             yield from self._check_packets(container, _read_video_packets(container), 0)
 
     def _seek_to_start(self, container: av.container.InputContainer) -> Iterator["av.Packet[Any]"] | None:
         """Return the packets from the inspection's first key frame on, or None if no seek finds it."""
-        stream = _find_video_stream(container)
+        stream = find_video_stream(container)
         assert stream is not None
         tick_s = float(stream.time_base or 1)
         tick = round(self._packets.times_s[self._start_packet] / tick_s)
 
         # Seek to ever earlier times, and read forwards to the key frame. ``settling_s`` adds the time for which
         # timestamps may be wrong after a seek. A tick is a timestamp in the stream's time base.
-        for lead_s in _SEEK_LEADS_S:
+        for lead_s in SEEK_LEADS_S:
             with suppress(av.FFmpegError):
                 container.seek(tick - round((lead_s + settling_s(container)) / tick_s), stream=stream)
                 packets = _read_video_packets(container)
@@ -181,14 +181,14 @@ class DamageInspection:
             False, without having yielded a frame, if decoding began after a seek at a packet that is not a real key
             frame. Otherwise True.
         """
-        stream = _find_video_stream(container)
+        stream = find_video_stream(container)
         packet_table = self._packets
         is_timed = self._probed.timed
         assert stream is not None
-        decoder = _choose_decoder(stream)
+        decoder = choose_decoder(stream)
         decoder.options = decoder.options | {"err_detect": "crccheck"}  # Stricter checks reject undamaged files.
-        decode = _ResizeSafeDecoder(decoder)
-        flush_packet = _make_flush_packet(stream)
+        decode = ResizeSafeDecoder(decoder)
+        flush_packet = make_flush_packet(stream)
 
         # Map each expected frame to its first packet. The entries that remain at the end are frames that never came
         # out.
@@ -240,7 +240,7 @@ class DamageInspection:
         return True
 
     def _check_packet(
-        self, decode: _ResizeSafeDecoder, packet: "av.Packet[Any]", packet_index: int
+        self, decode: ResizeSafeDecoder, packet: "av.Packet[Any]", packet_index: int
     ) -> list[av.VideoFrame]:
         """Decode one packet and return its frames. Record damage if decoding fails or the decoder's log reports it."""
         with capture_log(av.logging.INFO) as log_lines:
@@ -276,6 +276,6 @@ class DamageInspection:
 
 def _read_video_packets(container: av.container.InputContainer) -> Iterator["av.Packet[Any]"]:
     """Return an iterator over the non-empty packets of the container's video stream."""
-    stream = _find_video_stream(container)
+    stream = find_video_stream(container)
     assert stream is not None
     return (packet for packet in packets_of(container, stream) if packet.size)

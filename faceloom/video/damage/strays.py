@@ -3,7 +3,7 @@
 FFmpeg does not report them. Each would be mistaken for a pause, or for two boundaries between concatenated recordings.
 
 A packet has a decoding timestamp (``dts``) and a presentation timestamp (``pts``), in *ticks* of 1/90,000 s. A step of
-more than ``_MIN_JUMP_TICKS`` (0.5 s) counts as a jump of the clock, and ``_MAX_GAP_TICKS`` (10 s) is the longest forward
+more than ``MIN_JUMP_TICKS`` (0.5 s) counts as a jump of the clock, and ``MAX_GAP_TICKS`` (10 s) is the longest forward
 jump that is taken for a loss of the signal.
 """
 
@@ -14,7 +14,7 @@ from typing import Any
 import av
 import numpy as np
 
-from faceloom.video.timeline import _MAX_GAP_TICKS, _MIN_JUMP_TICKS
+from faceloom.video.timeline import MAX_GAP_TICKS, MIN_JUMP_TICKS
 
 _MAX_REORDER_FRAMES = 16
 """By how many frames the decoding order can differ from the presentation order."""
@@ -67,7 +67,7 @@ class _StrayFilter:
         dts = packet.dts
 
         # Accept a packet that cannot be checked, or whose timestamps follow the previous packet's closely.
-        if last_dts is None or pts is None or dts is None or last_dts <= dts <= pts <= last_dts + _MIN_JUMP_TICKS:
+        if last_dts is None or pts is None or dts is None or last_dts <= dts <= pts <= last_dts + MIN_JUMP_TICKS:
             return False
         # Of several packets that are stored together, only the first has a file offset and a timestamp of its own.
         later_dts = [other.dts for other in self.held if other is not packet and other.pos and other.dts is not None]
@@ -76,11 +76,11 @@ class _StrayFilter:
         # outside the interval between them. After a real jump of the clock, the later packets would have jumped too.
         if (
             later_dts
-            and 0 < later_dts[0] - last_dts < _MAX_GAP_TICKS
-            and not last_dts - _MIN_JUMP_TICKS < dts < later_dts[0] + _MIN_JUMP_TICKS
+            and 0 < later_dts[0] - last_dts < MAX_GAP_TICKS
+            and not last_dts - MIN_JUMP_TICKS < dts < later_dts[0] + MIN_JUMP_TICKS
         ):
             return True
         # Check the presentation time. A frame may be shown long after it is decoded, but then the decoding of the later
         # frames is delayed as well.
-        max_delay = _MIN_JUMP_TICKS + _MAX_REORDER_FRAMES * np.median(np.abs(np.diff([last_dts, dts, *later_dts])))
-        return not dts - _MIN_JUMP_TICKS < pts < max([dts, *later_dts[:_MAX_REORDER_FRAMES]]) + max_delay
+        max_delay = MIN_JUMP_TICKS + _MAX_REORDER_FRAMES * np.median(np.abs(np.diff([last_dts, dts, *later_dts])))
+        return not dts - MIN_JUMP_TICKS < pts < max([dts, *later_dts[:_MAX_REORDER_FRAMES]]) + max_delay

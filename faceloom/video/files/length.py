@@ -5,7 +5,7 @@ from typing import BinaryIO
 
 import av
 
-from faceloom.video.containers import _demux_packets, _find_video_stream, _open_stream, open_footage
+from faceloom.video.containers import demux_packets, find_video_stream, open_footage, open_stream
 from faceloom.video.damage.strays import drop_stray_packets
 from faceloom.video.playlists.names import is_composite
 
@@ -58,13 +58,13 @@ def read_video_duration_s(file: str | BinaryIO, trusted_below_s: float = 0.0) ->
                     return _measure_duration_s(container, trusted_below_s)
         except ValueError:  # despite its suffix, the file has a format without a header
             pass
-    with open_footage(file) if isinstance(file, str) else _open_stream(file) as container:
+    with open_footage(file) if isinstance(file, str) else open_stream(file) as container:
         return _measure_duration_s(container, trusted_below_s)
 
 
 def _measure_duration_s(container: av.container.InputContainer, trusted_below_s: float) -> float | None:
     """Return the duration in seconds of the video in an open container, following :func:`read_video_duration_s`."""
-    stream = _find_video_stream(container)
+    stream = find_video_stream(container)
     if stream is None or not stream.time_base:
         return None
     tick_s = float(stream.time_base)
@@ -100,7 +100,7 @@ def _read_end_s(container: av.container.InputContainer, stream: av.VideoStream, 
     """
     end_tick = None
     num_frames = 0
-    packets = _demux_packets(container, stream)
+    packets = demux_packets(container, stream)
     for packet in drop_stray_packets(packets) if container.format.name == "mpegts" else packets:
         if packet.size and not packet.is_discard:
             num_frames += 1

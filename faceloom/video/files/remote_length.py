@@ -17,7 +17,7 @@ from faceloom.video.files.length import BAD_FILE_ERRORS, read_video_duration_s
 from faceloom.video.playlists.names import is_composite
 from faceloom.video.playlists.sources import measure_length_s
 
-_RANGE_BYTES = 256 << 10
+RANGE_BYTES = 256 << 10
 """The block size of range requests."""
 
 
@@ -99,7 +99,7 @@ def _read_member_duration_s(
     # Take the raw member out of its buffered reader. Its ``index`` is the archive's listing, and ``entry`` its own
     # record.
     member = path.open("rb").detach()
-    with _EofOnErrorReader(member, _RANGE_BYTES // 2) as file:
+    with _EofOnErrorReader(member, RANGE_BYTES // 2) as file:
         if is_too_large(member.index, member.entry, storage.source_mib << 20):
             return None
         seconds = read_video_duration_s(file, trusted_below_s)
@@ -118,7 +118,7 @@ def _read_duration_by_ranges(
     Returns None if the file is too large or has no frames, and :class:`NoRangeSupport` if the server only sends whole
     files.
     """
-    with path.fs.open(path.path, "rb", block_size=_RANGE_BYTES, **plain(path.fs)) as file:
+    with path.fs.open(path.path, "rb", block_size=RANGE_BYTES, **plain(path.fs)) as file:
         size = getattr(file, "size", None)
         if size is None or not file.seekable():
             return NoRangeSupport()

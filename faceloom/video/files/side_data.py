@@ -9,7 +9,7 @@ from typing import Any
 import av
 from av.sidedata.sidedata import Type
 
-from faceloom.video.fields import _build_filter_graph
+from faceloom.video.fields import build_filter_graph
 
 _CODECS_WITH_NAMED_PROFILES = ("png", "apng")
 
@@ -27,6 +27,6 @@ def read_side_data(stream: av.VideoStream, frame: av.VideoFrame, kind: Type) -> 
 
 def _remove_icc_profile(frame: av.VideoFrame) -> av.VideoFrame:
     """Return a new frame with the same pixels and side data, apart from any ICC profile."""
-    graph = _build_filter_graph(frame, "sidedata=mode=delete:type=ICC_PROFILE")
+    graph = build_filter_graph(frame, "sidedata=mode=delete:type=ICC_PROFILE")
     graph.vpush(frame)
     return graph.vpull()

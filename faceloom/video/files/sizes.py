@@ -13,7 +13,7 @@ import av
 import cv2
 import numpy as np
 
-from faceloom.video.containers import _is_broadcast, _new_decoder
+from faceloom.video.containers import is_broadcast_container, new_decoder
 from faceloom.video.display import read_pixel_aspect
 
 # For each codec, a pattern that captures the bytes of a key frame that hold its size. These bytes are compared, not
@@ -106,7 +106,7 @@ class SizeChangeFinder:
         for packet_index, (width, height, aspect) in [(0, first_size), *self._changes]:
             # The container's pixel aspect ratio overrides that of the first header. Broadcast containers state none of
             # their own.
-            is_overruled = aspect == first_size[2] and not _is_broadcast(container)
+            is_overruled = aspect == first_size[2] and not is_broadcast_container(container)
             size = width, height, (stated_aspect if is_overruled else aspect) or Fraction(1)
             if not sizes or size != sizes[-1][1]:
                 sizes.append((packet_index, size))
@@ -114,7 +114,7 @@ class SizeChangeFinder:
 
     def _decode_size(self, packet: "av.Packet[Any]", extradata: bytes | None) -> StoredFrameSize | None:
         """Decode one key frame with a new decoder and return its size, or None if decoding fails."""
-        decoder = _new_decoder(self._stream.codec_context.name)
+        decoder = new_decoder(self._stream.codec_context.name)
         decoder.extradata = extradata
         try:
             # A packet with a single field produces no frame, so the size is read from the decoder instead.

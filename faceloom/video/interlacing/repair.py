@@ -13,7 +13,7 @@ from typing import Any
 import av
 import numpy as np
 
-from faceloom.video.fields import _build_filter_graph, _drain_filter_graph
+from faceloom.video.fields import build_filter_graph, drain_filter_graph
 
 _INPUT_OFFSETS = {".": (0,), "k": (0,), "r": (0,), "T": (0, -1), "B": (-1, 0), "t": (-1, 0, 1), "b": (-1, 0, 1)}
 """For each letter, the offsets of the stored frames from which a frame is made, in the order in which its filters take
@@ -173,9 +173,9 @@ def _apply_repair(frames: Sequence[av.VideoFrame], letter: str) -> av.VideoFrame
     """
     if letter not in _FILTERS:
         return frames[0]
-    graph = _build_filter_graph(frames[0], *_FILTERS[letter])
+    graph = build_filter_graph(frames[0], *_FILTERS[letter])
     for frame in frames:
         graph.push(frame)
     if letter.isupper():
         graph.push(None)  # flush the graph, which holds the last field back
-    return [*_drain_filter_graph(graph)][-1]
+    return [*drain_filter_graph(graph)][-1]

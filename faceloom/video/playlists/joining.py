@@ -12,7 +12,7 @@ A run knows its ``first`` segment (with that segment's ``period`` and its durati
 is the stated start time of raw audio segments, which have no timestamps of their own, and is otherwise 0.
 
 A single run without separate audio is copied as it is. Any other joined file is a NUT container, whose tags record the
-gaps and a checksum of the segments. ``_PRIMING_TICKS`` (50 ms) is the allowance for the priming samples
+gaps and a checksum of the segments. ``PRIMING_TICKS`` (50 ms) is the allowance for the priming samples
 that audio encoders put in front of a recording.
 """
 
@@ -31,8 +31,8 @@ from typing import Any
 import av
 from av.bitstream import BitStreamFilterContext
 
-from faceloom.video.audio.sound import _PRIMING_TICKS, list_audio_tracks
-from faceloom.video.containers import _find_video_stream, frames_of, open_footage, packets_of
+from faceloom.video.audio.sound import PRIMING_TICKS, list_audio_tracks
+from faceloom.video.containers import find_video_stream, frames_of, open_footage, packets_of
 from faceloom.video.display import make_display_tag
 from faceloom.video.playlists.assembled import create_scratch_container
 from faceloom.video.playlists.playlists import Playlist
@@ -128,7 +128,7 @@ def _measure_video_span(run: SegmentRun) -> _VideoSpan | None:
     intact_ranges: list[list[int]] = []
     last_frame_ticks = 0
     with suppress(av.InvalidDataError, av.EOFError, av.ArgumentError), open_footage(str(run.file)) as container:
-        if (stream := _find_video_stream(container)) is None or stream.codec_context is None:
+        if (stream := find_video_stream(container)) is None or stream.codec_context is None:
             return None
         for starts_range, pts, packet in _iter_intact_packets(container, stream, run):
             if starts_range:
@@ -257,7 +257,7 @@ def _copy_video(spans: list[_VideoSpan], out: av.container.OutputContainer) -> I
     dts = 0
     for span in spans:
         with open_footage(str(span.run.file)) as container:
-            stream = _find_video_stream(container)
+            stream = find_video_stream(container)
             assert stream is not None
             name = stream.codec_context.codec.canonical_name
             if out_stream is None:
@@ -291,7 +291,7 @@ def _make_run_display_tag(run: SegmentRun) -> dict[str, str]:
     if run.kind == "mp4":
         # `salvage` skips packets that cannot be decoded, and `as_stored` returns the frame without deinterlacing it.
         with open_footage(str(run.file), salvage=True) as container:
-            if (stream := _find_video_stream(container)) and (
+            if (stream := find_video_stream(container)) and (
                 first_frame := next(frames_of(container, stream, as_stored=True), None)
             ):
                 return make_display_tag(stream, first_frame)
@@ -331,7 +331,7 @@ def _copy_audio(
                     if pts >= min_next_pts and _can_decode(track, packet):
                         # The next packet must not begin before the middle of this one. An unknown duration is taken to
                         # be 12.5 ms.
-                        min_next_pts = pts + (packet.duration or _PRIMING_TICKS // 4) // 2
+                        min_next_pts = pts + (packet.duration or PRIMING_TICKS // 4) // 2
                         packet.stream = out_stream
                         packet.pts = pts
                         packet.dts = pts
@@ -361,11 +361,11 @@ def _shift_audio(
     for packet in packets:
         # Try the span of the previous packet first, because it usually matches again.
         for span in chain(last_match, spans):
-            # The modulo allows for a clock that has wrapped around. Audio may begin up to `_PRIMING_TICKS` before the
+            # The modulo allows for a clock that has wrapped around. Audio may begin up to `PRIMING_TICKS` before the
             # video. Any earlier packet wraps to a huge value, and so fails the test below.
             ticks_into_span = (
-                (packet.pts or 0) + clock_offset - span.start + _PRIMING_TICKS
-            ) % _CLOCK_WRAP_TICKS - _PRIMING_TICKS
+                (packet.pts or 0) + clock_offset - span.start + PRIMING_TICKS
+            ) % _CLOCK_WRAP_TICKS - PRIMING_TICKS
             if ticks_into_span < span.stop - span.start:
                 last_match = [span]
                 yield span.start + span.shift + ticks_into_span, packet

@@ -47,7 +47,7 @@ def test_key_frames_are_taken_but_not_at_the_edge_and_a_dear_stretch_only_if_it_
 
 def test_kept_stretches_show_their_samples_and_the_opening_has_all_its_frames(tmp_path, visit):
     file = written(tmp_path, film(tmp_path / "a.mp4"), TOLD)
-    write_page(tmp_path / "set", file, _sparing=True)
+    write_page(tmp_path / "set", file, sparing=True)
     visit.open(file)
     found = visit.page.locator
     assert found(".reasons img").count() == 5
@@ -62,7 +62,7 @@ def test_rejected_clips_beyond_the_budget_show_one_frame(tmp_path, monkeypatch):
     monkeypatch.setattr("faceloom.audit.page.budget._LOOP_S", 25.0)
     path = film(tmp_path / "a.mp4").path
     write_whole_dataset(tmp_path / "set", [show(Clip("set", name, path), (0, 11, 25, "yaw")) for name in "ab"])
-    write_page(tmp_path / "set", tmp_path / "audit.html", _sparing=True)
+    write_page(tmp_path / "set", tmp_path / "audit.html", sparing=True)
     page = (tmp_path / "audit.html").read_text("utf-8")
     examples = json.JSONDecoder().raw_decode(page, page.index('{"name":'))[0]["examples"]
     for example, length in zip(examples, (1, 18), strict=True):

@@ -44,9 +44,7 @@ def dataset(talk, task_file, tmp_path_factory):  # noqa: F811
     root.mkdir()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(run.ray, "get", lambda value: value)
-        run.write_block._function(
-            str(root), 0, [replace(decision, _analysis=work._analysis)], [], "run", CONFIG.storage
-        )
+        run.write_block._function(str(root), 0, [replace(decision, analysis=work._analysis)], [], "run", CONFIG.storage)
     record_of(1, config=CONFIG.model_dump(mode="json"), shards=(read_layer_file(root, 0),)).save(root)
     return root
 
@@ -58,7 +56,7 @@ def decode(picture):
 @pytest.mark.parametrize("sparing", [False, True])
 def test_a_picture_has_the_angle_of_its_label_and_a_cut_both_sides(dataset, task_file, monkeypatch, sparing):
     monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
-    cards = {card["name"]: card for card in contents(dataset, _sparing=sparing)["by_rule"]["cards"]}
+    cards = {card["name"]: card for card in contents(dataset, sparing=sparing)["by_rule"]["cards"]}
     (tilted,), (short,) = (cards[name]["nearest"][1] for name in ("roll", "shot_too_short"))
     (picture,) = map(decode, tilted["pictures"])
     (face,) = Landmarker(task_file).faces(picture, (0, 0, *picture.shape[1::-1]))

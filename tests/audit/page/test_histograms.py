@@ -4,14 +4,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.extra.numpy import arrays
 
-from faceloom.audit.page.histograms import _HistogramBuilder, round_step
+from faceloom.audit.page.histograms import HistogramBuilder, round_step
 
 numbers = st.floats(-1e6, 1e6, allow_nan=False)
 
 
 def histogram(values, kept, shown=(), countable=False):
     """Build a histogram from a single batch."""
-    builder = _HistogramBuilder(shown, countable)
+    builder = HistogramBuilder(shown, countable)
     builder.survey(values)
     builder.count(values, kept)
     return builder.histogram

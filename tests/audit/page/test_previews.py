@@ -12,7 +12,7 @@ from playwright.sync_api import Browser
 
 from faceloom.audit.page.fields import SampleFieldReader
 from faceloom.audit.page.page import write_page
-from faceloom.audit.page.previews import Preview, _make_sample_preview, _make_source_previews
+from faceloom.audit.page.previews import Preview, make_sample_preview, make_source_previews
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.judged import CuratedSource
@@ -30,11 +30,11 @@ VIDEOS = "[...document.querySelectorAll('video')]"
 
 
 def kept_preview(dataset: Path, clip_id: str, text_boxes: list[float] | None = None) -> Preview:
-    return _make_sample_preview(SampleFieldReader(dataset), 0, clip_id, text_boxes)
+    return make_sample_preview(SampleFieldReader(dataset), 0, clip_id, text_boxes)
 
 
 def source_previews(clips: list[Clip], text_boxes: dict[str, list[float]]) -> Iterator[Preview]:
-    return _make_source_previews([(CuratedSource(clip), clip, text_boxes.get(clip.clip_id)) for clip in clips])
+    return make_source_previews([(CuratedSource(clip), clip, text_boxes.get(clip.clip_id)) for clip in clips])
 
 
 def frames_of(preview: Preview) -> np.ndarray:

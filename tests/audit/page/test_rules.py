@@ -113,7 +113,7 @@ def test_a_suggested_limit_crosses_a_bar(write, visit, told, limit):
 def test_without_its_source_a_lost_stretch_has_a_note_and_without_an_analysis_a_build(write, visit, tmp_path):
     page = write()
     (tmp_path / "a.mp4").unlink()
-    write_page(tmp_path / "set", page, _second_cuts=lambda count: [f"build {n}" for n in range(count)])
+    write_page(tmp_path / "set", page, second_cuts=lambda count: [f"build {n}" for n in range(count)])
     visit.open(page)
     yaw = visit.page.locator("[data-rule=yaw]").locator
     assert yaw(".side.lost").inner_text() == "No image: the source file no longer exists."

@@ -15,7 +15,7 @@ from faceloom.builder.sources.listing import list_footage
 from faceloom.config import load
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip, write_manifest
-from faceloom.curation.preflight import _prepare_plan, prepare
+from faceloom.curation.preflight import prepare, prepare_plan
 from faceloom.errors import UserError
 from faceloom.host import installation, machine
 from faceloom.storage.location import location
@@ -106,10 +106,10 @@ def test_a_begun_build_is_planned_without_its_weights_but_not_with_other_setting
     config = load(CurationConfig, None, [smirk])
     with mock.patch("faceloom.curation.preflight.load_smirk", return_value=mock.Mock(fingerprint="a")):
         (record := prepare(config, manifest, tmp_path / "out").record).save(tmp_path / "out")
-    shown = _prepare_plan(config, manifest, tmp_path / "out", is_shown=True)
-    assert (shown.record, len(shown._lacking)) == (record, 1)
+    shown = prepare_plan(config, manifest, tmp_path / "out", is_shown=True)
+    assert (shown.record, len(shown.lacking)) == (record, 1)
     with pytest.raises(UserError, match=r"window\.most"):
-        _prepare_plan(load(CurationConfig, None, [smirk, "window.most=1"]), manifest, tmp_path / "out", is_shown=True)
+        prepare_plan(load(CurationConfig, None, [smirk, "window.most=1"]), manifest, tmp_path / "out", is_shown=True)
 
 
 def test_the_users_settings_count(plan):

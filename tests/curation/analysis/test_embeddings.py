@@ -16,7 +16,7 @@ from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import ClipPipeline
-from faceloom.curation.preflight import _check_people
+from faceloom.curation.preflight import check_people
 from faceloom.errors import UserError
 from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.stills.frames import StillCandidateFinder
@@ -94,8 +94,8 @@ def test_each_lane_of_the_ledger_has_one_row_that_knows_its_man(first):
 
 
 def test_lanes_that_a_rule_ends_have_the_same_rows_and_cost_no_decoding(clip, tools, first, monkeypatch):
-    passes, decoded = [], FrameReader._decode_frames
-    monkeypatch.setattr(FrameReader, "_decode_frames", lambda *given: passes.append(given) or decoded(*given))
+    passes, decoded = [], FrameReader.decode_frames
+    monkeypatch.setattr(FrameReader, "decode_frames", lambda *given: passes.append(given) or decoded(*given))
     ended = decide(clip, tools, settings(TOO_SMALL))
     assert "tracks" not in ended.get_analysis_tables()
     assert ended.get_analysis_tables()["embeddings"] == first.get_analysis_tables()["embeddings"]
@@ -171,11 +171,11 @@ def test_transparent_footage_keeps_its_embeddings_for_a_takedown(clip, tools, fi
 
 def test_settings_that_cannot_give_embeddings_are_refused_before_the_run(tmp_path, monkeypatch):
     with pytest.raises(UserError, match=r"people.find needs .* --set character.each=true"):
-        _check_people(settings("character.each=false"))
+        check_people(settings("character.each=false"))
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     monkeypatch.delenv("FACELOOM_MODELS", raising=False)
     with pytest.raises(UserError, match=r"people.model needs files that you must supply"):
-        _check_people(settings("people.model=sface"))
+        check_people(settings("people.model=sface"))
 
 
 def test_stills_read_all_the_tables_that_they_need(clip, tools, task_file, tmp_path):

@@ -121,7 +121,7 @@ def from_store_alone(clip, tools, now, earlier, cuts=()):
 
 
 def test_the_same_settings_decode_nothing_and_store_the_same_again(clip, tools, first, earlier, monkeypatch):
-    monkeypatch.setattr(FrameReader, "_decode_frames", lambda *_: pytest.fail("a frame was decoded"))
+    monkeypatch.setattr(FrameReader, "decode_frames", lambda *_: pytest.fail("a frame was decoded"))
     again, store = decide(clip, tools, settings(), earlier)
     assert told(again.selection) == told(first.selection)
     assert store.computed == 0
@@ -156,7 +156,7 @@ def test_other_settings_give_what_the_footage_gives_and_compute_only_what_they_c
     if now.census.verify_min_px != CurationConfig().census.verify_min_px:
         tools = replace(tools, finder=FaceFinder(task_file, now.census))
     if now.character.min_face_window_share != CurationConfig().character.min_face_window_share:
-        tools = replace(tools, _silhouettes=SilhouetteFinder(now.character))
+        tools = replace(tools, silhouettes=SilhouetteFinder(now.character))
 
     fresh, _ = decide(clip, tools, now)
     reused, _ = decide(clip, tools, now, earlier)

@@ -94,13 +94,13 @@ def test_beside_a_face_only_what_is_the_same_one_in_its_mirror_image_is_another(
     place(frame, 300, 330, 300)
     place(frame, 800, 200, 110)
     assert len(finder.census(frame)) == 2
-    faces = finder._landmarker.faces
+    faces = finder.landmarker.faces
 
     def of_mirror_images(picture: np.ndarray, region: Region, min_px: int = 0) -> list[Face]:
         found = faces(picture, region, min_px)
         return seen(found) if picture.strides[1] < 0 else found
 
-    monkeypatch.setattr(finder._landmarker, "faces", of_mirror_images)
+    monkeypatch.setattr(finder.landmarker, "faces", of_mirror_images)
     (face,) = finder.census(frame)
     assert face.box.holds((300, 330))
 

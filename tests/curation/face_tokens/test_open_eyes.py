@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from faceloom.builder.recipe import BuildRecipe
-from faceloom.curation.face_tokens.encoder import _choose_open_eyes_frame, choose_frame
+from faceloom.curation.face_tokens.encoder import choose_frame, choose_open_eyes_frame
 from faceloom.landmarks.eyes import measure_eye_opening
 from tests.landmarks.eyes import make_eyes
 
@@ -16,7 +16,7 @@ CLIPS, SIZE = [*map(str, range(300))], (1080, 1920)
 def draw(right, left=None, yaw=0.0, found=True):
     opening = measure_eye_opening(make_eyes(right, left or right, SIZE), SIZE)
     found, yaw = np.full(len(right), found), np.full(len(right), yaw)
-    return [_choose_open_eyes_frame(clip, "face", found, yaw, opening) for clip in CLIPS]
+    return [choose_open_eyes_frame(clip, "face", found, yaw, opening) for clip in CLIPS]
 
 
 @pytest.mark.parametrize(

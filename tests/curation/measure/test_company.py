@@ -16,10 +16,10 @@ class Shown(Window):
     def __init__(self, *frames):
         self.shown, self.length = frames, len(frames)
 
-    def _frames(self, at):
+    def frames_at(self, at):
         return [self.shown[each] for each in at]
 
-    audio = _landmarks = None
+    audio = landmarks_at = None
 
 
 @pytest.fixture(scope="module")
@@ -45,7 +45,7 @@ def test_somebody_behind_rejects_a_window_and_the_same_street_without_them_does_
 
 @pytest.mark.parametrize(("others", "share"), [([], None), (["an onlooker"], 0.5)])
 def test_only_a_shot_with_another_face_is_searched(others, share):
-    window = Mock(SourceWindow, others=others, shot=Mock(_is_alone=False), length=60, _frames=list)
+    window = Mock(SourceWindow, others=others, shot=Mock(is_alone=False), length=60, frames_at=list)
     assert Company().using(lambda _: 0.5)(window) == {"share": share}
 
 

@@ -107,7 +107,7 @@ class Take:
     def __init__(self, covered, colour=0):
         self.covered, self.seen, skin = covered, [], np.zeros((120, 1, 3), np.float16)
         skin[covered] = colour
-        self.shot = Shot(None, np.arange(120) / 12, 12, None, None, _skin=skin)
+        self.shot = Shot(None, np.arange(120) / 12, 12, None, None, skin=skin)
 
     def estimate(self, frame, _points):
         self.seen.append(frame)
@@ -136,7 +136,7 @@ def test_overlapping_windows_share_their_looks():
 def test_a_stored_sample_is_measured_too():
     class Sample(Window):
         fps, length, audio = 12, 48, None
-        _frames = _landmarks = list
+        frames_at = landmarks_at = list
 
     assert Cover().using(Take(range(7, 31)))(Sample()) == {"time_s": 2}
 

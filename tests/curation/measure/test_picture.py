@@ -35,10 +35,10 @@ class Still(Window):
     def audio(self):
         return None
 
-    def _frames(self, at):
+    def frames_at(self, at):
         return [self.frame]
 
-    def _landmarks(self, at):
+    def landmarks_at(self, at):
         return self.points[None]
 
 
@@ -96,7 +96,7 @@ def measure_source(points, task_file, tmp_path):
     def measure(frames, crf=20, panel=None):
         shown = np.array(read(videos.write(tmp_path / "a.mp4", frames, options={"crf": str(crf)})))
         count, height, width, _ = shown.shape
-        shot = SimpleNamespace(fps=25, canonical=read_geometry(task_file), _panel=panel)
+        shot = SimpleNamespace(fps=25, canonical=read_geometry(task_file), panel=panel)
         reader = SimpleNamespace(frames=lambda at, keep: shown[at])
         record = SimpleNamespace(width=width, height=height, points=np.stack([points] * count))
         return PICTURE(SourceWindow(shot, 0, reader, np.arange(count), record, None))

@@ -41,7 +41,7 @@ def test_the_option_fix_sync_sets_the_setting(run: Run, tmp_path: Path, monkeypa
         asked.append(config.sound.fix_sync)
         raise UserError("that is all")
 
-    monkeypatch.setattr(preflight, "_prepare_plan", prepare)
+    monkeypatch.setattr(preflight, "prepare_plan", prepare)
     for option in ([], ["--fix-sync"]):
         run("curate", "--manifest", tmp_path / "m.parquet", "--out", tmp_path / "dataset", *option)
     assert asked == [False, True]

@@ -18,7 +18,7 @@ from faceloom.curation.measure.loading.own import DeclaredMeasure, LoadedMeasure
 from faceloom.curation.measure.speaker import Speaker
 from faceloom.curation.measure.transcript import Transcription
 from faceloom.curation.measure.view import Shot, SourceWindow
-from faceloom.curation.preflight import _compute_fingerprints
+from faceloom.curation.preflight import compute_fingerprints
 from faceloom.curation.rules.table import first_failure
 from faceloom.errors import UserError
 from faceloom.exports.clips.cutting import ClipCutter
@@ -245,9 +245,9 @@ def test_even_with_other_voices_no_prompt_quotes_them(tmp_path):
 
 def test_a_run_that_began_with_other_turns_does_not_go_on(monkeypatch):
     configs = [load(CurationConfig, None, [f"sound.own_turns={on}", "sound.measure=true"]) for on in ("true", "false")]
-    before = [_compute_fingerprints(config)["video"] for config in configs]
+    before = [compute_fingerprints(config)["video"] for config in configs]
     monkeypatch.setattr("faceloom.curation.measure.sound.TURNS_REVISION", TURNS_REVISION + 1)
-    assert [_compute_fingerprints(config)["video"] == was for config, was in zip(configs, before, strict=True)] == [
+    assert [compute_fingerprints(config)["video"] == was for config, was in zip(configs, before, strict=True)] == [
         False,
         True,
     ]

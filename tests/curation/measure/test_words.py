@@ -32,10 +32,10 @@ class Fixed(Window):
     def face_tokens(self, fingerprint):
         return self.stored.get(fingerprint)
 
-    def _frames(self, at):
+    def frames_at(self, at):
         return [FRAME]
 
-    _landmarks = audio = None
+    landmarks_at = audio = None
 
 
 @pytest.fixture(scope="module")

@@ -7,7 +7,7 @@ import pytest
 from bench.fitting.overlay_weights import print_fit
 from faceloom.curation.frames.changes import ChangeFinder
 from faceloom.curation.overlays.laid_text import TextOverlayFeatures
-from faceloom.curation.overlays.lettering import _box_to_slices, track_text_lines
+from faceloom.curation.overlays.lettering import box_to_slices, track_text_lines
 from faceloom.curation.overlays.overlay_search import OverlaySearch
 from faceloom.curation.overlays.overlays import classify_overlays
 from faceloom.curation.overlays.patches import PatchProbe
@@ -180,7 +180,7 @@ def test_the_plain_search_still_finds_a_logo(task_file):
     ],
 )
 def test_a_box_has_at_least_one_px_inside_the_picture(box, place):
-    assert _box_to_slices(box, 0.5, (20, 30), margin=1) == place
+    assert box_to_slices(box, 0.5, (20, 30), margin=1) == place
 
 
 @pytest.mark.parametrize("shape", [(16, 16), (21, 641), (641, 21)])

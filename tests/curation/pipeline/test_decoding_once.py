@@ -27,13 +27,13 @@ SETTINGS = [
 @pytest.fixture
 def decoded(monkeypatch):
     """Gets an item for each packet that is decoded, except in H.264."""
-    packets, decode = [], containers._ResizeSafeDecoder.__call__
+    packets, decode = [], containers.ResizeSafeDecoder.__call__
 
     def count(self, packet):
         packets.extend([packet.pts] * bool(packet.size))
         return decode(self, packet)
 
-    monkeypatch.setattr(containers._ResizeSafeDecoder, "__call__", count)
+    monkeypatch.setattr(containers.ResizeSafeDecoder, "__call__", count)
     return packets
 
 
@@ -50,7 +50,7 @@ def write(folder, frames):
 def export(draft, probed, reader, _clock):
     first, last = np.searchsorted(probed.pts_s, np.array(draft.meta["pts_s"])[[0, -1]] - 1e-4)
     shown = first + sample_indices(probed.pts_s[first : last + 1], 16)
-    return replace(draft, _precut=np.stack([*reader.frames(shown)]).tobytes())
+    return replace(draft, precut=np.stack([*reader.frames(shown)]).tobytes())
 
 
 def test_less_memory_costs_few_passes_and_changes_nothing(man, task_file, tmp_path, decoded):
@@ -91,8 +91,8 @@ class Watching(ClipPipeline):
     """Only reads the frames of a part that is watched for interlacing, and returns the part in place of a selection."""
 
     def select_from_segments(self, parts, all_statistics=False):
-        if parts[0].probed._lookout:
-            list(FrameReader(parts[0].probed)._iter_watched_frames(parts[0].sampling.indices, (8, 8), lambda *_: None))
+        if parts[0].probed.lookout:
+            list(FrameReader(parts[0].probed).iter_watched_frames(parts[0].sampling.indices, (8, 8), lambda *_: None))
         return parts[0]
 
 
@@ -105,9 +105,9 @@ def watch(clip):
 @pytest.mark.parametrize("frames", [98, 100])
 def test_combs_are_examined_in_the_first_pass_as_in_a_pass_of_their_own(man, tmp_path, decoded, monkeypatch, frames):
     clip = write(tmp_path, [*man[:40], *weave(man[40:], pair_fields("telecine", 60))][:frames])
-    letters = find_parts(clip.path)[0].probed._combing.letters
+    letters = find_parts(clip.path)[0].probed.combing.letters
     decoded.clear()
-    assert watch(clip).probed._combing.letters == letters
+    assert watch(clip).probed.combing.letters == letters
     assert len(decoded) == frames
     monkeypatch.setattr(combs, "_RECENT_BYTES", 1)
-    assert watch(clip).probed._combing.letters == letters
+    assert watch(clip).probed.combing.letters == letters

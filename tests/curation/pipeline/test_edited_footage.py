@@ -255,7 +255,7 @@ def test_print_that_moves_with_the_person_and_a_sign_reject_nothing(select, talk
         write(frame, "UNIVERSITY", 255 + round(6 * np.sin(at / 9)), 280 + round(4 * np.cos(at / 7)), 0.7)
         write(frame, "EXIT", 490, 120, 0.9)
     chosen = select(frames, "identity_check.max_shift_cm=1").chosen  # this enlarged face is near the usual limit
-    assert [bool(each.window._signs) for each in chosen] == [True] * 3  # for a later export
+    assert [bool(each.window.signs) for each in chosen] == [True] * 3  # for a later export
 
 
 def test_blurred_filler_is_no_part_of_the_picture(select, talk):
@@ -368,7 +368,7 @@ def test_a_body_in_another_panel_does_not_merge_with_the_speakers(select, tools,
     people[HEIGHT:, 262:372] = people[HEIGHT + 260 :, 120:520] = 1  # the head and shoulders of the man below
     people[150:HEIGHT, :270] = people[150:HEIGHT, 365:] = people[HEIGHT - 20 : HEIGHT] = 1  # two people above him
     monkeypatch.setattr(SilhouetteFinder, "_mask", lambda _, frame, region: crop_to_region(people, region))
-    monkeypatch.setitem(vars(tools), "_silhouettes", SilhouetteFinder(settings().character))
+    monkeypatch.setitem(vars(tools), "silhouettes", SilhouetteFinder(settings().character))
 
     def list_rules(*more):
         selection = select(join(talk[:45], talk[60:105], 1), "character.silhouettes=true", *more)

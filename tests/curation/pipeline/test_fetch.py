@@ -223,5 +223,5 @@ def test_the_pieces_of_a_source_share_one_copy_and_one_probe(s3, stage, tmp_path
         assert worker.decide(piece)[0][0].clip == piece
     assert fetched(s3) == 1
     assert probes[0] is probes[1] is not None
-    worker._close()
+    worker.close()
     assert left_in(tmp_path / "scratch") == []

@@ -107,7 +107,7 @@ def test_a_given_photo_that_is_in_the_footage_still_finds_the_videos(decided, mo
 
 def test_a_stored_analysis_serves_again_and_a_box_chooses_its_face(decided, work):
     row, tables = decided[1]["two"], decided[2]["two"]
-    store, probed = AnalysisStore(row.clip.clip_id, row._file_checksum, tables), probe_photo(row.clip.path)
+    store, probed = AnalysisStore(row.clip.clip_id, row.file_checksum, tables), probe_photo(row.clip.path)
     again = ClipPipeline(row.clip, work._tools, CONFIG, StepClock(), store).select_windows(probed)
     assert (again.stretches, store.computed) == (row.stretches, 0)
     boxed = ClipPipeline(replace(row.clip, box=(0.6, 0, 1, 1)), work._tools, CONFIG, StepClock(), store).select_windows(
@@ -122,7 +122,7 @@ def test_a_photo_on_remote_storage_gives_the_same_row_and_picture(decided, work,
     ((row, _),) = work.decide(replace(local.clip, path=str(remote)))
     assert (row.outcome, row.stretches) == (local.outcome, local.stretches)
     with closing(SourceOpener(CONFIG.storage, 1)) as opener:
-        (picture,) = read_source_frames(opener, CuratedSource(row.clip, row._file_checksum), [0.0])
+        (picture,) = read_source_frames(opener, CuratedSource(row.clip, row.file_checksum), [0.0])
     assert np.array_equal(picture, Image.open(local.clip.path))
 
 
@@ -130,7 +130,7 @@ def test_pictures_come_from_the_photo_or_video_that_was_judged(decided, tmp_path
     row = decided[1]["one"]
     video = videos.write(tmp_path / "a.mp4", [np.full((64, 64, 3), 20 * at, np.uint8) for at in range(10)], rate=10)
     with closing(SourceOpener(CONFIG.storage, 1)) as opener:
-        (picture,) = read_source_frames(opener, CuratedSource(row.clip, row._file_checksum), [0.0])
+        (picture,) = read_source_frames(opener, CuratedSource(row.clip, row.file_checksum), [0.0])
         assert np.array_equal(picture, Image.open(row.clip.path))
         with pytest.raises(SourceChangedError):
             next(read_source_frames(opener, CuratedSource(row.clip, "1:00"), [0.0]))

@@ -57,12 +57,12 @@ def list_damaged(stretches):
 
 
 def test_a_whole_file_is_decoded_once_and_judged_as_before(decide, whole, monkeypatch):
-    clip, sizes, decode = Clip("set", "whole", str(whole)), [], containers._ResizeSafeDecoder.__call__
+    clip, sizes, decode = Clip("set", "whole", str(whole)), [], containers.ResizeSafeDecoder.__call__
     before, _ = decide(clip, RELEASED)
     monkeypatch.setattr(
-        containers._ResizeSafeDecoder, "__call__", lambda *given: sizes.append(given[1].size) or decode(*given)
+        containers.ResizeSafeDecoder, "__call__", lambda *given: sizes.append(given[1].size) or decode(*given)
     )
-    monkeypatch.delattr(video, "_decode_chosen")
+    monkeypatch.delattr(video, "decode_chosen")
     selection, analysis = decide(clip)
     assert selection.stretches == before.stretches == decide(clip, earlier=analysis)[0].stretches
     assert sum(map(bool, sizes)) == FRAMES

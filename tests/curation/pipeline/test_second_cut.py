@@ -31,7 +31,7 @@ from faceloom.landmarks.record import quantise
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import read_index, read_layer_file
 from faceloom.shards.schema import encode_field
-from faceloom.storage.whole_files import _serialise_table, make_folder
+from faceloom.storage.whole_files import make_folder, serialise_table
 from faceloom.video.probe import FrameReader, VideoError
 from tests import combs, videos
 from tests.curation.datasets import record_of
@@ -82,7 +82,7 @@ def counting():
         patch.setattr(finish, "bring_to_node", lambda _: None)
         patch.setattr(drafts, "encode_sample", counted("encoded", drafts.encode_sample))
         patch.setattr(PatchTokens, "__call__", counted("tokens", PatchTokens.__call__))
-        patch.setattr(FrameReader, "_decode_frames", counted("passes", FrameReader._decode_frames))
+        patch.setattr(FrameReader, "decode_frames", counted("passes", FrameReader.decode_frames))
         yield
 
 
@@ -96,7 +96,7 @@ class Cut:
 
     @property
     def content(self):
-        tables = {name: _serialise_table(rows) for name, rows in self.analysis.items()}
+        tables = {name: serialise_table(rows) for name, rows in self.analysis.items()}
         return [(each.clip, each.statistics) for each in self.decisions], self.samples, tables
 
 
@@ -129,7 +129,7 @@ def first(counting, man, tmp_path_factory):
 
 def commit(made, root, share=None):
     make_folder(root)
-    decisions = [replace(made.decisions[0], _analysis=made.analysis), *made.decisions[1:]]
+    decisions = [replace(made.decisions[0], analysis=made.analysis), *made.decisions[1:]]
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(run.ray, "get", lambda value: value)
         run.write_block._function(
@@ -240,7 +240,7 @@ def test_unchanged_windows_need_no_decoder_no_encoder_and_no_network(first):
     assert again.content == first.cut.content
     assert not again.calls
     assert [first.cut.calls[name] for name in ("encoded", "flow", "tokens")] == [2, 2, 2]
-    assert [each._reuse.video for each in again.decisions] == [True, True]
+    assert [each.reuse.video for each in again.decisions] == [True, True]
 
 
 @pytest.mark.parametrize(
@@ -281,7 +281,7 @@ def test_nothing_is_taken_for_a_source_with_other_bytes(first, tmp_path):
 
     again = cut(replace(first.clip, path=str(source)), "flow.model=none", reuse=first.root)
 
-    assert again.decisions[0]._reuse.changed
+    assert again.decisions[0].reuse.changed
     assert (again.calls["encoded"], again.calls["tokens"]) == (2, 2)
 
 
@@ -339,7 +339,7 @@ def test_a_window_that_gets_another_id_keeps_its_flow_but_has_the_frames_of_that
 
     assert CALLS == {"tokens": 1}
     assert fields["face.jpg"] != first.cut.samples[1]["face.jpg"]
-    assert fields == flow.finish(decision, replace(draft, _earlier={}))[1]
+    assert fields == flow.finish(decision, replace(draft, earlier={}))[1]
 
 
 def test_a_network_that_cannot_be_loaded_later_stops_the_run_and_costs_no_sample(first, monkeypatch):

@@ -127,7 +127,7 @@ def test_scenery_between_talks_is_skipped_with_the_same_samples_and_reasons(film
     assert all(before.t1_s == pytest.approx(after.t0_s) for before, after in pairwise(selection.stretches))
     assert 19 < skipped_s(tables) < 26
     assert _reselect_clip(clip, tables, settings()).stretches == selection.stretches
-    with patch.object(FaceFinder, "_detect_large_faces", side_effect=AssertionError):
+    with patch.object(FaceFinder, "detect_large_faces", side_effect=AssertionError):
         assert select(clip, earlier=tables)[1] == tables
 
 
@@ -144,7 +144,7 @@ def test_samples_beside_skipped_spans_are_cut_from_the_cache(film, tools, talk):
     clip = film([*talk, *scenery(6), *talk[::-1], *scenery(4)])
     pipelines = [ClipPipeline(clip, tools, settings(), StepClock()) for _ in range(2)]
     selection = pipelines[0].select_windows(probe(clip.path, salvage=True))
-    with patch.object(FrameReader, "_decode_frames", side_effect=AssertionError):
+    with patch.object(FrameReader, "decode_frames", side_effect=AssertionError):
         drafts = [pipelines[0].cut(chosen, StepClock()) for chosen in selection.chosen]
     with patch.object(ClipPipeline, "_look_for_faces", return_value=None):
         reference = pipelines[1].select_windows(probe(clip.path, salvage=True))

@@ -70,7 +70,7 @@ def heard(path: Path, someone: Talker, starts: tuple[int, ...] = (), tools: Soun
     )
     track: Any = SimpleNamespace(record=record, skin=np.zeros((count, 1, 3)), starts=np.isin(np.arange(count), starts))
     sampling = Sampling(np.arange(count), someone.times_s, FPS, count / FPS)
-    census: Any = SimpleNamespace(_panel=None)
+    census: Any = SimpleNamespace(panel=None)
     clip = FollowedClip("clip", sampling, census, np.ones(count, bool), track, CANONICAL)
     return ClipSound(ShotViews(clip, probe(str(path)), 3), tools)
 

@@ -17,7 +17,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.ledger import write_fragment
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.fetch import _LastSourceCache
+from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.exports.checks.run import check
 from faceloom.exports.registry import TARGETS
@@ -172,7 +172,7 @@ def test_remote_audio_is_fetched_and_is_part_of_the_sources_identity(tmp_path, v
     video, url, identities = write(tmp_path / "a.mkv"), f"memory://{tmp_path.name}/a.flac", set()
     for sound in (voice, -voice):
         fsspec.filesystem("memory").put_file(write(tmp_path / "a.flac", [sound], frames=None), url)
-        sources = _LastSourceCache(StorageConfig())
+        sources = LastSourceCache(StorageConfig())
         probed = sources.with_audio(Clip("set", "a", video, audio_path=url), sources.probe(video), StepClock())
         assert likeness(found(probed)[1], sound) > 0.999
         identities |= {sources.get_combined_checksum(probed), sources.get_combined_checksum(sources.probe(video))}
@@ -194,7 +194,7 @@ def test_a_worker_measures_and_keeps_the_voice_and_names_what_it_cannot_use(tmp_
     (tmp_path / "sample.mp4").write_bytes(draft.fields["video.mp4"])
     assert db(read_sound(str(tmp_path / "sample.mp4"), 0, 4)) == pytest.approx(-23, abs=3)
     (again,) = _reselect_clip(clip, work._analysis, settings).chosen  # without the footage
-    assert (again.window._hearing, again.unseen) == (hearing, frozenset())
+    assert (again.window.hearing, again.unseen) == (hearing, frozenset())
 
     short = write(tmp_path / "short.flac", [voice[:RATE]], frames=None)
     ((mute, _),) = work.decide(replace(clip, source_key="b", audio_path=short))

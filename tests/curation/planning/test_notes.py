@@ -8,7 +8,7 @@ from faceloom.config import load
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import SCHEMA, Decision, row
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.planning.notes import _describe_small_faces
+from faceloom.curation.planning.notes import describe_small_faces
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.shards.dataset import ledger_path
 
@@ -17,7 +17,7 @@ def note(folder, rows, *settings):
     decisions = [Decision(Clip("set", str(number), "a.mp4"), *each) for number, each in enumerate(rows)]
     (folder / "ledger").mkdir()
     pq.write_table(pa.Table.from_pylist([row(each, None) for each in decisions], SCHEMA), ledger_path(folder, 0))
-    return _describe_small_faces(folder, load(CurationConfig, None, settings))
+    return describe_small_faces(folder, load(CurationConfig, None, settings))
 
 
 @pytest.mark.parametrize(("mode", "remedy"), [("mix", "crop.mode=portrait"), ("portrait", "window.tile=true")])

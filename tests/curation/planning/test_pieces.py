@@ -19,7 +19,7 @@ from faceloom.curation.planning import lengths
 from faceloom.curation.planning import pieces as _pieces
 from faceloom.curation.planning.lengths import LengthReadOptions
 from faceloom.curation.planning.pieces import compute_piece_s
-from faceloom.curation.preflight import _estimate_samples_per_clip, _prepare_plan, large_block
+from faceloom.curation.preflight import estimate_samples_per_clip, large_block, prepare_plan
 from faceloom.host.messages.progress_hook import use_progress_display
 from faceloom.runtime.progress import Progress, describe, read_state
 from faceloom.shards.catalogue import tables as catalogue
@@ -51,10 +51,10 @@ class Footage:
 
     def plan(self, clips, limit=None, **more):
         write_manifest(clips, self.folder / "manifest.parquet")
-        return _prepare_plan(SETTINGS, self.folder / "manifest.parquet", self.out, limit, **more)
+        return prepare_plan(SETTINGS, self.folder / "manifest.parquet", self.out, limit, **more)
 
     def carry_out(self, plan, *arguments):
-        lengths.store_lengths(plan.out, plan._pieces.lengths)
+        lengths.store_lengths(plan.out, plan.pieces.lengths)
         carry_out(plan, *arguments)
 
 
@@ -143,8 +143,8 @@ def test_blocks_have_minutes_of_pieces_or_many_short_clips(footage):
     sizes = [len(clips) for _, clips in plan.blocks()]
     assert set(sizes[:29]) == {2}
     assert set(sizes[30:-1]) == {plan.config.run.block_clips} == {21}
-    assert [len(seconds) for seconds in plan._clip_seconds_by_block().values()] == sizes
-    assert math.isclose(sum(seconds.sum() for seconds in plan._clip_seconds_by_block().values()), 3600 + 640)
+    assert [len(seconds) for seconds in plan.clip_seconds_by_block().values()] == sizes
+    assert math.isclose(sum(seconds.sum() for seconds in plan.clip_seconds_by_block().values()), 3600 + 640)
     whole(plan)
     assert not verify(footage.out)
     assert footage.plan([footage.clip("3600"), *short]).finished
@@ -215,16 +215,16 @@ def test_a_long_copy_is_not_decided_again_when_its_original_leaves_the_list(foot
 
 def test_a_plan_that_is_only_shown_reads_few_files(footage):
     plan = footage.plan([footage.clip(f"300_{number}") for number in range(5)], reading=LengthReadOptions(most=2))
-    assert (len(footage.read), plan._pieces.unread) == (2, 3)
+    assert (len(footage.read), plan.pieces.unread) == (2, 3)
 
 
 def test_a_limit_that_does_not_bind_reserves_no_memory():
-    assert (_estimate_samples_per_clip(SETTINGS), large_block(SETTINGS)) == (4, None)
+    assert (estimate_samples_per_clip(SETTINGS), large_block(SETTINGS)) == (4, None)
     assert "video.piece_s" in large_block(CurationConfig.model_validate({"window": {"most": 100_000}}))
 
 
 def test_the_progress_has_minutes_if_they_are_known():
-    assert describe(read_state(Progress(9, _footage_s=600, _decided_s=90).state())) == ["1.5 of 10.0 min of footage"]
+    assert describe(read_state(Progress(9, footage_s=600, decided_s=90).state())) == ["1.5 of 10.0 min of footage"]
     assert describe(Progress(9).state()) == []
 
 
@@ -237,7 +237,7 @@ def long_sources(footage, count):
 
 
 def minutes_of_blocks(plan):
-    return {round(seconds.sum() / 60) for seconds in list(plan._clip_seconds_by_block().values())[:-1]}
+    return {round(seconds.sum() / 60) for seconds in list(plan.clip_seconds_by_block().values())[:-1]}
 
 
 def test_a_large_build_has_long_blocks_even_if_it_began_small(footage):
@@ -275,8 +275,8 @@ def test_the_pieces_of_a_plan_are_those_of_released_versions(footage):
         clips.append(footage.clip(f"{seconds}_{number}", t0_s=t0_s, t1_s=t1_s, person_id=person, **more))
         expected += pieces_of(clips[-1], min(seconds, t1_s or seconds) - t0_s, STEP_S)
     plan = footage.plan(clips)
-    assert list(zip(to_do(plan), plan._pieces.seconds, strict=True)) == expected
-    stored = [each for _, rows in plan.manifest._iter_row_batches() for each in rows["clip_id"].to_pylist()]
+    assert list(zip(to_do(plan), plan.pieces.seconds, strict=True)) == expected
+    stored = [each for _, rows in plan.manifest.iter_row_batches() for each in rows["clip_id"].to_pylist()]
     assert stored == [piece.clip_id for piece, _ in expected]
 
 
@@ -286,7 +286,7 @@ def test_lengths_are_counted_and_stored_as_they_arrive(footage, monkeypatch, sto
     monkeypatch.setattr(lengths, "_STORED_EVERY_S", 0)
     names = ["broken", "100", "200", "300", "400", "500"]
     clips = [*map(footage.clip, names)]
-    undisturbed = footage.plan(clips)._pieces.lengths.tobytes()
+    undisturbed = footage.plan(clips).pieces.lengths.tobytes()
 
     def interrupt(*count):
         if count == (5, 6, "length"):
@@ -296,20 +296,20 @@ def test_lengths_are_counted_and_stored_as_they_arrive(footage, monkeypatch, sto
         footage.plan(clips, reading=LengthReadOptions(store_in=footage.out if stores else None))
     assert [path.name for path in footage.out.iterdir()] == ["lengths.npy"] * stores
     footage.read.clear()
-    assert footage.plan(clips)._pieces.lengths.tobytes() == undisturbed
+    assert footage.plan(clips).pieces.lengths.tobytes() == undisturbed
     assert footage.read == (["broken", "400", "500"] if stores else names)
 
 
 def test_a_later_plan_opens_no_catalogued_block_and_makes_no_known_clip(footage, monkeypatch):
     clips = [footage.clip("400"), footage.clip("30"), footage.clip("200")]
     whole(footage.plan(clips[:2]))
-    lengths.store_lengths(footage.out, footage.plan(clips[:2])._pieces.lengths)
+    lengths.store_lengths(footage.out, footage.plan(clips[:2]).pieces.lengths)
     monkeypatch.setattr(catalogue, "MIN_CATALOGUE_BLOCKS", 1)
     catalogue.Catalogue(footage.out).update([LEDGER_CATALOGUE_TABLE])
     for fragment in (footage.out / "ledger").iterdir():
         fragment.write_bytes(b"not to be read")
     made = set()
-    monkeypatch.setattr(preflight, "_refuse_absent_footage", lambda _: None)
+    monkeypatch.setattr(preflight, "refuse_absent_footage", lambda _: None)
     monkeypatch.setattr(Clip, "__post_init__", lambda clip: made.add(clip.source_key))
     assert len(to_do(footage.plan(clips, earlier=footage.plan(clips)))) == 3
     assert made == {"200"}

@@ -71,7 +71,7 @@ def test_a_tag_moves_the_crop_or_else_rejects_and_the_store_knows_it(man, task_f
         cv2.putText(frame, "LIVE 24", (tag.x0 + 8, tag.y1 - 12), cv2.FONT_HERSHEY_DUPLEX, 1, (255, 255, 255), 2)
     clip = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", list(frames), rate=12)))
     config = with_measures(CurationConfig.model_validate(SETTINGS))
-    tools = replace(FaceTools.load(task_file, config), _overlays=Mock(find=lambda *_, **__: ShotOverlays([], [])))
+    tools = replace(FaceTools.load(task_file, config), overlays=Mock(find=lambda *_, **__: ShotOverlays([], [])))
     store = AnalysisStore(clip.clip_id, "source")
 
     def decide(*changes):

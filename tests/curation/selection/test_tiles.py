@@ -98,7 +98,7 @@ def test_a_window_has_every_statistic_that_is_computed_of_it(clip):
 
 def test_the_poses_of_a_window_do_not_depend_on_the_windows_before_it(clip):
     for x, start in [(100, 0), (100, 3), (100, 6), (100, 33), (100, 20), (104, 23), (104, 200), (104, 229), (104, 270)]:
-        pose, gaps_cm = clip._per_frame.estimate_pose_in_crop(
+        pose, gaps_cm = clip.per_frame.estimate_pose_in_crop(
             CropWindow(x, 0, 1080, 720, "wide", (0, 1280)), (start, start + 30)
         )
         centred = clip.track.record.points[start : start + 30] - [(x + 540) / 1280, 0.5, 0] + [0.5, 0.5, 0]

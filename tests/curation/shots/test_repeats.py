@@ -23,7 +23,7 @@ def recorded(man, path, pictures, frames, crf=23):
 def changes_of(path):
     probed = probe(str(path))
     finder = ChangeFinder((probed.width, probed.height))
-    list(FrameReader(probed)._iter_watched_frames(np.array([0, len(probed.pts_s) - 1]), finder.shape, finder.add))
+    list(FrameReader(probed).iter_watched_frames(np.array([0, len(probed.pts_s) - 1]), finder.shape, finder.add))
     return finder.changes()
 
 

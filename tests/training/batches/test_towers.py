@@ -20,7 +20,7 @@ from faceloom.features.layers.plan import prepare
 from faceloom.managing.repack import repack
 from faceloom.training import run as running
 from faceloom.training.batches.towers import TowerIdentity
-from faceloom.training.checkpoints.release_parts import _copy_tower, _describe_tower_remedy
+from faceloom.training.checkpoints.release_parts import copy_tower, describe_tower_remedy
 from faceloom.training.export import export
 from faceloom.training.run import train
 from faceloom.training.runs.towers import TokenProvenance, check_towers
@@ -217,9 +217,9 @@ def test_the_releases_layout_gets_the_tower_of_the_data_and_not_that_of_its_base
     base = shutil.copytree(made / "model", tmp_path / "base")
     shutil.copytree(made / "b", base / "siglip")
     tower = TowerIdentity(fingerprint_of(made / "a"), str(made / "a"))
-    assert _copy_tower(tmp_path / "out", str(base), [tower])
+    assert copy_tower(tmp_path / "out", str(base), [tower])
     (copy,) = (tmp_path / "out").glob("siglip*/model.safetensors")
     assert copy.read_bytes() == (made / "a/model.safetensors").read_bytes()
     gone = [replace(tower, model="gone")]
-    assert not _copy_tower(tmp_path / "again", str(base), gone)
-    assert "hf download" not in _describe_tower_remedy(tmp_path / "again", gone)
+    assert not copy_tower(tmp_path / "again", str(base), gone)
+    assert "hf download" not in describe_tower_remedy(tmp_path / "again", gone)

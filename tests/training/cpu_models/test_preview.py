@@ -92,8 +92,8 @@ def correlate_views(puppets):
 
 def test_training_gets_each_frame_with_its_own_drawing(puppets, monkeypatch):
     assert correlate_views(puppets) > 0.85
-    place = _views._place_points
-    monkeypatch.setattr(_views, "_place_points", lambda *given: np.roll(place(*given), 2, axis=0))
+    place = _views.place_points
+    monkeypatch.setattr(_views, "place_points", lambda *given: np.roll(place(*given), 2, axis=0))
     assert correlate_views(puppets) < 0.6
 
 

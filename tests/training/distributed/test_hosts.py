@@ -145,7 +145,7 @@ def test_a_network_folder_gets_a_minute_to_show_a_whole_file(tmp_path, monkeypat
         slept.append(seconds)
         (tmp_path / "a").write_text("whole" if sum(slept) >= lag_s else "wh")
 
-    monkeypatch.setattr(checkpoint, "_identify_disk", lambda _: None)
+    monkeypatch.setattr(checkpoint, "identify_disk", lambda _: None)
     monkeypatch.setattr(checkpoint, "time", SimpleNamespace(monotonic=lambda: sum(slept), sleep=sleep))
     assert checkpoint._wait_for_files(tmp_path, {"a": {"bytes": 5}}) == missing
 

@@ -13,7 +13,7 @@ from faceloom.landmarks.drawing import draw
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.derivation.layer_work import BaseSample, Encoded
-from faceloom.shards.index import _encode_index, read_index
+from faceloom.shards.index import encode_index, read_index
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH, decode_field
 from faceloom.shards.video import decode_video
 from faceloom.training.config import EncodeConfig, RenderConfig
@@ -194,7 +194,7 @@ def test_a_sample_recorded_for_another_backend_is_refused(sample: dict[str, Any]
 
 def test_an_index_that_the_dataset_does_not_list_stops_the_run_and_is_named(base: Path) -> None:
     index = index_path(base, 0)
-    index.write_bytes(_encode_index(replace(read_index(index), entries=read_index(index).entries[::-1])))
+    index.write_bytes(encode_index(replace(read_index(index), entries=read_index(index).entries[::-1])))
     with pytest.raises(UserError, match=r"part-00000\.base\.parquet.*faceloom verify"):
         samples_of(prepare(EncodeConfig(), base))
 

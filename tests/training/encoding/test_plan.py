@@ -14,7 +14,7 @@ from faceloom.shards.derivation.layer_ledger import read_outcomes, write_fragmen
 from faceloom.shards.derivation.layer_work import Encoded
 from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_record_path
 from faceloom.training.config import EncodeConfig, EncodeRunConfig
-from faceloom.training.encoding.plan import EncodePlan, _prepare_encode_plan, pool_size, prepare
+from faceloom.training.encoding.plan import EncodePlan, pool_size, prepare, prepare_encode_plan
 from tests.training.datasets import clip, write_base
 from tests.training.tiny import save_vae
 
@@ -219,11 +219,11 @@ def test_a_begun_layer_is_planned_without_its_vae_but_not_with_other_settings(ba
     begin(plan(base, *vae(tiny_vae), layer="latents-away"))
 
     def show(*more):
-        return _prepare_encode_plan(
+        return prepare_encode_plan(
             config.load(EncodeConfig, None, vae(tmp_path / "no", *more)), base, "latents-away", is_shown=True
         )
 
-    assert (show().done, len(show()._lacking)) == ({0}, 1)
+    assert (show().done, len(show().lacking)) == ({0}, 1)
     with pytest.raises(UserError, match=r"run\.threads: 1 → 2"):
         show("run.threads=2")
 

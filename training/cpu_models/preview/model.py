@@ -30,7 +30,7 @@ from faceloom.training.cpu_models.preview.views import (
     find_drawn_face,
 )
 from faceloom.training.encoding.latents import CHANNELS
-from faceloom.training.encoding.pixels import QUARTER, _decode_quarters, _encode_frames
+from faceloom.training.encoding.pixels import QUARTER, decode_quarters, encode_frames
 
 VIEWS_PER_SAMPLE = 4
 """The number of frames of a sample that a training step uses. The first serves as the portrait."""
@@ -203,7 +203,7 @@ class PreviewModel(nn.Module):
             reference: Latents ``[F, 16, h, w]`` whose first frame is the portrait.
             renders: The landmark drawings, ``[4F−3, H, W, 3]``.
         """
-        (quarters,) = _decode_quarters(reference[:1].transpose(0, 1).float().cpu().numpy())
+        (quarters,) = decode_quarters(reference[:1].transpose(0, 1).float().cpu().numpy())
         portrait = np.rint(128 * quarters + 128).clip(0, 255).astype(np.uint8)
         portrait_face, *other_faces = map(find_drawn_face, renders.cpu().numpy())
         frames = [portrait] * len(renders)
@@ -214,7 +214,7 @@ class PreviewModel(nn.Module):
                 move_portrait(portrait, portrait_face.shrink(QUARTER), face.shrink(QUARTER), change)
                 for face, change in face_changes
             ]
-        return torch.from_numpy(_encode_frames(np.array(frames), 1)).transpose(0, 1)[None]
+        return torch.from_numpy(encode_frames(np.array(frames), 1)).transpose(0, 1)[None]
 
 
 def _apply_view_changes(portraits: Tensor, changes: Tensor) -> Tensor:

@@ -23,7 +23,7 @@ from faceloom.training.config import Layout, RenderConfig
 from faceloom.training.cpu_models.preview.model import SHAPE, VIEWS_PER_SAMPLE, pack_views
 from faceloom.training.cpu_models.preview.views import VIEW_SIZE, crop_face_view, draw_face_view, find_drawn_face
 from faceloom.training.encoding.latents import STRIDE
-from faceloom.training.encoding.pixels import QUARTER, _decode_quarters
+from faceloom.training.encoding.pixels import QUARTER, decode_quarters
 
 _OPENING_LANDMARKS = np.array([INNER_LIP_MIDDLES, *(eye.lids[0] for eye in EYES)])
 """The landmarks above and below the opening of the mouth, and of each eye."""
@@ -140,4 +140,4 @@ def _decode_frame(latents: Tensor, frame: int) -> np.ndarray:
     # Fill all four frames of the latent frame with the channels of the wanted one, so that it decodes to that frame
     # alone.
     channels = np.repeat([offset, 4 + offset, 8 + offset, 12 + offset // 2, 14 + offset // 2], [4, 4, 4, 2, 2])
-    return np.asarray(_decode_quarters(latents[:, latent_index, None].float().numpy()[channels])[0])
+    return np.asarray(decode_quarters(latents[:, latent_index, None].float().numpy()[channels])[0])

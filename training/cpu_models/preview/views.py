@@ -32,13 +32,13 @@ _LEFT_EYE = 2
 _NOSE = 3
 # A lip is a tuple of (colour, landmarks) pairs, so ``dict`` of it iterates over its colours. The nose is white or grey.
 _PARTS = {
-    drawing._RIGHT_EYE_COLOUR: (1, _RIGHT_EYE),
-    drawing._LEFT_EYE_COLOUR: (1, _LEFT_EYE),
-    **dict.fromkeys((drawing._WHITE, drawing._GREY), (2, _NOSE)),
-    **dict.fromkeys((drawing._RIGHT_BROW_COLOUR, drawing._LEFT_BROW_COLOUR, *dict(drawing._INNER_UPPER_LIP)), (0, 0)),
-    **dict.fromkeys(dict(drawing._INNER_LOWER_LIP), (1, 0)),
-    **dict.fromkeys(dict(drawing._OUTER_LOWER_LIP + drawing._OUTER_UPPER_LIP), (2, 0)),
-    **dict.fromkeys((drawing._RIGHT_PUPIL_COLOUR, drawing._LEFT_PUPIL_COLOUR), (2, 0)),
+    drawing.RIGHT_EYE_COLOUR: (1, _RIGHT_EYE),
+    drawing.LEFT_EYE_COLOUR: (1, _LEFT_EYE),
+    **dict.fromkeys((drawing.WHITE, drawing.GREY), (2, _NOSE)),
+    **dict.fromkeys((drawing.RIGHT_BROW_COLOUR, drawing.LEFT_BROW_COLOUR, *dict(drawing.INNER_UPPER_LIP)), (0, 0)),
+    **dict.fromkeys(dict(drawing.INNER_LOWER_LIP), (1, 0)),
+    **dict.fromkeys(dict(drawing.OUTER_LOWER_LIP + drawing.OUTER_UPPER_LIP), (2, 0)),
+    **dict.fromkeys((drawing.RIGHT_PUPIL_COLOUR, drawing.LEFT_PUPIL_COLOUR), (2, 0)),
 }
 """Maps each colour of a drawing to its channel in a view, and to the part of the face that it helps to locate (0 for
 none). Both sides of the face use the same channel.

@@ -53,7 +53,7 @@ def _find_first_covered(task: tuple[CuratedSource, CurationConfig, tuple[Occlusi
     source, config, candidates = task
     try:
         # Use the settings and the versions of the weights with which the dataset was measured.
-        cover = Cover(**config.measures[Cover.name])._with_versions(config.weights)
+        cover = Cover(**config.measures[Cover.name]).with_weight_versions(config.weights)
         model = cover.load("cpu")
         with source.open() as probed:
             frame_times_s = probed.pts_s - probed.pts_s[0]

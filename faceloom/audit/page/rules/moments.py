@@ -29,8 +29,8 @@ from typing import Any, Literal, NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from faceloom.audit.cuts import _read_shots, find_cuts
-from faceloom.audit.prediction.block import _CLIP_COLUMNS, _load_canonical_face
+from faceloom.audit.cuts import find_cuts, read_shots
+from faceloom.audit.prediction.block import CLIP_COLUMNS, load_canonical_face
 from faceloom.audit.sheets.evidence import Evidence, Trace, evidence
 from faceloom.audit.sheets.face_paths import FacePath
 from faceloom.audit.sheets.stretch_evidence import Row, evaluate_span_as_window, locate_stretch, narrow_evidence
@@ -175,8 +175,8 @@ class MomentFinder:
         poses = [pose]
         with suppress(UserError):  # The landmarker's model file may be missing.
             poses.append(
-                self._config._head_geometry.fit_poses_in_crop(
-                    points, (width, height), _load_canonical_face(), centre, (filmed_width, filmed_height)
+                self._config.head_geometry.fit_poses_in_crop(
+                    points, (width, height), load_canonical_face(), centre, (filmed_width, filmed_height)
                 )
             )
         curves = [_compute_pose_curve(rule, candidate_pose, meta["fps"]) for candidate_pose in poses]
@@ -237,8 +237,8 @@ class MomentFinder:
         """Read the stored analysis of a clip in the block numbered ``part``, and return the lanes of each of its shots."""
         record = read_record(self._dataset, part)
         tables = read_clip_analyses(self._dataset, part, record, record.tables, [clip_id])[clip_id]
-        row = ClipTable(self._dataset, [part]).find([clip_id], _CLIP_COLUMNS)[clip_id]
-        return list(_read_shots(row, tables, self._config))
+        row = ClipTable(self._dataset, [part]).find([clip_id], CLIP_COLUMNS)[clip_id]
+        return list(read_shots(row, tables, self._config))
 
     def _find_window(self, rule: Rule, stretch: Row, lane: AnalysedLane, span: Span) -> Candidate | None:
         """Reconstruct the window from which a stretch has its value, or return None if there is none.
@@ -342,8 +342,8 @@ class MomentFinder:
             if face is None:
                 angles.append(np.nan)
                 continue
-            pose = self._config._head_geometry.fit_poses_in_crop(
-                face.points[None], census.size, _load_canonical_face(), face.box.centre, census.content[2:]
+            pose = self._config.head_geometry.fit_poses_in_crop(
+                face.points[None], census.size, load_canonical_face(), face.box.centre, census.content[2:]
             )
             angles.append(abs(head_pose_deg(pose)[0, 0]))
         frames = np.searchsorted(lane.sampling.times_s, census.cast.times_s)

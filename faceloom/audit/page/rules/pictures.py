@@ -47,7 +47,7 @@ from faceloom.shards.dataset import index_path
 from faceloom.shards.index import DamageError
 from faceloom.shards.schema import decode_field
 from faceloom.shards.side_tables.receipts import kept_out
-from faceloom.shards.video import _decode_selected_frames
+from faceloom.shards.video import decode_selected_frames
 
 _READ_TIME_LIMIT_S = 30.0
 """How long thumbnails may be read from one source."""
@@ -179,7 +179,7 @@ def _make_sample_thumbnails(
             moment = replace(located.moment, frames=(int(np.abs(times_s - located.times_s[0]).argmin()),))
         moment = moment or guess_moment(rule, num_frames // 2)
 
-        frames = _decode_selected_frames(video, moment.frames)
+        frames = decode_selected_frames(video, moment.frames)
         faces = [
             compute_bounding_box(to_crop(points[frame], meta["source_wh"], meta["crop_xywh"], (1, 1)))
             for frame in moment.frames

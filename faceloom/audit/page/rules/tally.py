@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.arrow.nulls import null_where
-from faceloom.audit.page.histograms import Histogram, _HistogramBuilder
+from faceloom.audit.page.histograms import Histogram, HistogramBuilder
 from faceloom.curation.accounting.account import count_full_seconds
 from faceloom.curation.accounting.spans import Flags, Floats, Ints
 from faceloom.curation.accounting.table import conform_ledger_columns, source_numbers
@@ -219,7 +219,7 @@ class RuleTallyBuilder:
         self._dropped = pa.array(list(dropped), pa.string())
         self._rules = {rule.name: rule for rule in (*rules_under(config), LIPS) if _has_chartable_value(rule)}
         self._limits = {name: float(evaluate(rule.threshold, {}, config)) for name, rule in self._rules.items()}
-        self._histogram_builders = {name: _HistogramBuilder((), countable=False) for name in self._rules}
+        self._histogram_builders = {name: HistogramBuilder((), countable=False) for name in self._rules}
         self.columns = sorted({name for rule in self._rules.values() for name in statistics_in(rule.value)})
         self.tallies: dict[str, RuleTimeTally] = {}
 
@@ -265,7 +265,7 @@ class RuleTallyBuilder:
 
             # There is no chart if the builder has seen no finite value, or if the rule is switched off and its limit is
             # NaN.
-            bins = builder._make_empty_histogram(max_value) if builder._seen and np.isfinite(limit) else None
+            bins = builder.make_empty_histogram(max_value) if builder.seen and np.isfinite(limit) else None
             if bins and bins.low == limit:  # Values that pass a maximum of 0 need a bar on their own side of the limit.
                 bins = replace(bins, low=limit - bins.step, kept=[0, *bins.kept])
             self.tallies[name] = RuleTimeTally(limit, bins, at_most=rule.at_most)

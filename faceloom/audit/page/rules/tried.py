@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, NotRequired, TypedDict
 
 from faceloom.fingerprint import fingerprint
-from faceloom.html.page import _to_script_json
+from faceloom.html.page import to_script_json
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.build_folder import AUDIT_NAME, DATASET_FOLDER
 from faceloom.storage.whole_files import read_bytes, write_atomic
@@ -65,7 +65,7 @@ def write_tried_changes(page: Path, changes: Sequence[TriedChange]) -> None:
     """
     before, tried, after = _split_page(read_bytes(page))
     if tried["changes"] != list(changes):
-        write_atomic(page.absolute(), before + _to_script_json(tried | {"changes": changes}).encode() + after)
+        write_atomic(page.absolute(), before + to_script_json(tried | {"changes": changes}).encode() + after)
 
 
 def _split_page(page: bytes) -> tuple[bytes, dict[str, Any], bytes]:

@@ -319,11 +319,11 @@ def build_timelines(
     packed = pack_timelines(videos, names.replace_keys(table), breakdown, config, dropped_ids)
 
     # With "kept", the page computes how much footage remains under other thresholds. That needs the stretches of every
-    # source, and sliders, which the page of a build (`_fills_shots`) does not have.
+    # source, and sliders, which the page of a build (`fills_shots`) does not have.
     return {
         **_describe_totals(breakdown, packed.examples, config),
         "listed": pack_json(packed.listed),
-        "kept": _pack_kept_stretches(table) if len(videos) == breakdown.sources and not config._fills_shots else None,
+        "kept": _pack_kept_stretches(table) if len(videos) == breakdown.sources and not config.fills_shots else None,
         "chunk": TIMELINES_PER_CHUNK,
         "chunks": packed.chunks,
         "pictures": encoded_pictures,

@@ -29,14 +29,14 @@ from faceloom.curation.pipeline.judged import COLUMNS, SourceFinder
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.revisions import plan_revision
-from faceloom.curation.preflight import _prepare_plan, pool_sizes
+from faceloom.curation.preflight import pool_sizes, prepare_plan
 from faceloom.curation.run import Runner
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.runtime import logs
 from faceloom.runtime.cluster import connect
 from faceloom.shards.contents.clips import ClipTable
-from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, _Revision
+from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, Revision
 from faceloom.shards.decisions.cuts import Row, SourcePieceIndex, list_cuts, read_cuts
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, ReviewDecision, read_decisions
 from faceloom.shards.decisions.replaced import ReplacedRows
@@ -164,7 +164,7 @@ def _check_sources(dataset: Path, rows: list[Row]) -> Iterator[str | None]:
         yield faults[row["path"]]
 
 
-def _curate_pieces(dataset: Path, rows: list[Row], revision: _Revision | None, request: BuildRequest) -> list[str]:
+def _curate_pieces(dataset: Path, rows: list[Row], revision: Revision | None, request: BuildRequest) -> list[str]:
     """Curate the pieces ``rows`` again with their cuts.
 
     Args:
@@ -180,7 +180,7 @@ def _curate_pieces(dataset: Path, rows: list[Row], revision: _Revision | None, r
     # accept that manifest as an addition to the dataset.
     manifest = current().scratch.file(".parquet")
     write_manifest((replace(_as_clip(row), revision=None) for row in rows), manifest)
-    plan = _prepare_plan(config, manifest, dataset, revision=revision, continues=True)
+    plan = prepare_plan(config, manifest, dataset, revision=revision, continues=True)
 
     # The cuts reach the workers together with the stored analysis.
     reusable_analysis = replace(ReusableAnalysis.from_datasets(dataset), cuts=_assign_cuts(dataset, rows))
