@@ -110,7 +110,7 @@ class Runner:
         self._precutter = precutter
         self.earlier = earlier and earlier.for_build(plan.record.fingerprints)
         self._sizes = sizes
-        self._watch = Watch("curate", lease_for_writing(plan.out, "curate"), plan.out, report)
+        self.watch = Watch("curate", lease_for_writing(plan.out, "curate"), plan.out, report)
         """Holds the lease and displays the progress. Its ``check`` raises if another driver has taken over."""
         self.progress = Progress(clips=plan.record.manifest.clips, decided=_count_committed_clips(plan))
         self.progress.pool_names = {"flow": name_flow_pool(plan.config.flow)}
@@ -136,11 +136,11 @@ class Runner:
         Raises:
             UserError: If another driver is working on this output, workers cannot start, or the output cannot be written.
         """
-        with self._watch:
-            self._run()
+        with self.watch:
+            self.run_supervised()
         return self.progress
 
-    def _run(self) -> None:
+    def run_supervised(self) -> None:
         """Clean up after earlier runs, process the remaining blocks and seal the dataset. The caller holds the lease."""
         plan = self.plan
 
@@ -178,17 +178,17 @@ class Runner:
         # Blocks of earlier manifests that were never written become empty blocks.
         for block in plan.never_written:
             run_task_with_retries(partial(self.write, block, [], []))
-        self._process_blocks()
+        self.process_blocks()
         seal_dataset(plan, self.written)
 
-    def _process_blocks(self) -> None:
+    def process_blocks(self) -> None:
         """Run the engine on the remaining blocks, together with the measure pool if there is one."""
         if num_blocks_left := self.plan.blocks_left:
             self._writes_here = num_blocks_left == 1 and has_own_cluster() and not is_remote(self.plan.out)
             self.measuring = self._measure_service()
             with self.measuring or nullcontext():
                 self.engine().run()
-        self._watch.check()
+        self.watch.check()
         self._remove_unfinished_writes()  # A writer may have died with its node.
 
     def _remove_unfinished_writes(self) -> None:
@@ -213,7 +213,7 @@ class Runner:
         """Report the progress, including that of the measure pool."""
         if self.measuring is not None:
             self.measuring.add_to_progress(progress)
-        self._watch.report(progress)
+        self.watch.report(progress)
 
     def engine(self) -> Engine[Clip, Decision]:
         """Create the engine with its pools, without starting it."""
@@ -294,7 +294,7 @@ class Runner:
         return create_engine(
             self,
             (face_pool, flow_pool)[:num_pools],
-            self._blocks(),
+            self.blocks(),
             item_mib=SAMPLE_MIB,
             held_mib=run.held_mib,
             where=str(self.plan.out),
@@ -314,7 +314,7 @@ class Runner:
         del deputy.plan, deputy.earlier, deputy.measuring, deputy.written, deputy.open_ids
         return deputy
 
-    def _reopen(self, block: int) -> None:
+    def reopen(self, block: int) -> None:
         """Note that another node may already have written files of ``block``."""
         self._attempted.add(block)
 
@@ -342,7 +342,7 @@ class Runner:
             return dataclasses.replace(decision, installation=self.installation)
         return decision
 
-    def _blocks(self) -> Iterator[tuple[int, list[Clip]]]:
+    def blocks(self) -> Iterator[tuple[int, list[Clip]]]:
         """Yield the number and the clips of each remaining block, and add their durations to the progress if known."""
         seconds_by_block = self.plan.clip_seconds_by_block()
         self.progress.footage_s = sum(float(clip_seconds.sum()) for clip_seconds in seconds_by_block.values())
@@ -396,7 +396,7 @@ class Runner:
         Raises:
             UserError: If another driver has taken over the lease. Nothing is written then.
         """
-        self._watch.check()
+        self.watch.check()
         root, config, run_fingerprint, encoder_fingerprint = self.output
         decisions, samples = _drop_duplicate_windows([*map(self._tag_with_installation, decisions)], samples)
 
@@ -451,7 +451,7 @@ class Runner:
         """
         clip = decision.clip
         failure = _get_failure(decision)
-        self._watch.spent(decision.wall_s)
+        self.watch.spent(decision.wall_s)
 
         # A run that reuses an earlier build loads a model only when a draft needs it, so a failure to load it arrives
         # in a decision.
@@ -461,9 +461,9 @@ class Runner:
             self.progress.retries["fetch"] += decision.retries
         if decision.of_clip is None:
             self.progress.decided_s += self.undecided_s.pop(clip.clip_id, 0.0)
-            self._watch.metrics.footage(decision.statistics.get("duration_s", 0.0))
+            self.watch.metrics.footage(decision.statistics.get("duration_s", 0.0))
         if failure is not None:
-            self._watch.failed(clip.clip_id, clip.source_key, failure)
+            self.watch.failed(clip.clip_id, clip.source_key, failure)
 
     def committed(self, block: int, shard_bytes: WrittenBlock | int) -> None:
         """Keep a committed block's checksums for sealing the dataset, and update the progress and the metrics.
@@ -478,7 +478,7 @@ class Runner:
             self.reused.update(shard_bytes.reused or ReuseTally())
             self.written[block] = shard_bytes._replace(reused=None)
             shard_bytes = shard_bytes.shard.bytes
-        self._watch.metrics.committed(shard_bytes)
+        self.watch.metrics.committed(shard_bytes)
 
 
 def _get_failure(decision: Decision) -> Failure | None:

@@ -120,7 +120,7 @@ class LayerRecord(SealedRecord):
         base: The checksum of the ``dataset.json`` that the layer was made from.
     """
 
-    _readable_versions = (SCHEMA_VERSION, OWN_LAYER_VERSION)
+    readable_versions = (SCHEMA_VERSION, OWN_LAYER_VERSION)
 
     layer: str
     complete: bool

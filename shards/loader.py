@@ -122,7 +122,7 @@ class Loader:
         pin_memory: bool | None = None,
     ) -> None:
         _check_plan(datasets, plan)
-        self._check_fields(datasets)
+        self.check_fields(datasets)
         self._arrays = list_nonempty_datasets(datasets)[0].arrays
         self._datasets = tuple(datasets)
 
@@ -134,8 +134,8 @@ class Loader:
         }
         self._plan = plan
         self.global_batch = global_batch
-        self._rank = rank
-        self._world = world
+        self.rank = rank
+        self.world = world
         self._positions = rank_positions(consumed, global_batch, rank, world)
         self.gaps = self.poll_gaps()
         """For each dataset, what had been taken down when the pending batches were submitted."""
@@ -143,9 +143,9 @@ class Loader:
         """The indices of the datasets whose samples were all taken down."""
         self.consumed = consumed
         self._limit = DamageLimit(max_damaged_share)
-        self._memory = _BatchMemory(torch.cuda.is_available() if pin_memory is None else pin_memory)
+        self.memory = _BatchMemory(torch.cuda.is_available() if pin_memory is None else pin_memory)
         local_batch = global_batch // world
-        sample_nbytes = self._estimate_sample_nbytes()
+        sample_nbytes = self.estimate_sample_nbytes()
         self._num_prefetch_batches = min(
             max(1, prefetch_mib * 2**20 // (local_batch * sample_nbytes)), _MAX_PREFETCH_BATCHES
         )
@@ -155,18 +155,18 @@ class Loader:
         self._pending: deque[PendingBatch] = deque()
         if any(dataset.is_remote for dataset in datasets):
             threads *= _REMOTE_THREAD_FACTOR
-        self._pool: ThreadPoolExecutor | None = ThreadPoolExecutor(threads, thread_name_prefix="shards-loader")
+        self.pool: ThreadPoolExecutor | None = ThreadPoolExecutor(threads, thread_name_prefix="shards-loader")
 
     def __iter__(self) -> Iterator[dict[str, Any]]:
         return self
 
     def __next__(self) -> dict[str, Any]:
-        if self._pool is None:
+        if self.pool is None:
             raise RuntimeError("this loader is closed")
         try:
             while True:
                 while len(self._pending) <= self._num_prefetch_batches:
-                    self._pending.append(self._submit_batch(next(self._positions)))
+                    self._pending.append(self.submit_batch(next(self._positions)))
                 pending = self._pending.popleft()
                 damages = [messages for row in pending.rows if (messages := row.result())]
 
@@ -205,9 +205,9 @@ class Loader:
 
     def close(self) -> None:
         """End the threads and drop the batches that were read ahead."""
-        if self._pool is not None:
-            self._pool.shutdown(wait=True, cancel_futures=True)
-            self._pool = None
+        if self.pool is not None:
+            self.pool.shutdown(wait=True, cancel_futures=True)
+            self.pool = None
             self._pending.clear()
 
     def __enter__(self) -> "Loader":
@@ -216,7 +216,7 @@ class Loader:
     def __exit__(self, *_: type[BaseException] | BaseException | TracebackType | None) -> None:
         self.close()
 
-    def _check_fields(self, datasets: Sequence[ShardedDataset]) -> None:
+    def check_fields(self, datasets: Sequence[ShardedDataset]) -> None:
         """Raise :class:`UserError` unless the non-empty datasets have the same fields, with the same dtypes and shapes."""
         first, *others = list_nonempty_datasets(datasets)
         for other in others:
@@ -234,7 +234,7 @@ class Loader:
                         f"{other.root}; one batch cannot contain both: build the datasets with the same configuration"
                     )
 
-    def _estimate_sample_nbytes(self) -> int:
+    def estimate_sample_nbytes(self) -> int:
         """Return the largest of the datasets' mean sample sizes."""
         return max(dataset.sample_nbytes for dataset in self._datasets)
 
@@ -249,11 +249,11 @@ class Loader:
                 row.cancel()
         self.gaps = self.poll_gaps()
         self.consumed = consumed
-        self._positions = rank_positions(consumed, self.global_batch, self._rank, self._world)
+        self._positions = rank_positions(consumed, self.global_batch, self.rank, self.world)
 
-    def _submit_batch(self, positions: range) -> "PendingBatch":
+    def submit_batch(self, positions: range) -> "PendingBatch":
         """Allocate a batch, and submit one task per position that reads a sample into its row."""
-        assert self._pool is not None
+        assert self.pool is not None
         batch: dict[str, Any] = {
             "__key__": [""] * len(positions),
             "__position__": torch.arange(positions.start, positions.stop),
@@ -262,18 +262,15 @@ class Loader:
         for name in self._datasets[0].fields:
             if name in self._arrays:
                 dtype, shape = self._arrays[name]
-                batch[name], buffers[name] = self._memory.tensor(len(positions), dtype, shape)
+                batch[name], buffers[name] = self.memory.tensor(len(positions), dtype, shape)
             else:
                 batch[name] = [None] * len(positions)
         return PendingBatch(
             batch,
-            [
-                self._pool.submit(self._fill_row, batch, buffers, row, position)
-                for row, position in enumerate(positions)
-            ],
+            [self.pool.submit(self.fill_row, batch, buffers, row, position) for row, position in enumerate(positions)],
         )
 
-    def _fill_row(
+    def fill_row(
         self, batch: dict[str, Any], buffers: Mapping[str, npt.NDArray[np.uint8]], row: int, position: int
     ) -> list[str]:
         """Read the sample at ``position`` into one row of a batch, or a replacement if it is damaged or was taken down.
@@ -305,7 +302,7 @@ class Loader:
 
                 # Bypass the substitute that the dataset would choose for a removed sample, so that the plan chooses it.
                 try:
-                    dataset.read_without_fallback(draw.sample, partial(self._read_row, dataset, batch, buffers, row))
+                    dataset.read_without_fallback(draw.sample, partial(self.read_row, dataset, batch, buffers, row))
                     return damages
                 except TakenDown:
                     continue
@@ -322,7 +319,7 @@ class Loader:
             self._emptied_datasets.add(dataset_index)
         raise make_all_taken_down_error(self._datasets)
 
-    def _read_row(
+    def read_row(
         self, dataset: ShardedDataset, batch: dict[str, Any], rows: Mapping[str, Any], row: int, sample: int, /
     ) -> None:
         """Read the clip id and all fields of sample number ``sample`` into one row of ``batch``.

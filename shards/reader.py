@@ -133,20 +133,20 @@ class ShardedDataset:
         files = DatasetFiles(root, cache)
 
         # Find the layer that each field is read from. Flow and face tokens go to an added layer, if there is one.
-        self._names = {
+        self.names = {
             field: resolve_own_field(files.root, field, files.has_layer)
             or FieldName.resolve(field, files.has_layer, ignore)
             for field in fields
         }
-        self._fields = tuple(self._names)
-        if not self._names:
+        self.requested_fields = tuple(self.names)
+        if not self.names:
             raise UserError(f"no fields to read from {root}; pass at least one")
-        layers = list(dict.fromkeys(name.layer for name in self._names.values()))
+        layers = list(dict.fromkeys(name.layer for name in self.names.values()))
 
         # `meta.json` must describe the flow that is read with it, so this field is needed although it was not
         # requested.
-        if FLOW_LAYER in layers and "meta.json" in self._names:
-            self._names[_FLOW_META] = FieldName.parse(_FLOW_META)
+        if FLOW_LAYER in layers and "meta.json" in self.names:
+            self.names[_FLOW_META] = FieldName.parse(_FLOW_META)
 
         # A resumed run sees the dataset as it was when the run began, and skips the samples that it skipped then.
         saved_skips = None if resuming is None else resuming.get(skipped.LEFT_OUT_KEY, {})
@@ -158,29 +158,29 @@ class ShardedDataset:
 
         # `join.latest` is the dataset's checksum now, which differs from `join.base` if it has changed since the run
         # began.
-        self._watch = TakedownWatcher(
+        self.watch = TakedownWatcher(
             files.root, join.base, seen=join.latest, gaps=join.gaps, looked=loaded_at, cache=cache
         )
         self.join = join.without(skipped.find_skipped_samples(join, leave_out=leave_out, begun=saved_skips))
 
         # Without the name, a resumed run would work out anew which samples training leaves out, and would take the
         # dataset as it was before its first recorded change. `has_history` says that the run began after such a change.
-        self._is_named = leave_out or join.has_history
+        self.is_named = leave_out or join.has_history
         """Whether a loader's state must name this dataset's checksum even if no sample is skipped."""
         # A build marks its dataset as complete before it adds captions and finds people and copies. Warn if it has
         # stopped in between.
         warn_of_missing_steps(files.root, join.latest)
-        self._initialise_reading()
+        self.initialise_reading()
 
-    def _initialise_reading(self) -> None:
+    def initialise_reading(self) -> None:
         """Set up the state for reading, warn about excluded samples, and find the dtypes and shapes of the arrays."""
         self._ends = list(accumulate(self.shard_sizes))
         """The cumulative shard sizes: for each shard, the number of the first sample after it."""
         self._thread = threading.local()
-        self._reset_open_files()
+        self.reset_open_files()
         if self.excluded_count:
             self._report_excluded()
-        self.arrays, self.sample_nbytes = self._watch.read_with_retry(lambda _: self._inspect_first_shard())
+        self.arrays, self.sample_nbytes = self.watch.read_with_retry(lambda _: self._inspect_first_shard())
 
     arrays: Mapping[str, tuple[torch.dtype, tuple[int, ...]]]
     """The dtype and shape of each field that is an array, taken from the first shard that opens and has a sample left."""
@@ -197,7 +197,7 @@ class ShardedDataset:
     @property
     def fields(self) -> tuple[str, ...]:
         """The fields of a sample, as they were requested."""
-        return self._fields
+        return self.requested_fields
 
     @property
     def digest(self) -> str:
@@ -236,7 +236,7 @@ class ShardedDataset:
         The result is empty if a resumed run needs neither. See :data:`UNNAMED`.
         """
         skipped_by_part = {part.base.part: part.skipped for part in self.join.parts if part.skipped}
-        return skipped.serialise_skipped(self.join.base, skipped_by_part) if skipped_by_part or self._is_named else {}
+        return skipped.serialise_skipped(self.join.base, skipped_by_part) if skipped_by_part or self.is_named else {}
 
     @property
     def is_remote(self) -> bool:
@@ -262,7 +262,7 @@ class ShardedDataset:
         """Read the clip id and all requested fields of sample ``i`` into a new dictionary."""
         sample: dict[str, Any] = {"__key__": self.key(i)}
         with self.prefetch_sample(i):
-            for field in self._fields:
+            for field in self.requested_fields:
                 shape = self.shape(i, field)
                 if shape is None:
                     sample[field] = self.read_file(i, field)
@@ -273,7 +273,7 @@ class ShardedDataset:
 
     def key(self, i: int) -> str:
         """Return the clip id of sample ``i``. Raise :class:`DamageError` if its shard cannot be opened."""
-        shard, row = self.read_with_fallback(i, self._locate)
+        shard, row = self.read_with_fallback(i, self.locate)
         return shard.keys[row]
 
     def shape(self, i: int, field: str) -> tuple[int, ...] | None:
@@ -282,7 +282,7 @@ class ShardedDataset:
         Raises:
             DamageError: If the sample's shard cannot be opened.
         """
-        shard, row = self.read_with_fallback(i, self._locate)
+        shard, row = self.read_with_fallback(i, self.locate)
         return shard.fields[field].shape(row)
 
     def read_into(self, i: int, field: str, out: torch.Tensor | memoryview | npt.NDArray[Any]) -> None:
@@ -304,7 +304,7 @@ class ShardedDataset:
         Raises:
             DamageError: If the member is damaged. The message names the file and the member.
         """
-        return self.read_with_fallback(i, lambda number: self._read_file(number, field))
+        return self.read_with_fallback(i, lambda number: self.read_stored_file(number, field))
 
     def read_with_fallback(self, i: int, read: Callable[[int], _T]) -> _T:
         """Return ``read(i)``, or call ``read`` with the number of a substitute if sample ``i`` was taken down.
@@ -318,12 +318,12 @@ class ShardedDataset:
         # takedowns.
         if hasattr(self._thread, "is_reading"):
             return read(i)
-        for number in chain([i], self._draw_stand_ins(i)):
+        for number in chain([i], self.draw_stand_ins(i)):
             with contextlib.suppress(TakenDown):
                 return self.read_without_fallback(number, read)
         raise make_all_taken_down_error([self])
 
-    def _draw_stand_ins(self, i: int) -> Iterator[int]:
+    def draw_stand_ins(self, i: int) -> Iterator[int]:
         """Yield the numbers of all other samples, in the fixed order in which they substitute for sample ``i``."""
         sample_number = int(i) % len(self)
         yield from draw_numbers(len(self), sample_number, "stand-in", sample_number)
@@ -336,13 +336,13 @@ class ShardedDataset:
         """
         self._thread.is_reading = True
         try:
-            return self._watch.read_with_retry(lambda _: read(i))
+            return self.watch.read_with_retry(lambda _: read(i))
         finally:
             del self._thread.is_reading
 
     def poll_gaps(self) -> TakedownGaps:
         """Return what takedowns have removed. The result is a new object if earlier reads may be out of date."""
-        self._watch.poll_gaps()
+        self.watch.poll_gaps()
         return self._refresh_join().gaps
 
     def _refresh_join(self) -> Join:
@@ -351,19 +351,19 @@ class ShardedDataset:
             # The other locks may be held by the parent's threads, which do not exist in this process.
             with _AFTER_FORK_LOCK:
                 if os.getpid() != self._process:
-                    self._reset_open_files()
-        if self.join.gaps is not self._watch.gaps:
+                    self.reset_open_files()
+        if self.join.gaps is not self.watch.gaps:
             with self._lock:
-                if self.join.gaps is not (gaps := self._watch.gaps):
+                if self.join.gaps is not (gaps := self.watch.gaps):
                     self._close_shards()
                     self.join = replace(self.join, gaps=gaps)
         return self.join
 
-    def _read_file(self, i: int, field: str) -> Any:
+    def read_stored_file(self, i: int, field: str) -> Any:
         """Read a field that is not an array, and decode it if it is JSON. ``meta.json`` is amended for the added layers."""
         data = self._read_member(i, field, None).tobytes()
         if field == "meta.json":
-            flow = self.read_file(i, _FLOW_META) if _FLOW_META in self._names else None
+            flow = self.read_file(i, _FLOW_META) if _FLOW_META in self.names else None
             return amended_meta(json.loads(data), flow, TOKENS_LAYER in self.join.layers)
         return json.loads(data) if field.endswith(".json") else data
 
@@ -373,10 +373,10 @@ class ShardedDataset:
         Args:
             target: The buffer for an array's values. If None, the whole member is returned in a new buffer.
         """
-        shard, row = self._locate(i)
+        shard, row = self.locate(i)
         if not self.is_remote:
             return shard.fields[field].read(
-                row, target, partial(_fill_from_tar, shard.local[self._names[field].layer]())
+                row, target, partial(_fill_from_tar, shard.local[self.names[field].layer]())
             )
 
         # Use what `prefetch_sample` has fetched for this thread, or else fetch this field alone.
@@ -393,7 +393,7 @@ class ShardedDataset:
         """
         key = (threading.get_ident(), i)
         if self.is_remote:
-            self._fetched[key] = self._fetch_members(i, self._names)
+            self._fetched[key] = self._fetch_members(i, self.names)
         try:
             yield
         finally:
@@ -404,8 +404,8 @@ class ShardedDataset:
 
         Neighbouring members share a request, and the requests run concurrently.
         """
-        shard, row = self._locate(i)
-        members_by_field = {field: (self._names[field].layer, shard.fields[field].member(row)) for field in fields}
+        shard, row = self.locate(i)
+        members_by_field = {field: (self.names[field].layer, shard.fields[field].member(row)) for field in fields}
 
         # Each request is a layer and a run of neighbouring members in its tar.
         requests = [
@@ -433,7 +433,7 @@ class ShardedDataset:
             raise
         return {field: data_by_layer[layer][member] for field, (layer, member) in members_by_field.items()}
 
-    def _locate(self, i: int) -> tuple["OpenShard", int]:
+    def locate(self, i: int) -> tuple["OpenShard", int]:
         """Return the open shard that holds sample ``i``, and the sample's row in it.
 
         Raises:
@@ -475,7 +475,7 @@ class ShardedDataset:
                 damage_messages = self._damaged
                 open_tar = self._open_tar
             try:
-                shard = self._open_shard(join, number, open_tar)
+                shard = self.open_shard(join, number, open_tar)
             except DamageError as error:
                 with self._lock:
                     damage_messages[number] = str(error)
@@ -486,7 +486,7 @@ class ShardedDataset:
                     shards.popitem(last=False)
             return shard
 
-    def _open_shard(
+    def open_shard(
         self, join: Join, number: int, open_tar: Callable[[tuple[str, ...], str], "_OpenTar"]
     ) -> "OpenShard":
         """Read the indexes of shard ``number``, join its layers by clip id, and open its tars or prepare to fetch from
@@ -500,7 +500,7 @@ class ShardedDataset:
         """
         part = join.parts[number]
         fields_by_layer = {
-            layer: [name.field for name in self._names.values() if name.layer == layer] for layer in part.files
+            layer: [name.field for name in self.names.values() if name.layer == layer] for layer in part.files
         }
         rows_by_layer = {layer: join.rows(file, fields_by_layer[layer]) for layer, file in part.files.items()}
 
@@ -520,7 +520,7 @@ class ShardedDataset:
             field: _OpenField(
                 tar_names[name.layer], rows_by_layer[name.layer].fields[name.field], keys, tar_rows[name.layer]
             )
-            for field, name in self._names.items()
+            for field, name in self.names.items()
         }
         shard = OpenShard(
             number, keys, fields, {}, {}, {row for row, key in enumerate(keys) if join.gaps.is_removed(key)}
@@ -590,7 +590,7 @@ class ShardedDataset:
             raise first_error
         return {}, 0
 
-    def _reset_open_files(self) -> None:
+    def reset_open_files(self) -> None:
         """Create new locks and forget all open files. A tar's descriptor is closed once no thread reads it any more."""
         self._lock = threading.Lock()
         self._opening = [threading.Lock() for _ in range(_NUM_OPENING_LOCKS)]
@@ -611,12 +611,12 @@ class ShardedDataset:
     def __getstate__(self) -> dict[str, Any]:
         return {
             name: self.__dict__[name]
-            for name in ("_names", "_fields", "join", "_watch", "_is_named", "_ends", "arrays", "sample_nbytes")
+            for name in ("names", "requested_fields", "join", "watch", "is_named", "_ends", "arrays", "sample_nbytes")
         }
 
     def __setstate__(self, state: dict[str, Any]) -> None:
         self.__dict__.update(state, _thread=threading.local())
-        self._reset_open_files()
+        self.reset_open_files()
 
 
 def make_all_taken_down_error(datasets: Sequence[ShardedDataset]) -> UserError:

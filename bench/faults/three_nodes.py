@@ -65,7 +65,7 @@ _KEYS = {"AWS_ACCESS_KEY_ID": ACCESS_KEY, "AWS_SECRET_ACCESS_KEY": SECRET_KEY}
 _TOO_LATE = "a kill came too late; give more --footage"
 _EXPIRED_S = 30.0
 _ELSEWHERE = (
-    "from faceloom.host import _processes; _processes.identify_machine = lambda: 'elsewhere'; "
+    "from faceloom.host import processes; processes.identify_machine = lambda: 'elsewhere'; "
     "from faceloom.cli import main; main()"
 )
 

@@ -63,7 +63,8 @@ class WithoutRaft(FlowEstimator):
         self.config = FlowConfig.model_validate(GPU_FLOW_SETTINGS | {"subtract_camera": True})
         self.device, self.dtype = torch.device("meta"), "fp32"
 
-    def _run_raft(self, frames: np.ndarray) -> Iterator[np.ndarray]:
+    def run_raft(self, frames: np.ndarray) -> Iterator[np.ndarray]:
+        """Yield random flow, without running a model."""
         # Smooth like real flow, because noise takes longer to threshold.
         coarse = np.random.default_rng(0).standard_normal((8, 12, 2), np.float32)
         return repeat(cv2.resize(coarse, frames.shape[2:0:-1]), len(frames) - 1)

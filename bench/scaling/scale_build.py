@@ -92,7 +92,7 @@ def main() -> None:
         run.FaceWorker = run.FlowWorker = ray.remote(worker)
         stills._run_task = search_without_pixels
         if given.by_block:
-            run.Runner._process_blocks = lambda runner: _run_by_block(runner, worker)
+            run.Runner.process_blocks = lambda runner: _run_by_block(runner, worker)
             aside._MAX_DRIVER_BYTES, sorting.offload_if_large, card.offload_if_large = 0, _time_aside, _time_aside
             if given.target and not given.stills:
                 update.update_stills = _only_cast
@@ -157,7 +157,7 @@ def _write_videos(folder: Path, count: int) -> None:
 
 
 def _build(request: BuildRequest, meter: Meter) -> dict[str, object]:
-    announce, decide = StepDisplay.announce, run.Runner._process_blocks
+    announce, decide = StepDisplay.announce, run.Runner.process_blocks
 
     def announce_step(display: StepDisplay, step: BuildStep) -> None:
         meter.begin("plan" if step is BuildStep.CURATE else step.name.lower())
@@ -168,7 +168,7 @@ def _build(request: BuildRequest, meter: Meter) -> dict[str, object]:
         decide(runner)
         meter.begin("seal")
 
-    StepDisplay.announce, run.Runner._process_blocks = announce_step, decide_blocks
+    StepDisplay.announce, run.Runner.process_blocks = announce_step, decide_blocks
     with request.out.with_name("output.txt").open("a") as output:
         result = BuildRunner(request, Console(file=output)).run()
     meter.begin("")

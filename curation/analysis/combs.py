@@ -160,7 +160,7 @@ class _InterlacingWatcher:
 
     def watched_part(self) -> SourceSegment:
         """Return the part with hooks that inspect its frames, and raise :class:`Combed` if they are interlaced."""
-        return replace(self._part, probed=replace(self._part.probed, lookout=self._inspect_frame, lend=self.lend))
+        return replace(self._part, probed=replace(self._part.probed, lookout=self._inspect_frame, lend=self._lend))
 
     def decombed_part(self) -> SourceSegment:
         """Return the part, with a deinterlacing plan if it needs one. Frames that were not inspected yet are decoded now."""

@@ -27,7 +27,7 @@ class CustomFlowEstimator(FlowEstimator):
         self.quick = False
         self._network = network
 
-    def _run_raft(self, frames: np.ndarray) -> Iterator[np.ndarray]:
+    def run_raft(self, frames: np.ndarray) -> Iterator[np.ndarray]:
         """Yield the user's flow for each pair of consecutive frames, as float32 ``[H, W, 2]``."""
         for pair in pairwise(frames):
             yield _run_network(self._network, pair, (*frames.shape[1:3], 2), np.float32)

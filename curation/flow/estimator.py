@@ -217,7 +217,7 @@ class FlowEstimator:
         if self.config.every > 1:
             flows = self._iter_interpolated_flows(frames, camera_flows)
         else:
-            flow_pairs = zip(self._run_raft(frames), camera_flows, strict=True)
+            flow_pairs = zip(self.run_raft(frames), camera_flows, strict=True)
             flows = (flow if camera_flow is None else flow - camera_flow for flow, camera_flow in flow_pairs)
         for flow, camera_flow in zip(flows, camera_flows, strict=True):
             yield flow if camera_flow is None else zero_border_flow(flow, camera_flow), camera_flow
@@ -237,7 +237,7 @@ class FlowEstimator:
         ]
         height, width = frames.shape[1:3]
         greys = [cv2.cvtColor(frame, cv2.COLOR_RGB2GRAY) for frame in frames]
-        flows = self._run_raft(np.stack([_pad_for_raft(frames[index]) for index in keyframes]))
+        flows = self.run_raft(np.stack([_pad_for_raft(frames[index]) for index in keyframes]))
         for (start, stop), flow in zip(pairwise(keyframes), flows, strict=True):
             residual_flow = flow
             stabilised = greys[start + 1 : stop + 1]
@@ -253,7 +253,7 @@ class FlowEstimator:
             ):
                 yield pair_flow[:height, :width]
 
-    def _run_raft(self, frames: np.ndarray) -> Iterator[np.ndarray]:
+    def run_raft(self, frames: np.ndarray) -> Iterator[np.ndarray]:
         """Yield RAFT's flow, float32 ``[H, W, 2]``, for each pair of consecutive ``frames``, at their size."""
         import torch
 

@@ -2,7 +2,7 @@
 
 A *measure* is a plug-in that scores *windows*, which are a few seconds of one face that may become a training sample.
 Each :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``self.loaded`` is
-the result of ``load``, and ``self._own_versions`` locates the chosen version of the weights that come with Faceloom.
+the result of ``load``, and ``self.weight_versions`` locates the chosen version of the weights that come with Faceloom.
 """
 
 import numpy as np
@@ -41,11 +41,11 @@ class Acoustics(Measure):
 
     def weight_hashes(self) -> list[str]:
         """Return the hash of the music detector's weights."""
-        return [file_sha256(self._own_versions.locate("music"))]
+        return [file_sha256(self.weight_versions.locate("music"))]
 
     def load(self, device: str) -> dict[str, np.ndarray]:
         """Load the music detector's weights."""
-        return read_weights(self._own_versions.locate("music"))
+        return read_weights(self.weight_versions.locate("music"))
 
     def __call__(self, window: Window) -> dict[str, float | None]:
         """Return the music score, signal-to-noise ratio and bandwidth of the window's audio.

@@ -156,7 +156,7 @@ class Measure(Section):
         return loaded_measure
 
     @property
-    def _own_versions(self) -> WeightsConfig:
+    def weight_versions(self) -> WeightsConfig:
         """The versions of Faceloom's own weights to load. They are settings of the run, because several measures share
         them.
         """
@@ -164,7 +164,7 @@ class Measure(Section):
 
     def with_weight_versions(self, versions: WeightsConfig) -> Self:
         """Return a copy that loads these versions of Faceloom's own weights, or the measure itself if it already does."""
-        if versions == self._own_versions:
+        if versions == self.weight_versions:
             return self
         updated_measure = self.model_copy()
         vars(updated_measure)["_chosen_versions"] = versions

@@ -5,7 +5,7 @@ This one applies a linear classifier to the DINOv2 features of each image patch.
 
 A :class:`SourceWindow` is read from the source video during curation; any other window is a stored sample. The
 :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``self.loaded`` is the
-result of ``load``, and ``self._own_versions`` locates the chosen version of the weights that come with Faceloom.
+result of ``load``, and ``self.weight_versions`` locates the chosen version of the weights that come with Faceloom.
 """
 
 from collections.abc import Callable
@@ -43,7 +43,7 @@ class Company(Measure):
 
     def weight_hashes(self) -> list[str]:
         """Return the hashes of the DINOv2 model and of the linear classifier."""
-        return [*super().weight_hashes(), file_sha256(self._own_versions.locate("company"))]
+        return [*super().weight_hashes(), file_sha256(self.weight_versions.locate("company"))]
 
     def load(self, device: str) -> Callable[[np.ndarray], float]:
         """Return a function that maps a frame to the fraction of its patches that show people in the background.
@@ -51,7 +51,7 @@ class Company(Measure):
         ``python -m bench.company`` fits the classifier's weights.
         """
         encode_patches = load_patch_encoder()
-        classifier = np.load(self._own_versions.locate("company"), allow_pickle=False)
+        classifier = np.load(self.weight_versions.locate("company"), allow_pickle=False)
         return lambda frame: measure_company_fraction(encode_patches(frame), classifier)
 
     def __call__(self, window: Window) -> dict[str, float | None]:

@@ -8,7 +8,7 @@ its ``record`` holds the landmarks as fractions of the uncropped frame. Any othe
 only cropped frames, and no shot.
 
 The :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``self.loaded`` is
-the result of ``load``, and ``self._own_versions`` locates the chosen version of the weights that come with Faceloom.
+the result of ``load``, and ``self.weight_versions`` locates the chosen version of the weights that come with Faceloom.
 """
 
 from collections.abc import Iterator, Mapping
@@ -54,11 +54,11 @@ class Cover(Measure):
 
     def weight_hashes(self) -> list[str]:
         """Return the hashes of the DINOv2 model and of the weights that were fitted on its features."""
-        return [*super().weight_hashes(), file_sha256(self._own_versions.locate("covers"))]
+        return [*super().weight_hashes(), file_sha256(self.weight_versions.locate("covers"))]
 
     def load(self, device: str) -> CoverFinder:
         """Load the occlusion detector."""
-        return CoverFinder(model_path(DINO_FILE, "measures.cover"), self._own_versions.locate("covers"))
+        return CoverFinder(model_path(DINO_FILE, "measures.cover"), self.weight_versions.locate("covers"))
 
     def __call__(self, window: Window) -> dict[str, float]:
         """Return for how many seconds the mouth or the eyes are hidden, as the statistic ``time_s``.

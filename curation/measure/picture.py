@@ -9,7 +9,7 @@ much of it.
 A :class:`SourceWindow` is read from the source video during curation, and its ``record`` holds the landmarks as
 fractions of the uncropped frame. Any other window is a stored sample, which has only cropped frames. Each
 :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``self.loaded`` is the
-result of ``load``, and ``self._own_versions`` locates the chosen version of the weights that come with Faceloom.
+result of ``load``, and ``self.weight_versions`` locates the chosen version of the weights that come with Faceloom.
 """
 
 from collections.abc import Iterable, Mapping
@@ -115,11 +115,11 @@ class Picture(Measure):
 
     def weight_hashes(self) -> list[str]:
         """Return the hash of the quality model, which comes with Faceloom."""
-        return [file_sha256(self._own_versions.locate("picture"))]
+        return [file_sha256(self.weight_versions.locate("picture"))]
 
     def load(self, device: str) -> dict[str, np.ndarray]:
         """Load the quality model's weights as float32."""
-        weights = load_file(self._own_versions.locate("picture"))
+        weights = load_file(self.weight_versions.locate("picture"))
         return {name: values.astype(np.float32) for name, values in weights.items()}
 
     def __call__(self, window: Window) -> dict[str, float | None]:

@@ -12,7 +12,7 @@ None passes. ``setting_effects`` says what each other setting does, and which st
 ``exclude_if`` leaves a value out of a dataset's record of its settings, so that the record matches those of releases
 that lacked the setting.
 
-``self.loaded`` is the result of ``load``, and ``self._own_versions`` holds the chosen versions of the weights that come
+``self.loaded`` is the result of ``load``, and ``self.weight_versions`` holds the chosen versions of the weights that come
 with Faceloom. ``shot.hearing`` is the file, track and channel that have the voice, and ``shot.memo`` is a cache that
 all windows of the shot share.
 """
@@ -191,7 +191,7 @@ class SoundConfig(Measure):
         if self.allow_silent and self._is_silent(window):
             return dict.fromkeys(self.statistics)
         if self.own_turns:
-            return defaults | _measure_turn(window, self.loaded, self._own_versions.lip_sync)
+            return defaults | _measure_turn(window, self.loaded, self.weight_versions.lip_sync)
         return defaults | sound_statistics(window.shot, window.start, window.start + window.length, self.loaded)
 
     def _is_silent(self, window: SourceWindow) -> bool:
@@ -199,7 +199,7 @@ class SoundConfig(Measure):
 
         The result is False for muted audio, which does not show whether the person speaks.
         """
-        speaker_results = measure_speaker_role(window, self.loaded.speech, self._own_versions.lip_sync)
+        speaker_results = measure_speaker_role(window, self.loaded.speech, self.weight_versions.lip_sync)
         audio = (
             window.audio() if is_silent_or_listening(speaker_results["role"], speaker_results["speaking_s"]) else None
         )
@@ -207,7 +207,7 @@ class SoundConfig(Measure):
 
     def read_fit(self) -> LipSync:
         """Load the lip-sync model from ``sync_fit``, or else Faceloom's own."""
-        return LipSync.read(self.sync_fit, self._own_versions.lip_sync)
+        return LipSync.read(self.sync_fit, self.weight_versions.lip_sync)
 
     @model_validator(mode="before")
     @classmethod

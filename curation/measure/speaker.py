@@ -7,7 +7,7 @@ Voices are attributed to people in *moments* of 0.2 s, and this module sums them
 A :class:`SourceWindow` is read from the source video during curation. It begins at the frame ``start`` of its *shot*, a
 run of frames without a cut. Any other window is a stored sample, which has only its own crop and audio. Each
 :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``self.loaded`` is the
-result of ``load``, and ``self._own_versions`` holds the chosen versions of the weights that come with Faceloom.
+result of ``load``, and ``self.weight_versions`` holds the chosen versions of the weights that come with Faceloom.
 """
 
 from typing import Any
@@ -88,14 +88,14 @@ class Speaker(Measure):
         Without audio, all results are None. For a stored sample, ``overlap_s`` is None, because it shows nobody else.
         """
         if isinstance(window, SourceWindow):
-            return measure_speaker_role(window, self.loaded, self._own_versions.lip_sync)
+            return measure_speaker_role(window, self.loaded, self.weight_versions.lip_sync)
         return summarise_voices(self._find_sample_turns(window).between(0.0, window.length / window.fps)) | {
             "overlap_s": None
         }
 
     def _read_fit(self) -> LipSync:
         """Load the lip-sync model in the version that the run has chosen."""
-        return LipSync.read(version=self._own_versions.lip_sync)
+        return LipSync.read(version=self.weight_versions.lip_sync)
 
     def _find_sample_turns(self, window: Window) -> SpeakerTurns:
         """Return the speaker turns of a stored sample, with times counted from its start.

@@ -146,14 +146,14 @@ class _RepairRunner(Runner):
         # the dataset itself.
         self.plan = replace(plan, out=plan.out / NEXT_FOLDER)
 
-    def _run(self) -> None:
+    def run_supervised(self) -> None:
         """Rebuild the damaged blocks, and swap them into the dataset.
 
-        The base class calls this while it holds the lease. Its ``_process_blocks`` curates what :meth:`_blocks` returns.
+        The base class calls this while it holds the lease. Its ``process_blocks`` curates what :meth:`blocks` returns.
         """
-        _rebuild_and_swap(self._root, self.plan.record, self._damaged, self._process_blocks)
+        _rebuild_and_swap(self._root, self.plan.record, self._damaged, self.process_blocks)
 
-    def _blocks(self) -> Iterator[tuple[int, list[Clip]]]:
+    def blocks(self) -> Iterator[tuple[int, list[Clip]]]:
         """Return the part number and the clips of each damaged block that has clips to curate."""
         return ((part, block.clips) for part, block in self._damaged.items() if block.clips)
 

@@ -56,8 +56,8 @@ class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
     """Captions the samples of a dataset with a model on the Ray cluster to which this process is connected.
 
     The base class creates the engine, which calls :meth:`decided` with each answer, and ``write`` for each finished
-    part. ``write`` checks that the run still holds its lease (lock file), and calls :meth:`_commit`. The base's
-    ``_watch`` is the context that holds this lease, and its ``output`` is the dataset's folder.
+    part. ``write`` checks that the run still holds its lease (lock file), and calls :meth:`commit`. The base's
+    ``watch`` is the context that holds this lease, and its ``output`` is the dataset's folder.
 
     Args:
         root: The folder of the dataset.
@@ -69,9 +69,9 @@ class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
         UserError: If there is no such model, or no finished dataset.
     """
 
-    _label = "captioned"
+    label = "captioned"
     """The outcome under which the progress counts successful samples."""
-    _remedies = _REMEDIES
+    remedies = _REMEDIES
     _work: CaptionWorkload
 
     def __init__(
@@ -85,7 +85,7 @@ class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
         self._name, self._folder = find_model(model)
         # By default, every node must be able to write to the output. Here only the driver writes, so seeing it is
         # enough.
-        self._watch.needs = [NodeRequirement.from_path("folder", root)]
+        self.watch.needs = [NodeRequirement.from_path("folder", root)]
         self._prompt = prompt
         self._actor_arguments = str(Path(model).absolute()) if Path(model).is_dir() else model, prompt, max_tokens
 
@@ -95,7 +95,7 @@ class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
         Returns:
             The number of samples by the source of their caption. The key "" counts those without a caption.
         """
-        with self._watch:
+        with self.watch:
             work = DatasetCaptioning(self.output, self._name, self._prompt, replace=replace)
             self._run_workers(work)
             return work.finish()
@@ -109,7 +109,7 @@ class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
         if sizes is not None:
             self._samples = sizes
             self.progress.clips = sum(sizes.values())
-        with self._watch:
+        with self.watch:
             self._run_workers(work)
 
     def _run_workers(self, work: CaptionWorkload) -> None:
@@ -132,7 +132,7 @@ class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
 
         # The first "caption" names the pool, and the second the actor's method.
         try:
-            self._make_single_pool_engine(
+            self.make_single_pool_engine(
                 "caption", self._blocks(), start_worker, "caption", pool, get_pool_size, wait_s=pool.wait_s
             ).run()
         finally:
@@ -148,11 +148,11 @@ class CaptionModelRunner(SinglePoolRunner[Sample, CaptionAnswer]):
         """Pass a worker's answer to the workload, which holds it until its part is saved."""
         self._work.take(answer)
 
-    def _make_failed_result(self, sample: Sample, failure: Failure) -> CaptionAnswer:
+    def make_failed_result(self, sample: Sample, failure: Failure) -> CaptionAnswer:
         """Create the answer for a sample on which a worker has failed."""
         return CaptionAnswer(sample.clip_id, failure=failure)
 
-    def _commit(self, part: int, _answers: list[CaptionAnswer], _payloads: list[ray.ObjectRef]) -> None:
+    def commit(self, part: int, _answers: list[CaptionAnswer], _payloads: list[ray.ObjectRef]) -> None:
         """Save a part. The workload already has its answers."""
         self._work.save(part)
 

@@ -30,6 +30,7 @@ from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.defects import REINSTALL_ADVICE, describe_broken_install
 from faceloom.runtime.subprocesses import apart
 from faceloom.weights import models
+from faceloom.weights.cache import cache_folder
 
 commands = typer.Typer()
 
@@ -113,7 +114,7 @@ def _collect_machine_facts(gpus: Sequence[Gpu]) -> dict[str, Any]:
     """
     folders_by_label = {"here": Path.cwd()}
     with suppress(UserError):  # `_iter_faults` reports that there is no folder for models.
-        folders_by_label["for models"] = models.cache_folder()
+        folders_by_label["for models"] = cache_folder()
     return {
         "faceloom": faceloom.__version__,
         "python": platform.python_version(),
@@ -144,7 +145,7 @@ def _iter_faults() -> Iterator[str]:
         yield "there is no writable folder for temporary files; set TMPDIR to one"
         return
     try:
-        models.cache_folder()
+        cache_folder()
     except UserError:
         yield "there is no writable folder for models; set XDG_CACHE_HOME to one"
         return

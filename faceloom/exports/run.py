@@ -6,9 +6,9 @@ A *packed* export stores its clips in tar shards. A clip that is *set aside* is 
 *mended* when it gets new references (an image or a voice of its person). A *worse copy* is a near-duplicate of a better
 sample, and is exported only if that one is not. A *still* is a single training image.
 
-The base class supplies ``progress`` and ``_watch``, which holds the lock on the export. ``_watch.check()`` raises if
+The base class supplies ``progress`` and ``watch``, which holds the lock on the export. ``watch.check()`` raises if
 the lock is lost, so it is called between the steps that write. The *engine* hands the clips to the workers, and calls
-back ``name``, ``identity``, ``verdict``, ``_commit`` and ``committed``. In the plan, ``done`` are the finished parts,
+back ``name``, ``identity``, ``verdict``, ``commit`` and ``committed``. In the plan, ``done`` are the finished parts,
 ``refused`` the failed clips to try again, and ``_followed`` collects the changes for the report to the user.
 """
 
@@ -82,9 +82,9 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
             the same.
     """
 
-    _noun = "clip"
-    _label = "exported"
-    _remedies = _REMEDIES
+    noun = "clip"
+    label = "exported"
+    remedies = _REMEDIES
 
     def __init__(
         self, plan: ExportPlan, report: Callable[[Progress], None], checksums: ExportChecksums | None = None
@@ -97,7 +97,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         self.on_cluster = self._has_cut = False
 
         # The nodes of a cluster must see the dataset as well as the output.
-        self._watch.needs.append(NodeRequirement.from_path("folder", plan.dataset))
+        self.watch.needs.append(NodeRequirement.from_path("folder", plan.dataset))
         self._num_packs_with_losses = 0
         self._mending_parts: set[int] = set()
         dataset = None if checksums is None else checksums.dataset.absolute()
@@ -123,7 +123,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         Args:
             resources: The resources of the Ray cluster. If None, the run stops as soon as a clip would have to be cut.
         """
-        with self._watch:
+        with self.watch:
             try:
                 return self._complete(resources)
             except OSError as error:
@@ -155,13 +155,13 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
                     self._place_precuts()
                     if self.plan.parts_left:
                         self._engine(resources).run()
-                self._watch.check()
+                self.watch.check()
                 update_catalogue(plan.out)  # This runs as tasks. Otherwise the driver would request each fragment.
                 self._has_cut = True
                 self.plan = replace(self.plan, done=frozenset(range(plan.parts)), samples_done=plan.samples, refused={})
         finally:
             remove_unfinished(plan.out, plan.target)
-        self._watch.check()
+        self.watch.check()
 
         # Hand the captions that the user had edited on to the clips that a reviewer's cut has put in their place.
         restore_recut_texts(plan.dataset, plan.out, plan.target)
@@ -188,7 +188,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
 
         # The scope "run" assumes that the dataset's samples and captions have not changed since the export was planned.
         changes = plan_changes(plan.dataset, plan.out, plan.record, "run", plan.chosen)
-        self._watch.check()
+        self.watch.check()
         incomplete_record = plan.record.model_copy(update={"complete": False})
         if self._has_cut:
             # A clip that stands in for a sample with a new id was mended with the caption of its old sample.
@@ -205,7 +205,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
             plan, done=plan.done - changes.lacking, samples_done=samples_done, left_out=changes.left_out
         )
         if samples_done != plan.samples_done:
-            self.progress = Progress(plan.samples, samples_done, noun=self._noun)
+            self.progress = Progress(plan.samples, samples_done, noun=self.noun)
         if plan.target.packed and self._pack():
             return self._follow_dataset()
         return bool(self.plan.parts_left)
@@ -240,7 +240,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         """Return how a result is counted: as ``exported``, ``left out`` or ``failed``."""
         return Verdict("left out", passed=False) if cut.unfit else super().verdict(cut)
 
-    def _make_failed_result(self, kept: KeptClip, failure: Failure) -> Cut:
+    def make_failed_result(self, kept: KeptClip, failure: Failure) -> Cut:
         """Return the result for a clip that has failed with ``failure``."""
         return Cut(kept, failure)
 
@@ -249,7 +249,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         if isinstance(commit_result, PartCommitResult):
             self.copied += commit_result.copied
 
-    def _commit(self, part: int, cuts: list[Cut], _payloads: list[ray.ObjectRef]) -> ray.ObjectRef | None:
+    def commit(self, part: int, cuts: list[Cut], _payloads: list[ray.ObjectRef]) -> ray.ObjectRef | None:
         """Commit a part. Return the reference of the task that does it, or None if it was done in this process."""
         if self.on_cluster:
             return cast(ray.ObjectRef, apply_placement(_COMMIT_TASK).remote(self._committer, part, cuts))
@@ -275,7 +275,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
 
         def iter_requests() -> Iterator[ExportPartRequest]:
             for part in parts:
-                self._watch.check()
+                self.watch.check()
                 yield plan.make_part_request(part)
 
         # A part yields None if it is left entirely to the workers. A placement `is_whole` if no clip of its part
@@ -289,7 +289,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
             self.progress.blocks_committed += placement.is_whole
             self.progress.outcomes.update(placement.outcomes)
             if time.monotonic() - last_report_s > _REPORT_EVERY_S or placement.part == parts[-1]:
-                self._watch.report(self.progress)
+                self.watch.report(self.progress)
                 last_report_s = time.monotonic()
         self.plan = replace(plan, done=frozenset(done_parts), refused=retry_ids)
 
@@ -317,7 +317,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
             )
 
         blocks = plan.plan_blocks(on_cluster=self.on_cluster)
-        return self._make_single_pool_engine(
+        return self.make_single_pool_engine(
             "export",
             blocks,
             start_cutter,

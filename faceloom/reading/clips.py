@@ -36,7 +36,7 @@ class ClipDataset(torch.utils.data.Dataset[dict[str, Any]]):
         self.reader = reader
         self.sizes = shapes
         self.decoder = decoder
-        self._groups: ShapeGroups = list(shapes.values())
+        self.groups: ShapeGroups = list(shapes.values())
         self.shapes = {shape: sum(sizes) for shape, sizes in shapes.items()}
 
     @property
@@ -82,7 +82,7 @@ class ClipDataset(torch.utils.data.Dataset[dict[str, Any]]):
             rank: The rank of this process. By default, it is taken from ``torch.distributed`` when a pass begins.
             world: The number of ranks, with the same default.
         """
-        return ShapeSampler(self._groups, batch_size, seed, drop_last, rank, world)
+        return ShapeSampler(self.groups, batch_size, seed, drop_last, rank, world)
 
     def make_plan(self, seed: int, batch: int) -> Plan:
         """Create the plan, or endless sample order, that a loader follows. ``batch`` is the global batch size."""
@@ -93,7 +93,7 @@ class ClipDataset(torch.utils.data.Dataset[dict[str, Any]]):
         # Only a `ShapePlan` keeps each global batch to one shape. Both plans shuffle within groups of shards, and
         # `fixed_windows=False` enlarges these groups if the shards are small.
         if len(self.shapes) > 1:
-            return ShapePlan(datasets, self._groups, seed, batch)
+            return ShapePlan(datasets, self.groups, seed, batch)
         return Plan(datasets, seed, fixed_windows=False)
 
     def __repr__(self) -> str:

@@ -113,7 +113,7 @@ class _CachedTable(SampleTable):
         vars(self).update(vars(table))
         self._cache = cache
 
-    def _read_ledger(self, columns: list[str], parts: Iterable[int]) -> Iterator[pa.Table]:
+    def read_ledger(self, columns: list[str], parts: Iterable[int]) -> Iterator[pa.Table]:
         """Yield each part's ledger fragment from the cache, or from the dataset if no cached copy has the right checksum."""
         for part in parts:
             data = b""
@@ -128,7 +128,7 @@ class _CachedTable(SampleTable):
                 yield rows.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(rows)))
             else:  # The cached copy is damaged, or a takedown has changed the fragment.
                 self._cache.discard(sha256)
-                yield from super()._read_ledger(columns, [part])
+                yield from super().read_ledger(columns, [part])
 
 
 class _LabelledDataset(ShardedDataset):
@@ -159,7 +159,7 @@ class _LabelledDataset(ShardedDataset):
             table.read(self._columns, "stored", ())
             _ = table.sources.tracks, table.sources.captions
 
-    def _reset_open_files(self) -> None:
+    def reset_open_files(self) -> None:
         """Reset the open files and the cache of labels, as is needed at the start and in a new worker process."""
         if self._connected != os.getpid() and is_remote(self._table.root):
             # fsspec's connections do not survive a fork, but a copied path opens new ones. The memo keeps `deepcopy`
@@ -169,11 +169,11 @@ class _LabelledDataset(ShardedDataset):
             )
             self._table = copy.deepcopy(self._table, {id(shared_table): shared_table for shared_table in shared_tables})
 
-        # The base reader has set `_watch`, which polls for takedowns, and `join`, which describes the parts and their
+        # The base reader has set `watch`, which polls for takedowns, and `join`, which describes the parts and their
         # files. The shard cache is None if the files are read directly.
         table = self._table
         columns = self._columns
-        watcher = self._watch
+        watcher = self.watch
         cache = self.join.files.cache
         self._labelling = threading.Lock()  # Without it, every thread would fetch a new shard's labels.
 
@@ -185,7 +185,7 @@ class _LabelledDataset(ShardedDataset):
             return source.read(columns, "stored", [part])
 
         self._read_labels = read_labels
-        super()._reset_open_files()
+        super().reset_open_files()
 
     def __getstate__(self) -> dict[str, Any]:
         return super().__getstate__() | {name: vars(self)[name] for name in ("_table", "_connected", "_columns")}
@@ -197,19 +197,19 @@ class _LabelledDataset(ShardedDataset):
         # `_join.base` is the dataset's checksum when the run began. It lets the run resume after the dataset has grown.
         return super().serialise_left_out() or skipped.serialise_skipped(self.join.base, {})
 
-    def _read_file(self, i: int, field: str) -> Any:
+    def read_stored_file(self, i: int, field: str) -> Any:
         """Read a field of sample ``i`` that is not an array. For ``meta.json``, merge in the sample's labels.
 
         Raises:
             UserError: If the sample was taken down, but its old shard has been put back.
         """
-        value = super()._read_file(i, field)
+        value = super().read_stored_file(i, field)
         if field != META_FIELD:
             return value
 
         # Find the sample's tar and its row there (`shard.keys` are the tar's clip ids), and read the labels of the part
         # that the tar belongs to.
-        shard, row = self._locate(i)
+        shard, row = self.locate(i)
         with self._labelling:
             labels = self._read_labels(self.join.parts[shard.number].base.part)
 

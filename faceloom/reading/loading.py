@@ -5,8 +5,8 @@ has consumed. A *mix* reads several datasets as one. The *shape* of a sample is 
 *takedown* removes samples for good, possibly while they are being read. An *export* holds clips that were cut for
 another trainer.
 
-The base class reads ahead in a thread pool, ``_pool``, which is None once the loader is closed. For each row of a
-batch, a thread runs its ``_fill_row``, which looks up the sample in the plan and calls ``_read_row``, again with a
+The base class reads ahead in a thread pool, ``pool``, which is None once the loader is closed. For each row of a
+batch, a thread runs its ``fill_row``, which looks up the sample in the plan and calls ``read_row``, again with a
 replacement if the sample is damaged or was taken down. The base class reads stored arrays straight into preallocated
 batch tensors. That path is kept if the samples need no decoding and have one shape.
 """
@@ -130,7 +130,7 @@ class ClipLoader(Loader):
         # that has ended looks like a single rank, and is ignored. `reads` enables a warning about an unknown rank, and
         # is set only until the first batch has been served.
         rank, world = find_rank(*self._given, reads=not self.served)
-        if self._pool is not None and world > 1 and (rank, world) != (self._rank, self._world):
+        if self.pool is not None and world > 1 and (rank, world) != (self.rank, self.world):
             self.close()
             self._start_reading(self.state(), self._clips)
         return super().__next__()
@@ -168,21 +168,21 @@ class ClipLoader(Loader):
     def __bool__(self) -> bool:
         return True
 
-    def _check_fields(self, datasets: Sequence[ShardedDataset]) -> None:
+    def check_fields(self, datasets: Sequence[ShardedDataset]) -> None:
         """Check that the datasets' stored fields can share a batch, unless the samples are decoded first."""
         if not self._needs_decoding:  # A dataset and an export decode the same fields from different stored ones.
-            super()._check_fields(datasets)
+            super().check_fields(datasets)
 
-    def _estimate_sample_nbytes(self) -> int:
+    def estimate_sample_nbytes(self) -> int:
         """Estimate the memory of one sample: its stored size, plus its decoded videos and masks at the largest shape."""
         bytes_per_pixel = sum(_BYTES_PER_PIXEL.get(field, 0) for field in self._clips.members[0].decoder.fields)
-        return super()._estimate_sample_nbytes() + bytes_per_pixel * max(map(math.prod, self._clips.shapes))
+        return super().estimate_sample_nbytes() + bytes_per_pixel * max(map(math.prod, self._clips.shapes))
 
-    def _submit_batch(self, positions: range) -> PendingBatch:
+    def submit_batch(self, positions: range) -> PendingBatch:
         """Submit one read task for each of the plan's ``positions``, and return the batch that the tasks will fill."""
         if not self._needs_decoding:
-            return super()._submit_batch(positions)
-        assert self._pool is not None
+            return super().submit_batch(positions)
+        assert self.pool is not None
         batch = {
             "__position__": torch.arange(positions.start, positions.stop),
             _DECODED_ROWS_KEY: [None] * len(positions),
@@ -192,7 +192,7 @@ class ClipLoader(Loader):
         return PendingBatch(
             batch,
             [
-                self._pool.submit(self._fill_row, batch, {}, *row_and_position)
+                self.pool.submit(self.fill_row, batch, {}, *row_and_position)
                 for row_and_position in enumerate(positions)
             ],
         )
@@ -203,7 +203,7 @@ class ClipLoader(Loader):
             return self._clips.keys.get_key(self._places[dataset], clip_id)
         return clip_id
 
-    def _read_row(
+    def read_row(
         self, dataset: ShardedDataset, batch: dict[str, Any], rows: Mapping[str, Any], row: int, sample: int
     ) -> None:
         """Read one sample into a row of ``batch``. When decoding, the thread that fills the last row also collates the
@@ -217,7 +217,7 @@ class ClipLoader(Loader):
         if self._places:
             batch.setdefault(DATASET_INDEX_KEY, torch.empty_like(batch["__position__"]))[row] = self._places[dataset]
         if not self._needs_decoding:
-            super()._read_row(dataset, batch, rows, row, sample)
+            super().read_row(dataset, batch, rows, row, sample)
             batch["__key__"][row] = self._get_key(dataset, batch["__key__"][row])
             return
 
@@ -240,7 +240,7 @@ class ClipLoader(Loader):
                 raise
             return  # A takedown has just removed all samples of this shape, so the batch will be read again.
         for field, value in collated.items():
-            batch[field] = value.pin_memory() if self._memory.pin and isinstance(value, torch.Tensor) else value
+            batch[field] = value.pin_memory() if self.memory.pin and isinstance(value, torch.Tensor) else value
             if isinstance(clip[field], dict):  # The base loader returns JSON as a list too.
                 batch[field] = [dict(decoded_clip[field]) for decoded_clip in clips]
         del batch[_DECODED_ROWS_KEY]

@@ -12,7 +12,7 @@ That reader, :class:`ShardedDataset`, relies on three objects, and this module s
 - The *join* (``join``) lists the *parts* to read, each with one tar per *layer* (group of fields). Here, each run is a
   part, and :data:`CLIP_LAYER` is the only layer.
 - The *gaps* tell which samples are gone and which version of a tar is current. Here, they are :class:`_CurrentShards`.
-- The *watcher* (``_watch``) polls for changes. It replaces its ``gaps`` with a new object after each change, so
+- The *watcher* (``watch``) polls for changes. It replaces its ``gaps`` with a new object after each change, so
   comparing their identity reveals an update.
 """
 
@@ -114,8 +114,8 @@ class ExportShardReader(ShardedDataset):
             raise UserError(f"{root} has the fields {', '.join(shard_list.fields)}; you asked for {list(fields)}{hint}")
 
         # The base constructor would load a dataset's record, so it is not called. Its attributes are set here instead.
-        self._names = {field: FieldName(CLIP_LAYER, field) for field in fields}
-        self._fields = tuple(fields)
+        self.names = {field: FieldName(CLIP_LAYER, field) for field in fields}
+        self.requested_fields = tuple(fields)
         files = _Files(root, cache)
         current_shards = _CurrentShards(shard_list)
         if runs is None:
@@ -135,14 +135,14 @@ class ExportShardReader(ShardedDataset):
 
         # The empty string stands for the checksum that a dataset had when reading began, which an export does not need.
         # `seen` and `looked` are the checksum and the time of the last poll.
-        self._watch = _ExportWatcher(
+        self.watch = _ExportWatcher(
             files.root, "", seen=shard_list.checksum, gaps=current_shards, looked=time.time(), cache=cache
         )
 
         # Runs that were restored from a loader's state may name tars that have been rewritten since.
-        self._watch.forget({run.sha256 for run in runs})
-        self._is_named = True
-        self._initialise_reading()
+        self.watch.forget({run.sha256 for run in runs})
+        self.is_named = True
+        self.initialise_reading()
 
     @property
     def shapes(self) -> dict[ClipShape, tuple[int, ...]]:
@@ -156,7 +156,7 @@ class ExportShardReader(ShardedDataset):
         """
         return {CLIP_LAYER: {"runs": json.dumps(self.join.runs)}}
 
-    def _draw_stand_ins(self, i: int) -> Iterator[int]:
+    def draw_stand_ins(self, i: int) -> Iterator[int]:
         """Yield the other sample indices in the order in which they replace sample ``i``, starting with those of its
         shape.
         """
@@ -168,17 +168,17 @@ class ExportShardReader(ShardedDataset):
     def read_sample(self, i: int) -> dict[str, Any]:
         """Read all fields of sample ``i`` from one version of the export."""
         while True:  # If another thread notices an update between two fields, they may be from different samples.
-            shards_before = self._watch.gaps
+            shards_before = self.watch.gaps
             sample = super().read_sample(i)
-            if shards_before is self._watch.gaps:
+            if shards_before is self.watch.gaps:
                 return sample
 
-    def _open_shard(self, join: Any, number: int, open_tar: Any) -> OpenShard:
+    def open_shard(self, join: Any, number: int, open_tar: Any) -> OpenShard:
         """Open the tar of run ``number``. If the export no longer has that tar, return a shard that consists only of
         gaps.
         """
         if (run := join.runs[number]).file in join.gaps.shards:
-            return super()._open_shard(join, number, open_tar)
+            return super().open_shard(join, number, open_tar)
 
         # This shard has no clip ids, fields or tars, and the last argument marks all its rows as gaps.
         return OpenShard(number, (), {}, {}, {}, set(range(run.samples)))
@@ -187,7 +187,7 @@ class ExportShardReader(ShardedDataset):
 class _Files(DatasetFiles):
     """Access to the files of an export, whose record is ``shards.json``."""
 
-    _record = SHARDS_NAME
+    record = SHARDS_NAME
 
 
 class _CurrentShards(TakedownGaps):
@@ -270,28 +270,28 @@ class _ExportWatcher(TakedownWatcher):
                 if shards_before is self.gaps and shards_before.is_complete:
                     raise
             time.sleep(_POLL_INTERVAL_S)
-            self._refresh_if_stale(time.time() - _POLL_INTERVAL_S)
+            self.refresh_if_stale(time.time() - _POLL_INTERVAL_S)
         raise UserError(
-            f"the shards of {self._root} are unfinished; wait for the export command to finish, or run it again"
+            f"the shards of {self.root} are unfinished; wait for the export command to finish, or run it again"
         )
 
     def forget(self, tars: set[str]) -> None:
         """Warn if any tar with one of these SHA-256 checksums has left the export, and delete its cached copy."""
         if outdated := tars - {shard.sha256 for shard in self.gaps.shards.values()}:
-            logger.warning("%s was updated; clips that were removed from it are skipped", scrubbed(self._root))
-            if self._cache is not None:
-                self._cache.erase(outdated)
+            logger.warning("%s was updated; clips that were removed from it are skipped", scrubbed(self.root))
+            if self.cache is not None:
+                self.cache.erase(outdated)
 
-    def _update(self) -> None:
+    def update(self) -> None:
         """Reload ``shards.json`` if it has changed, and evict the replaced tars from the cache."""
-        if not origin.has_checksum(self._root, self._seen, SHARDS_NAME):
-            data = origin.read_file(self._root, SHARDS_NAME)
+        if not origin.has_checksum(self.root, self.seen, SHARDS_NAME):
+            data = origin.read_file(self.root, SHARDS_NAME)
             previous_shards = self.gaps
             shard_list = ClipShardList.from_bytes(data, Path(SHARDS_NAME), "run the export command again")
             self.gaps = _CurrentShards(shard_list)
 
-            # `_faults` are the errors that no update explained, and which therefore trigger no further poll. Forget
+            # `faults` are the errors that no update explained, and which therefore trigger no further poll. Forget
             # them.
-            self._faults = set()
-            self._seen = shard_list.checksum
+            self.faults = set()
+            self.seen = shard_list.checksum
             self.forget({shard.sha256 for shard in previous_shards.shards.values()})

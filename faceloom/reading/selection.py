@@ -119,8 +119,8 @@ class SelectedSamples:
         # written.
         table.read(["clip_id"], "stored", ())
         self.files = {BASE_LAYER: {file.part: file for file in record.shards}}
-        self._fields = self._resolve_fields(fields) if self.sizes else {}
-        for layer in {name.layer for name in self._fields.values()} - {BASE_LAYER}:
+        self.field_names = self._resolve_fields(fields) if self.sizes else {}
+        for layer in {name.layer for name in self.field_names.values()} - {BASE_LAYER}:
             if not (layer_record := LayerRecord.load(self.root, layer, record)).complete:
                 raise unfinished(self.root, layer)
             self.files[layer] = {file.part: file for file in layer_record.shards}
@@ -135,7 +135,9 @@ class SelectedSamples:
             for record in iter_own_records(self.root):
                 if record.complete and record.base == checksum:
                     self.files[record.layer] = {file.part: file for file in record.shards}
-                    self._fields |= {array.name: FieldName(record.layer, array.field) for array in list_arrays(record)}
+                    self.field_names |= {
+                        array.name: FieldName(record.layer, array.field) for array in list_arrays(record)
+                    }
 
     def _leave_out_lacking(self) -> None:
         """Reduce ``sizes`` to the samples that all requested users' layers have, and warn if that leaves some out.
@@ -312,13 +314,13 @@ class SelectedSamples:
         data: dict[FieldName, bytes] = {}
         for layer, members in entries.items():
             wanted_entries = [
-                entry for field, entry in members.items() if FieldName(layer, field) in self._fields.values()
+                entry for field, entry in members.items() if FieldName(layer, field) in self.field_names.values()
             ]
             data |= read_first_available(
                 gaps.locate(self.files[layer][part]), partial(self._read_members, entries=wanted_entries)
             )
         sample = NotebookSample(__key__=key, __url__=str(self.root / self.files[BASE_LAYER][part].file))
-        sample.update((field, data[name]) for field, name in self._fields.items() if name.layer in entries)
+        sample.update((field, data[name]) for field, name in self.field_names.items() if name.layer in entries)
 
         # Amend `meta.json` so that it describes the flow and the face tokens of the added layers, if these were read.
         flow = json.loads(sample.pop(_FLOW_META_FIELD, "null"))

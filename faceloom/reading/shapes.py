@@ -205,8 +205,8 @@ class ShapePlan(Plan):
 
     def __init__(self, datasets: Sequence[DatasetShape], groups: ShapeGroups, seed: int, batch: int) -> None:
         super().__init__(datasets, seed, fixed_windows=False)
-        self._batch = batch
-        self._shapes, self._starts = _make_orders(groups, seed)
+        self.batch = batch
+        self.shapes, self._starts = _make_orders(groups, seed)
         self._find_batch = lru_cache(64)(self._compute_batch)
         self._deal = lru_cache(2)(_shuffle_batches)
 
@@ -215,19 +215,19 @@ class ShapePlan(Plan):
         """A hash of everything but the seed that determines the order. Unlike in :class:`Plan`, that includes the batch
         size.
         """
-        return hashlib.sha256(f"{super().digest} {self._starts} {self._batch}".encode()).hexdigest()
+        return hashlib.sha256(f"{super().digest} {self._starts} {self.batch}".encode()).hexdigest()
 
     def at(self, position: int) -> Draw:
         """Return the sample to read at ``position``."""
-        epoch, sample = self._draw(position)
+        epoch, sample = self.draw(position)
 
         # The first field is the index of the dataset, of which this plan has only one.
         return Draw(0, sample, epoch)
 
-    def _draw(self, position: int) -> tuple[int, int]:
+    def draw(self, position: int) -> tuple[int, int]:
         """Return the epoch and the index of the sample at ``position``."""
-        shape, turn = self._find_batch(position // self._batch)
-        epoch, sample = self._shapes[shape].at(turn * self._batch + position % self._batch)
+        shape, turn = self._find_batch(position // self.batch)
+        epoch, sample = self.shapes[shape].at(turn * self.batch + position % self.batch)
         return epoch, self._starts[shape] + sample
 
     def draw_replacements(self, position: int, dataset: int) -> Iterator[Draw]:
@@ -242,7 +242,7 @@ class ShapePlan(Plan):
         """Return the index of the shape of batch number ``batch``, and how many earlier batches have that shape."""
         # Find the last epoch that begins at or before this batch. Batch counts are rounded up, so an epoch never begins
         # before its first sample is due, which bounds the search.
-        epochs = range(batch * self._batch // sum(map(len, self._shapes)) + 1)
+        epochs = range(batch * self.batch // sum(map(len, self.shapes)) + 1)
         epoch = (
             bisect_right(epochs, batch, key=lambda candidate_epoch: sum(self._count_batches_before(candidate_epoch)))
             - 1
@@ -260,7 +260,7 @@ class ShapePlan(Plan):
         """Return how many batches of each shape come before ``epoch``: the shape's samples in all earlier epochs,
         divided by the batch size and rounded up.
         """
-        return [-(-epoch * len(order) // self._batch) for order in self._shapes]
+        return [-(-epoch * len(order) // self.batch) for order in self.shapes]
 
 
 def draw_replacements(starts: Sequence[int], original: int, *key: int | str) -> Iterator[int]:

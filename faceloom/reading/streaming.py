@@ -42,7 +42,7 @@ class SampleStream(webdataset.WebDataset):  # type: ignore[misc]
 
     def __init__(self, selection: SelectedSamples, seed: int | None, rank: int | None, world: int | None) -> None:
         webdataset.DataPipeline.__init__(self, _WorkerSampleSource(selection, seed, rank, world))
-        self._own_fields = frozenset(filter(find_own_layer, selection._fields))
+        self._own_fields = frozenset(filter(find_own_layer, selection.field_names))
 
     def set_epoch(self, epoch: int) -> None:
         """Set the epoch that determines the order of the next pass.

@@ -198,36 +198,36 @@ class Engine(Generic[ItemT, ResultT]):
         sizes: Callable[[Mapping[str, float]], Sequence[int]] | None = None,
         wait_s: float = math.inf,
     ) -> None:
-        self._procedure = procedure
-        self._specs = pools
-        self._blocks = self._check_first_source(blocks)
-        self._item_mib = item_mib
-        self._held_mib = held_mib
-        self._where = where
-        self._progress = progress
-        self._report = report
-        self._sizes = sizes
-        self._wait_s = wait_s
-        self._pools: list[Pool[ItemT, ResultT]] = []
-        self._open: dict[int, Block[ItemT, ResultT]] = {}
+        self.procedure = procedure
+        self.specs = pools
+        self.blocks = self._check_first_source(blocks)
+        self.item_mib = item_mib
+        self.held_mib = held_mib
+        self.where = where
+        self.progress = progress
+        self.report = report
+        self.sizes = sizes
+        self.wait_s = wait_s
+        self.pools: list[Pool[ItemT, ResultT]] = []
+        self.open: dict[int, Block[ItemT, ResultT]] = {}
         """The open blocks by number, except for those that are being written."""
         self._complete: deque[Block[ItemT, ResultT]] = deque()
         """The open blocks whose items are all decided, and which are waiting to be written."""
-        self._writing: dict[ray.ObjectRef, Block[ItemT, ResultT]] = {}
+        self.writing: dict[ray.ObjectRef, Block[ItemT, ResultT]] = {}
         """The blocks that are being written, by the reference of their task."""
         self._resources: dict[str, float] = {}
-        self._nodes = 1
+        self.nodes = 1
         """The number of nodes."""
         self._barred_nodes: set[str] = set()
         self._parked_jobs: list[_ParkedJob] = []
-        self._judge = FullDiskJudge()
+        self.judge = FullDiskJudge()
         self._starved_since: dict[str, float] = {}
         """For each pool that has work but no worker, the time at which its wait began."""
         self._pause = OutagePause()
         """Delays writes during a storage outage. Each pool has its own pause for its items."""
         self._write_began: dict[int, float] = {}
-        self._all_opened = False
-        self._ticked = self._resized = 0.0
+        self.all_opened = False
+        self.ticked = self.resized = 0.0
 
     def run(self) -> None:
         """Process all blocks.
@@ -239,15 +239,15 @@ class Engine(Generic[ItemT, ResultT]):
                 had work but no worker for ``wait_s``, or if a block cannot be written.
         """
         try:
-            if not self._pools:
+            if not self.pools:
                 self._make_pools(on_demand=True)
-            self._loop()
+            self.loop()
         finally:
-            self._stop()
+            self.stop()
 
     def _check_first_source(self, blocks: Iterator[tuple[int, list[ItemT]]]) -> Iterator[tuple[int, list[ItemT]]]:
         """Yield ``blocks`` unchanged, but first check that the nodes can read the files of the first item."""
-        list_files = self._specs[0].files if is_checking_nodes() else None
+        list_files = self.specs[0].files if is_checking_nodes() else None
         for number, items in blocks:
             # `list_files` returns the files that a worker opens for an item. It is cleared after its first use.
             if list_files and items:
@@ -263,10 +263,10 @@ class Engine(Generic[ItemT, ResultT]):
         """
         # The check compares a node's code and its view of the files with those of this process. Unfit nodes are those
         # that are barred or have not passed yet.
-        unfit_nodes = check_nodes(*(spec.needs for spec in self._specs), wait_s=self._wait_s)
+        unfit_nodes = check_nodes(*(spec.needs for spec in self.specs), wait_s=self.wait_s)
         previously_barred = self._barred_nodes
         self._barred_nodes = set(list_barred_nodes())
-        for pool in self._pools:
+        for pool in self.pools:
             pool.kill_idle([worker for worker in pool.idle if worker.node in self._barred_nodes])
             if previously_barred - self._barred_nodes:
                 # A worker that is still waiting for a place would keep avoiding the nodes that were barred at its
@@ -274,7 +274,7 @@ class Engine(Generic[ItemT, ResultT]):
                 pool.restart_pending_workers()
         return unfit_nodes
 
-    def _count_resources(self) -> dict[str, float]:
+    def count_resources(self) -> dict[str, float]:
         """Return the cluster's total resources, without those of the nodes that may not work."""
         unfit_nodes = self._check_nodes()
         totals = Counter(ray.cluster_resources())
@@ -282,18 +282,18 @@ class Engine(Generic[ItemT, ResultT]):
             totals.subtract(node_resources if node in unfit_nodes else ())
         return dict(totals)
 
-    def _stop(self) -> None:
+    def stop(self) -> None:
         """Kill all workers, and wait for the blocks that are being written."""
         self._pause.end()
-        for pool in self._pools:
+        for pool in self.pools:
             pool.stop()
-        if self._writing:  # After an error or Ctrl-C, the end of this process would leave half a block.
-            ray.wait(list(self._writing), num_returns=len(self._writing), timeout=FINAL_WRITE_TIMEOUT_S)
+        if self.writing:  # After an error or Ctrl-C, the end of this process would leave half a block.
+            ray.wait(list(self.writing), num_returns=len(self.writing), timeout=FINAL_WRITE_TIMEOUT_S)
 
     def start(self) -> list[ray.ObjectRef]:
         """Start all workers now instead of on demand, and return references that become ready when the workers do."""
         self._make_pools(on_demand=False)
-        return [ref for pool in self._pools for ref in pool.starting]
+        return [ref for pool in self.pools for ref in pool.starting]
 
     def _make_pools(self, on_demand: bool) -> None:
         """Create the pools. With ``on_demand``, workers start only when there is work, except in later pools that might
@@ -301,12 +301,12 @@ class Engine(Generic[ItemT, ResultT]):
         """
         self._check_nodes()
         self._resources = ray.cluster_resources()
-        self._nodes = _count_nodes()
-        can_start_later = self._can_start_later_pools_on_demand([spec.workers for spec in self._specs])
+        self.nodes = _count_nodes()
+        can_start_later = self._can_start_later_pools_on_demand([spec.workers for spec in self.specs])
         # Create the last pool first. If not all workers fit, an earlier pool must not take the last place from a later
         # one.
-        for spec in reversed(self._specs):
-            self._pools.insert(0, Pool(spec, on_demand and (can_start_later or spec is self._specs[0])))
+        for spec in reversed(self.specs):
+            self.pools.insert(0, Pool(spec, on_demand and (can_start_later or spec is self.specs[0])))
 
     def _can_start_later_pools_on_demand(self, sizes: Sequence[int]) -> bool:
         """Return whether the workers of later pools will find room whenever they start.
@@ -319,69 +319,69 @@ class Engine(Generic[ItemT, ResultT]):
             amount <= self._resources.get(kind, 0.0) + 1e-6
             for kind, amount in self._sum_requested_resources(sizes).items()
         )
-        return do_all_fit and self._nodes == 1
+        return do_all_fit and self.nodes == 1
 
     def _sum_requested_resources(self, sizes: Sequence[int]) -> dict[str, float]:
         """Return the total amount of each resource that the pools need if they have these numbers of workers."""
         requested: dict[str, float] = defaultdict(float)
-        for spec, size in zip(self._specs, sizes, strict=True):
+        for spec, size in zip(self.specs, sizes, strict=True):
             for kind, amount in spec.needs.items():
                 requested[kind] += amount * size
         return requested
 
-    def _loop(self) -> None:
-        """Open blocks, dispatch jobs, handle results and write blocks until :meth:`_is_done` returns True."""
+    def loop(self) -> None:
+        """Open blocks, dispatch jobs, handle results and write blocks until :meth:`is_done` returns True."""
         while True:
-            self._admit_blocks()
+            self.admit_blocks()
             # Serve the last stage first: the items that are closest to being written free their memory soonest.
             self._write_complete_blocks()
-            for pool in reversed(self._pools):
+            for pool in reversed(self.pools):
                 pool.dispatch()
             self._find_work_for_idle_workers()
-            if self._is_done():
+            if self.is_done():
                 self._report_progress(time.monotonic())
                 return
 
-            ready_refs, pending_refs = wait_for_any(self._list_pending_refs())
+            ready_refs, pending_refs = wait_for_any(self.list_pending_refs())
             now = time.monotonic()
-            is_tick_due = now - self._ticked >= TICK_S
+            is_tick_due = now - self.ticked >= TICK_S
             # This loop may have stood still for hours. Collect all calls that have ended before checking deadlines,
             # because those have not missed theirs.
             if ready_refs and pending_refs and (is_tick_due or len(pending_refs) + 1 >= _MANY_CALLS):
                 ready_refs += ray.wait(pending_refs, num_returns=len(pending_refs), timeout=0)[0]
             for ref in ready_refs:
-                self._handle_ready_ref(ref)
+                self.handle_ready_ref(ref)
             self._write_complete_blocks()  # If an interruption follows, these writes are still finished.
 
             if is_tick_due:
-                self._ticked = now
+                self.ticked = now
                 self._run_periodic_tasks(now)
 
-    def _is_done(self) -> bool:
+    def is_done(self) -> bool:
         """Return whether the main loop should end, which is when all blocks have been written."""
-        return self._all_opened and not self._open and not self._writing
+        return self.all_opened and not self.open and not self.writing
 
     def _find_work_for_idle_workers(self) -> None:
         """Open more blocks for idle workers. Workers that are still idle then take overdue jobs from other nodes' queues."""
-        first_pool = self._pools[0]
+        first_pool = self.pools[0]
 
         # A job whose remote file belongs to a busy node leaves `queue` to wait for that node, so that the file is
         # downloaded only once. A whole block may therefore yield no work for the idle workers.
         while first_pool.idle and not first_pool.queue:
-            self._admit_blocks()
+            self.admit_blocks()
             if not first_pool.queue:
                 break
             first_pool.dispatch()
-        for pool in self._pools:
+        for pool in self.pools:
             pool.share_out()
 
-    def _list_pending_refs(self) -> list[ray.ObjectRef]:
+    def list_pending_refs(self) -> list[ray.ObjectRef]:
         """Return the references that the main loop waits for: the write tasks and the calls of all workers."""
-        return [*self._writing, *(ref for pool in reversed(self._pools) for ref in pool.refs)]
+        return [*self.writing, *(ref for pool in reversed(self.pools) for ref in pool.refs)]
 
     def _run_periodic_tasks(self, now: float) -> None:
         """Enforce deadlines, query unreachable workers, requeue stranded jobs, adapt the pools and report the progress."""
-        for pool in self._pools:
+        for pool in self.pools:
             for worker in pool.overdue(now):
                 if pool.pause.has_outage_since(worker.since):  # The delay may be the storage's fault, not the item's.
                     pool.replace(worker, worker.job)
@@ -394,19 +394,19 @@ class Engine(Generic[ItemT, ResultT]):
             # A job is stranded if it has waited too long for a worker that does not start, or for a node without
             # workers.
             pool.release_stranded(now)
-        self._staff(now)
+        self.staff(now)
         self._report_progress(now)
 
-    def _staff(self, now: float) -> None:
+    def staff(self, now: float) -> None:
         """Adapt the pools to the cluster and to the remaining work, and reconsider the parked jobs when that is due."""
-        if now - self._resized >= RESIZE_INTERVAL_S:
-            self._resized = now
-            self._unpark(self._judge.make_rulings(self._list_full_disk_events()))
+        if now - self.resized >= RESIZE_INTERVAL_S:
+            self.resized = now
+            self.unpark(self.judge.make_rulings(self.list_full_disk_events()))
             self._follow_cluster()
         self._relieve_starved_pools(now)
         self._dismiss_spare_workers()
 
-    def _park(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], told: str) -> bool:
+    def park(self, pool: Pool[ItemT, ResultT], worker: Worker[ItemT, ResultT], told: str) -> bool:
         """Set the worker's job aside if the error message ``told`` reports a full disk, and return whether it was set
         aside.
 
@@ -430,22 +430,22 @@ class Engine(Generic[ItemT, ResultT]):
             pool.keep(worker)
         return True
 
-    def _list_full_disk_events(self) -> list[FullDiskEvent]:
+    def list_full_disk_events(self) -> list[FullDiskEvent]:
         """Return one :class:`FullDiskEvent` for each parked job, in order."""
         events = []
         for job, node, since in self._parked_jobs:
-            spec = self._specs[job.pool]
+            spec = self.specs[job.pool]
             files = spec.files(job.case.item) if spec.files else ()
             events.append(FullDiskEvent(node, spec.needs, files, time.monotonic() - since))
         return events
 
-    def _unpark(self, rulings: Sequence[FullDiskRuling]) -> None:
+    def unpark(self, rulings: Sequence[FullDiskRuling]) -> None:
         """Requeue each parked job, keep it waiting or give it up, according to the ruling at the same position."""
         jobs_with_rulings = list(zip(self._parked_jobs, rulings, strict=True))
         self._parked_jobs = []
         for parked_job, ruling in jobs_with_rulings:
             job = parked_job.job
-            pool = self._pools[parked_job.job.pool]
+            pool = self.pools[parked_job.job.pool]
             if job.stale:
                 continue
             if ruling.action == "redo":
@@ -462,9 +462,9 @@ class Engine(Generic[ItemT, ResultT]):
 
     def _dismiss_spare_workers(self) -> None:
         """Stop idle workers of earlier pools that no more work can reach, so that later pools can have their memory."""
-        if not self._all_opened:
+        if not self.all_opened:
             return
-        for pool in self._pools[:-1]:
+        for pool in self.pools[:-1]:
             if not pool.queued:
                 pool.dismiss_idle()
 
@@ -474,11 +474,11 @@ class Engine(Generic[ItemT, ResultT]):
 
     def _follow_cluster(self) -> None:
         """Adjust the number of workers when nodes have joined or left."""
-        resources = self._count_resources()
-        self._nodes = _count_nodes()
+        resources = self.count_resources()
+        self.nodes = _count_nodes()
         previous_resources = self._resources
         self._resources = resources
-        for spec in self._specs:  # Workers on a new node need time to start, so restart the wait.
+        for spec in self.specs:  # Workers on a new node need time to start, so restart the wait.
             if any(
                 previous_resources.get(kind, 0.0) < amount <= resources.get(kind, 0.0)
                 for kind, amount in spec.needs.items()
@@ -486,16 +486,16 @@ class Engine(Generic[ItemT, ResultT]):
                 self._starved_since.pop(spec.name, None)
 
         # Recompute the sizes only if the total of a resource that some pool uses has changed.
-        kinds = {kind for spec in self._specs for kind in spec.needs}
-        if self._sizes is None or all(resources.get(kind, 0.0) == previous_resources.get(kind, 0.0) for kind in kinds):
+        kinds = {kind for spec in self.specs for kind in spec.needs}
+        if self.sizes is None or all(resources.get(kind, 0.0) == previous_resources.get(kind, 0.0) for kind in kinds):
             return
         try:
-            sizes = self._sizes(resources)
+            sizes = self.sizes(resources)
         except UserError:
             return  # There is no room for one worker of each pool, which `_relieve_starved_pools` handles.
-        for pool in self._pools[1:]:
+        for pool in self.pools[1:]:
             pool.on_demand = self._can_start_later_pools_on_demand(sizes)
-        for pool, size in reversed(list(zip(self._pools, sizes, strict=True))):
+        for pool, size in reversed(list(zip(self.pools, sizes, strict=True))):
             if size != pool.target:
                 logger.info("%s workers: %d now, %d before", pool.spec.name, size, pool.target)
             pool.resize(size)
@@ -509,9 +509,9 @@ class Engine(Generic[ItemT, ResultT]):
         Raises:
             UserError: If a pool has waited for ``wait_s``.
         """
-        previous_reasons = self._progress.waiting
-        self._progress.waiting = {}
-        for pool in self._pools:
+        previous_reasons = self.progress.waiting
+        self.progress.waiting = {}
+        for pool in self.pools:
             name = pool.spec.name
             if pool.living or pool.doubted or pool.unheard or not pool.queued:
                 self._starved_since.pop(name, None)
@@ -524,16 +524,16 @@ class Engine(Generic[ItemT, ResultT]):
             # none.
             wait_reason = pool.gpus.fault or shortage or LOADING_MESSAGE
             if pool.gpus.fault or shortage or now - starved_since >= SLOW_START_S:
-                self._report_waiting(name, wait_reason, previous_reasons)
-            if now - starved_since >= self._wait_s:
+                self.report_waiting(name, wait_reason, previous_reasons)
+            if now - starved_since >= self.wait_s:
                 raise UserError(
-                    f"no {name} worker could start within {self._wait_s:g} s: {wait_reason}; fix this, then run the same "
+                    f"no {name} worker could start within {self.wait_s:g} s: {wait_reason}; fix this, then run the same "
                     "command again"
                 )
 
             # Take the place from the pool with the most workers, but leave it at least one.
             donor = max(
-                (other_pool for other_pool in self._pools if other_pool is not pool),
+                (other_pool for other_pool in self.pools if other_pool is not pool),
                 key=lambda candidate: candidate.living,
                 default=None,
             )
@@ -545,9 +545,9 @@ class Engine(Generic[ItemT, ResultT]):
                 donor.resize(donor.living - 1)
                 self._starved_since[name] = now
 
-    def _report_waiting(self, pool: str, wait_reason: str, previous_reasons: Mapping[str, str]) -> None:
+    def report_waiting(self, pool: str, wait_reason: str, previous_reasons: Mapping[str, str]) -> None:
         """Record in the progress why ``pool`` has no worker, and log the reason if it has changed."""
-        self._progress.waiting[pool] = wait_reason
+        self.progress.waiting[pool] = wait_reason
         if wait_reason != previous_reasons.get(pool):
             logger.info("no %s worker yet: %s", pool, wait_reason, extra={"stage": pool})
 
@@ -555,7 +555,7 @@ class Engine(Generic[ItemT, ResultT]):
         """Describe the resource that is too scarce for one worker of this pool beside the others, or return None if
         none is.
         """
-        requested = self._sum_requested_resources([1 if pool is starved_pool else pool.size for pool in self._pools])
+        requested = self._sum_requested_resources([1 if pool is starved_pool else pool.size for pool in self.pools])
         for kind, amount in starved_pool.spec.needs.items():
             total = self._resources.get(kind, 0.0)
             if total < amount:
@@ -564,17 +564,17 @@ class Engine(Generic[ItemT, ResultT]):
                 return f"it needs {amount:g} {kind}, but other workers occupy the cluster's {total:g}"
         return None
 
-    def _admit_blocks(self) -> None:
+    def admit_blocks(self) -> None:
         """Open blocks while the first pool wants more jobs and the memory budget allows."""
-        first_pool = self._pools[0]
-        while not self._all_opened and first_pool.wants_jobs and self._has_room():
-            next_block = next(self._blocks, None)
+        first_pool = self.pools[0]
+        while not self.all_opened and first_pool.wants_jobs and self.has_room():
+            next_block = next(self.blocks, None)
             if next_block is None:
-                self._all_opened = True
+                self.all_opened = True
                 return
-            first_pool.queue.extend(self._open_block(*next_block))
+            first_pool.queue.extend(self.open_block(*next_block))
 
-    def _has_room(self) -> bool:
+    def has_room(self) -> bool:
         """Return whether another block may be opened.
 
         The memory budget must allow it, unless no block is open. Nothing is opened while an outage holds up the writes,
@@ -585,26 +585,26 @@ class Engine(Generic[ItemT, ResultT]):
             return False
 
         # `held` counts the payloads of a block that exist or may still be produced.
-        num_payloads = sum(block.held for block in [*self._open.values(), *self._writing.values()])
-        return not self._open or num_payloads * self._item_mib < self._held_mib
+        num_payloads = sum(block.held for block in [*self.open.values(), *self.writing.values()])
+        return not self.open or num_payloads * self.item_mib < self.held_mib
 
-    def _open_block(self, number: int, items: list[ItemT]) -> list[Job[ItemT, ResultT]]:
+    def open_block(self, number: int, items: list[ItemT]) -> list[Job[ItemT, ResultT]]:
         """Open a block and return its jobs."""
         # `most` is the number of parts to expect per item, or None if the first pool does not split items.
-        block: Block[ItemT, ResultT] = Block.of(number, items, self._specs[0].most or 1)
-        self._open[number] = block
+        block: Block[ItemT, ResultT] = Block.of(number, items, self.specs[0].most or 1)
+        self.open[number] = block
         if not items:
             self._complete.append(block)
         return [Job(block, case) for case in block.cases]
 
-    def _handle_ready_ref(self, ref: ray.ObjectRef) -> None:
+    def handle_ready_ref(self, ref: ray.ObjectRef) -> None:
         """Handle a reference that has become ready: a write, a job, a worker's start, or a query about an unreachable
         worker.
         """
-        if ref in self._writing:
+        if ref in self.writing:
             self._handle_finished_write(ref)
             return
-        for pool in self._pools:
+        for pool in self.pools:
             if ref in pool.busy:
                 self._handle_finished_call(pool, ref)
             elif ref in pool.starting:
@@ -621,7 +621,7 @@ class Engine(Generic[ItemT, ResultT]):
         job = worker.job
         assert job is not None
         try:
-            return_value = self._collect(worker, ref)
+            return_value = self.collect(worker, ref)
         except RayError as error:
             # `begin` returns whether the error is a storage outage, and if so pauses the pool.
             if pool.pause.begin(error):
@@ -650,10 +650,10 @@ class Engine(Generic[ItemT, ResultT]):
 
         # If the disk or the node is to blame for a failure, the job is retried and its results are discarded. The label
         # of a failure is "failed: " and the error's class. `suspicion` holds its message if the worker may be to blame.
-        verdicts = [self._procedure.verdict(result) for result in results]
+        verdicts = [self.procedure.verdict(result) for result in results]
         error_names = {verdict.label.removeprefix("failed: ") for verdict in verdicts}
         suspicions = " ".join(verdict.suspicion or "" for verdict in verdicts)
-        if self._park(pool, worker, suspicions) or self._requeue_if_node_at_fault(pool, worker, error_names):
+        if self.park(pool, worker, suspicions) or self._requeue_if_node_at_fault(pool, worker, error_names):
             return
         pool.release(worker, next((verdict for verdict in verdicts if verdict.suspicion), verdicts[0]))
         if job.stale:
@@ -663,9 +663,9 @@ class Engine(Generic[ItemT, ResultT]):
         for part, result, verdict, payload in zip(
             self._split_job(job, len(results)), results, verdicts, payloads, strict=False
         ):
-            if verdict.passed and part.pool + 1 < len(self._pools):
+            if verdict.passed and part.pool + 1 < len(self.pools):
                 part.advance(result, payload)
-                self._pools[part.pool].queue.append(part)
+                self.pools[part.pool].queue.append(part)
             else:
                 self._record_result(part, result, payload if verdict.passed else None)
 
@@ -676,7 +676,7 @@ class Engine(Generic[ItemT, ResultT]):
         it was.
         """
         # `NODE_ERRORS` names the errors that a faulty node may cause, such as a missing file or a failed download. For
-        # those, `_blame` tests whether the node can read the item's files.
+        # those, `blame` tests whether the node can read the item's files.
         is_blamed = worker.node in self._barred_nodes
         if (
             not is_blamed
@@ -686,17 +686,17 @@ class Engine(Generic[ItemT, ResultT]):
             and is_checking_nodes()
         ):
             files = pool.spec.files(worker.job.case.item) if pool.spec.files else ()
-            is_blamed = self._blame(worker.node, min(error_names), files, pool.spec.needs)
+            is_blamed = self.blame(worker.node, min(error_names), files, pool.spec.needs)
         if is_blamed:
             pool.replace(worker, worker.job)
             self._check_nodes()
         return is_blamed
 
-    def _blame(self, node: str, error: str, files: Sequence[str], needs: Resources) -> bool:
+    def blame(self, node: str, error: str, files: Sequence[str], needs: Resources) -> bool:
         """Return whether to redo a job because ``node`` may have caused its error. This may bar the node."""
         return blame_node(node, error, files, needs)
 
-    def _collect(self, worker: Worker[ItemT, ResultT], ref: ray.ObjectRef) -> Any:
+    def collect(self, worker: Worker[ItemT, ResultT], ref: ray.ObjectRef) -> Any:
         """Fetch the result of a worker's finished call. Subclasses may also move its payloads."""
         return worker.returned(ref)
 
@@ -716,9 +716,9 @@ class Engine(Generic[ItemT, ResultT]):
         """
         # An item's outcome is counted when its part 0 is decided, so take that count back.
         if 0 in job.case.results:
-            self._progress.outcomes[self._label(job.case)] -= 1
-        self._record_retry(job, self._pools[0], "its intermediate result was lost")
-        self._pools[0].queue.appendleft(Job(job.block, job.block.restart(job.case)))
+            self.progress.outcomes[self.label(job.case)] -= 1
+        self._record_retry(job, self.pools[0], "its intermediate result was lost")
+        self.pools[0].queue.appendleft(Job(job.block, job.block.restart(job.case)))
 
     def _handle_liveness_reply(self, pool: Pool[ItemT, ResultT], ref: ray.ObjectRef) -> None:
         """Handle Ray's answer about a worker whose connection broke. The worker is either queried again or treated as
@@ -753,7 +753,7 @@ class Engine(Generic[ItemT, ResultT]):
             error_name = type(error.cause or error).__name__
         elif isinstance(error, RayActorError):
             error_name = "NodeLost" if error.preempted or worker.node not in list_nodes() else error_name
-        is_parked = isinstance(error, RayTaskError) and self._park(pool, worker, message)
+        is_parked = isinstance(error, RayTaskError) and self.park(pool, worker, message)
         if not is_parked and not self._requeue_if_node_at_fault(pool, worker, {error_name}):
             self._handle_lost_worker(pool, worker, error_name, message)
 
@@ -768,11 +768,11 @@ class Engine(Generic[ItemT, ResultT]):
         job = worker.job
         pool_name = pool.spec.name
         assert job is not None
-        self._progress.losses[f"{pool_name}: {error}"] += 1
+        self.progress.losses[f"{pool_name}: {error}"] += 1
         logger.warning(
             "the %s worker for %s was lost (%s): %s",
             pool_name,
-            self._procedure.name(job.case.item),
+            self.procedure.name(job.case.item),
             error,
             message,
             extra=self._make_log_fields(job, pool_name, error) | {"node": worker.node},
@@ -789,7 +789,7 @@ class Engine(Generic[ItemT, ResultT]):
             if len(job.failed_on) >= _GPU_FAULTS:
                 ray.kill(worker.actor)
                 raise UserError(
-                    f"GPUs have failed {_GPU_FAULTS} times on {self._procedure.name(job.case.item)} ({message}); fix "
+                    f"GPUs have failed {_GPU_FAULTS} times on {self.procedure.name(job.case.item)} ({message}); fix "
                     "the cause or remove that input, then run the same command again"
                 )
         elif error == "NodeLost" and job.nodes < _MAX_EXCUSED_NODE_LOSSES:
@@ -812,15 +812,15 @@ class Engine(Generic[ItemT, ResultT]):
         """Record the procedure's result for a job that will not be tried again."""
         # An item whose parts are still unknown counts as a single part, so that one result decides it.
         self._split_job(job, 1)
-        self._record_result(job, self._procedure.given_up(job.case.item, job.result, loss), None)
+        self._record_result(job, self.procedure.given_up(job.case.item, job.result, loss), None)
 
     def _record_retry(self, job: Job[ItemT, ResultT], pool: Pool[ItemT, ResultT], cause: str) -> None:
         """Count and log a retry of ``job``. The caller requeues it."""
         name = pool.spec.name
-        self._progress.retries[name] += 1
+        self.progress.retries[name] += 1
         logger.info(
             "retrying %s in the %s pool: %s",
-            self._procedure.name(job.case.item),
+            self.procedure.name(job.case.item),
             name,
             cause,
             extra=self._make_log_fields(job, name, cause),
@@ -830,8 +830,8 @@ class Engine(Generic[ItemT, ResultT]):
         """Return the structured fields of a log line about ``job``."""
         item = job.case.item
         return {
-            "clip_id": self._procedure.identity(item),
-            "clip": self._procedure.name(item),
+            "clip_id": self.procedure.identity(item),
+            "clip": self.procedure.name(item),
             "stage": pool,
             "cause": cause,
         }
@@ -841,34 +841,34 @@ class Engine(Generic[ItemT, ResultT]):
         block = job.block
         case = job.case
         block.decide(case, job.part, result, payload)
-        self._procedure.decided(case.item, result)
+        self.procedure.decided(case.item, result)
         if job.part == 0:
-            self._progress.outcomes[self._label(case)] += 1
+            self.progress.outcomes[self.label(case)] += 1
         if case.decided:
-            self._progress.decided += 1
+            self.progress.decided += 1
         if not block.undecided:
             self._complete.append(block)
 
-    def _label(self, case: Case[ItemT, ResultT]) -> str:
+    def label(self, case: Case[ItemT, ResultT]) -> str:
         """Return the outcome under which an item is counted, which is that of its first part."""
-        return self._procedure.verdict(case.results[0]).label
+        return self.procedure.verdict(case.results[0]).label
 
-    def _may_write(self) -> bool:
+    def may_write(self) -> bool:
         """Return whether another write may start, given the limit per node and any pause for a storage outage."""
-        return len(self._writing) < WRITERS_PER_NODE * self._nodes and not self._pause.remaining_s
+        return len(self.writing) < WRITERS_PER_NODE * self.nodes and not self._pause.remaining_s
 
     def _write_complete_blocks(self) -> None:
-        """Start writing the complete blocks, as far as :meth:`_may_write` allows."""
-        while self._complete and self._may_write():
+        """Start writing the complete blocks, as far as :meth:`may_write` allows."""
+        while self._complete and self.may_write():
             block = self._complete.popleft()
-            del self._open[block.number]
+            del self.open[block.number]
             results = [case.results[part] for case in block.cases for part in sorted(case.results)]
             payloads = [case.payloads[part] for case in block.cases for part in sorted(case.payloads)]
-            if (task := self._procedure.write(block.number, results, payloads)) is not None:
-                self._writing[task] = block
+            if (task := self.procedure.write(block.number, results, payloads)) is not None:
+                self.writing[task] = block
                 self._write_began[block.number] = time.monotonic()
             else:
-                self._committed(block.number, None)
+                self.committed(block.number, None)
 
     def _handle_finished_write(self, ref: ray.ObjectRef) -> None:
         """Handle the end of a write task.
@@ -876,58 +876,56 @@ class Engine(Generic[ItemT, ResultT]):
         The write is repeated after a storage outage, or if it may have run on an unfit node. If payloads were lost, the
         whole block is processed again. Any other failure raises :class:`UserError`.
         """
-        block = self._writing.pop(ref)
+        block = self.writing.pop(ref)
         started_at = self._write_began.pop(block.number)
         try:
             write_result = ray.get(ref)
         except RayError as error:
             if self._pause.begin(error) or was_misplaced(error, started_at):
-                self._open[block.number] = block
+                self.open[block.number] = block
                 self._complete.appendleft(block)
                 return
             if not lost_object(error):
                 raise UserError(
-                    f"cannot write block {block.number} to {self._where}: {reason(error)}; "
+                    f"cannot write block {block.number} to {self.where}: {reason(error)}; "
                     "free some space or fix the cause, then run the same command again"
                 ) from None
             # Payloads were lost with their node before they were written, so the whole block is redone.
-            self._progress.decided -= len(block.cases)
+            self.progress.decided -= len(block.cases)
             for case in block.cases:
-                self._progress.outcomes[self._label(case)] -= 1
-            self._pools[0].queue.extendleft(
-                reversed(self._open_block(block.number, [case.item for case in block.cases]))
-            )
+                self.progress.outcomes[self.label(case)] -= 1
+            self.pools[0].queue.extendleft(reversed(self.open_block(block.number, [case.item for case in block.cases])))
             return
         self._pause.end(started_at)
-        self._committed(block.number, write_result)
+        self.committed(block.number, write_result)
 
-    def _committed(self, block: int, told: Any) -> None:
+    def committed(self, block: int, told: Any) -> None:
         """Count a committed block, and pass ``told``, the result of its write, to the procedure."""
         # The set-up has now proved to work, so the run waits instead of ending if all suitable nodes become barred.
         record_work_started()
-        self._progress.blocks_committed += 1
-        self._procedure.committed(block, told)
+        self.progress.blocks_committed += 1
+        self.procedure.committed(block, told)
 
     def _report_progress(self, now: float) -> None:
         """Update the progress with the current state of the pools and blocks, and pass it to the ``report`` callback."""
-        progress = self._progress
-        busy_workers = [(worker, pool.spec.name) for pool in self._pools for worker in pool.busy.values()]
+        progress = self.progress
+        busy_workers = [(worker, pool.spec.name) for pool in self.pools for worker in pool.busy.values()]
         oldest_worker, oldest_pool = min(busy_workers, key=lambda entry: entry[0].since, default=(None, ""))
-        progress.in_work = {pool.spec.name: len(pool.busy) for pool in self._pools}
-        progress.workers = {pool.spec.name: pool.living for pool in self._pools}
-        progress.recycled = {pool.spec.name: pool.recycled for pool in self._pools}
+        progress.in_work = {pool.spec.name: len(pool.busy) for pool in self.pools}
+        progress.workers = {pool.spec.name: pool.living for pool in self.pools}
+        progress.recycled = {pool.spec.name: pool.recycled for pool in self.pools}
         progress.oldest = None
         if oldest_worker is not None and oldest_worker.job is not None:
             item = oldest_worker.job.case.item
-            name = self._procedure.name(item)
-            clip_id = self._procedure.identity(item)
+            name = self.procedure.name(item)
+            clip_id = self.procedure.identity(item)
             progress.oldest = Oldest(name, clip_id, oldest_pool, now - oldest_worker.since)
-        progress.blocks_open = len(self._open) + len(self._writing)
+        progress.blocks_open = len(self.open) + len(self.writing)
 
         # Update the estimates of items per second, and of seconds of footage per second.
         progress.pace.note(progress.decided, now)
         progress.footage_pace.note(progress.decided_s, now)
-        self._report(progress)
+        self.report(progress)
 
 
 def wait_for_any(calls: list[ray.ObjectRef]) -> tuple[list[ray.ObjectRef], list[ray.ObjectRef]]:

@@ -44,7 +44,7 @@ ResultT = TypeVar("ResultT", bound=_Result)
 
 
 class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
-    """The engine's ``Procedure`` for a run with one worker pool. Subclasses do their work inside ``with self._watch``.
+    """The engine's ``Procedure`` for a run with one worker pool. Subclasses do their work inside ``with self.watch``.
 
     Args:
         command: The name of the command, for the lease, logs and metrics.
@@ -53,31 +53,31 @@ class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
         report: Called to display the progress.
     """
 
-    _noun = "sample"
+    noun = "sample"
     """The word that messages use for an item."""
-    _label: str
+    label: str
     """The outcome under which successful items are counted."""
-    _remedies: Mapping[str, str]
+    remedies: Mapping[str, str]
     """Advice for the user, keyed by the error for which an item was given up. The key ``""`` covers all other errors."""
 
     def __init__(
         self, command: str, lease: Path | Lease, output: Path, report: Callable[[Progress], None], progress: Progress
     ) -> None:
-        self._watch = Watch(command, lease, output, report)
+        self.watch = Watch(command, lease, output, report)
         self.output = output
         self.progress = progress
-        self.progress.noun = self._noun
+        self.progress.noun = self.noun
 
     @abstractmethod
     def identity(self, item: ItemT, /) -> str:
         """Return the id by which logs name the item."""
 
     @abstractmethod
-    def _make_failed_result(self, item: ItemT, failure: Failure, /) -> ResultT:
+    def make_failed_result(self, item: ItemT, failure: Failure, /) -> ResultT:
         """Create the result of an item that failed."""
 
     @abstractmethod
-    def _commit(self, block: int, results: list[ResultT], payloads: list[ray.ObjectRef], /) -> ray.ObjectRef | None:
+    def commit(self, block: int, results: list[ResultT], payloads: list[ray.ObjectRef], /) -> ray.ObjectRef | None:
         """Commit a block and return None, or return a task that commits it and whose result is the number of bytes
         written.
         """
@@ -93,16 +93,16 @@ class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
 
         # `passed` keeps the payload for the block. Some result types have a field `worn`, which says that the worker
         # uses so much memory that it should be replaced.
-        return Verdict(self._label, passed=True, worn=getattr(result, "worn", False))
+        return Verdict(self.label, passed=True, worn=getattr(result, "worn", False))
 
     def given_up(self, item: ItemT, _result: ResultT | None, loss: Loss, /) -> ResultT:
         """Return a failed result for an item that the engine has given up because of ``loss``."""
-        return self._make_failed_result(item, Failure(loss.pool, loss.error, loss.message(self._noun, self._remedies)))
+        return self.make_failed_result(item, Failure(loss.pool, loss.error, loss.message(self.noun, self.remedies)))
 
     def decided(self, item: ItemT, result: ResultT, /) -> None:
         """Log the item if it has failed."""
         if result.failure is not None:
-            self._watch.failed(self.identity(item), self.name(item), result.failure)
+            self.watch.failed(self.identity(item), self.name(item), result.failure)
 
     def write(self, block: int, results: list[ResultT], payloads: list[ray.ObjectRef], /) -> ray.ObjectRef | None:
         """Commit a block, or start the task that does so and return its reference.
@@ -111,21 +111,21 @@ class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
             UserError: If another run has taken over the output, or if the output cannot be written.
         """
         # Verify that this run still holds the lease before anything is written.
-        self._watch.check()
+        self.watch.check()
         try:
-            return self._commit(block, results, payloads)
+            return self.commit(block, results, payloads)
         except OSError as error:
             raise make_write_error(self.output, error) from None
 
     def committed(self, _block: int, write_result: Any, /) -> None:
         """Add the size of a committed block to the metrics, if its write task returned a number of bytes."""
         if isinstance(write_result, int):
-            self._watch.metrics.committed(write_result)
+            self.watch.metrics.committed(write_result)
 
-    def _reopen(self, _block: int, /) -> None:
+    def reopen(self, _block: int, /) -> None:
         """Do nothing when a block is redone, because a commit replaces the files of an earlier attempt."""
 
-    def _make_single_pool_engine(
+    def make_single_pool_engine(
         self,
         name: str,
         blocks: Iterator[tuple[int, list[ItemT]]],
@@ -192,7 +192,7 @@ class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
             held_mib=held_mib,
             where=str(self.output),
             progress=self.progress,
-            report=self._watch.report,
+            report=self.watch.report,
             sizes=lambda resources: [size(resources)],
             wait_s=wait_s,
         )

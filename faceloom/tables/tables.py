@@ -180,7 +180,7 @@ class Table:
         try:
             if path.is_file():
                 self._check_size()
-            self._rows = self._open()
+            self._rows = self.open()
             if held:
                 rows = list(islice(self._rows, MOST_ROWS + 1))
                 if len(rows) > MOST_ROWS:
@@ -194,7 +194,7 @@ class Table:
 
     def rewind(self) -> None:
         """Restart the iteration at the first row. This does not work for a pipe."""
-        self._rows = self._open()
+        self._rows = self.open()
 
     def _check_size(self) -> None:
         """Raise :class:`UserError` if the table is to be held in memory, and its file is too large for that."""
@@ -205,7 +205,7 @@ class Table:
                 "tables"
             )
 
-    def _open(self) -> Iterator[tuple[int, dict[str, Any]]]:
+    def open(self) -> Iterator[tuple[int, dict[str, Any]]]:
         """Detect the file's format, read its header, and return an iterator over ``(line, cells)`` for its rows."""
         if self.path.is_file():  # A pipe can be read only once, so it is assumed to hold delimited text.
             with self.path.open("rb") as file:

@@ -594,7 +594,7 @@ class FrameReader:
         self._to_rgb = RgbConverter()
         # Frames are cached in their decoded pixel format: 1.5 bytes per pixel for 8-bit 4:2:0, and twice that for 10
         # bits.
-        self._bytes_per_px = av.VideoFormat(probed.pixel_format).padded_bits_per_pixel / 8
+        self.bytes_per_px = av.VideoFormat(probed.pixel_format).padded_bits_per_pixel / 8
 
     @property
     def transparent(self) -> bool:
@@ -675,7 +675,7 @@ class FrameReader:
             small_frame = shrinker.reformat(frame, width, height, "gray", interpolation="AREA", threads=1)
             self.watches_key = bool(frame.key_frame)
             watch(float(self.probe.pts_s[index]), self.orient_upright(small_frame.to_ndarray()))
-            self._note_watched(index, frame)
+            self.note_watched(index, frame)
             if index in repeats:
                 yield from [self.to_display_rgb(frame, index)] * repeats[index]
 
@@ -683,13 +683,13 @@ class FrameReader:
         """Return whether all of these frames are in the cache."""
         return all(index in self.kept for index in indices)
 
-    def _note_watched(self, index: int, frame: av.VideoFrame) -> None:
+    def note_watched(self, index: int, frame: av.VideoFrame) -> None:
         """Do nothing. This is called for each watched frame, so that a subclass can cache it."""
 
     def _can_keep(self, num_frames: int) -> bool:
         """Return whether this many decoded frames fit into the memory budget."""
         budget_mib = (KEPT_MIB if self._kept_mib is None else self._kept_mib) - self._taken_mib
-        return num_frames * self.probe.width * self.probe.height * self._bytes_per_px <= budget_mib * 2**20
+        return num_frames * self.probe.width * self.probe.height * self.bytes_per_px <= budget_mib * 2**20
 
     def _decode_and_cache(self, indices: list[int], keep_indices: set[int]) -> Iterator[tuple[int, av.VideoFrame]]:
         """Decode and yield ``(index, frame)`` for ascending ``indices``, which may repeat, and cache those at

@@ -41,7 +41,7 @@ class SharedReader(FrameReader):
 
     def __init__(self, probed: Probe, taken_mib: float, kept_mib: float, export_fps: float | None = None) -> None:
         super().__init__(probed)
-        frame_mib = probed.width * probed.height * self._bytes_per_px / 2**20
+        frame_mib = probed.width * probed.height * self.bytes_per_px / 2**20
 
         # The cache gets two capacities in frames: the full one, and a limit for *spare* frames, which only an export
         # may need.
@@ -104,7 +104,7 @@ class SharedReader(FrameReader):
             frame = next(distinct_frames)
             yield from ((index, frame) for _ in repeats)
 
-    def _note_watched(self, index: int, frame: av.VideoFrame) -> None:
+    def note_watched(self, index: int, frame: av.VideoFrame) -> None:
         """Record whether a watched frame is a key frame, and offer it to the cache."""
         if frame.key_frame and index > self._last_watched_index:
             self._key_frame_indices.append(index)

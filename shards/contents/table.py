@@ -161,7 +161,7 @@ class SampleTable:
         ledger_columns = list(
             dict.fromkeys([*key_columns, *(name for name in schema.names if name not in self.added_columns)])
         )
-        for rows in self._read_ledger(ledger_columns, self.sources.parts if parts is None else parts):
+        for rows in self.read_ledger(ledger_columns, self.sources.parts if parts is None else parts):
             if left_out_ids is not None:
                 # Narrow the ids down to this batch first, so that no hash table of all left-out samples is built.
                 batch_left_out_ids = left_out_ids.filter(pc.is_in(left_out_ids, rows["clip_id"]))
@@ -239,7 +239,7 @@ class SampleTable:
             fields.setdefault(field.name, field.with_nullable(True))
         return fields
 
-    def _read_ledger(self, columns: list[str], parts: Iterable[int]) -> Iterator[pa.Table]:
+    def read_ledger(self, columns: list[str], parts: Iterable[int]) -> Iterator[pa.Table]:
         """Yield the ledger rows of ``parts`` in batches of whole parts, with an added column ``part``."""
         pending_fragments = []
         num_rows = 0

@@ -47,25 +47,25 @@ AGAIN = "delete the layer's part file for it (layers/NAME/part-NNNNN.parquet) an
 class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
     """Carries out a :class:`LayerPlan` on the Ray cluster that this process is connected to.
 
-    The base class provides ``output``, which is the dataset folder, and ``_watch``, a context manager that holds the
+    The base class provides ``output``, which is the dataset folder, and ``watch``, a context manager that holds the
     lease.
 
     Args:
         plan: The dataset, the new layer's ``record``, and the parts that are already ``done``.
-        workers: The initial number of workers, which a subclass uses in :meth:`_engine`.
+        workers: The initial number of workers, which a subclass uses in :meth:`engine`.
         report: Called to display the progress.
     """
 
-    _command: str
+    command: str
     """The name of the command, for the lease, the log and the metrics."""
-    _label = "encoded"
+    label = "encoded"
     """The outcome under which successful samples are counted."""
 
     def __init__(self, plan: PlanT, workers: int, report: Callable[[Progress], None]) -> None:
-        lease = lease_for_writing(plan.dataset, self._command, plan.record.layer)
-        super().__init__(self._command, lease, plan.dataset, report, Progress(plan.samples, plan.samples_done))
-        self._plan = plan
-        self._workers = workers
+        lease = lease_for_writing(plan.dataset, self.command, plan.record.layer)
+        super().__init__(self.command, lease, plan.dataset, report, Progress(plan.samples, plan.samples_done))
+        self.plan = plan
+        self.workers = workers
         self.sealed_parts = frozenset[int]()
         """After :meth:`run`, the parts that a finished earlier run had made, and that this one has not read."""
 
@@ -79,7 +79,7 @@ class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
                 since planning, if workers cannot start, if the base layer cannot be read, or if this layer cannot be
                 written.
         """
-        with self._watch:
+        with self.watch:
             self._run()
         return self.progress
 
@@ -88,7 +88,7 @@ class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
 
         The record is first saved as incomplete, so readers refuse the layer until the run has finished.
         """
-        plan = self._plan
+        plan = self.plan
         # Between planning and taking the lease, a takedown may have removed samples, or a run with other settings may
         # have written parts.
         base = DatasetRecord.load(plan.dataset)
@@ -107,10 +107,10 @@ class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
             raise make_write_error(plan.dataset, error) from None
 
         if len(plan.done) < len(plan.parts):
-            self._engine().run()
+            self.engine().run()
 
         # Raise if the lease was lost meanwhile, because another driver may then be writing this layer.
-        self._watch.check()
+        self.watch.check()
         self._remove_temporaries()  # A writer may have died with its node.
         self._complete_record(stored_record)
 
@@ -118,33 +118,33 @@ class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
         """Return the sample's clip id."""
         return sample.clip_id
 
-    def _make_failed_result(self, sample: BaseSample, failure: Failure) -> Encoded:
+    def make_failed_result(self, sample: BaseSample, failure: Failure) -> Encoded:
         """Return the outcome of a sample that has failed."""
         return Encoded(sample.clip_id, failure)
 
-    def _commit(self, part: int, results: list[Encoded], payloads: list[ray.ObjectRef]) -> ray.ObjectRef:
+    def commit(self, part: int, results: list[Encoded], payloads: list[ray.ObjectRef]) -> ray.ObjectRef:
         """Start the task that writes ``part``, and return a reference to its result, the size of the tar in bytes."""
         root = str(self.output.absolute())
-        record = self._plan.record
+        record = self.plan.record
 
         # `apply_placement` keeps the task off barred nodes, and on the preferred node if there is one.
         return apply_placement(_write_part_task).remote(root, record.layer, part, results, payloads, record.run)
 
-    def _make_deputy(self) -> Self:
+    def make_deputy(self) -> Self:
         """Return a copy of this runner for another node, with an absolute output path and without the lease."""
         deputy = copy_procedure_for_node(self)
         deputy.output = self.output.absolute()
         return deputy
 
     @abstractmethod
-    def _engine(self) -> Engine[BaseSample, Encoded]:
+    def engine(self) -> Engine[BaseSample, Encoded]:
         """Create the engine with its one pool, whose workers return an :class:`Encoded` and the encoded fields."""
 
     def _remove_temporaries(self) -> None:
         """Delete the half-written files of this layer. Those of other layers stay, because another run may be writing
         them.
         """
-        plan = self._plan
+        plan = self.plan
         layer = plan.record.layer
         ledger_folder = layer_ledger_path(plan.dataset, layer, 0).parent
         leftovers = [*(plan.dataset / SHARD_FOLDER).glob(f".part-*.{layer}.*"), *ledger_folder.glob(".part-*")]
@@ -159,7 +159,7 @@ class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
         Args:
             earlier_record: The record from before this run, which has these entries for the sealed parts.
         """
-        plan = self._plan
+        plan = self.plan
         sealed_files = {file.part: file for file in earlier_record.shards if file.part in self.sealed_parts}
         files = list_layer_files(plan, sealed_files)
         fragment_checksums = tuple(

@@ -57,12 +57,12 @@ class _ShareLease(Lease):
         super().__enter__()
 
         # Release this lease again if the check raises. `doing` is the name of the command that holds a lease, and the
-        # base class keeps this command's name in `_doing`.
+        # base class keeps this command's name in `doing`.
         with ExitStack() as on_error:
             on_error.push(self)
             main_lease_path = lease_path(self.path.parent)
             if (holder := read_holder(main_lease_path)) is not None and holder.doing == _TAKEDOWN_COMMAND:
-                _raise_if_held(main_lease_path, self._doing)
+                _raise_if_held(main_lease_path, self.doing)
             on_error.pop_all()
         return self
 

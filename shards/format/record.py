@@ -26,7 +26,7 @@ class SealedRecord(Record):
     """
 
     schema_version: int = SCHEMA_VERSION
-    _readable_versions: ClassVar[tuple[int, ...]] = (SCHEMA_VERSION,)
+    readable_versions: ClassVar[tuple[int, ...]] = (SCHEMA_VERSION,)
 
     @property
     def checksum(self) -> str:
@@ -65,8 +65,8 @@ class SealedRecord(Record):
             del tree["checksum"]
         except (ValueError, KeyError, TypeError) as error:
             raise UserError(f"{path} is damaged ({type(error).__name__}: {error}); {remedy}") from None
-        if version not in cls._readable_versions:
-            versions = " or ".join(map(str, cls._readable_versions))
+        if version not in cls.readable_versions:
+            versions = " or ".join(map(str, cls.readable_versions))
             raise UserError(f"{path} has schema version {version}, but this Faceloom reads version {versions}")
         try:
             record = cls.model_validate_json(json.dumps(tree))

@@ -47,7 +47,7 @@ class BuildJob(JobLease):
     such version or the last steps have begun, and :data:`_ANY_CHECKSUM` after them.
 
     The base class writes ``update_state`` with the next renewal of the job file, and ``save_state`` at once. It calls
-    :meth:`_inherit` if it finds the file of an unfinished job.
+    :meth:`inherit` if it finds the file of an unfinished job.
 
     Args:
         doing: The name of the command.
@@ -70,7 +70,7 @@ class BuildJob(JobLease):
         """Record that readers need no longer warn, because the remaining steps change nothing that they read."""
         self.update_state(whole=_ANY_CHECKSUM)
 
-    def _inherit(self, state: Mapping[str, Any]) -> None:
+    def inherit(self, state: Mapping[str, Any]) -> None:
         """Take over ``whole`` from the state of an unfinished earlier job, unless that job had completed its last steps."""
         if state.get("whole") != _ANY_CHECKSUM:
             self.update_state(whole=state.get("whole"))

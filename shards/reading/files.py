@@ -57,7 +57,7 @@ class DatasetFiles:
         UserError: If ``root`` is not on this machine and there is no cache.
     """
 
-    _record = RECORD_NAME
+    record = RECORD_NAME
     """The name of a file that always exists, with which the server is probed."""
 
     def __init__(self, root: Path | str, cache: ShardCache | None) -> None:
@@ -99,7 +99,7 @@ class DatasetFiles:
     @cached_property
     def has_ranges(self) -> bool:
         """Whether the storage supports range requests. Some web servers do not, which is logged as a warning."""
-        system, path = file_system(self.name(self._record))
+        system, path = file_system(self.name(self.record))
 
         # Only web servers are probed, by asking for one byte. fsspec's file system for them lists both `http` and
         # `https`.

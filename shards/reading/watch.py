@@ -50,23 +50,23 @@ class TakedownWatcher:
     ) -> None:
         self.gaps = gaps
         """The current gaps. It is replaced with a new object whenever anything has changed for the reader."""
-        self._root = root
+        self.root = root
         self._base = base
-        self._seen = seen
+        self.seen = seen
         """The dataset's checksum at the last successful check."""
-        self._cache = cache
+        self.cache = cache
         self._looked = looked
         """The time of the last check by the wall clock, which also runs while a machine is suspended."""
         self._locks: dict[int, threading.Lock] = defaultdict(threading.Lock)
         """One lock per process id, because a forked child may inherit a lock that is held."""
-        self._faults: set[str] = set()
+        self.faults: set[str] = set()
         """The messages of errors that no takedown explains. They do not trigger another check."""
 
     def poll_gaps(self) -> TakedownGaps:
         """Return the gaps, after checking the dataset if the last check is at least :data:`LOOK_S` old."""
         # A negative age means that the clock was set back, which also causes a check.
         if not 0 <= time() - self._looked < LOOK_S:
-            self._refresh_if_stale(time() - LOOK_S)
+            self.refresh_if_stale(time() - LOOK_S)
         return self.gaps
 
     def read_with_retry(self, read: Callable[[TakedownGaps], _T]) -> _T:
@@ -81,17 +81,17 @@ class TakedownWatcher:
             except (DamageError, UserError, OSError) as error:
                 # Check for a takedown at once, unless another thread has just found one or this error is known. If the
                 # gaps are still the same object afterwards, the error is real. Otherwise the loop reads again.
-                if self.gaps is gaps and str(error) not in self._faults:
-                    self._refresh_if_stale(time())
+                if self.gaps is gaps and str(error) not in self.faults:
+                    self.refresh_if_stale(time())
                 with self._locks[os.getpid()]:
                     if self.gaps is gaps:
-                        self._faults.add(str(error))
+                        self.faults.add(str(error))
                         raise
             finally:
                 if self.gaps is not gaps:  # This read may have refilled the cache after it was cleared.
-                    evict_replaced_files(self._cache, self.gaps.removals[len(gaps.removals) :])
+                    evict_replaced_files(self.cache, self.gaps.removals[len(gaps.removals) :])
 
-    def _refresh_if_stale(self, cutoff_time: float) -> None:
+    def refresh_if_stale(self, cutoff_time: float) -> None:
         """Check the dataset for takedowns, unless that was done after ``cutoff_time``. A failed check only logs a
         warning.
         """
@@ -100,31 +100,31 @@ class TakedownWatcher:
                 return
             check_time = time()
             try:
-                self._update()
+                self.update()
             except Exception as error:  # every fsspec backend has its own exceptions
                 # Carry on, because a reader that has all its samples in a cache can outlast an outage of the storage.
-                logger.warning("%s: cannot check for takedowns: %s", scrubbed(self._root), scrubbed(str(error)))
+                logger.warning("%s: cannot check for takedowns: %s", scrubbed(self.root), scrubbed(str(error)))
                 check_time = time()
             self._looked = check_time
 
-    def _update(self) -> None:
+    def update(self) -> None:
         """Read the dataset's record if it may have changed, add new takedowns to the gaps, and evict the replaced files."""
         # The end of a move does not change the checksum, so the whole record is read while one is under way.
-        if not self.gaps.moving and origin.has_checksum(self._root, self._seen):
+        if not self.gaps.moving and origin.has_checksum(self.root, self.seen):
             return
-        record, is_moving = origin.read_record(self._root)
+        record, is_moving = origin.read_record(self.root)
         old_gaps = self.gaps
         current_gaps = TakedownGaps.find(record, self._base, is_moving=is_moving)
         # Only ever add takedowns, so that removed samples stay out even if the dataset is restored from a backup.
         new_removals = [removal for removal in current_gaps.removals if removal not in old_gaps.removals]
         if new_removals or current_gaps.moving != old_gaps.moving:
             self.gaps = TakedownGaps([*old_gaps.removals, *new_removals], current_gaps.moving)
-            self._faults = set()
-            evict_replaced_files(self._cache, new_removals)
+            self.faults = set()
+            evict_replaced_files(self.cache, new_removals)
         if num_newly_skipped := len(self.gaps.hashes) - len(old_gaps.hashes):
             samples = pluralize(num_newly_skipped, "sample", grouped=True)
-            logger.warning("%s: skipping %s after a takedown", scrubbed(self._root), samples)
-        self._seen = record.checksum
+            logger.warning("%s: skipping %s after a takedown", scrubbed(self.root), samples)
+        self.seen = record.checksum
 
     def __getstate__(self) -> dict[str, Any]:
         return {name: value for name, value in vars(self).items() if name != "_locks"}

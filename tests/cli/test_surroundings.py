@@ -95,7 +95,7 @@ def test_another_store_gets_no_crc(s3):
 
 
 def test_a_store_that_rejects_every_checksum_fails_at_once(s3, monkeypatch):
-    monkeypatch.setattr("faceloom.storage.guard.written", set())
+    monkeypatch.setattr("faceloom.storage.guard._written", set())
     with run_as_driver(60), s3.fault("PUT", error("400 Bad Request", "XAmzContentSHA256Mismatch")):
         assert not location("s3://footage/a").exists()
         with pytest.raises((OSError, UserError), match=r"^(?!gave up).*rejects the checksum"):

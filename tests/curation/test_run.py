@@ -91,7 +91,7 @@ def test_a_failure_is_a_line_with_the_clips_id_and_with_its_place_unless_the_fil
     caplog.set_level("INFO", "faceloom")
     runner = Runner.__new__(Runner)  # its plan plays no part in this
     runner.progress, runner.undecided_s = Progress(clips=2), {}
-    runner._watch = Watch("curate", lease_path(tmp_path), tmp_path, lambda _: None)
+    runner.watch = Watch("curate", lease_path(tmp_path), tmp_path, lambda _: None)
     runner.decided(LONG, Decision(LONG, Failed("census", error, "/a.mp4: broken"), traceback="Traceback …"))
     runner.decided(LONG, Decision(LONG, Rejected("motion", 0.5, 1.0)))
 
@@ -105,7 +105,7 @@ def test_a_failure_is_a_line_with_the_clips_id_and_with_its_place_unless_the_fil
 
 def test_sources_that_were_fetched_again_are_counted() -> None:
     runner: Any = object.__new__(Runner)
-    runner.progress, runner._watch, runner.undecided_s = Progress(clips=2), Mock(), {}
+    runner.progress, runner.watch, runner.undecided_s = Progress(clips=2), Mock(), {}
 
     for retries in (2, 0, 1):
         runner.decided(LONG, Decision(LONG, Kept(), retries=retries))
@@ -139,7 +139,7 @@ def test_progress_speaks_of_flow_only_if_there_is_some(tmp_path: Path, model: st
 @pytest.mark.parametrize("error", [None, OSError("no space")])
 def test_the_driver_writes_an_only_block_and_leaves_an_error_to_a_task(monkeypatch, error) -> None:
     runner: Any = object.__new__(Runner)
-    runner._writes_here, runner._watch, runner._attempted, runner._captioning = True, Mock(), set(), None
+    runner._writes_here, runner.watch, runner._attempted, runner._captioning = True, Mock(), set(), None
     runner.output = "root", CurationConfig(), "run", None
     monkeypatch.setattr("ray.put", lambda value: value)
     monkeypatch.setattr("faceloom.curation.run.write_block_files", Mock(side_effect=error, return_value="here"))

@@ -26,7 +26,7 @@ class Pretending(ExportRunner):
 
     def _cut_all(self):
         for part, clips in self.plan.blocks_left():
-            self._commit(part, [self._cut(clip) for clip in clips], [])
+            self.commit(part, [self._cut(clip) for clip in clips], [])
 
     def _cut(self, clip):
         if clip.unfit:

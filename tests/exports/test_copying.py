@@ -119,5 +119,5 @@ def test_export_workers_get_the_storage_settings_of_their_build(tmp_path, monkey
     runner = run.ExportRunner(prepare(build(tmp_path), tmp_path / "export", "musubi", 5, CAPTION), print)
     monkeypatch.setattr(run, "CutWorker", worker := Mock())
     with attempts(settings := StorageConfig(source_mib=9000)):
-        runner._engine({"CPU": 2})._specs[0].create()
+        runner._engine({"CPU": 2}).specs[0].create()
     assert settings in worker.options().remote.call_args.args

@@ -62,7 +62,7 @@ def test_an_amount_is_taken_from_those_who_are_chosen_now(tmp_path, seed):
 
 
 @pytest.mark.parametrize(
-    ("dies_in", "name"), [(writer, "store_fragment"), (writer, "sync_files_with_rows"), (Pretending, "_commit")]
+    ("dies_in", "name"), [(writer, "store_fragment"), (writer, "sync_files_with_rows"), (Pretending, "commit")]
 )
 def test_a_run_that_dies_after_a_new_choice_is_made_up_for(tmp_path, monkeypatch, dies_in, name):
     dataset, selection = built(tmp_path / "set", ANNA, BOB), parse_sample_quota(take="2samples")

@@ -170,7 +170,7 @@ class InProcess(ExportRunner):
         )
         cutter = ClipCutter(str(plan.dataset), str(plan.out), *how)
         for part, clips in plan.blocks_left():
-            self._commit(part, [cutter.cut(clip)[0] for clip in clips], [])
+            self.commit(part, [cutter.cut(clip)[0] for clip in clips], [])
 
 
 @pytest.fixture(autouse=True)

@@ -185,7 +185,7 @@ def work_here(patch):
     patch.setattr(curating.Runner, "_measure_service", lambda _: None)
     patch.setattr(curating.Runner, "engine", lambda runner: SimpleNamespace(run=lambda: _curate(runner)))
     patch.setattr(ExportRunner, "_engine", lambda runner, _: SimpleNamespace(run=lambda: _export(runner)))
-    patch.setattr(OwnLayerRunner, "_engine", lambda runner: SimpleNamespace(run=lambda: _add_layer(runner)))
+    patch.setattr(OwnLayerRunner, "engine", lambda runner: SimpleNamespace(run=lambda: _add_layer(runner)))
     patch.setattr(layer_run, "refuse_unchecked_node", lambda: None)
     measure_here(patch)
     axes = np.eye(len(TAKES))
@@ -220,7 +220,7 @@ def _add_layer(runner):
 
 
 def _curate(runner):
-    for block, clips in runner._blocks():
+    for block, clips in runner.blocks():
         decisions, samples = zip(*(each for clip in clips for each in _recall(runner, clip)), strict=True)
         runner.committed(block, runner.write(block, list(decisions), list(filter(None, samples))))
 
@@ -289,9 +289,7 @@ def _export(runner):
 
 def _write_videos(cutter, take, *more):
     paths = [
-        cutter._output_path(part, take.kept)
-        for part in ("video", "landmarks", "points")
-        if part in cutter._target.parts
+        cutter.output_path(part, take.kept) for part in ("video", "landmarks", "points") if part in cutter.target.parts
     ]
     if (key := (Path(take.probed.path).read_bytes(), take.shown[0], paths[-1].suffix)) not in _exported:
         ClipCutter._write_videos(cutter, take, *more)
@@ -303,7 +301,7 @@ def _write_videos(cutter, take, *more):
 def _cut(cutter, plan, kept):
     if kept.unfit or kept.aside or plan.target.together or not Path(kept.clip.path).exists():
         return cutter.cut(kept)[0]
-    key = Path(kept.clip.path).read_bytes(), cutter._load_field(kept, "meta.json")["pts_s"][0], kept.judged.checksum
+    key = Path(kept.clip.path).read_bytes(), cutter.load_field(kept, "meta.json")["pts_s"][0], kept.judged.checksum
     key += (cutter._earlier is None,)
     video = plan.out / plan.target.file("video", kept.clip_id)
     if key not in _exported:

@@ -294,9 +294,9 @@ def test_each_export_is_read_back_with_its_captions(here, target):
         else:
             here.videos(*(target.file(part, clip) for part in target.parts - TEXTS))
             cutter = SimpleNamespace(
-                _target=target, _output_path=lambda part, kept: out / target.file(part, kept.clip_id)
+                target=target, output_path=lambda part, kept: out / target.file(part, kept.clip_id)
             )
-            ClipCutter._write_caption(cutter, SimpleNamespace(clip_id=clip, caption=prompt), {})
+            ClipCutter.write_caption(cutter, SimpleNamespace(clip_id=clip, caption=prompt), {})
             expected[target.file("video", clip)] = prompt
     write_lists(out, target, target.usual_frames, prompts.items())
     texts, told = here.read({})

@@ -185,7 +185,7 @@ class Chain:
     def write(self, block: int, results: list[Result], payloads: list[ray.ObjectRef]) -> ray.ObjectRef:
         return apply_placement(_commit).remote(self.notes, block, results, payloads)
 
-    def _reopen(self, block: int) -> None:
+    def reopen(self, block: int) -> None:
         (self.notes / f"reopened {block}").touch()
 
     def block(self, number: int) -> str:

@@ -147,7 +147,7 @@ class Run:
     def committed(self, block, _told):
         self.sealed.append(block)
 
-    def _reopen(self, block):
+    def reopen(self, block):
         self.reopened.add(block)
 
 

@@ -151,7 +151,7 @@ def test_a_driver_elsewhere_that_is_not_heard_of_is_taken_over_after_the_expiry_
 def test_a_driver_that_finds_another_in_its_place_stops_and_leaves_the_file_to_it(anywhere: Path) -> None:
     with Lease(anywhere, "curate", **OFTEN) as lease:
         lease.check()
-        with lease._block_renewals():
+        with lease.block_renewals():
             leave(anywhere, elsewhere())
         wait_for(lambda: lease._taken_over_by is not None)
         with pytest.raises(UserError, match="taken over by faceloom curate on node-7"):
@@ -246,6 +246,6 @@ def test_a_taker_waits_while_another_has_the_folder_locked(path: Path) -> None:
 
 
 def test_a_driver_that_found_no_lease_a_moment_ago_does_not_replace_one(anywhere: Path) -> None:
-    with Lease(anywhere, "takedown", **OFTEN) as first, first._block_renewals():
+    with Lease(anywhere, "takedown", **OFTEN) as first, first.block_renewals():
         create(anywhere, Holder.this_process("captions"))
         assert b"takedown" in anywhere.read_bytes()

@@ -115,7 +115,7 @@ def test_gpus_that_were_given_up_on_purpose_are_not_lost(monkeypatch, caplog, en
 
 def test_each_node_whose_check_is_slow_is_named_once(monkeypatch, caplog):
     monkeypatch.setattr(roster, "_SLOW_CHECK_S", -1)
-    monkeypatch.setattr(roster._board, "put_shared_value", Mock())
+    monkeypatch.setattr(roster.board, "put_shared_value", Mock())
     nodes = roster._NodeRoster(RequirementScope(), "job")
     for node in ("first", "second", "first"):
         nodes._handle_unanswered_check(node, "no process starts there")

@@ -23,7 +23,7 @@ REVISIONS = {
     "flow_pairs.npy": "FLOW",
     "face.jpg": "FACE",
     "reference.jpg": "FACE",
-    "face_tokens.npy": "version in the fingerprint of faceloom.curation.measure.face_tokens.PatchTokens",
+    "face_tokens.npy": "version in the fingerprint of faceloom.curation.face_tokens.encoder.PatchTokens",
     "video_moments.safetensors": "version in the fingerprint of faceloom.training.encoding.pixels.PixelsCodec",
     "reference_moments.safetensors": "version in the fingerprint of faceloom.training.encoding.pixels.PixelsCodec",
     "landmark_latents.safetensors": "LATENTS",

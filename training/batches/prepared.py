@@ -110,15 +110,15 @@ class Preparer:
     """
 
     def __init__(self, recipe: Recipe, scale: float, render: RenderConfig, backend: Backend | None) -> None:
-        self._recipe = recipe
+        self.recipe = recipe
         self._scale = scale
-        self._render = render
-        self._backend = backend
+        self.render = render
+        self.backend = backend
 
     def __call__(self, raw: Mapping[str, Any], draws: Draws) -> Prepared:
         """Prepare a batch from the samples' fields, in the form that :class:`faceloom.shards.loader.Loader` returns."""
-        recipe = self._recipe
-        layer_prefix = f"{self._recipe.data.layer}/"
+        recipe = self.recipe
+        layer_prefix = f"{self.recipe.data.layer}/"
         samples = [get_batch_sample(raw, row) for row in range(len(raw["__key__"]))]
         weights = [sample_weight(sample, recipe.weight, recipe.data.layout) for sample in samples]
         is_rendered = recipe.landmarks == "rendered"
@@ -140,7 +140,7 @@ class Preparer:
             else None,
             face_tokens=raw["face_tokens.npy"],
             weight=functional.avg_pool2d(
-                torch.from_numpy(np.stack([weight.weight for weight in weights])), self._recipe.data.shrink
+                torch.from_numpy(np.stack([weight.weight for weight in weights])), self.recipe.data.shrink
             ),
             draws=draws,
             scale=self._scale,
@@ -150,22 +150,22 @@ class Preparer:
 
     def _shrink_latents(self, latents: Tensor) -> Tensor:
         """Downscale latents ``[B, C, F, 60, 90]`` by the factor ``data.shrink``, to ``[B, C, F, h, w]``."""
-        return shrunk(latents, self._recipe.data.shrink)
+        return shrunk(latents, self.recipe.data.shrink)
 
     def _draw_landmarks(self, sample: Mapping[str, Any]) -> np.ndarray:
         """Draw a sample's landmarks, as uint8 RGB ``[49, 480, 720, 3]``."""
-        assert self._backend is not None
-        return draw_landmarks(sample, self._backend, self._render, self._recipe.data.layout)
+        assert self.backend is not None
+        return draw_landmarks(sample, self.backend, self.render, self.recipe.data.layout)
 
     def _load_reference_image(self, sample: Mapping[str, Any]) -> np.ndarray:
         """Return the reference image that ``reference.frame`` selects, as uint8 RGB ``[480, 720, 3]``."""
-        if self._recipe.reference.frame == "stored":
+        if self.recipe.reference.frame == "stored":
             image = cv2.imdecode(np.frombuffer(sample["reference.jpg"], np.uint8), cv2.IMREAD_COLOR_RGB)
             return np.asarray(image, np.uint8)
         frame_index = 0
-        if self._recipe.reference.frame == "random_in_clip":
+        if self.recipe.reference.frame == "random_in_clip":
             num_valid_frames = sample["meta.json"]["n_valid"]
-            frame_index = choose(self._recipe.seed, int(sample["__position__"]), num_valid_frames, "reference frame")
+            frame_index = choose(self.recipe.seed, int(sample["__position__"]), num_valid_frames, "reference frame")
         return np.asarray(decode_video(sample["video.mp4"])[frame_index])
 
 

@@ -4,8 +4,8 @@ The preview (:mod:`faceloom.training.cpu_models.preview`) trains on *views*: sma
 frames of a sample.
 
 A batch's *moments* are its stored latents, ``[B, C, F, h, w]``. For the preview, these are thumbnails of the frames,
-from which the views are cut. The base class holds the settings (``_recipe``), the model that supplies the landmarks
-(``_backend``), and the way in which these are drawn (``_render``).
+from which the views are cut. The base class holds the settings (``recipe``), the model that supplies the landmarks
+(``backend``), and the way in which these are drawn (``render``).
 """
 
 from collections.abc import Mapping
@@ -24,7 +24,7 @@ class ViewPreparer(Preparer):
 
     def __call__(self, raw: Mapping[str, Any], draws: Draws) -> Prepared:
         """Prepare a batch from the samples' decoded fields. The preview uses no face tokens, so these are empty."""
-        layer = self._recipe.data.layer
+        layer = self.recipe.data.layer
         latents = raw[f"{layer}/video_moments.safetensors"]
         tokens = torch.zeros(len(latents), 0)
 
@@ -36,12 +36,12 @@ class ViewPreparer(Preparer):
 
         # Cut four views from each sample, with their landmark drawings and loss weights. The random choices depend only
         # on the seed and the sample's position.
-        assert self._backend is not None
+        assert self.backend is not None
         sample_views = []
         for row, position in enumerate(raw["__position__"].tolist()):
-            points_px = place_points(get_batch_sample(raw, row), self._backend, self._render)
+            points_px = place_points(get_batch_sample(raw, row), self.backend, self.render)
             sample_views.append(
-                make_sample_views(latents[row], points_px, make_rng("views", (self._recipe.seed, position)))
+                make_sample_views(latents[row], points_px, make_rng("views", (self.recipe.seed, position)))
             )
         video, renders, weight = map(torch.stack, zip(*sample_views, strict=True))
         clip_ids = tuple(raw["__key__"])

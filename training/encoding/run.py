@@ -24,14 +24,14 @@ _REMEDIES = {"": AGAIN, "DeadlineExceeded": "raise run.deadline_s"}
 class EncodeRunner(LayerRunner[EncodePlan]):
     """The runner that carries out an :class:`EncodePlan`."""
 
-    _command = "encode"
+    command = "encode"
     """The name of the command, for the layer's lock, the log and the metrics."""
-    _remedies = _REMEDIES
+    remedies = _REMEDIES
 
-    def _engine(self) -> Engine[BaseSample, Encoded]:
+    def engine(self) -> Engine[BaseSample, Encoded]:
         """Create the engine that distributes the remaining samples over a pool of encoding workers."""
-        plan = self._plan
-        run_config = self._plan.config.run
+        plan = self.plan
+        run_config = self.plan.config.run
 
         dataset_path = str(plan.dataset.absolute())
         config_ref = ray.put(plan.config)  # All workers share this one copy in Ray's object store.
@@ -41,7 +41,7 @@ class EncodeRunner(LayerRunner[EncodePlan]):
         # cluster. ``wait_s`` is how long the pool may have work but no worker. ``item_mib`` is the size of one sample's
         # latents, and ``held_mib`` the memory for those that are not written yet. The deputy is a copy of this runner,
         # with which each node of a cluster can run its own engine.
-        return self._make_single_pool_engine(
+        return self.make_single_pool_engine(
             "encoder",
             plan.blocks_left(),
             lambda: apply_placement(EncodeWorker, num_cpus=run_config.cpus, num_gpus=run_config.gpus).remote(
@@ -51,8 +51,8 @@ class EncodeRunner(LayerRunner[EncodePlan]):
             run_config,
             partial(pool_size, run_config),
             wait_s=run_config.wait_s,
-            workers=self._workers,
+            workers=self.workers,
             item_mib=math.ceil(plan.sample_nbytes / 2**20),
             held_mib=run_config.held_mib,
-            deputy=self._make_deputy,
+            deputy=self.make_deputy,
         )

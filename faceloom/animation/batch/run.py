@@ -209,16 +209,16 @@ def _check_overwrites(plan: BatchPlan) -> None:
 class BatchRunner(SinglePoolRunner[Row, Outcome]):
     """Runs a :class:`BatchPlan` on the Ray cluster that this process is connected to.
 
-    The engine calls :meth:`identity` and :meth:`given_up`, and through the base class :meth:`_commit`. The base class
-    also provides ``_watch``, a context manager that holds the lock file and supervises the run, and counts successful
-    pairs under ``_label``.
+    The engine calls :meth:`identity` and :meth:`given_up`, and through the base class :meth:`commit`. The base class
+    also provides ``watch``, a context manager that holds the lock file and supervises the run, and counts successful
+    pairs under ``label``.
 
     Args:
         workers: The initial number of workers.
         report: Called to display the progress.
     """
 
-    _label = "animated"
+    label = "animated"
 
     def __init__(self, plan: BatchPlan, workers: int, report: Callable[[Progress], None]) -> None:
         super().__init__("animate", plan.folder / LEASE, plan.folder, report, Progress(len(plan.rows), len(plan.done)))
@@ -235,7 +235,7 @@ class BatchRunner(SinglePoolRunner[Row, Outcome]):
             UserError: If another driver is using the folder, workers cannot start, or the table cannot be written.
                 Finished videos are kept, and the same command resumes the batch.
         """
-        with self._watch:
+        with self.watch:
             remove_temporaries(self._plan.folder)
             try:
                 self._engine().run()
@@ -257,13 +257,13 @@ class BatchRunner(SinglePoolRunner[Row, Outcome]):
         # ends with its own advice, such as settings that need less memory.
         if loss.error == OutOfMemoryError.__name__:
             remedies[loss.error] = OutOfMemoryError(loss.told).remedy
-        return self._make_failed_result(row, Failure("worker", loss.error, loss.message("pair", remedies)))
+        return self.make_failed_result(row, Failure("worker", loss.error, loss.message("pair", remedies)))
 
-    def _make_failed_result(self, row: Row, failure: Failure) -> Outcome:
+    def make_failed_result(self, row: Row, failure: Failure) -> Outcome:
         """Create the outcome of a pair that failed."""
         return Outcome(row, None, failure, 0.0)
 
-    def _commit(self, _block: int, outcomes: list[Outcome], _payloads: list[ray.ObjectRef]) -> None:
+    def commit(self, _block: int, outcomes: list[Outcome], _payloads: list[ray.ObjectRef]) -> None:
         """Record the outcomes of finished pairs, and rewrite the table of results."""
         self._result_rows |= {outcome.row.name: outcome.cells() for outcome in outcomes}
         write_results(self._plan.folder, self._list_result_rows(), self._plan.run)
@@ -284,7 +284,7 @@ class BatchRunner(SinglePoolRunner[Row, Outcome]):
 
         # ``animation`` is the name of the pool, and ``animate`` the method of a worker that is called with each pair.
         # ``files`` lists the files that a worker opens for a pair.
-        return self._make_single_pool_engine(
+        return self.make_single_pool_engine(
             "animation",
             blocks,
             lambda: apply_placement(AnimateWorker, num_cpus=batch_config.cpus, num_gpus=batch_config.gpus).remote(

@@ -151,18 +151,18 @@ class ClipCutter:
     ) -> None:
         cv2.setNumThreads(1)  # The workers already run in parallel.
         check_video()
-        self._root = location(root)
-        self._target = target
+        self.root = location(root)
+        self.target = target
         self._attempts = Attempts(storage)
         self._export = location(out)
         # Encoders need local files, so the files of a remote export are written to the scratch folder and then
         # uploaded.
-        self._out = self._attempts.scratch.folder if is_remote(self._export) else self._export
+        self.out = self._attempts.scratch.folder if is_remote(self._export) else self._export
 
         # These are the lengths of the written videos. They exceed the trained ones if the trainer skips both ends of a
         # video.
-        self._lengths = tuple(map(target.written, parse_frames(frames)))
-        self._sources = LastSourceCache(storage)
+        self.lengths = tuple(map(target.written, parse_frames(frames)))
+        self.sources = LastSourceCache(storage)
         self._drivers = LastSourceCache(storage)
         self._shapes = shapes
         self._earlier = earlier
@@ -177,8 +177,8 @@ class ClipCutter:
         self._poses = PoseModels() if has_skeleton(target) else None
         self.measured = sorted(target.parts & MEASURED)
         """The parts that are made from landmarks measured on the exported frames, such as control videos."""
-        self._reference_extractor = ReferenceExtractor(self._root, storage, shapes, self._reframer)
-        self._duplicates = DuplicateSources(self._root)
+        self._reference_extractor = ReferenceExtractor(self.root, storage, shapes, self._reframer)
+        self._duplicates = DuplicateSources(self.root)
 
     def cut(self, kept: KeptClip) -> tuple[Cut, None]:
         """Write all files of a clip.
@@ -188,13 +188,13 @@ class ClipCutter:
         """
         if kept.unfit:
             return Cut(kept, unfit=kept.unfit), None
-        file_names = self._target.list_clip_files(kept.clip_id)
+        file_names = self.target.list_clip_files(kept.clip_id)
         try:
             with self._attempts.in_use():
                 return self._cut(kept, file_names), None
         finally:
             for name in file_names if is_remote(self._export) else ():
-                (self._out / name).unlink(missing_ok=True)
+                (self.out / name).unlink(missing_ok=True)
 
     def _cut(self, kept_clip: KeptClip, file_names: list[str]) -> Cut:
         """Write a clip's files, and upload them if the export is remote. An exception becomes a failed or unfit
@@ -211,14 +211,14 @@ class ClipCutter:
                 self._discard_if_source_changed(file_names)
             with clock.step("upload"):
                 for name in file_names if is_remote(self._export) else ():
-                    if (self._out / name).exists():
-                        upload(self._out / name, self._export / name)
+                    if (self.out / name).exists():
+                        upload(self.out / name, self._export / name)
             return cut
         except UnfitError as error:
             return Cut(kept_clip, unfit=str(error))
         except Exception as error:
             is_clip_error = isinstance(error, VideoError | DamageError | FetchError)
-            message = self._sources.scrub_message(message_of(error))
+            message = self.sources.scrub_message(message_of(error))
             return Cut(kept_clip, Failure.of(error, clock.current, message, of_item=is_clip_error))
 
     def _write_files(self, kept_clip: KeptClip, file_names: list[str], clock: StepClock) -> Cut:
@@ -226,9 +226,9 @@ class ClipCutter:
 
         If the source cannot be read, a clip that is set aside is restored from its own files where possible.
         """
-        target = self._target
+        target = self.target
         with clock.step("read"):
-            sample_meta = self._load_field(kept_clip, "meta.json")
+            sample_meta = self.load_field(kept_clip, "meta.json")
         try:
             spec = self._prepare_cut(kept_clip, sample_meta, clock)
         except (VideoError, FetchError):
@@ -238,9 +238,9 @@ class ClipCutter:
 
         kept_clip = judge_voices(kept_clip, spec.meta)
         for name in file_names:
-            make_folder((self._out / name).parent)
+            make_folder((self.out / name).parent)
         with clock.step("sound"):
-            audio_track = self._read_audio_track(spec)
+            audio_track = self.read_audio_track(spec)
             if "sound" in target.parts:
                 self._write_sound(spec)
             voice = self._find_voice_reference(kept_clip, spec.sound_start_s, spec.frames)
@@ -248,18 +248,18 @@ class ClipCutter:
             if target.paired:
                 self._write_driver(spec, clock)
         with clock.step("cut"):
-            checksums = self._place_precut(kept_clip, sample_meta) or self._make_videos(spec, audio_track)
+            checksums = self._place_precut(kept_clip, sample_meta) or self.make_videos(spec, audio_track)
             origins: dict[Kind, ReferenceOrigin] = {}
             if "reference" in target.parts and (origin := self._write_reference(spec)):
                 origins["reference"] = origin
             if voice is not None:
                 sound, rate, origins["voice"] = voice
-                _write_wav(self._output_path("voice", kept_clip), sound, rate)
-            kept_clip = self._with_prompt(kept_clip, spec.sound_start_s, spec.frames, has_voice=voice is not None)
+                _write_wav(self.output_path("voice", kept_clip), sound, rate)
+            kept_clip = self.with_prompt(kept_clip, spec.sound_start_s, spec.frames, has_voice=voice is not None)
             details = replace(spec, kept=kept_clip).describe(target.fps, origins) if target.together else {}
             if details and "landmarks" in target.parts:
                 details |= get_sample_geometry(spec.meta).tags
-            self._write_caption(kept_clip, details)
+            self.write_caption(kept_clip, details)
         return Cut(kept_clip, None, None, spec.crop.size, checksums, spec.frames, origins, spec.kept.caption)
 
     def _mend_from_set_aside(self, kept_clip: KeptClip, sample_meta: dict[str, Any]) -> Cut | None:
@@ -268,7 +268,7 @@ class ClipCutter:
 
         Returns None if the clip is not set aside, or if its files are not enough to do that.
         """
-        target = self._target
+        target = self.target
         row = kept_clip.aside
         candidates = kept_clip.candidates
         if row is None or (set_aside_files := read_set_aside_files(self._export, target, kept_clip.clip_id)) is None:
@@ -277,17 +277,17 @@ class ClipCutter:
         # `row` is the clip's row in the export's outcomes. It has a size only if the export has sizes of its own, and a
         # length only if it has several.
         size = (row.get("width", WIDTH), row.get("height", HEIGHT))
-        frames = row.get("frames", self._lengths[-1])
-        meta = long_enough(sample_meta, target.fps, self._lengths[-1])
+        frames = row.get("frames", self.lengths[-1])
+        meta = long_enough(sample_meta, target.fps, self.lengths[-1])
         prompted_clip = judge_voices(kept_clip, meta)
         start_s = get_sound_start_s(meta)
         voice = self._find_voice_reference(kept_clip, start_s, frames)
 
         # Copy the clip's own files back into place.
         for name in target.list_clip_files(kept_clip.clip_id):
-            make_folder((self._out / name).parent)
+            make_folder((self.out / name).parent)
         for name, data in set_aside_files.items():
-            write_atomic(self._out / name, data)
+            write_atomic(self.out / name, data)
 
         # Write new references. If no other sample provides an image, take a frame of the clip's exported video.
         origins: dict[Kind, ReferenceOrigin] = {}
@@ -298,20 +298,20 @@ class ClipCutter:
                 else None
             )
             image, origin = reference or extract_own_reference_frame(
-                self._output_path("video", kept_clip), kept_clip, sample_meta, meta["pts_s"][0]
+                self.output_path("video", kept_clip), kept_clip, sample_meta, meta["pts_s"][0]
             )
-            _write_image(self._output_path("reference", kept_clip), image)
+            _write_image(self.output_path("reference", kept_clip), image)
             if candidates:
                 origins["reference"] = origin
         if voice is not None:
             sound, rate, origins["voice"] = voice
-            _write_wav(self._output_path("voice", kept_clip), sound, rate)
+            _write_wav(self.output_path("voice", kept_clip), sound, rate)
 
-        prompted_clip = self._with_prompt(prompted_clip, start_s, frames, has_voice=voice is not None)
+        prompted_clip = self.with_prompt(prompted_clip, start_s, frames, has_voice=voice is not None)
         details = json.loads(
             replace_origins(set_aside_files.get(target.file("caption", kept_clip.clip_id), b"{}"), origins)
         )
-        self._write_caption(prompted_clip, details | {"caption": prompted_clip.caption})
+        self.write_caption(prompted_clip, details | {"caption": prompted_clip.caption})
         return Cut(prompted_clip, None, None, size, None, frames, origins, kept_clip.caption)
 
     def _place_precut(self, kept_clip: KeptClip, sample_meta: dict[str, Any]) -> ClipFileChecksums | None:
@@ -321,37 +321,37 @@ class ClipCutter:
         removed from the dataset, even if its files turn out to be damaged. Only a build's export, which records
         checksums, may use precuts.
         """
-        if self._earlier is None or not can_precut_videos(self._target, self._shapes):
+        if self._earlier is None or not can_precut_videos(self.target, self._shapes):
             return None
         if (
             precut := StoredPrecut.find(
-                self._precut_path(sample_meta, kept_clip.judged.checksum if kept_clip.judged else None)
+                self.precut_path(sample_meta, kept_clip.judged.checksum if kept_clip.judged else None)
             )
         ) is None:
             return None
-        checksums = precut.place_all_files(lambda part: self._output_path(part, kept_clip))
+        checksums = precut.place_all_files(lambda part: self.output_path(part, kept_clip))
         remove_precuts([precut.path], self.measured)
         return checksums
 
-    def _precut_path(self, meta: dict[str, Any], source_checksum: str | None) -> Path:
+    def precut_path(self, meta: dict[str, Any], source_checksum: str | None) -> Path:
         """Return the path in the dataset of a sample's precut. It depends on the options with which the clip is cut."""
-        target = self._target
+        target = self.target
         encoder_settings = self._compression.model_dump(mode="json")
         options = [
             target.fps,
             target.delay,
             target.track,
             target.hears,
-            self._lengths,
+            self.lengths,
             encoder_settings,
             *self.measured,
         ]
         options += [target.thickness] * bool(target.thickness)
         return precut_path(
-            self._root, meta, source_checksum, [*options, self._interpolates_frames, self._max_repeated_share]
+            self.root, meta, source_checksum, [*options, self._interpolates_frames, self._max_repeated_share]
         )
 
-    def _with_prompt(self, kept_clip: KeptClip, start_s: float, num_frames: int, *, has_voice: bool) -> KeptClip:
+    def with_prompt(self, kept_clip: KeptClip, start_s: float, num_frames: int, *, has_voice: bool) -> KeptClip:
         """Return a copy of the clip whose caption is the complete prompt, and whose transcript is limited to the
         exported time.
 
@@ -359,7 +359,7 @@ class ClipCutter:
             start_s: When the clip's audio begins, on the source's clock.
             has_voice: Whether the clip has a reference voice that the prompt can mention.
         """
-        target = self._target
+        target = self.target
         transcript = kept_clip.said and kept_clip.said.between(start_s, start_s + num_frames / target.fps)
         caption = add_silence_sentence(kept_clip.caption, kept_clip.silence)
 
@@ -377,38 +377,38 @@ class ClipCutter:
         opened.
         """
         try:
-            self._sources.refuse_changed()
+            self.sources.refuse_changed()
             self._drivers.refuse_changed()
         except SourceChangedError:
-            self._sources.close()  # Otherwise the next clip would fail too.
+            self.sources.close()  # Otherwise the next clip would fail too.
             self._drivers.close()
             for name in file_names:
-                (self._out / name).unlink(missing_ok=True)
+                (self.out / name).unlink(missing_ok=True)
             raise
 
     def close(self) -> None:
         """Release the cached source, the reference extractor and the scratch space."""
-        self._sources.close()
+        self.sources.close()
         self._reference_extractor.close()
         self._attempts.close()
 
-    def _output_path(self, part: Part, kept_clip: KeptClip) -> Path:
+    def output_path(self, part: Part, kept_clip: KeptClip) -> Path:
         """Return the path to which one part of a clip is written. For a remote export, it is in the scratch folder."""
-        return self._out / self._target.file(part, kept_clip.clip_id)
+        return self.out / self.target.file(part, kept_clip.clip_id)
 
     def _open_video_writer(
         self, part: Part, kept_clip: KeptClip, sound: NDArray[np.float32] | None = None, sample_rate: int = AUDIO_RATE
     ) -> AbstractContextManager[Mp4Writer]:
         """Open the writer for one of a clip's videos, optionally with the audio ``sound[channels, N]``."""
         return _open_mp4_writer(
-            self._output_path(part, kept_clip), self._target.fps, self._compression, sound, sample_rate
+            self.output_path(part, kept_clip), self.target.fps, self._compression, sound, sample_rate
         )
 
     def _read_field_bytes(self, kept_clip: KeptClip, name: str) -> bytes:
         """Read the bytes of one of a clip's fields from the dataset's tar."""
-        return read_field(tar_path(self._root, kept_clip.part), kept_clip.entries[name])
+        return read_field(tar_path(self.root, kept_clip.part), kept_clip.entries[name])
 
-    def _load_field(self, kept_clip: KeptClip, name: str) -> Any:
+    def load_field(self, kept_clip: KeptClip, name: str) -> Any:
         """Read one of a clip's fields from the dataset's tar, and decode it."""
         return decode_field(name, self._read_field_bytes(kept_clip, name))
 
@@ -417,16 +417,16 @@ class ClipCutter:
         unfit.
         """
         with clock.step("read"):
-            landmarks = self._load_field(kept_clip, "landmarks.u16.npy")
+            landmarks = self.load_field(kept_clip, "landmarks.u16.npy")
             if self._shapes is None:  # Reject a crop with black bars before fetching anything.
-                window_of(long_enough(sample_meta, self._target.fps, self._lengths[-1]))
+                window_of(long_enough(sample_meta, self.target.fps, self.lengths[-1]))
 
         # `judged` holds what identifies the source as it was curated. If that file is missing or has changed, its
         # duplicates are tried.
-        probed = self._duplicates.probe(kept_clip.judged or CuratedSource(kept_clip.clip), self._sources, clock)
-        return self._choose_frames_and_crop(kept_clip, sample_meta, landmarks, probed, clock)
+        probed = self._duplicates.probe(kept_clip.judged or CuratedSource(kept_clip.clip), self.sources, clock)
+        return self.choose_frames_and_crop(kept_clip, sample_meta, landmarks, probed, clock)
 
-    def _choose_frames_and_crop(
+    def choose_frames_and_crop(
         self,
         kept_clip: KeptClip,
         sample_meta: dict[str, Any],
@@ -444,8 +444,8 @@ class ClipCutter:
         Raises:
             UnfitError: If there are no frames or no crop that the model can use.
         """
-        target = self._target
-        meta = long_enough(sample_meta, target.fps, self._lengths[-1])
+        target = self.target
+        meta = long_enough(sample_meta, target.fps, self.lengths[-1])
 
         # Without sizes of its own, the export takes the sample's crop. `window_of` rejects one that has black bars.
         crop = window_of(meta) if self._shapes is None else None
@@ -453,15 +453,15 @@ class ClipCutter:
             # Read the source as curation did: with its separate audio file, if the voice is there, and with the same
             # frame times, frame size and deinterlacing.
             if VoiceSource.from_meta(meta).from_file and (target.track is not None or "sound" in target.parts):
-                probed = attach_curated_audio(self._sources, kept_clip.clip, probed, meta["audio_file_bytes"], clock)
+                probed = attach_curated_audio(self.sources, kept_clip.clip, probed, meta["audio_file_bytes"], clock)
             sample_meta = align_meta_times(sample_meta, probed)
             meta = align_meta_times(meta, probed)
             probed = match_curated_format(probed, meta)
 
             # Take the longest allowed length that fits, plus the extra frames for files that begin later than the
             # video.
-            source_frames = shown_frames(probed, meta, target.fps, self._lengths[0])
-            num_frames = max(length for length in self._lengths if length <= len(source_frames))
+            source_frames = shown_frames(probed, meta, target.fps, self.lengths[0])
+            num_frames = max(length for length in self.lengths if length <= len(source_frames))
             source_frames = source_frames[: num_frames + later_by(target)]
             if not kept_clip.cut:
                 self._check_repeat_fraction(estimate_repeat_fraction(source_frames[:num_frames], meta, target.fps))
@@ -479,26 +479,26 @@ class ClipCutter:
             kept_clip, meta, probed, source_frames, num_frames, crop or get_stored_crop(meta), landmarks, landmarks_s
         )
 
-    def _make_videos(self, spec: ClipCutSpec, audio_track: NDArray[np.float32] | None) -> ClipFileChecksums | None:
+    def make_videos(self, spec: ClipCutSpec, audio_track: NDArray[np.float32] | None) -> ClipFileChecksums | None:
         """Copy or encode a clip's videos, and return their checksums if the export records them.
 
         Raises:
             UnfitError: If too many frames repeat, or the face is lost. The clip's files are deleted first.
         """
-        repeat_monitor = RepeatedFrameMonitor(spec.crop.size, self._target.fps, self._compression.crf)
+        repeat_monitor = RepeatedFrameMonitor(spec.crop.size, self.target.fps, self._compression.crf)
         try:
             checksums = self._copy_or_write_videos(spec, audio_track, repeat_monitor)
             self._check_written_repeats(spec, repeat_monitor)
         except (UnfitError, VideoError):
-            for name in self._target.list_clip_files(spec.kept.clip_id):
-                (self._out / name).unlink(missing_ok=True)
+            for name in self.target.list_clip_files(spec.kept.clip_id):
+                (self.out / name).unlink(missing_ok=True)
             raise
         return checksums
 
     def _check_repeat_fraction(self, repeat_fraction: float) -> None:
         """Raise :class:`UnfitError` if the fraction of repeated frames exceeds the limit."""
         if self._max_repeated_share is not None and repeat_fraction > self._max_repeated_share:
-            raise UnfitError(describe_too_few_frames(repeat_fraction, self._max_repeated_share, self._target.fps))
+            raise UnfitError(describe_too_few_frames(repeat_fraction, self._max_repeated_share, self.target.fps))
 
     def _check_written_repeats(self, spec: ClipCutSpec, repeat_monitor: RepeatedFrameMonitor) -> None:
         """Measure the repeated frames of the written video as ``--check`` does, and raise :class:`UnfitError` if there
@@ -511,7 +511,7 @@ class ClipCutter:
         if max_fraction is None or spec.kept.cut or repeat_monitor.is_far_below(max_fraction):
             return
         self._check_repeat_fraction(
-            measure_repeat_fraction(self._output_path("video", spec.kept), spec.frames, self._target.fps)
+            measure_repeat_fraction(self.output_path("video", spec.kept), spec.frames, self.target.fps)
         )
 
     def _copy_or_write_videos(
@@ -525,7 +525,7 @@ class ClipCutter:
         if self._earlier is None:
             self._write_videos(spec, audio_track, repeat_monitor)
             return None
-        target = self._target
+        target = self.target
         probed = spec.probed
         parts = {"video", *self.measured} | (target.parts & ({"face", "pose", "points"} if self._poses else {"face"}))
 
@@ -533,7 +533,7 @@ class ClipCutter:
         # deinterlacing, and `thickness` is that of the lines in control videos.
         inputs = {
             "frames": [
-                self._sources.get_combined_checksum(probed),
+                self.sources.get_combined_checksum(probed),
                 probed.width,
                 probed.height,
                 spec.shown,
@@ -549,7 +549,7 @@ class ClipCutter:
             **({"measured": [*map(sha256_of, FACE_MODELS), bool(spec.kept.cut)]} if self.measured else {}),
             **(get_sample_geometry(spec.meta).tags if "landmarks" in parts else {}),
         }
-        paths: dict[str, Path] = {part: self._output_path(part, spec.kept) for part in parts}
+        paths: dict[str, Path] = {part: self.output_path(part, spec.kept) for part in parts}
         return copy_or_write(
             self._earlier, inputs, paths, lambda: self._write_videos(spec, audio_track, repeat_monitor)
         )
@@ -560,7 +560,7 @@ class ClipCutter:
         """Encode a clip in one pass over its source, together with the face video, skeleton and landmarks if the model
         reads them.
         """
-        target = self._target
+        target = self.target
         kept_clip = spec.kept
         meta = spec.meta
         pose_tracker = None if self._poses is None else self._poses.start_tracking(target.fps)
@@ -604,7 +604,7 @@ class ClipCutter:
             landmark_record = face_tracker.finish()
             for part in self.measured:
                 write_landmark_file(
-                    self._output_path(part, kept_clip), part, landmark_record, target.fps, target.thickness
+                    self.output_path(part, kept_clip), part, landmark_record, target.fps, target.thickness
                 )
         if pose_tracker is not None:
             self._write_skeleton(spec, pose_tracker.compute_points()[spec.list_delayed_frames(target.delay)])
@@ -615,9 +615,9 @@ class ClipCutter:
         """
         crop = spec.crop
         points = map_points_to_crop(points, (crop.x, crop.y, crop.w, crop.h), crop.size)
-        if "points" in self._target.parts:
-            write_atomic(self._output_path("points", spec.kept), encode_points_npy(points))
-        if "pose" in self._target.parts:
+        if "points" in self.target.parts:
+            write_atomic(self.output_path("points", spec.kept), encode_points_npy(points))
+        if "pose" in self.target.parts:
             with self._open_video_writer("pose", spec.kept) as writer:
                 for frame_points in points:
                     writer.add(draw_skeleton(frame_points, crop.size))
@@ -637,7 +637,7 @@ class ClipCutter:
         if driver is None:
             raise UnfitError("its video is in no kept pair")
         begin_s = float(probed.pts_s[source_frames[0]] - probed.pts_s[0])
-        end_s = begin_s + (spec.frames - 1) / self._target.fps
+        end_s = begin_s + (spec.frames - 1) / self.target.fps
 
         # The two videos were compared only for their first `driver.seconds`.
         if end_s > driver.seconds:
@@ -648,21 +648,21 @@ class ClipCutter:
         with clock.step("probe"):
             checksum = self._drivers.open(replace(kept_clip.clip, path=driver.path)).read_checksum(clock)
             driver.verify_checksums(
-                checksum, kept_clip.clip.path, self._sources.get_combined_checksum(probed).partition("+")[0]
+                checksum, kept_clip.clip.path, self.sources.get_combined_checksum(probed).partition("+")[0]
             )
             driver_probe = self._drivers.probe(driver.path)
 
         crop = window_around(driver, begin_s, end_s, (driver_probe.width, driver_probe.height), spec.crop.size)
         if crop is None:
             raise UnfitError("the other video of its pair shows no face then")
-        driver_frames = same_moments(driver_probe, probed, source_frames[: spec.frames], self._target.fps)
+        driver_frames = same_moments(driver_probe, probed, source_frames[: spec.frames], self.target.fps)
         with self._open_video_writer("driver", kept_clip) as writer:
             for frame in FrameCropper(FrameReader(driver_probe), crop, self._compression.quick).read(driver_frames):
                 writer.add(frame)
 
-    def _read_audio_track(self, spec: ClipCutSpec) -> NDArray[np.float32] | None:
+    def read_audio_track(self, spec: ClipCutSpec) -> NDArray[np.float32] | None:
         """Return the audio to embed in a clip's video, ``[channels, N]``, or None if the video gets no audio."""
-        return None if self._target.track is None else self._read_sound(spec, 0, *self._target.track)
+        return None if self.target.track is None else self._read_sound(spec, 0, *self.target.track)
 
     def _read_sound(self, spec: ClipCutSpec, delay: int, sample_rate: int, channels: int) -> NDArray[np.float32] | None:
         """Read a clip's audio as ``[channels, N]``, exactly as long as the video.
@@ -677,7 +677,7 @@ class ClipCutter:
             UnfitError: If the audio is absent or silent, but the model trains on it or the clip is to show a silent
                 person.
         """
-        fps = self._target.fps
+        fps = self.target.fps
         probed = spec.probed
         audio_status = spec.meta["audio"]
         sound = None
@@ -690,15 +690,15 @@ class ClipCutter:
             )
         if sound is None or peak_amplitude(sound) <= SILENCE_AMPLITUDE:
             # A muted track does not prove that the person is silent.
-            if not (self._target.hears or spec.kept.silence):
+            if not (self.target.hears or spec.kept.silence):
                 return None
             raise UnfitError("its sound could not be decoded" if audio_status == "unreadable" else "has no sound")
         return np.broadcast_to(sound, (channels, sound.shape[1]))
 
     def _write_sound(self, spec: ClipCutSpec) -> None:
         """Write a clip's audio as a mono WAV file at 16 kHz, if there is any."""
-        if (sound := self._read_sound(spec, self._target.delay, SOUND_RATE, 1)) is not None:
-            _write_wav(self._output_path("sound", spec.kept), sound, SOUND_RATE)
+        if (sound := self._read_sound(spec, self.target.delay, SOUND_RATE, 1)) is not None:
+            _write_wav(self.output_path("sound", spec.kept), sound, SOUND_RATE)
 
     def _find_voice_reference(
         self, kept_clip: KeptClip, start_s: float, num_frames: int
@@ -712,7 +712,7 @@ class ClipCutter:
         Raises:
             UnfitError: If the trainer needs a reference voice, and none was found.
         """
-        target = self._target
+        target = self.target
         candidates = kept_clip.candidates
         if "voice" not in target.parts or target.track is None or candidates is None:
             return None
@@ -733,9 +733,9 @@ class ClipCutter:
         source.
         """
         kept_clip = spec.kept
-        path = self._output_path("reference", spec.kept)
+        path = self.output_path("reference", spec.kept)
         reference = kept_clip.candidates and self._reference_extractor.extract_image(
-            kept_clip.clip_id, kept_clip.candidates, spec.crop.size, self._target.fps
+            kept_clip.clip_id, kept_clip.candidates, spec.crop.size, self.target.fps
         )
 
         # The clips have the crops of their samples, so the dataset's stored image can be used.
@@ -768,7 +768,7 @@ class ClipCutter:
         only_own_eyes_open = spec.meta.get(EYES_OPEN_KEY) and not reference_meta.get(EYES_OPEN_KEY, True)
         crop = get_stored_crop(reference_meta) if self._reframer is None and not only_own_eyes_open else None
         if crop is None or crop.size != spec.crop.size or reference_meta["source_wh"] != spec.meta["source_wh"]:
-            reference_meta = self._load_field(spec.kept, "meta.json")
+            reference_meta = self.load_field(spec.kept, "meta.json")
             crop = spec.crop
 
         frame_index = _find_reference_frame(reference_meta, spec.probed)
@@ -787,7 +787,7 @@ class ClipCutter:
         exported clip.
         """
         eye_opening = measure_eye_opening(
-            dequantise(self._load_field(spec.kept, "landmarks.u16.npy")), sample_meta["source_wh"]
+            dequantise(self.load_field(spec.kept, "landmarks.u16.npy")), sample_meta["source_wh"]
         )
         times_s = align_meta_times(sample_meta, spec.probed)["pts_s"]
         source_frames = np.array([np.abs(spec.probed.pts_s - time_s).argmin() for time_s in times_s])
@@ -798,11 +798,11 @@ class ClipCutter:
         )
         return int(source_frames[np.where(is_usable, eye_opening, -1).argmax()])
 
-    def _write_caption(self, kept_clip: KeptClip, details: Mapping[str, Any]) -> None:
+    def write_caption(self, kept_clip: KeptClip, details: Mapping[str, Any]) -> None:
         """Write the caption file next to a clip's video, if the trainer reads one. A JSON file also includes ``details``."""
         # `beside` is the extension of such a file, and is empty if there is none.
-        if self._target.loader.beside:
-            path = self._output_path("caption", kept_clip)
+        if self.target.loader.beside:
+            path = self.output_path("caption", kept_clip)
             fields = {"caption": kept_clip.caption, **details}
             text = json.dumps(fields, ensure_ascii=False) if path.suffix == ".json" else kept_clip.caption
             write_atomic(path, text.encode())

@@ -109,8 +109,8 @@ class _PrecutTaker(ClipCutter):
             placer.max_repeated_share,
         )
         cv2.setNumThreads(num_threads)  # Undo the base class's setting, because this may be the user's process.
-        self._root = placer.planner.reader.dataset
-        self._out = committer.out
+        self.root = placer.planner.reader.dataset
+        self.out = committer.out
         self.taken: list[Path] = []
 
     def take(self, kept: KeptClip) -> Cut:
@@ -129,25 +129,25 @@ class _PrecutTaker(ClipCutter):
             UnfitError: If the clip contains another person's voice, and the export does not allow that.
         """
         try:
-            sample_meta = self._load_field(kept_clip, "meta.json")
+            sample_meta = self.load_field(kept_clip, "meta.json")
         except (DamageError, OSError):
             return None  # A worker will hit the same error, and record it as the clip's outcome.
 
         # A precut is named after the sample's metadata, the export's options, and the checksum that the source had when
         # it was curated (`judged`).
-        path = self._precut_path(sample_meta, kept_clip.judged.checksum if kept_clip.judged else None)
+        path = self.precut_path(sample_meta, kept_clip.judged.checksum if kept_clip.judged else None)
         if (precut := StoredPrecut.find(path)) is None:
             return None
 
         # Use the longer span around the sample if the sample is too short for the clip. `judge_voices` handles another
         # person's voice in that span. An export with precuts has no voice references.
-        meta = long_enough(sample_meta, self._target.fps, self._lengths[-1])
-        prompted_clip = self._with_prompt(
+        meta = long_enough(sample_meta, self.target.fps, self.lengths[-1])
+        prompted_clip = self.with_prompt(
             judge_voices(kept_clip, meta), get_sound_start_s(meta), precut.frames, has_voice=False
         )
-        if (checksums := precut.place_all_files(lambda part: self._output_path(part, kept_clip))) is None:
+        if (checksums := precut.place_all_files(lambda part: self.output_path(part, kept_clip))) is None:
             return None
-        self._write_caption(prompted_clip, {})
+        self.write_caption(prompted_clip, {})
         self.taken.append(path)
 
         # The arguments are the clip, no failure, no reason to leave it out, its size, checksums and length, no origins

@@ -129,27 +129,27 @@ class _DraftCutter(ClipCutter):
             probed: The probe of the part of the source that ``reader`` reads.
             reader: The worker's reader. It is used only if it is certain to give the same pixels as the export's own.
         """
-        self._sources = sources
+        self.sources = sources
 
         # The draft is not stored yet, so it has no block number and no entries in a tar. The caption is written by the
         # export.
         kept_clip = KeptClip(0, clip, clip.clip_id, {}, "")
         landmarks = decode_field("landmarks.u16.npy", draft.fields["landmarks.u16.npy"])
-        spec = self._choose_frames_and_crop(
+        spec = self.choose_frames_and_crop(
             kept_clip, draft.meta, landmarks, sources.probe(probed.path, self._salvage), StepClock()
         )
         spec = replace(spec, reader=reader if _decodes_same_pixels(probed, spec.probed) else None)
 
-        for name in self._target.list_clip_files(kept_clip.clip_id):
-            make_folder((self._out / name).parent)
-        checksums = self._make_videos(spec, self._read_audio_track(spec))
+        for name in self.target.list_clip_files(kept_clip.clip_id):
+            make_folder((self.out / name).parent)
+        checksums = self.make_videos(spec, self.read_audio_track(spec))
         assert checksums is not None
-        landmark_files = {part: self._output_path(part, kept_clip).read_bytes() for part in self.measured}
-        return Precut(self._output_path("video", kept_clip).read_bytes(), checksums.key, spec.frames, landmark_files)
+        landmark_files = {part: self.output_path(part, kept_clip).read_bytes() for part in self.measured}
+        return Precut(self.output_path("video", kept_clip).read_bytes(), checksums.key, spec.frames, landmark_files)
 
     def locate(self, draft: Draft, checksum: str | None) -> Path:
         """Return the path at which the export will look for the draft's precut."""
-        return self._precut_path(draft.meta, checksum)
+        return self.precut_path(draft.meta, checksum)
 
 
 def _decodes_same_pixels(worker_probe: Probe, export_probe: Probe) -> bool:

@@ -33,8 +33,8 @@ _REMEDIES = {
 class OwnLayerRunner(LayerRunner[OwnLayerPlan]):
     """Carries out an :class:`OwnLayerPlan`. The base class runs the engine, and commits its results."""
 
-    _command = "add"
-    _remedies = _REMEDIES
+    command = "add"
+    remedies = _REMEDIES
     _num_first_failures = 0
     _has_worked = False
 
@@ -48,23 +48,23 @@ class OwnLayerRunner(LayerRunner[OwnLayerPlan]):
         """Log a failed sample. Raise :class:`UserError` if a new layer seems to fail on all samples."""
         super().decided(item, result)
         self._has_worked |= result.failure is None
-        if result.failure is not None and not self._has_worked and not self._plan.has_samples:
+        if result.failure is not None and not self._has_worked and not self.plan.has_samples:
             self._num_first_failures += 1
             if self._num_first_failures >= _MAX_FIRST_FAILURES:
                 raise UserError(
-                    f"the layer {self._plan.name} failed on its first {_MAX_FIRST_FAILURES} samples, most recently "
+                    f"the layer {self.plan.name} failed on its first {_MAX_FIRST_FAILURES} samples, most recently "
                     f"with {result.failure.error}: {result.failure.message}; fix it, or return None for such samples"
                 )
 
-    def _engine(self) -> Engine[Any, Encoded]:
+    def engine(self) -> Engine[Any, Encoded]:
         """Create the engine that sends the samples of the remaining parts to the workers."""
-        plan = self._plan
+        plan = self.plan
         pool = plan.pool
         remaining_parts = [part for part in plan.parts if part not in plan.done]
 
         # Stored samples take the place of the base class's items. They also say where the face tokens are.
         blocks: Any = iter_stored_samples(plan.dataset, plan.base, remaining_parts)
-        return self._make_single_pool_engine(
+        return self.make_single_pool_engine(
             plan.name,
             blocks,
             partial(
@@ -80,9 +80,9 @@ class OwnLayerRunner(LayerRunner[OwnLayerPlan]):
             pool,
             plan.count_workers,
             wait_s=plan.config.run.wait_s,
-            workers=self._workers,
+            workers=self.workers,
             recycle_after=pool.recycle_clips,
             item_mib=math.ceil(plan.sample_bytes / 2**20),
             held_mib=plan.config.run.held_mib,
-            deputy=self._make_deputy,
+            deputy=self.make_deputy,
         )

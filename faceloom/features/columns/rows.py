@@ -52,7 +52,7 @@ class _TableWithoutHeader(Table):
         super().__init__(path, {}, (), "--table", by_heading=True)
         self.others = tuple(headings)
 
-    def _open(self) -> Iterator[tuple[int, dict[str, Any]]]:
+    def open(self) -> Iterator[tuple[int, dict[str, Any]]]:
         return iter(())
 
 

@@ -5,8 +5,8 @@ A *measure* is a plug-in that scores samples. Each worker loads it once, and mea
 interrupted run can resume. It holds a *lease*, a lock file that keeps a second driver out. At the end, it *seals* the
 measure's record with the hashes of all parts.
 
-The base class :class:`SinglePoolRunner` provides ``_watch``, which holds the lease and reports the progress. Its
-*engine* hands the samples to the workers, and calls ``_commit`` for each finished part. In the plan, ``own`` is the
+The base class :class:`SinglePoolRunner` provides ``watch``, which holds the lease and reports the progress. Its
+*engine* hands the samples to the workers, and calls ``commit`` for each finished part. In the plan, ``own`` is the
 measure, ``base`` is the dataset's record, and ``left`` lists the parts that are still to be measured. A *takedown*
 removes footage from a dataset.
 """
@@ -133,8 +133,8 @@ class MeasureRunner(SinglePoolRunner[StoredSample, _SampleResult]):
         report: Is called with the run's progress.
     """
 
-    _label = "measured"
-    _remedies = _REMEDIES
+    label = "measured"
+    remedies = _REMEDIES
 
     def __init__(self, plan: MeasurePlan, report: Callable[[Progress], None]) -> None:
         lease = measure_lease(plan.dataset, plan.record.name)
@@ -143,7 +143,7 @@ class MeasureRunner(SinglePoolRunner[StoredSample, _SampleResult]):
         )
         self._plan = plan
         if not plan.record.has_vectors:  # Only the driver writes, so nodes need only read the dataset.
-            self._watch.needs = [NodeRequirement.from_path("folder", plan.dataset)]
+            self.watch.needs = [NodeRequirement.from_path("folder", plan.dataset)]
 
     def run(self) -> MeasureRecord:
         """Measure the remaining parts, and return the measure's complete record.
@@ -156,7 +156,7 @@ class MeasureRunner(SinglePoolRunner[StoredSample, _SampleResult]):
         """
         plan = self._plan
         root = self._plan.dataset
-        with self._watch:
+        with self.watch:
             # Plan again, because a takedown or another run may have changed the dataset before the lease was taken.
             current_plan = plan_measure(root, plan.config, plan.own, replace=plan.replace).with_phrases(
                 plan.changed_phrases
@@ -180,7 +180,7 @@ class MeasureRunner(SinglePoolRunner[StoredSample, _SampleResult]):
                 self._engine().run()
 
             # Make sure that the lease is still held before sealing.
-            self._watch.check()
+            self.watch.check()
             record = plan.record.seal(root, plan.base, reused_hashes)
 
             # Copy the vectors into the catalogue, the cache from which they are read in a few large files.
@@ -192,11 +192,11 @@ class MeasureRunner(SinglePoolRunner[StoredSample, _SampleResult]):
         """Return the sample's clip id, by which logs name it."""
         return sample.clip_id
 
-    def _make_failed_result(self, sample: StoredSample, failure: Failure) -> _SampleResult:
+    def make_failed_result(self, sample: StoredSample, failure: Failure) -> _SampleResult:
         """Create the result of a sample that has failed."""
         return _SampleResult(sample.clip_id, failure=failure)
 
-    def _commit(self, part: int, results: list[_SampleResult], _payloads: list[ray.ObjectRef]) -> None:
+    def commit(self, part: int, results: list[_SampleResult], _payloads: list[ray.ObjectRef]) -> None:
         """Write the values and errors of all samples of ``part`` to the part's file."""
         record = self._plan.record
         rows = [
@@ -219,7 +219,7 @@ class MeasureRunner(SinglePoolRunner[StoredSample, _SampleResult]):
         # The arguments are the pool's name, the work, the function that starts a worker, the worker's method, the
         # pool's settings, and the function that sizes it. ``window_s`` is the extra time that the measure may take for
         # one sample.
-        return self._make_single_pool_engine(
+        return self.make_single_pool_engine(
             plan.record.name,
             parts,
             partial(

@@ -29,17 +29,17 @@ _REMEDIES = {
 class AddRunner(LayerRunner[AddPlan]):
     """Carries out an :class:`AddPlan` on a Ray cluster.
 
-    The base class runs the engine that :meth:`_engine` creates, and commits its results. It also provides ``_plan``,
-    and ``_workers``, the initial number of workers.
+    The base class runs the engine that :meth:`engine` creates, and commits its results. It also provides ``plan``,
+    and ``workers``, the initial number of workers.
     """
 
-    _command = "add"
-    _remedies = _REMEDIES
+    command = "add"
+    remedies = _REMEDIES
 
-    def _engine(self) -> Engine[BaseSample, Encoded]:
+    def engine(self) -> Engine[BaseSample, Encoded]:
         """Create the engine that sends the samples of the remaining blocks to the workers."""
-        plan = self._plan
-        run_config = self._plan.config.run
+        plan = self.plan
+        run_config = self.plan.config.run
 
         # These are computed outside the lambda, so that the configuration goes into Ray's object store only once.
         dataset_path = str(plan.dataset.absolute())
@@ -51,7 +51,7 @@ class AddRunner(LayerRunner[AddPlan]):
         # "add" is the worker's method. A worker is replaced after `recycle_after` samples, and `held_mib` limits the
         # memory of results that are not written yet. A deputy is a copy of this runner that handles some blocks on
         # another node.
-        return self._make_single_pool_engine(
+        return self.make_single_pool_engine(
             plan.record.layer,
             plan.blocks_left(),
             lambda: start_worker(AddWorker, run_config.flow, dataset_path, config_ref, encoder_fingerprint),
@@ -59,9 +59,9 @@ class AddRunner(LayerRunner[AddPlan]):
             run_config.flow,
             partial(pool_size, plan.config),
             wait_s=run_config.wait_s,
-            workers=self._workers,
+            workers=self.workers,
             recycle_after=run_config.flow.recycle_clips,
             item_mib=_SAMPLE_MIB,
             held_mib=run_config.held_mib,
-            deputy=self._make_deputy,
+            deputy=self.make_deputy,
         )

@@ -165,7 +165,7 @@ class MixPlan(ShapePlan):
         It includes the batch size only if there are several shapes.
         """
         layout = self._layout
-        batch = self._batch if len(layout.shapes) > 1 else None
+        batch = self.batch if len(layout.shapes) > 1 else None
 
         # `super(ShapePlan, self)` skips the digest of `ShapePlan`, which always includes the batch size.
         parts = [
@@ -178,13 +178,13 @@ class MixPlan(ShapePlan):
 
     def at(self, position: int) -> Draw:
         """Return the dataset and sample to read at ``position``."""
-        epoch, index = self._draw(position)
+        epoch, index = self.draw(position)
         return Draw(*self._layout.locate(index), epoch)
 
-    def _draw(self, position: int) -> tuple[int, int]:
+    def draw(self, position: int) -> tuple[int, int]:
         """Return the epoch and the index in the mix of the sample at ``position``."""
-        # `_shapes` holds the order of each shape. With only one, positions need not be grouped into batches.
-        return super()._draw(position) if len(self._shapes) > 1 else self._shapes[0].at(position)
+        # `shapes` holds the order of each shape. With only one, positions need not be grouped into batches.
+        return super().draw(position) if len(self.shapes) > 1 else self.shapes[0].at(position)
 
     def draw_replacements(self, position: int, dataset: int) -> Iterator[Draw]:
         """Yield other samples in the order in which they replace the one at ``position``.
@@ -192,7 +192,7 @@ class MixPlan(ShapePlan):
         With one shape, they all come from ``dataset``. With several, that argument is ignored, and the same shape in
         another dataset is preferred to another shape.
         """
-        epoch, original = self._draw(position)
-        only_dataset = dataset if len(self._shapes) == 1 else None
+        epoch, original = self.draw(position)
+        only_dataset = dataset if len(self.shapes) == 1 else None
         for replacement in self._layout.draw_replacements(original, only_dataset, "replacement", self.seed, position):
             yield Draw(*replacement, epoch)

@@ -4,7 +4,7 @@ A *layer* is a group of fields with its own tars, such as latents. A *takedown* 
 they are being read.
 
 Each member of the mix is a :class:`ClipDataset`, whose ``reader`` reads a sample's stored fields, and whose
-``decoder`` turns them into the requested ones. A :class:`MixLayout` (``_groups``) numbers the samples dataset after
+``decoder`` turns them into the requested ones. A :class:`MixLayout` (``groups``) numbers the samples dataset after
 dataset, and creates their shuffled order. A *plan* is the endless sample order of the resumable loader.
 """
 
@@ -40,7 +40,7 @@ class MixedClipDataset(ClipDataset):
         UserError: If the datasets' fields are incompatible, so that they cannot share a batch.
     """
 
-    _groups: MixLayout
+    groups: MixLayout
 
     def __init__(self, listed: Sequence[ClipDataset | None], quotas: Sequence[int] | None, keys: MixKeys) -> None:
         self.keys = keys
@@ -51,7 +51,7 @@ class MixedClipDataset(ClipDataset):
         self._parts = [dataset for dataset in listed if dataset is not None]
         refuse_differences((dataset.reader.root, _describe_fields(dataset)) for dataset in self._parts)
         sizes = [dataset.sizes for dataset in self._parts]
-        self._groups = MixLayout(sizes, quotas)
+        self.groups = MixLayout(sizes, quotas)
         self.shapes = dict(sum((Counter(dataset.shapes) for dataset in self._parts), Counter()))
 
     @property
@@ -60,14 +60,14 @@ class MixedClipDataset(ClipDataset):
         return self._parts
 
     def __len__(self) -> int:
-        return self._groups.starts[-1]
+        return self.groups.starts[-1]
 
     def __getitem__(self, index: int) -> dict[str, Any]:
         """Return a decoded sample. One that was taken down is replaced by another, from a different dataset if necessary."""
         if not -len(self) <= (index := operator.index(index)) < len(self):
             raise IndexError(f"sample {index} of {len(self)}")
         mix_index = index % len(self)
-        layout = self._groups
+        layout = self.groups
 
         # Try the sample itself, and then the others of any dataset (None), in an order that the last two arguments
         # seed.
@@ -88,7 +88,7 @@ class MixedClipDataset(ClipDataset):
         """Return the samples of a ``DataLoader``'s batch. Warn if the mix has weights but :meth:`sampler` was never
         called.
         """
-        if self._groups.quotas and not self._has_sampler:
+        if self.groups.quotas and not self._has_sampler:
             warnings.warn(
                 "the weights are ignored unless you use DataLoader(samples, batch_sampler=samples.sampler(n))",
                 stacklevel=2,
@@ -103,7 +103,7 @@ class MixedClipDataset(ClipDataset):
     def make_plan(self, seed: int, batch: int) -> Plan:
         """Create the plan, or endless sample order, that a loader follows. ``batch`` is the global batch size."""
         datasets = [DatasetShape(member.reader.digest, member.reader.shard_sizes) for member in self._parts]
-        return MixPlan(datasets, self._groups, seed, batch)
+        return MixPlan(datasets, self.groups, seed, batch)
 
     def __repr__(self) -> str:
         return f"<mix of {', '.join(map(repr, self._parts))}>"

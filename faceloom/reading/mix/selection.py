@@ -2,7 +2,7 @@
 
 A *part* is the files of one group of consecutive clips. The parts of all datasets are renumbered into one sequence.
 
-A *selection* holds the samples and the stored fields (``_fields``) to read from one dataset. Its ``sizes`` count the
+A *selection* holds the samples and the stored fields (``field_names``) to read from one dataset. Its ``sizes`` count the
 selected samples in each part, and the inherited ``len`` and ``slice`` need nothing else. A *span* is a range of the
 selected samples within one part.
 """
@@ -35,7 +35,7 @@ class MixedSelection(SelectedSamples):
     def __init__(self, selections: Mapping[int, SelectedSamples], keys: MixKeys) -> None:
         first, *others = selections.values()
         for other in others:
-            if unshared_fields := sorted(first._fields.keys() ^ other._fields.keys()):
+            if unshared_fields := sorted(first.field_names.keys() ^ other.field_names.keys()):
                 raise UserError(
                     f"only one of {first.root} and {other.root} has {unshared_fields[0]}; specify the fields to read"
                 )
@@ -43,13 +43,13 @@ class MixedSelection(SelectedSamples):
             (
                 selection.root,
                 describe_encoders(
-                    str(selection.root), selection._fields, has_tokens_layer=TOKENS_LAYER in selection.files
+                    str(selection.root), selection.field_names, has_tokens_layer=TOKENS_LAYER in selection.files
                 ),
             )
             for selection in selections.values()
         )
         self._selections = selections
-        self._fields = first._fields
+        self.field_names = first.field_names
         self._keys = keys
         self._parts = [
             (dataset_index, part) for dataset_index, selection in selections.items() for part in selection.sizes

@@ -54,6 +54,7 @@ from faceloom.shards.schema import FRAMES
 from faceloom.shards.side_tables import analysis, receipts
 from faceloom.shards.side_tables.people import EMBEDDINGS_TABLE
 from faceloom.shards.side_tables.sources import SOURCES_NAME
+from faceloom.storage.replacing import RECEIPTS_FOLDER
 from faceloom.storage.transfers import StorageConfig, download
 from faceloom.storage.urls import is_remote
 from faceloom.video.audio.audio_file import UnpairedError
@@ -92,7 +93,7 @@ class MediaLookup:
         root = job.dataset
         item = job.item
         self._ledger_version = self._record_version(ledger_path(root, item.part))
-        self._receipts_version = self._record_version(root / receipts.RECEIPTS_FOLDER)
+        self._receipts_version = self._record_version(root / RECEIPTS_FOLDER)
         self._kept_out = _read_kept_out(root, self._receipts_version)
 
         row_index = -1

@@ -103,10 +103,10 @@ class Lease:
 
     def __init__(self, path: AnyPath, doing: str, *, renew_s: float = RENEW_S, expiry_s: float = EXPIRY_S) -> None:
         self.path = location(path)
-        self._doing = doing
+        self.doing = doing
         self._renew_s = renew_s
         self._expiry_s = expiry_s
-        self._state: Mapping[str, Any] = {}
+        self.state: Mapping[str, Any] = {}
         self.me: Holder | None = None
         """This driver's entry in the file, or None until the lease is acquired."""
         self._taken_over_by: Holder | str | None = None
@@ -114,7 +114,7 @@ class Lease:
         self._has_failed = False
         """Whether the last renewal failed."""
         self._is_released = False
-        self._has_news = False
+        self.has_news = False
         """Whether the next check must write the state at once."""
         self.expired_holder: tuple[Holder, float] | None = None
         """The holder whose lease we saw expire, and the time at which we first saw its last renewal."""
@@ -124,7 +124,7 @@ class Lease:
         self._ended = threading.Event()
 
     def __enter__(self) -> "Lease":
-        own_holder = Holder.this_process(self._doing)
+        own_holder = Holder.this_process(self.doing)
 
         # A run that has lost an earlier lease must not take a new one.
         if driver := find_driver():
@@ -140,7 +140,7 @@ class Lease:
                 explanation = f"{reason(error)}; {remedy(error)}"
             raise UserError(f"cannot write {self.path}: {explanation}") from None
         self.me = own_holder
-        self._claim()
+        self.claim()
         held_leases.append(self)
         threading.Thread(target=self._run_renewal_loop, name="lease", daemon=True).start()
         return self
@@ -152,9 +152,9 @@ class Lease:
         held_leases.remove(self)
         try:
             if _error is None:  # The next step of the run may need this lease again.
-                self._retry_during_outage(self._release)
+                self._retry_during_outage(self.release)
             else:
-                self._release()
+                self.release()
         except Exception as error:  # every fsspec backend has exceptions of its own
             logger.warning(
                 "could not remove %s (%s); a run on another machine will first wait for it to expire", self.path, error
@@ -162,7 +162,7 @@ class Lease:
 
     def tell(self, state: Mapping[str, Any]) -> None:
         """Set the state of the run, which must be serialisable as JSON. It is written with the next renewal."""
-        self._state = state
+        self.state = state
 
     def check(self) -> None:
         """Raise :class:`UserError` unless this driver still holds the lease.
@@ -170,7 +170,7 @@ class Lease:
         This costs nothing while renewals succeed. Otherwise it renews the lease at once and, during a run, waits out a
         storage outage.
         """
-        if self._is_in_doubt() or self._has_news:
+        if self._is_in_doubt() or self.has_news:
             try:
                 self._retry_during_outage(self._renew_if_needed)
             except Exception as error:  # every fsspec backend has exceptions of its own
@@ -211,7 +211,7 @@ class Lease:
         if driver:
             driver.end_pause("lease")
 
-    def _claim(self) -> None:
+    def claim(self) -> None:
         """Register a remote lease and its last renewal with the run, so that workers can verify it before they write."""
         assert self.me is not None
         if is_remote(self.path) and (driver := find_driver()):
@@ -248,17 +248,17 @@ class Lease:
                     content is not None and content == watched_content and clock() - watch_began_at >= self._expiry_s
                 )
                 is_free = (
-                    content is None or is_mine or is_expired or (holder is not None and self._is_holder_dead(holder))
+                    content is None or is_mine or is_expired or (holder is not None and self.is_holder_dead(holder))
                 )
                 if is_free:
-                    me = self._succeed(me, holder)
+                    me = self.succeed(me, holder)
                 if content is None:
                     create(self.path, me)
                 elif is_mine:
                     # It is unknown when that write happened, so make the next check renew the lease.
                     self._renewed = -math.inf
                 elif is_free:
-                    self._tell_of_takeover(holder)
+                    self.tell_of_takeover(holder)
                     if is_expired and holder is not None:
                         self.expired_holder = holder, watch_began_at
                     self._write(me, version, content)
@@ -274,7 +274,7 @@ class Lease:
 
             # Somebody else's file is there. Give up if its driver is alive or renews it, and otherwise keep watching.
             if (holder is not None and holder.alive) or (watched_content is not None and content != watched_content):
-                self._raise_in_use(holder)
+                self.raise_in_use(holder)
             if watched_content is None:
                 watched_content = content
                 watch_began_at = clock()
@@ -291,19 +291,19 @@ class Lease:
                 )
             time.sleep(self._renew_s / 10)
 
-    def _is_holder_dead(self, holder: Holder) -> bool:
+    def is_holder_dead(self, holder: Holder) -> bool:
         """Return whether ``holder`` is known to have ended, so that its lease can be taken over without waiting."""
         return holder.alive is False
 
-    def _succeed(self, me: Holder, _earlier: Holder | None) -> Holder:
+    def succeed(self, me: Holder, _earlier: Holder | None) -> Holder:
         """Return the entry to write in place of the earlier holder's. Subclasses can override this to inherit its state."""
         return me
 
-    def _tell_of_takeover(self, holder: Holder | None) -> None:
+    def tell_of_takeover(self, holder: Holder | None) -> None:
         """Warn that the lease is being taken over from a dead driver."""
         logger.warning("taking over %s from a process that is no longer running: %s", self.path, holder or "unknown")
 
-    def _raise_in_use(self, holder: Holder | None) -> NoReturn:
+    def raise_in_use(self, holder: Holder | None) -> NoReturn:
         """Raise the :class:`UserError` that says who holds the lease."""
         holder_text = str(holder) if holder is not None else "another process"
         stop_advice = f"stop it there (kill {holder.pid})" if holder is not None else "stop it"
@@ -316,7 +316,7 @@ class Lease:
         while not self._ended.wait(self._renew_s) and self._taken_over_by is None:
             had_failed = self._has_failed
             try:
-                with self._block_renewals():
+                with self.block_renewals():
                     if not self._ended.is_set():
                         self._renew()
             except Exception as error:  # every fsspec backend has exceptions of its own
@@ -324,7 +324,7 @@ class Lease:
                     logger.warning("could not renew %s, trying again: %s", self.path, reason(error))
 
     @contextmanager
-    def _block_renewals(self) -> Iterator[None]:
+    def block_renewals(self) -> Iterator[None]:
         """Keep other threads from renewing the lease during the block. Raise ``TimeoutError`` if a renewal hangs."""
         if not self._renewal_lock.acquire(timeout=self._expiry_s):
             raise TimeoutError("the storage does not respond")
@@ -335,10 +335,10 @@ class Lease:
 
     def _renew_if_needed(self) -> None:
         """Renew the lease now if it is in doubt or its state must be saved, unless it has been released."""
-        with self._block_renewals():
-            if (self._is_in_doubt() or self._has_news) and not self._is_released:
+        with self.block_renewals():
+            if (self._is_in_doubt() or self.has_news) and not self._is_released:
                 self._renew()
-                self._has_news = False
+                self.has_news = False
 
     @suspend_guard()
     def _renew(self) -> None:
@@ -361,7 +361,7 @@ class Lease:
                     else:
                         renewed_holder = replace(self.me, renewed_at=time.time(), renewals=self.me.renewals + 1)
                         if self._write(
-                            replace(renewed_holder, state=self._state, waiting=list_wait_reasons()), version, content
+                            replace(renewed_holder, state=self.state, waiting=list_wait_reasons()), version, content
                         ):
                             self.me = renewed_holder
                             self._renewed = started_at
@@ -371,7 +371,7 @@ class Lease:
             self._has_failed = True
             raise
         finally:
-            self._claim()
+            self.claim()
 
     def _write(self, holder: Holder, version: str | None, content: bytes | None) -> bool:
         """Write the file, and return False if a conditional write found that it had changed.
@@ -386,12 +386,12 @@ class Lease:
         return True
 
     @suspend_guard()
-    def _release(self) -> None:
+    def release(self) -> None:
         """Remove the file if it still names this driver, and unregister the lease from the run unless it was lost."""
         assert self.me is not None
         if is_remote(self.path):
             self._renew_if_needed()  # Nobody may take over between reading the file and removing it.
-        with self._block_renewals(), exclusively(self.path):
+        with self.block_renewals(), exclusively(self.path):
             if token_of(read(self.path)) == self.me.token:
                 self._is_released = True
                 remove(self.path)

@@ -69,7 +69,7 @@ class JobLease(Lease):
     recorded, because the command may only need to read.
 
     The base class acquires and renews the lease, and calls the hooks that are overridden here. It keeps this driver's
-    holder in ``me``, which is None until the lease is acquired, and the state for the next renewal in ``_state``.
+    holder in ``me``, which is None until the lease is acquired, and the state for the next renewal in ``state``.
 
     Args:
         path: The job file.
@@ -102,7 +102,7 @@ class JobLease(Lease):
             if self._is_refused:
                 raise
             self._remove_folders()
-            logger.info("cannot record the state of %s: %s", self._doing, error)
+            logger.info("cannot record the state of %s: %s", self.doing, error)
         return self
 
     def __exit__(
@@ -120,7 +120,7 @@ class JobLease(Lease):
 
     def update_state(self, **state: Any) -> None:
         """Add entries to the job's state. They are written with the next renewal of the lease."""
-        self.tell({**self._state, **state})
+        self.tell({**self.state, **state})
 
     def save_state(self, **state: Any) -> None:
         """Add entries to the job's state and write it at once, so that it survives if the process is killed.
@@ -133,7 +133,7 @@ class JobLease(Lease):
             self.__enter__()
         if self.me is not None:
             # This flag makes `check` renew the lease, and thereby write the state, immediately.
-            self._has_news = True
+            self.has_news = True
             self.check()
 
     def _describe_end(self, error: BaseException | None) -> dict[str, Any] | None:
@@ -165,44 +165,44 @@ class JobLease(Lease):
             for folder in self._created_folders:
                 folder.rmdir()
 
-    def _succeed(self, me: Holder, earlier: Holder | None) -> Holder:
+    def succeed(self, me: Holder, earlier: Holder | None) -> Holder:
         """Return the holder to write with the current state, after inheriting the state of an unfinished earlier job."""
         if earlier is not None and earlier.token != me.token and earlier.ended != "complete":
             self._is_resumed = True
-            self._inherit(earlier.state)
-        return replace(me, state=self._state)
+            self.inherit(earlier.state)
+        return replace(me, state=self.state)
 
-    def _inherit(self, state: Mapping[str, Any]) -> None:
+    def inherit(self, state: Mapping[str, Any]) -> None:
         """Take over what is still valid in the state of an unfinished earlier job. This hook does nothing by default."""
 
-    def _is_holder_dead(self, holder: Holder) -> bool:
+    def is_holder_dead(self, holder: Holder) -> bool:
         """Return whether ``holder`` has ended, or belongs to this process but no longer holds its lease."""
         # An earlier call in this process may have been unable to record that it ended. `held_leases` lists the leases
         # that this process has entered and not yet left.
         is_held = any(lease.me is not None and lease.me.token == holder.token for lease in held_leases)
         is_this_process = holder.process == Holder.this_process("").process
-        return super()._is_holder_dead(holder) or (is_this_process and not is_held)
+        return super().is_holder_dead(holder) or (is_this_process and not is_held)
 
-    def _tell_of_takeover(self, holder: Holder | None) -> None:
+    def tell_of_takeover(self, holder: Holder | None) -> None:
         """Log that an earlier job is being resumed."""
-        logger.info("resuming %s", holder or self._doing)
+        logger.info("resuming %s", holder or self.doing)
 
-    def _raise_in_use(self, holder: Holder | None) -> NoReturn:
+    def raise_in_use(self, holder: Holder | None) -> NoReturn:
         """Raise :class:`UserError` because another driver runs the job, and make sure that ``__enter__`` passes it on."""
         self._is_refused = True
-        super()._raise_in_use(holder)
+        super().raise_in_use(holder)
 
-    def _claim(self) -> None:
+    def claim(self) -> None:
         """Do nothing: workers write under the leases of the steps, and need not know about this one."""
 
     @suspend_guard()
-    def _release(self) -> None:
+    def release(self) -> None:
         """Remove the job file or record the ending in it, unless another driver has taken it over."""
         assert self.me is not None
-        with self._block_renewals(), exclusively(self.path):
+        with self.block_renewals(), exclusively(self.path):
             if token_of(read(self.path)) != self.me.token:
                 return
-            final_holder = replace(self.me, renewed_at=time.time(), state=self._state)
+            final_holder = replace(self.me, renewed_at=time.time(), state=self.state)
             if self._final_fields is not None:
                 write(self.path, replace(final_holder, **self._final_fields))
                 return

@@ -48,7 +48,7 @@ class Watch:
         self._progress: Progress | None = None
         self._logged_at = time.monotonic()
         self.needs = [NodeRequirement.from_path("output", output)]
-        self._metrics: RunMetrics | None = None
+        self.started_metrics: RunMetrics | None = None
 
     def __enter__(self) -> "Watch":
         with ExitStack() as stack:
@@ -78,9 +78,9 @@ class Watch:
     @property
     def metrics(self) -> RunMetrics:
         """The metrics of the run. Ray must be connected when they are first used."""
-        if self._metrics is None:
-            self._metrics = RunMetrics(self.command, self.output)
-        return self._metrics
+        if self.started_metrics is None:
+            self.started_metrics = RunMetrics(self.command, self.output)
+        return self.started_metrics
 
     def check(self) -> None:
         """Raise :class:`UserError` if another driver has taken over, or if the lease cannot be renewed."""

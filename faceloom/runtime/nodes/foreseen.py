@@ -31,7 +31,7 @@ def predict_node_resources(address: str | None) -> list[Resources]:
         check_nodes(wait=True)
         return list(list_checked_nodes().values())
     # Count the resources as a new node would, with the limits of a container and CUDA_VISIBLE_DEVICES.
-    limits = {name.lstrip("_"): amount for name, amount in find_limits_ray_misses().items()}  # ray.init has `_memory`
+    limits = {name.lstrip("_"): amount for name, amount in find_limits_ray_misses().items()}  # ray.init has `memory`
     resources = ResourceAndLabelSpec(**limits).resolve(is_head=True).to_resource_dict()
     return [{kind: float(amount) for kind, amount in resources.items()}]
 

@@ -178,8 +178,8 @@ class ServicePool(Engine[ServiceCall, ServiceReply]):
         return self
 
     def __exit__(self, *_: object) -> None:
-        # The engine calls `_report` about twice a second, so this ends its loop, upon which it kills its workers.
-        self._report = _interrupt_engine
+        # The engine calls `report` about twice a second, so this ends its loop, upon which it kills its workers.
+        self.report = _interrupt_engine
         self._thread.join()
         ray.kill(self.mailbox)
 
@@ -193,7 +193,7 @@ class ServicePool(Engine[ServiceCall, ServiceReply]):
         # These fields are keyed by pool, so the entries of the main run's pools are left alone.
         for field_name in ("workers", "in_work", "waiting", "recycled", "losses", "retries"):
             # `Counter.update` would add the counts instead of replacing them.
-            dict.update(getattr(progress, field_name), getattr(self._progress, field_name))
+            dict.update(getattr(progress, field_name), getattr(self.progress, field_name))
 
     def _serve(self) -> None:
         """Run the engine in the background thread, and store the error that ends it."""
@@ -202,28 +202,28 @@ class ServicePool(Engine[ServiceCall, ServiceReply]):
         except Exception as error:
             self._error = error
 
-    def _admit_blocks(self) -> None:
+    def admit_blocks(self) -> None:
         """Do nothing, because blocks arrive through the mailbox and never run out."""
 
-    def _list_pending_refs(self) -> list[ray.ObjectRef]:
+    def list_pending_refs(self) -> list[ray.ObjectRef]:
         """Return the engine's pending references, and the one for the mailbox's next calls."""
-        return [*super()._list_pending_refs(), self._new_calls_ref]
+        return [*super().list_pending_refs(), self._new_calls_ref]
 
-    def _handle_ready_ref(self, ref: ray.ObjectRef) -> None:
+    def handle_ready_ref(self, ref: ray.ObjectRef) -> None:
         """Queue the new calls if ``ref`` comes from the mailbox, and otherwise leave it to the engine."""
         if ref != self._new_calls_ref:
-            super()._handle_ready_ref(ref)
+            super().handle_ready_ref(ref)
             return
         try:
             calls = ray.get(ref)
         except RayError as error:
-            message = f"the {self._specs[0].name} pool cannot be reached"
+            message = f"the {self.specs[0].name} pool cannot be reached"
             raise UserError(f"{message}: {reason(error)}; run the same command again") from None
         self._new_calls_ref = self.mailbox.take.remote()
 
         # Open a block for each call, and queue its job in the only pool.
         for number, call in calls:
-            self._pools[0].queue.extend(self._open_block(number, [call]))
+            self.pools[0].queue.extend(self.open_block(number, [call]))
 
 
 def _interrupt_engine(_progress: Progress) -> None:

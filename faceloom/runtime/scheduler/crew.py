@@ -8,8 +8,8 @@ A node engine works only in *turns*, short calls that the driver makes. Before e
 the lock on the output. A node engine therefore starts no write for a driver that has stalled or lost its output.
 
 The base class, :class:`Engine`, sends items through a chain of worker *pools*, and leaves it to a *procedure* to
-interpret and write the results. Its ``_loop`` runs until ``_is_done`` returns True, and calls the hooks that are
-overridden here. It keeps uncommitted blocks in ``_open`` and, once their write has started, in ``_writing``. A *job* is
+interpret and write the results. Its ``loop`` runs until ``is_done`` returns True, and calls the hooks that are
+overridden here. It keeps uncommitted blocks in ``open`` and, once their write has started, in ``writing``. A *job* is
 an item, or one part of it, on its way through the pools.
 """
 
@@ -75,7 +75,7 @@ class _NodeWatch(Watch):
     def __init__(self, watch: Watch) -> None:
         self.command = watch.command
         self.output = watch.output
-        self._metrics = None
+        self.started_metrics = None
 
     def check(self) -> None:
         """Do nothing, because the driver checks the lease before each turn."""
@@ -179,7 +179,7 @@ class NodeEngine(Engine[Any, Any]):
                 progress=brief.procedure.progress,
                 report=lambda _: None,
             )
-            self._pools = [Pool(spec, on_demand=True) for spec in brief.pools]
+            self.pools = [Pool(spec, on_demand=True) for spec in brief.pools]
         self._log = _collect_log()
         self._new_commits: list[tuple[int, Any]] = []
         self._doubts: list[tuple[str, str, Sequence[str], Resources]] = []
@@ -197,60 +197,60 @@ class NodeEngine(Engine[Any, Any]):
         with self._attempts.in_use(), prefer_node(self._home):
             try:
                 self._apply_orders(orders)
-                self._loop()
+                self.loop()
             except UserError as user_error:
                 error = user_error
 
         # A case is one item of a block, with its results by part. It is `decided` once all parts have one, but its
         # outcome is counted as soon as part 0 has. The report's rate estimators are emptied, because the driver
         # computes the rates of the whole run itself.
-        open_cases = [case for block in (*self._open.values(), *self._writing.values()) for case in block.cases]
+        open_cases = [case for block in (*self.open.values(), *self.writing.values()) for case in block.cases]
         return TurnReport(
-            replace(self._progress, pace=Pace(), footage_pace=Pace()),
+            replace(self.progress, pace=Pace(), footage_pace=Pace()),
             sum(case.decided for case in open_cases),
-            Counter(self._label(case) for case in open_cases if 0 in case.results),
+            Counter(self.label(case) for case in open_cases if 0 in case.results),
             self._new_commits,
             self._wants_block(),
             list_wait_reasons(),
             [self._log.get() for _ in range(self._log.qsize())],
             error,
             self._doubts,
-            self._list_full_disk_events(),
+            self.list_full_disk_events(),
         )
 
     def leave(self) -> None:
         """Stop the workers, and wait for the blocks that are being written."""
-        self._stop()
+        self.stop()
         self._attempts.close()
 
     def _apply_orders(self, orders: TurnOrders) -> None:
         """Resize the pools, apply the rulings on full disks, and open the new block if there is one."""
         self._has_more = orders.has_more
-        self._held_mib = orders.held_mib
+        self.held_mib = orders.held_mib
 
         # The base class limits the number of concurrent writes in proportion to this number of nodes.
-        self._nodes = len(orders.share[0])
+        self.nodes = len(orders.share[0])
 
         # Resize the last pool first, so that an earlier one cannot take its room. `seats` is the number of workers per
         # node. Only the first pool's workers must stay on those nodes, while the others may go wherever there is room.
-        for pool, seats in reversed(list(zip(self._pools, orders.share, strict=True))):
+        for pool, seats in reversed(list(zip(self.pools, orders.share, strict=True))):
             if seats != pool.seats:
-                pool.set_node_quotas(seats, insist=pool is self._pools[0])
+                pool.set_node_quotas(seats, insist=pool is self.pools[0])
 
         # Retry or give up the jobs that were set aside because of a full disk, or let them keep waiting.
-        self._unpark(orders.rulings)
+        self.unpark(orders.rulings)
         if orders.block is not None:
             if orders.is_redone:
                 self._deputy.reopen(orders.block[0])
-            self._pools[0].queue.extend(self._open_block(*orders.block))
+            self.pools[0].queue.extend(self.open_block(*orders.block))
 
     def _wants_block(self) -> bool:
         """Return whether every pool has a worker, the first pool wants more jobs, and there is room for another block."""
         # Always allow two blocks. With only one, all other workers would wait for its last item.
-        has_room = len(self._open) + len(self._writing) < 2 or self._has_room()
-        return all(pool.living for pool in self._pools) and self._pools[0].wants_jobs and has_room
+        has_room = len(self.open) + len(self.writing) < 2 or self.has_room()
+        return all(pool.living for pool in self.pools) and self.pools[0].wants_jobs and has_room
 
-    def _is_done(self) -> bool:
+    def is_done(self) -> bool:
         """Return whether the turn should end: a block was committed, the time is up, or another block is wanted and
         available.
         """
@@ -260,11 +260,11 @@ class NodeEngine(Engine[Any, Any]):
             or (self._has_more and self._wants_block())
         )
 
-    def _may_write(self) -> bool:
+    def may_write(self) -> bool:
         """Return whether another write may start, which it may not once the turn's time is up."""
-        return super()._may_write() and time.monotonic() < self._turn_deadline
+        return super().may_write() and time.monotonic() < self._turn_deadline
 
-    def _blame(self, node: str, error: str, files: Sequence[str], needs: Resources) -> bool:
+    def blame(self, node: str, error: str, files: Sequence[str], needs: Resources) -> bool:
         """End the turn so that the driver can examine the node, and return False.
 
         If the node is to blame, the driver stops this engine, so the failure is never written.
@@ -273,21 +273,21 @@ class NodeEngine(Engine[Any, Any]):
         self._turn_deadline = -math.inf
         return False
 
-    def _park(self, pool: Pool[Any, Any], worker: Worker[Any, Any], told: str) -> bool:
+    def park(self, pool: Pool[Any, Any], worker: Worker[Any, Any], told: str) -> bool:
         """Set the worker's job aside if the error message ``told`` reports a full disk, and return whether it was set
         aside.
 
         That also ends the turn, because only the driver knows the other nodes and can decide what to do with the job.
         """
-        if is_parked := super()._park(pool, worker, told):
+        if is_parked := super().park(pool, worker, told):
             self._turn_deadline = -math.inf
         return is_parked
 
-    def _committed(self, block: int, told: Any) -> None:
+    def committed(self, block: int, told: Any) -> None:
         """Remember a committed block, and the result ``told`` of its write, for the turn's report."""
         self._new_commits.append((block, told))
 
-    def _collect(self, worker: Worker[Any, Any], ref: ray.ObjectRef) -> Any:
+    def collect(self, worker: Worker[Any, Any], ref: ray.ObjectRef) -> Any:
         """Fetch a worker's result, and copy its payloads to this node if it runs on another one.
 
         Copying them now instead of when they are written means that the loss of another node spoils no block.
@@ -299,10 +299,10 @@ class NodeEngine(Engine[Any, Any]):
             ]
         return result
 
-    def _admit_blocks(self) -> None:
+    def admit_blocks(self) -> None:
         """Do nothing, because blocks arrive with the driver's orders."""
 
-    def _staff(self, now: float) -> None:
+    def staff(self, now: float) -> None:
         """Do nothing, because the driver follows the cluster, and takes the blocks away from an engine that lacks
         workers.
         """

@@ -13,10 +13,10 @@ The driver runs the engine itself where node engines do not help: on a single no
 engine gets its workers, and for a block with which several node engines were lost. Such a block is a *suspect*, because
 one of its items may be bringing nodes down.
 
-The *procedure* is the object that interprets results and writes blocks. From :class:`Engine` come ``_specs`` (the
-description of each pool, with its number of ``workers`` and the resources that one ``needs``), ``_sizes`` (which
-computes those numbers for a cluster), ``_pools`` (the driver's own workers), ``_judge`` (which decides on jobs that met
-a full disk) and ``_resized`` (when the cluster was last surveyed; setting it to minus infinity forces a new survey).
+The *procedure* is the object that interprets results and writes blocks. From :class:`Engine` come ``specs`` (the
+description of each pool, with its number of ``workers`` and the resources that one ``needs``), ``sizes`` (which
+computes those numbers for a cluster), ``pools`` (the driver's own workers), ``judge`` (which decides on jobs that met
+a full disk) and ``resized`` (when the cluster was last surveyed; setting it to minus infinity forces a new survey).
 """
 
 import math
@@ -138,7 +138,7 @@ class BlockScheduler(Engine[ItemT, ResultT]):
     ) -> None:
         super().__init__(procedure, *arguments, **options)
         self._deputy = deputy
-        self._deck = BlockQueue(self._blocks)
+        self._deck = BlockQueue(self.blocks)
         """The blocks that nobody is working on. ``count(n)`` counts them up to ``n``, without the suspects."""
         self._demand = AutoscalerDemand()
         self._engines_by_home: dict[str, _NodeEngineHandle] = {}
@@ -164,15 +164,15 @@ class BlockScheduler(Engine[ItemT, ResultT]):
         """
         while True:
             # The pools exist already if the caller has started the workers in advance, and those are then used.
-            if not self._pools and self._can_distribute():
+            if not self.pools and self._can_distribute():
                 self._schedule_blocks()
                 self._alone_until = time.monotonic() + _NODE_TIMEOUT_S
             else:
                 # Let the base class process blocks until this iterator ends. It kills its workers when it returns.
-                self._blocks = self._iter_local_blocks()
-                self._all_opened = False
+                self.blocks = self._iter_local_blocks()
+                self.all_opened = False
                 super().run()
-                self._pools = []
+                self.pools = []
             if not self._deck.count(1) and not self._deck.suspects:
                 return
 
@@ -196,50 +196,48 @@ class BlockScheduler(Engine[ItemT, ResultT]):
             yield self._deck.suspects.pop()
         while (block := self._deck.pop_block()) is not None:
             yield block
-            if self._nodes > 1 and self._can_distribute():
+            if self.nodes > 1 and self._can_distribute():
                 return
 
     def _survey_cluster(self) -> None:
         """Update the list of usable nodes, the sizes of the pools and their seats for the current cluster."""
         previous_nodes = self._cluster or list_nodes()
-        self._cluster = list_checked_nodes(*(spec.needs for spec in self._specs), wait_s=self._wait_s)
-        if previous_nodes != self._cluster and self._sizes is not None:
+        self._cluster = list_checked_nodes(*(spec.needs for spec in self.specs), wait_s=self.wait_s)
+        if previous_nodes != self._cluster and self.sizes is not None:
             with suppress(UserError):  # Too few resources are left, so keep asking for the old sizes.
-                sizes = self._sizes(self._count_resources())
-                self._specs = [replace(spec, workers=size) for spec, size in zip(self._specs, sizes, strict=True)]
-        needs = [spec.needs for spec in self._specs]
-        sizes = [spec.workers for spec in self._specs]
+                sizes = self.sizes(self.count_resources())
+                self.specs = [replace(spec, workers=size) for spec, size in zip(self.specs, sizes, strict=True)]
+        needs = [spec.needs for spec in self.specs]
+        sizes = [spec.workers for spec in self.specs]
         self._seats = allocate_worker_slots(self._cluster, needs, sizes)
 
     def _schedule_blocks(self) -> None:
         """Hand out blocks to node engines until none is left, or until the engines cannot do the work. Then stop them
         all.
         """
-        engine_spec = ray.put(
-            NodeEngineSpec(self._deputy(), self._specs, self._item_mib, self._where, current().config)
-        )
+        engine_spec = ray.put(NodeEngineSpec(self._deputy(), self.specs, self.item_mib, self.where, current().config))
         now = time.monotonic()
         unstaffed_s = 0.0
-        self._resized = -math.inf
+        self.resized = -math.inf
         self._must_work_alone = False
         try:
             while self._deck.count(1) or any(engine.blocks for engine in self._engines_by_home.values()):
                 if any(engine.is_staffed for engine in self._engines_by_home.values()):
                     unstaffed_s = 0.0
-                if now - self._resized >= RESIZE_INTERVAL_S or not self._engines_by_home:
-                    self._resized = now
+                if now - self.resized >= RESIZE_INTERVAL_S or not self._engines_by_home:
+                    self.resized = now
                     self._drop_unresponsive_engines(now)
                     self._rebalance_engines(engine_spec)
                 if (
                     not self._engines_by_home
                     or self._must_work_alone
-                    or unstaffed_s >= min(_NODE_TIMEOUT_S, self._wait_s)
+                    or unstaffed_s >= min(_NODE_TIMEOUT_S, self.wait_s)
                 ):
                     return
 
                 self._give_turns()
-                if now - self._ticked >= TICK_S:
-                    self._ticked = now
+                if now - self.ticked >= TICK_S:
+                    self.ticked = now
                     self._report_cluster_progress(unstaffed_s)
 
                 # Limit each step of `unstaffed_s`, so that time in which the driver stood still hardly counts.
@@ -286,10 +284,8 @@ class BlockScheduler(Engine[ItemT, ResultT]):
 
     def _request_missing_nodes(self) -> None:
         """Ask the autoscaler for room for the workers that have no seat, and report the shortage."""
-        num_unseated = [
-            spec.workers - sum(seats.values()) for spec, seats in zip(self._specs, self._seats, strict=True)
-        ]
-        short_pools = [(spec, count) for spec, count in zip(self._specs, num_unseated, strict=True) if count]
+        num_unseated = [spec.workers - sum(seats.values()) for spec, seats in zip(self.specs, self._seats, strict=True)]
+        short_pools = [(spec, count) for spec, count in zip(self.specs, num_unseated, strict=True) if count]
         self._demand.request_nodes(
             [(spec.needs, count) for spec, count in short_pools if self._deck.count(1)], self._cluster
         )
@@ -321,7 +317,7 @@ class BlockScheduler(Engine[ItemT, ResultT]):
                 continue
 
             # Divide the memory budget in proportion to the seats of the first pool.
-            held_mib = self._held_mib * sum(engine.share[0].values()) / max(1, sum(self._seats[0].values()))
+            held_mib = self.held_mib * sum(engine.share[0].values()) / max(1, sum(self._seats[0].values()))
 
             # A block that an engine has lost before may have left files behind.
             is_redone = block is not None and block[0] in self._deck.losses
@@ -349,24 +345,24 @@ class BlockScheduler(Engine[ItemT, ResultT]):
         # Find out whether a node, rather than an item, caused the failures of this turn. `lacks` lists the jobs that
         # met a full disk, and ruling on them may bar their nodes. `doubts` lists errors such as a missing file, for
         # which `blame_node` examines the node and returns whether to redo the item.
-        engine.rulings = self._judge.make_rulings(report.lacks)
+        engine.rulings = self.judge.make_rulings(report.lacks)
         is_unfit = any(event.node in list_barred_nodes() for event in report.lacks)
         is_unfit = is_unfit or any(blame_node(*doubt) for doubt in report.doubts)
         for record in () if is_unfit else report.log:  # The log of an unfit engine would wrongly blame the items.
             if (record_logger := getLogger(record.name)).isEnabledFor(record.levelno):
                 record_logger.handle(record)
 
-        add_report_counts(self._progress, engine.last, report)
+        add_report_counts(self.progress, engine.last, report)
         engine.last = report
         for block, write_result in report.committed:
             # The set-up has now proved to work, so the run waits instead of ending if all suitable nodes become barred.
             record_work_started()
             del engine.blocks[block], self._consecutive_losses[engine.home]
-            self._procedure.committed(block, write_result)
+            self.procedure.committed(block, write_result)
 
         if is_unfit:
             self._kill_engine(engine)
-            self._resized = -math.inf
+            self.resized = -math.inf
         elif isinstance(report.error, CannotStaff):
             # One of the engine's pools cannot get any worker. `seat` is the node on which the last one should have
             # started, if that is known.
@@ -420,9 +416,9 @@ class BlockScheduler(Engine[ItemT, ResultT]):
         """
         other_resources = [resources for other_node, resources in list_checked_nodes().items() if other_node != node]
         is_dispensable = all(
-            any(can_host_worker(resources, spec.needs) for resources in other_resources) for spec in self._specs
+            any(can_host_worker(resources, spec.needs) for resources in other_resources) for spec in self.specs
         )
-        self._resized = -math.inf
+        self.resized = -math.inf
         if not (is_dispensable and bar_node(node, message, pause_s=MAX_BAR_S)):
             logger.warning("the work of a node was lost: it %s", message, extra={"node": node})
             self._must_work_alone = node in list_nodes() or self._must_work_alone
@@ -432,8 +428,8 @@ class BlockScheduler(Engine[ItemT, ResultT]):
         ray.kill(engine.actor)  # its workers and writers end with it
         if engine.last is not None:
             for pool, num_busy in engine.last.progress.in_work.items():
-                self._progress.losses += Counter({f"{pool}: NodeLost": num_busy})
-                self._progress.retries += Counter({pool: num_busy})
+                self.progress.losses += Counter({f"{pool}: NodeLost": num_busy})
+                self.progress.retries += Counter({pool: num_busy})
         self._forget_engine(engine)
 
     def _forget_engine(self, engine: _NodeEngineHandle) -> _NodeEngineHandle:
@@ -443,9 +439,9 @@ class BlockScheduler(Engine[ItemT, ResultT]):
 
         # Tell the procedure that files of these blocks may already exist.
         for block in engine.blocks:
-            cast(DelegableProcedure, self._procedure).reopen(block)
+            cast(DelegableProcedure, self.procedure).reopen(block)
         if engine.last is not None:
-            subtract_uncommitted(self._progress, engine.last)
+            subtract_uncommitted(self.progress, engine.last)
         return self._engines_by_home.pop(engine.home)
 
     def _stop_all_engines(self) -> None:
@@ -477,19 +473,19 @@ class BlockScheduler(Engine[ItemT, ResultT]):
         Args:
             unstaffed_s: How long no engine has had a worker in each of its pools.
         """
-        progress = self._progress
+        progress = self.progress
         reports = [engine.last for engine in self._engines_by_home.values() if engine.last]
-        update_live_progress(progress, [spec.name for spec in self._specs], reports)
+        update_live_progress(progress, [spec.name for spec in self.specs], reports)
         progress.blocks_open = sum(len(engine.blocks) for engine in self._engines_by_home.values())
         previous_reasons = progress.waiting
         progress.waiting = {}
-        for spec, seats in zip(self._specs, self._seats, strict=True):
+        for spec, seats in zip(self.specs, self._seats, strict=True):
             min_workers = min((report.progress.workers[spec.name] for report in reports), default=0)
             if not seats or (unstaffed_s >= SLOW_START_S and not min_workers):
-                self._report_waiting(
+                self.report_waiting(
                     spec.name,
                     LOADING_MESSAGE if seats else "no node has enough free resources for it",
                     previous_reasons,
                 )
         set_wait_reason(self._deck, next((line for report in reports for line in report.waiting), None))
-        self._report(progress)
+        self.report(progress)

@@ -117,9 +117,9 @@ class ArchiveCursor:
         self, parts: ArchiveFiles, position: int = 0, stop: int | None = None, first: int = _FIRST_REQUEST_BYTES
     ) -> None:
         self.position = position
-        self._parts = parts
+        self.parts = parts
         self._read_ahead_bytes = first
-        self._stop = parts.size if stop is None else stop
+        self.stop = parts.size if stop is None else stop
         self._max_read_ahead_bytes = _MAX_REMOTE_READ_AHEAD_BYTES if parts.are_remote else CHUNK_BYTES
         self._buffer = memoryview(b"")
 
@@ -128,8 +128,8 @@ class ArchiveCursor:
         if count > len(self._buffer):
             start = self.position + len(self._buffer)
             read_ahead_bytes = min(self._read_ahead_bytes, self._max_read_ahead_bytes)
-            stop = max(self.position + count, min(start + read_ahead_bytes, self._stop))
-            self._buffer = memoryview(bytes(self._buffer) + self._parts.read(start, stop))
+            stop = max(self.position + count, min(start + read_ahead_bytes, self.stop))
+            self._buffer = memoryview(bytes(self._buffer) + self.parts.read(start, stop))
             self._read_ahead_bytes = read_ahead_bytes * 3 // 2
         data = bytes(self._buffer[:count])
         self._buffer = self._buffer[count:]

@@ -59,8 +59,8 @@ class PrefetchingCursor(ArchiveCursor):
     """A cursor for scanning a remote tar, which serves reads from the bytes that scouts have prefetched.
 
     The sizes of the members in one wave determine the length of the next wave's segments. Bytes that no scout has
-    fetched are read by the base class, a buffered reader. Its ``position`` is the current offset, its ``_parts`` are
-    the tar's files, and its ``_stop`` is here the tar's size.
+    fetched are read by the base class, a buffered reader. Its ``position`` is the current offset, its ``parts`` are
+    the tar's files, and its ``stop`` is here the tar's size.
     """
 
     def __init__(self, parts: ArchiveFiles, spread: ParallelMap) -> None:
@@ -105,9 +105,9 @@ class PrefetchingCursor(ArchiveCursor):
         self._wave_stop = self._wave_start + segment_bytes * min(
             _MAX_SCOUTS_PER_WAVE, _WAVE_GROWTH * self._num_large_members // _MEMBERS
         )
-        self._pending_starts = range(self._wave_start, min(self._wave_stop, self._stop), segment_bytes)
+        self._pending_starts = range(self._wave_start, min(self._wave_stop, self.stop), segment_bytes)
         self._num_large_members = 0
-        self._scout_results = self._spread(partial(_scout_segment, self._parts, segment_bytes), self._pending_starts)
+        self._scout_results = self._spread(partial(_scout_segment, self.parts, segment_bytes), self._pending_starts)
 
 
 class _RecordingCursor(ArchiveCursor):

@@ -131,7 +131,7 @@ def test_raft_sees_every_second_frame_and_no_step_spans_two_latent_frames(monkey
         seen.extend(frames[:, 0, 0, 0].tolist())
         return np.zeros((len(frames) - 1, *frames.shape[1:3], 2), np.float32)
 
-    monkeypatch.setattr(subject, "_run_raft", of_raft)
+    monkeypatch.setattr(subject, "run_raft", of_raft)
     assert len(list(subject.pairs(np.arange(9, dtype=np.uint8).repeat(12 * 8 * 3).reshape(9, 12, 8, 3)))) == 8
     assert seen == [0, 1, 3, 5, 7, 8]
 
@@ -147,7 +147,7 @@ def test_the_refinement_goes_towards_fine_motion_that_raft_has_missed():
 @pytest.mark.parametrize("model", ["raft-small", "raft-large"])
 def test_the_streamlined_network_computes_the_same(model, dtype, px):
     frames = moving([(0, 0), (2, 1)], 128, 160)
-    (found,) = estimator(model, iterations=3, every=2, dtype=dtype)._run_raft(frames)
+    (found,) = estimator(model, iterations=3, every=2, dtype=dtype).run_raft(frames)
     (expected,) = estimator(model, iterations=3).pairs(frames)
     assert np.abs(found - expected).mean() < px
 

@@ -349,7 +349,7 @@ def test_a_network_that_cannot_be_loaded_later_stops_the_run_and_costs_no_sample
     monkeypatch.setattr(finish, "_estimator", refuse)
     (decision, _) = cut(first.clip, "flow.iterations=3", reuse=first.root).decisions
     runner = object.__new__(run.Runner)
-    runner._watch = SimpleNamespace(spent=lambda _: None)
+    runner.watch = SimpleNamespace(spent=lambda _: None)
 
     with pytest.raises(UserError, match=r"flow workers cannot start: flow\.device: there is no GPU"):
         runner.decided(first.clip, decision)

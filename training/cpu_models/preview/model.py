@@ -109,7 +109,7 @@ class PreviewModel(nn.Module):
             if noisy.shape[1:] != SHAPE:
                 return -torch.cat([*map(self._animate_sample, reference, renders)]).to(noisy)
             landmarks = self.landmark_latents(renders)
-        changes, flow = self._change_views(landmarks, renders, reference[:, 0])
+        changes, flow = self.change_views(landmarks, renders, reference[:, 0])
         portraits = unpack_views(reference[:, 0]).repeat_interleave(VIEWS_PER_SAMPLE, dim=0)
         images = _apply_view_changes(portraits, changes.flatten(0, 1))
 
@@ -130,15 +130,15 @@ class PreviewModel(nn.Module):
             quarters: The portrait at a quarter of its width and height, uint8 ``[120, 180, 3]``.
             own: The face in the full-size drawing of the portrait.
         """
-        drawings, portrait = self._make_views(quarters, own, faces)
+        drawings, portrait = self.make_views(quarters, own, faces)
         landmarks = self.landmark_latents(drawings)
-        changes = self._predict_changes(landmarks, pack_views(portrait).to(landmarks))[0, 1:]
+        changes = self.predict_changes(landmarks, pack_views(portrait).to(landmarks))[0, 1:]
         # Sharpen the cover. A regression hedges with a faint, wide one, through which closed lips would show.
         total_cover = changes[:, 2:].sum(dim=1, keepdim=True)
         changes[:, 2:] *= (2.5 * total_cover - 0.15).clamp(0, 1) / total_cover.clamp(min=1e-3)
         return changes.permute(0, 2, 3, 1).contiguous().cpu().numpy()
 
-    def _make_views(self, quarters: np.ndarray, own: DrawnFace, faces: Sequence[DrawnFace]) -> tuple[Tensor, Tensor]:
+    def make_views(self, quarters: np.ndarray, own: DrawnFace, faces: Sequence[DrawnFace]) -> tuple[Tensor, Tensor]:
         """Convert the arguments of :meth:`change_face` to views on the model's device.
 
         Returns:
@@ -150,7 +150,7 @@ class PreviewModel(nn.Module):
         portrait = torch.from_numpy(crop_face_view(quarters / np.float32(128) - 1, own.shrink(QUARTER)))
         return drawings[None].to(device), portrait.permute(2, 0, 1)[None].to(device)
 
-    def _change_views(
+    def change_views(
         self,
         landmarks: Tensor,
         renders: Tensor | None,  # noqa: ARG002
@@ -159,10 +159,10 @@ class PreviewModel(nn.Module):
         """Return the changes ``[B, T, 4, *VIEW_SIZE]`` of the views in training, and the flow whose roughness is
         penalised.
         """
-        changes = self._predict_changes(landmarks, portrait)
+        changes = self.predict_changes(landmarks, portrait)
         return changes, changes[:, :, :2]
 
-    def _predict_changes(self, landmarks: Tensor, portrait: Tensor) -> Tensor:
+    def predict_changes(self, landmarks: Tensor, portrait: Tensor) -> Tensor:
         """Predict the changes ``[B, T, 4, *VIEW_SIZE]`` of the portrait's view for each drawing.
 
         Args:

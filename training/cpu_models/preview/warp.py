@@ -53,7 +53,7 @@ class WarpGuider(PreviewGuider):
 class WarpModel(PreviewModel):
     """A model that is trained and exported like the preview, but moves the mouth by a geometric warp."""
 
-    def _change_views(self, landmarks: Tensor, renders: Tensor | None, portrait: Tensor) -> tuple[Tensor, Tensor]:
+    def change_views(self, landmarks: Tensor, renders: Tensor | None, portrait: Tensor) -> tuple[Tensor, Tensor]:
         """Return the changes of the views in training, and the flow of the eyes, which is the only one to penalise."""
         eye_changes = self._predict_eye_changes(landmarks, portrait)
         if renders is None:  # `train --plan` counts the operations without drawings.
@@ -65,7 +65,7 @@ class WarpModel(PreviewModel):
 
         The arguments are those of :meth:`PreviewModel.change_face`.
         """
-        drawings, portrait = self._make_views(quarters, own, faces)
+        drawings, portrait = self.make_views(quarters, own, faces)
         landmarks = self.landmark_latents(drawings)
         eye_changes = self._predict_eye_changes(landmarks, pack_views(portrait).to(landmarks))[0, 1:]
         changes = warp_lips(drawings, portrait, self._gains, _ANIMATED_ROWS, _ANIMATED_UPSCALE)[0, 1:]
@@ -80,7 +80,7 @@ class WarpModel(PreviewModel):
 
     def _predict_eye_changes(self, landmarks: Tensor, portrait: Tensor) -> Tensor:
         """Predict the preview's changes ``[B, T, 4, *VIEW_SIZE]``, and keep only the vertical flow around the eyes."""
-        flow_y = self._predict_changes(landmarks, portrait)[:, :, 1]
+        flow_y = self.predict_changes(landmarks, portrait)[:, :, 1]
         flow_y = functional.avg_pool2d(flow_y, (1, _EYE_SMOOTHING_PX), stride=1, padding=(0, _EYE_SMOOTHING_PX // 2))
 
         # The flow points to a pixel's source, so a positive value moves the face up.
