@@ -1,4 +1,5 @@
-"""Turn a folder of videos, a table of clips or a public dataset into a manifest.
+"""Define the *manifest*, a Parquet file that lists the clips for a run to curate, and list the footage in a folder.
 
-A *manifest* is a Parquet file that lists the clips for a run to curate. A *clip* is a source video and a time span in it.
+A *clip* is a source video and a time span in it. Start with ``clips.py``. ``folders/`` finds the sources in a folder,
+whereas ``faceloom/ingest/`` reads users' tables and public datasets.
 """

@@ -1,1 +1,5 @@
-"""Prepare a run's list of clips: split long clips into *pieces*, and group clips into *blocks* that are written together."""
+"""Prepare a curation run: group its clips, choose settings for the hardware, and list the models that it needs.
+
+Start with ``pieces.py``, which splits long clips into *pieces*, and groups clips into *blocks* that are written
+together.
+"""

@@ -2,4 +2,6 @@
 
 A *window* is a range of consecutive analysed frames of one tracked face. This package chooses the windows and their
 crops, and records which rule (filter) rejected the remaining footage.
+
+Start with ``every_second.py``.
 """

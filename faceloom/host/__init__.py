@@ -1,1 +1,5 @@
-"""Information about the local machine: its hardware, installation, folders and terminal."""
+"""The local machine: its hardware, operating system, installation, folders and terminal.
+
+Code that differs between systems belongs here. Start with ``machine.py``. ``gpu/`` chooses devices, and ``messages/``
+formats what commands print.
+"""

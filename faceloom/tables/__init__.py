@@ -1,1 +1,4 @@
-"""Read the tables and settings files that users write."""
+"""Read the tables and text files that users write: CSV, Excel, JSON, Parquet and lists of lines.
+
+Start with ``tables.py``.
+"""

@@ -1,4 +1,4 @@
-"""Interpret the text of column headings, table cells and captions.
+"""Interpret the text of column headings, table cells, captions and YAML settings.
 
 This package opens no files, so the storage package may use it too.
 """

@@ -1,1 +1,4 @@
-"""TODO: say what this package holds."""
+"""Track a person's body and hands, and draw the skeleton that Wan-Animate is trained on.
+
+Start with ``tracking.py``. Exports use it in ``faceloom/exports/clips/poses.py``.
+"""

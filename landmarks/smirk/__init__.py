@@ -1,1 +1,4 @@
-"""TODO: say what this package holds."""
+"""The landmark backend of SkyReels-A1's released code: SMIRK's encoder and the FLAME head model.
+
+Start with ``backend.py``.
+"""

@@ -1,1 +1,4 @@
-"""The model of SkyReels-A1, its parts, and the checkpoints that it is loaded from and converted to."""
+"""The model of SkyReels-A1, its parts, and the checkpoints that it is loaded from and converted to.
+
+Start with ``model.py``.
+"""

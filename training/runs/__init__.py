@@ -1,1 +1,4 @@
-"""Steer a training run: its validation split, its status, changes to its remaining steps, and starting from a checkpoint."""
+"""Manage a training run: its state and status, its validation split, and the settings that may change on resuming.
+
+Start with ``state.py``.
+"""

@@ -1,1 +1,5 @@
-"""Helpers for validation: measure whether the model uses each of its inputs, and score the videos that it generates."""
+"""Validate a model on held-out clips: measure whether it uses each of its inputs, and score its videos.
+
+Start with ``run.py``. This package also detects leakage from the training data, and whether a run has enough people for
+a verdict.
+"""

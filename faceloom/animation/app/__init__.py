@@ -1,1 +1,4 @@
-"""TODO: say what this package holds."""
+"""The web demo of ``faceloom app``, which animates an uploaded portrait with an uploaded video.
+
+Start with ``page.py``.
+"""

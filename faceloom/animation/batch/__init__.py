@@ -1,1 +1,4 @@
-"""TODO: say what this package holds."""
+"""Implement ``faceloom animate --batch``: animate many pairs of a portrait and a driving video on a Ray cluster.
+
+Start with ``run.py``.
+"""

@@ -1,1 +1,4 @@
-"""Report on a finished build: its summary, notes on the samples, and suggestions for other settings."""
+"""Report on a finished build: its summary, notes on the samples, and suggestions for other settings.
+
+Start with ``summary.py``.
+"""

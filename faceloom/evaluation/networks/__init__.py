@@ -1,1 +1,4 @@
-"""TODO: say what this package holds."""
+"""The models that metrics need: face detection and recognition, Inception features, and body pose.
+
+Start with ``loading.py``.
+"""

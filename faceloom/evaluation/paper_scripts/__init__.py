@@ -1,1 +1,4 @@
-"""TODO: say what this package holds."""
+"""Reproduce the scores of SkyReels-A1's evaluation scripts, including their quirks.
+
+Start with ``video.py``, which scores one generated video.
+"""

@@ -1,3 +1,4 @@
-"""The building blocks of ``export-clips --check``, which predicts the problems that a trainer will have with a folder
-of clips.
+"""Implement ``export-clips --check``, which predicts the problems that a trainer will have with a folder of clips.
+
+Start with ``run.py``.
 """

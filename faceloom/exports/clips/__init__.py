@@ -1,3 +1,4 @@
-"""The steps that produce an exported clip's files: cutting them from the source video, or reusing files that were cut
-earlier.
+"""Produce the files of an exported clip: cut them from the source video, or reuse files that were cut earlier.
+
+Start with ``cutting.py``.
 """

@@ -2,4 +2,6 @@
 
 The values come from a user's table, or from running a *measure* (a plug-in that scores samples) on the stored samples.
 They are stored beside the ledger, in ``measures/NAME``.
+
+Start with ``api.py``.
 """

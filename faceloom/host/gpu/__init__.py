@@ -1,1 +1,4 @@
-"""TODO: say what this package holds."""
+"""Choose the device that models run on, keep their results reproducible, and recognise old or failing GPUs.
+
+Start with ``device.py``.
+"""

@@ -1,1 +1,4 @@
-"""TODO: say what this package holds."""
+"""Format what commands print: advice, shell commands, plurals, progress and untrusted text.
+
+Start with ``advice.py``.
+"""

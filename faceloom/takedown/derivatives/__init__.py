@@ -1,3 +1,4 @@
-"""Extend a takedown (a removal of footage or of a person) to the exports, datasets and training runs made from its
-datasets.
+"""Extend a takedown to the exports, datasets and training runs that were made from its datasets.
+
+A *takedown* removes footage or a person. Start with ``takedown.py``.
 """

@@ -1,1 +1,4 @@
-"""TODO: say what this package holds."""
+"""Remove what a takedown has found from a dataset's tars, layers and tables, and from the files beside it.
+
+A *takedown* removes footage or a person. Start with ``removal.py``.
+"""

@@ -1,1 +1,4 @@
-"""TODO: say what this package holds."""
+"""Find what a takedown must remove, also under other names and in other cuts, and what remains doubtful.
+
+A *takedown* removes footage or a person. Start with ``choosing.py``.
+"""

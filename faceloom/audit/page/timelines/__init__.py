@@ -1,1 +1,4 @@
-"""TODO: say what this package holds."""
+"""The part of the audit page that shows, on a timeline, what became of each second of a source video.
+
+Start with ``build.py``.
+"""
