@@ -61,7 +61,7 @@ available_node_types:
       # Set no IamInstanceProfile here: Ray gives the head one that may start nodes and use S3.
 
   cpu:
-    # These nodes run the face pool. configs/cluster.yaml asks for `face_node`, which keeps face workers off the GPU nodes,
+    # These nodes run the face pool. The config `cluster` asks for `face_node`, which keeps face workers off the GPU nodes,
     # whose CPUs the flow workers need. Any positive number marks a node as a face node.
     resources: {"CPU": 32, "face_node": 1}
     min_workers: 0
@@ -78,7 +78,7 @@ available_node_types:
       # IamInstanceProfile: {Name: faceloom-worker}
 
   gpu:
-    # These nodes run the flow pool. Several workers share a GPU; configs/cluster.yaml says how many. SkyReels-A1 was built on
+    # These nodes run the flow pool. Several workers share a GPU; the config `cluster` says how many. SkyReels-A1 was built on
     # A800 GPUs, which AWS, GCP and Azure do not rent out. The A800 is an A100 with a slower NVLink, which curation does not
     # use. So p4de.24xlarge (8 A100 with 80 GB) is equivalent here. To use your own A800 machines, see "Own machines" above.
     # Optical flow and face tokens do not need such a large GPU. A smaller choice is g6e.8xlarge (one L40S, 32 CPUs), with

@@ -5,7 +5,7 @@ valid across releases. Data of the same revision may be mixed. Another release c
 (a group of fields with its own tars), batch or training run, but refuses if a revision differs.
 
 Raise a revision if, and only if, the same input now produces different content. The first revision is ``"0.1.0"``,
-after the release that introduced them, and the next one is ``"2"``. ``tests/released`` fails if you forget to raise it.
+after the release that introduced them, and the next one is ``"2"``. ``tests/stored_data`` fails if you forget to raise it.
 
 Encoders of face tokens and codecs have their own revisions, under ``version`` in their fingerprints. Faceloom's own
 weights need none, because refitted weights are a new version beside the old one (see ``faceloom/weights/own.py``).

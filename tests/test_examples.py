@@ -33,7 +33,7 @@ def output(script: str, *arguments: Path) -> str:
 def dataset(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Two samples with latents."""
     root = tmp_path_factory.mktemp("examples")
-    unpack(ROOT / "tests/released/0.1.0.tar.xz", root)
+    unpack(ROOT / "tests/stored_data/0.1.0.tar.xz", root)
     return root / "dataset"
 
 

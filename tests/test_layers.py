@@ -145,7 +145,7 @@ def test_no_modules_import_each_other(graph):
 
 def test_the_page_names_files_that_exist():
     """A bare name is of a file in the folder that was last named."""
-    named, folder = re.findall(r"`([\w/]+\.py)`", PAGE.partition("## Folders")[0]), ROOT
+    named, folder = re.findall(r"`([\w/]+\.py)`", PAGE), ROOT
     assert len(named) > 40
     for name in named:
         file = (ROOT if "/" in name else folder) / name
@@ -184,8 +184,6 @@ def test_few_modules_outside_shards_touch_the_ledger():
     }
     users -= {ROOT / "curation/manifest/folders/photos.py"}  # it recognises a dataset by the name of that folder
     # These jobs rewrite the ledger, or make the tables that say which rows count.
-    inside = (
-        r"shards/|curation/card/|faceloom/(_takedown/|managing/(_amending|_copies|_people|_splitting|relations|repack))"
-    )
+    inside = r"shards/|curation/card/|faceloom/(takedown|ingest/corrections|duplicates|people|splits|managing)/"
     outside = sorted(name for file in users if not re.match(inside, name := str(file.relative_to(ROOT))))
     assert 0 < len(outside) <= 15, " ".join(outside)

@@ -16,7 +16,7 @@ ROOT = Path(__file__).parents[1]
 @pytest.mark.e2e
 def test_the_layer_of_the_readme_stores_the_gap_between_the_lips(tmp_path, monkeypatch):
     readme = (ROOT / "README.md").read_text("utf-8")
-    unpack(ROOT / "tests/released/c807b59b.tar.xz", tmp_path)
+    unpack(ROOT / "tests/stored_data/c807b59b.tar.xz", tmp_path)
     monkeypatch.chdir(tmp_path)
     Path("reviewed").rename("talks")
     Path("my_layer.py").write_text(re.findall(r"```python\n(.*?)```", readme, re.DOTALL)[1])

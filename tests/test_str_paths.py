@@ -53,7 +53,7 @@ def test_no_documented_function_takes_only_a_path():
 
 @pytest.fixture
 def _builds(tmp_path, monkeypatch):
-    unpack(ROOT / "tests/released/c807b59b.tar.xz", tmp_path)
+    unpack(ROOT / "tests/stored_data/c807b59b.tar.xz", tmp_path)
     monkeypatch.chdir(tmp_path)
 
 

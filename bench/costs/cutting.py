@@ -99,7 +99,8 @@ def main() -> None:
 
 def _keep_loops(checkout: Path) -> list[str]:
     """A single video is played forwards and backwards. Older checkouts keep that anyway, and lack the setting."""
-    return ["--set=edits.replays=false"] * ("replays:" in (checkout / "configs/build.yaml").read_text())
+    (recipe,) = (*checkout.glob("configs/build.yaml"), *checkout.glob("faceloom/configs/build.yaml"))
+    return ["--set=edits.replays=false"] * ("replays:" in recipe.read_text())
 
 
 def _arguments() -> argparse.Namespace:

@@ -26,7 +26,7 @@ import pyarrow.compute as pc
 from faceloom.exports.clip_ids import ClipIds
 from faceloom.exports.clips.cutting import Cut
 from faceloom.exports.mirror import OUTCOMES
-from faceloom.exports.outcomes import find_clips, read_fragments
+from faceloom.exports.outcomes import find_clips, read_outcome_fragments
 from faceloom.exports.s3 import remove_many
 from faceloom.exports.states import LOST, SET_ASIDE_STATES, ClipExportState
 from faceloom.exports.stills import list_stills
@@ -248,7 +248,7 @@ def _read_set_aside_state(
 
     # A clip is bereft if its references may come from footage that the dataset has lost. The message `LOST` means that
     # it waits for new references. `voice_sample` is the sample that provides its reference voice, if it has one.
-    for _, rows in read_fragments(out, None, ["clip_id", "stage", "message", "voice_sample"]):
+    for _, rows in read_outcome_fragments(out, None, ["clip_id", "stage", "message", "voice_sample"]):
         for row in rows.filter(pc.is_valid(rows["stage"])).to_pylist():
             if row["stage"] in SET_ASIDE_STATES:
                 set_aside_ids.add(row["clip_id"])

@@ -207,7 +207,7 @@ def read_outcomes(out: AnyPath, parts: int) -> Iterator[pa.Table]:
     Raises:
         UserError: If a fragment is missing or cannot be read. The message names it.
     """
-    for _, table in read_fragments(location(out), range(parts)):
+    for _, table in read_outcome_fragments(location(out), range(parts)):
         yield table
 
 
@@ -234,7 +234,7 @@ def open_fragments(out: Path, columns: list[str] | None = None) -> Callable[[int
     return lambda part: parse_fragment(out, part, local_copies.get(part), columns)
 
 
-def read_fragments(
+def read_outcome_fragments(
     out: Path, parts: Iterable[int] | None = None, columns: list[str] | None = None
 ) -> Iterator[tuple[int, pa.Table]]:
     """Yield the number and the fragment of each part, and show the progress.
@@ -253,7 +253,7 @@ def read_fragments(
 
 def find_clips(out: Path, **cells: str) -> Iterator[str]:
     """Yield the ids of the clips whose rows match at least one of the ``column=value`` arguments."""
-    for _, rows in read_fragments(out, None, ["clip_id", *cells]):
+    for _, rows in read_outcome_fragments(out, None, ["clip_id", *cells]):
         is_match = reduce(pc.or_kleene, (pc.equal(rows[name], value) for name, value in cells.items()))
         yield from rows["clip_id"].filter(is_match).to_pylist()
 
@@ -285,14 +285,14 @@ def parse_fragment(out: Path, part: int, source: Path | BinaryIO | None, columns
 
 def exported_clips(out: AnyPath, parts: Iterable[int]) -> Iterator[tuple[str, str]]:
     """Yield the id and prompt of each exported clip in ``parts``."""
-    for _, table in read_fragments(location(out), parts, ["clip_id", "outcome", "caption"]):
+    for _, table in read_outcome_fragments(location(out), parts, ["clip_id", "outcome", "caption"]):
         rows = table.filter(pc.equal(table["outcome"], "exported"))
         yield from zip(rows["clip_id"].to_pylist(), rows["caption"].to_pylist(), strict=True)
 
 
 def list_clips(out: Path, parts: Iterable[int]) -> Iterator[TrainerListEntry]:
     """Yield the entry for the trainer's lists of each exported clip in ``parts``."""
-    for _, table in read_fragments(
+    for _, table in read_outcome_fragments(
         out, parts, ["clip_id", "outcome", "caption", *_SIZE_COLUMNS, "frames", "voice_sample"]
     ):
         columns = table.filter(pc.equal(table["outcome"], "exported")).drop_columns("outcome").to_pydict()

@@ -67,7 +67,7 @@ def _declare_version() -> Any:
 
     A *record* is the serialised config that a dataset stores.
     """
-    # The default must stay 1, because a record without the key implies it. configs/build.yaml chooses later versions.
+    # The default must stay 1, because a record without the key implies it. build.yaml chooses later versions.
     return Field(1, exclude_if=lambda version: version == 1)
 
 

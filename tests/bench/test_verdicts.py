@@ -113,7 +113,7 @@ def test_builds_are_judged_as_one_and_those_kept_aside_get_no_details(tmp_path, 
 
 
 def test_a_build_by_an_earlier_release_is_read(tmp_path):
-    with tarfile.open(Path(__file__).parents[1] / "released/c807b59b.tar.xz") as archive:
+    with tarfile.open(Path(__file__).parents[1] / "stored_data/c807b59b.tar.xz") as archive:
         archive.extractall(tmp_path, filter="data")
     (verdicts,) = read_build(tmp_path / "finished/dataset").values()
     assert len(verdicts.clips) == len([*tmp_path.glob("finished/export/videos/*.mp4")]) > 0

@@ -24,7 +24,7 @@ REPEATED = "note: --set run.block_clips was passed 2 times; only the last value 
 
 @pytest.fixture
 def build(run, tmp_path, monkeypatch):
-    unpack(Path(__file__).parents[1] / "released/c807b59b.tar.xz", tmp_path)
+    unpack(Path(__file__).parents[1] / "stored_data/c807b59b.tar.xz", tmp_path)
     shutil.copy(fetched.model(FOOTAGE), tmp_path / "man.mp4")
     monkeypatch.chdir(tmp_path)
     Path("reviewed/audit.html").unlink(missing_ok=True)

@@ -86,7 +86,7 @@ def leave_traces_of_kills(root, clip_id):
 def made(tmp_path_factory):
     """``cut`` is a new cut of a released build. ``full`` also has all that can be added, and is the source of the others."""
     folder = tmp_path_factory.mktemp("kinds")
-    unpack(ROOT / "tests/released/c807b59b.tar.xz", folder)
+    unpack(ROOT / "tests/stored_data/c807b59b.tar.xz", folder)
     shutil.copy(fetched.model(FOOTAGE), folder / "man.mp4")
     with chdir(folder):
         Path("again/dataset/catalogue").mkdir(parents=True)  # a small build keeps one only if it is there

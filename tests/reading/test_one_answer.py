@@ -45,7 +45,7 @@ BATCH = "torch.Size([1, 49, 480, 720, 3]) torch.Size([1, 49, 478, 3]) ['zxq, a m
 @pytest.fixture
 def talks(tmp_path, monkeypatch):
     """A real build with a drop, a copy, a chosen person, a reviewer's caption and a trigger."""
-    unpack(ROOT / "tests/released/c807b59b.tar.xz", tmp_path)
+    unpack(ROOT / "tests/stored_data/c807b59b.tar.xz", tmp_path)
     shutil.copy(fetched.model(FOOTAGE), tmp_path / "man.mp4")
     monkeypatch.chdir(tmp_path)
     return Path("reviewed").rename("talks").absolute()

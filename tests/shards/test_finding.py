@@ -28,7 +28,7 @@ FOUND_LATER = {
 
 @pytest.fixture
 def _builds(tmp_path, monkeypatch):
-    unpack(Path(__file__).parents[1] / "released/c807b59b.tar.xz", tmp_path)
+    unpack(Path(__file__).parents[1] / "stored_data/c807b59b.tar.xz", tmp_path)
     monkeypatch.chdir(tmp_path)
 
 

@@ -101,7 +101,7 @@ def with_dependencies(packages: set[str]) -> set[str]:
 
 def test_reading_needs_no_more_packages_than_the_docs_say(tmp_path):
     dataset = add_latents(build_dataset(tmp_path / "dataset"))
-    unpack(ROOT / "tests/released/c807b59b.tar.xz", tmp_path)
+    unpack(ROOT / "tests/stored_data/c807b59b.tar.xz", tmp_path)
     installed = with_dependencies(named_in_docs())
     absent = [
         module
@@ -120,7 +120,7 @@ def test_reading_needs_no_more_packages_than_the_docs_say(tmp_path):
 
 
 def test_an_auditor_needs_no_torch(tmp_path):
-    unpack(ROOT / "tests/released/c807b59b.tar.xz", tmp_path)
+    unpack(ROOT / "tests/stored_data/c807b59b.tar.xz", tmp_path)
     absent = re.search(r"--excludes <\(printf \S+ (.*)\)", (ROOT / "docs/start/installing.md").read_text("utf-8"))[1]
     line = [sys.executable, "-c", WITHOUT + AUDITING, "reviewed", json.dumps(absent.split())]
     ended = subprocess.run(line, cwd=tmp_path, capture_output=True, text=True)

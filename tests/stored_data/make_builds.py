@@ -81,7 +81,7 @@ def make(checkout: Path, commit: str) -> None:
 
 
 def _fill(folder: Path, commit: str, environment: dict[str, str]) -> None:
-    shutil.copy(model_path(FOOTAGE, "tests/released"), folder / "man.mp4")
+    shutil.copy(model_path(FOOTAGE, "tests/stored_data"), folder / "man.mp4")
     python = (sys.executable, "-P")
     subprocess.run([*python, "-c", _MANIFEST], cwd=folder, env=environment, check=True)
     build = [*python, "-c", _HALTING, *BUILD, "--out", "finished"]

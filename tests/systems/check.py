@@ -126,7 +126,7 @@ def check_writing(build):
 
 
 def main(folder):
-    with tarfile.open(Path(__file__).parents[1] / "released/c807b59b.tar.xz") as archive:
+    with tarfile.open(Path(__file__).parents[1] / "stored_data/c807b59b.tar.xz") as archive:
         archive.extractall(folder, **({"filter": "data"} if hasattr(tarfile, "data_filter") else {}))  # noqa: S202
     build = folder / "reviewed"
     for shown, _, _ in os.walk(build):

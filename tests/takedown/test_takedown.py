@@ -323,7 +323,7 @@ def test_what_is_put_back_is_left_out_of_what_is_made_of_it(one: Path, tmp_path:
 
 
 def test_a_dataset_of_the_first_release_can_be_taken_down_from(tmp_path: Path) -> None:
-    unpack(Path(__file__).parents[1] / "released/0.1.0.tar.xz", tmp_path, under="./dataset")
+    unpack(Path(__file__).parents[1] / "stored_data/0.1.0.tar.xz", tmp_path, under="./dataset")
     root = tmp_path / "dataset"
     had = members(root, "latents")
     first = pq.read_table(ledger_path(root, 0)).to_pylist()[0]

@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.arrow.nulls import null_where
-from faceloom.exports.outcomes import SCHEMA, read_fragments
+from faceloom.exports.outcomes import SCHEMA, read_outcome_fragments
 from faceloom.exports.updates.differences import NOT_CHOSEN
 from faceloom.exports.updates.recut import find_exported_twins
 from faceloom.shards.contents.table import SampleTable
@@ -43,7 +43,7 @@ def list_export_outcomes(table: SampleTable, export: Path, chooses: bool) -> pa.
         UserError: If the dataset or the export is damaged.
     """
     samples = pa.concat_tables(iter_sample_spans(table.root, table.sources.parts, ["clip_id", "part"]))
-    outcomes_by_part = dict(read_fragments(export, None, _COLUMNS))
+    outcomes_by_part = dict(read_outcome_fragments(export, None, _COLUMNS))
     outcome_rows = pa.concat_tables(
         [SCHEMA.empty_table().select(_COLUMNS), *outcomes_by_part.values()], promote_options="permissive"
     )

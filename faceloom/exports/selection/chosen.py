@@ -29,7 +29,7 @@ import pyarrow.parquet as pq
 
 from faceloom.curation.selection.clip_lengths import TIMESTAMP_ERROR_S
 from faceloom.errors import UserError
-from faceloom.exports.outcomes import read_fragments
+from faceloom.exports.outcomes import read_outcome_fragments
 from faceloom.exports.states import UNCHOSEN_MESSAGE
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.contents.table import SampleTable
@@ -238,7 +238,7 @@ def read_previous_choice(out: Path, parts: Collection[int]) -> dict[int, frozens
         part: frozenset(
             rows["clip_id"].filter(pc.not_equal(rows["message"].fill_null(""), UNCHOSEN_MESSAGE)).to_pylist()
         )
-        for part, rows in read_fragments(out, parts, ["clip_id", "message"])
+        for part, rows in read_outcome_fragments(out, parts, ["clip_id", "message"])
     }
 
 

@@ -16,7 +16,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.exports.outcomes import committed_parts, read_fragments
+from faceloom.exports.outcomes import committed_parts, read_outcome_fragments
 from faceloom.exports.storage import find_files
 from faceloom.exports.targets.target import Target
 from faceloom.exports.updates.edits import EDITED_BACKUP_GLOB, back_up_edited_texts, is_edited
@@ -92,5 +92,5 @@ def restore_recut_texts(dataset: Path, out: Path, target: Target) -> None:
 
 def _iter_exported_rows(out: Path, parts: set[int], ids: pa.Array | pa.ChunkedArray) -> Iterator[dict[str, Any]]:
     """Yield the ``clip_id``, ``outcome`` and ``caption`` of each exported clip in ``parts`` whose id is among ``ids``."""
-    for _, rows in read_fragments(out, sorted(parts), ["clip_id", "outcome", "caption"]):
+    for _, rows in read_outcome_fragments(out, sorted(parts), ["clip_id", "outcome", "caption"]):
         yield from rows.filter(pc.is_in(rows["clip_id"], ids)).filter(pc.field("outcome") == "exported").to_pylist()

@@ -35,7 +35,7 @@ from faceloom.exports.mirror import OUTCOMES, update_catalogue
 from faceloom.exports.outcomes import (
     drivers_of,
     list_clips,
-    read_fragments,
+    read_outcome_fragments,
     remove_fragments,
     store_fragment,
     store_record,
@@ -271,7 +271,7 @@ class _UpdateWriter:
 
     def _iter_rows_with_files(self, parts: Sequence[int]) -> Iterator[tuple[int, _Row]]:
         """Yield ``(part, row)`` for each clip in ``parts`` that is exported or set aside."""
-        for part, fragment in read_fragments(self._out, parts):
+        for part, fragment in read_outcome_fragments(self._out, parts):
             yield from ((part, row) for row in fragment.to_pylist() if read_state(row) in STATES_WITH_FILES)
 
     def _erase_traces(self) -> None:
@@ -352,7 +352,7 @@ class _UpdateWriter:
         # The JSON files of bereft clips must no longer name the footage from which their references came.
         forget_origins(out, target, changes.bereft)
         with mark_files_dirty(out, target):
-            for part, fragment in read_fragments(out, parts):
+            for part, fragment in read_outcome_fragments(out, parts):
                 store_fragment(out, part, self._change_rows(part, fragment))
             sync_files_with_rows(
                 out, target, changes.is_unwanted, set().union(*changes.actions.values()) - changes.erased

@@ -72,7 +72,7 @@ def test_a_sample_that_was_removed_does_not_come_from_the_cache(tmp_path, load):
 
 
 def test_the_command_gives_a_released_dataset_its_card(tmp_path, load, run):
-    unpack(Path(__file__).parents[2] / "released/0.1.0.tar.xz", tmp_path)
+    unpack(Path(__file__).parents[2] / "stored_data/0.1.0.tar.xz", tmp_path)
     root = tmp_path / "dataset"
     assert run("card", root)[0] == 0
     assert verify(root) == []
