@@ -123,7 +123,7 @@ def test_the_printed_command_leaves_the_flow_to_the_hardware(hardware):
     ("asked", "added"), [("motion.max_yaw_deg=55", []), ("measures.cover.max_time_s=1", ["cover"])]
 )
 def test_a_second_cut_of_an_older_build_adds_no_check_unless_it_asks_for_one(asked, added):
-    was = with_measures(load(CurationConfig, str(Path(__file__).parents[1] / "released" / "c807b59b.build.yaml")))
+    was = with_measures(load(CurationConfig, str(Path(__file__).parents[1] / "stored_data" / "c807b59b.build.yaml")))
     recipe = override_recipe(recover_recipe(Path("old/dataset"), was), overrides=[asked])
     built = BuildRecipe(overrides=shlex.split(format_rebuild_command("talks", Path("old"), recipe))[8::2]).make_config()
     assert [*built.measures] == [*added, "speaker"]
@@ -169,7 +169,7 @@ def test_a_users_measure_is_not_taken_for_the_packaged_one_of_its_name():
 
 
 def test_the_flow_that_an_older_build_chose_for_cpus_is_left_to_the_hardware():
-    was = with_measures(load(CurationConfig, str(Path(__file__).parents[1] / "released" / "c807b59b.build.yaml")))
+    was = with_measures(load(CurationConfig, str(Path(__file__).parents[1] / "stored_data" / "c807b59b.build.yaml")))
     assert was.flow.every > 1
     assert not [each for each in recover_recipe(Path("old/dataset"), was).overrides if each.startswith("flow.")]
 

@@ -95,6 +95,7 @@ def test_a_machine_without_a_folder_for_models_still_gets_its_report(run, monkey
         raise UserError("no folder")
 
     monkeypatch.setattr(models, "cache_folder", refuse)
+    monkeypatch.setattr("faceloom.cli.doctor.cache_folder", refuse)
     code, out, error = run("doctor")
     assert (code, "cores" in out) == (1, True)
     assert "set XDG_CACHE_HOME" in error

@@ -81,7 +81,7 @@ def test_a_run_goes_on_with_the_blocks_that_it_began_with(tmp_path: Path) -> Non
 def test_a_run_of_the_recipe_goes_on_as_it_was_begun(tmp_path) -> None:
     manifest, out, quick = tmp_path / "clips.parquet", tmp_path / "dataset", ["face.encoder=none"]
     write_manifest([Clip("test", "a", __file__)], manifest)
-    released = Path(__file__).parents[1] / "released" / "c807b59b.build.yaml"
+    released = Path(__file__).parents[1] / "stored_data" / "c807b59b.build.yaml"
     begun = prepare(load(CurationConfig, str(released), quick), manifest, out)
     today = with_measures(load(CurationConfig, "build", quick))
     resumed = prepare(as_begun(today, begun.record.config), manifest, out)

@@ -149,7 +149,7 @@ def test_only_the_clip_of_a_damaged_file_is_cut_again(make, from_source, tmp_pat
 @pytest.mark.parametrize("remote", [False, True])
 def test_an_outage_before_the_commit_loses_no_clip(make, from_source, tmp_path, s3, remote):
     root = make(tmp_path, s3=remote and s3)
-    for place in ("_cutting.precuts.read_bytes", "_cutting.committing.write_fragment"):
+    for place in ("clips.precuts.read_bytes", "clips.committing.write_fragment"):
         with patch(f"faceloom.exports.{place}", side_effect=OutageError), pytest.raises(OutageError):
             export(root)
     assert export(root) == (0, from_source)

@@ -62,8 +62,8 @@ SETTINGS = {
 }
 EXPORT_OPTIONS = "--for", "musubi", "--frames", 65, "--size", "144x96", "--caption", "plain"
 _CONNECTING = (
-    "building._setup building._exporting building._decisions.cutting curation._repair.run "
-    "building._adding managing.adding._arrays.command"
+    "builder.setup builder.steps.export builder.steps.decisions.cutting curation.repair.run "
+    "features.api features.arrays.command"
 )
 _decided, _workers, _exported, _takes = {}, {}, {}, {}
 

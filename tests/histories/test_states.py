@@ -241,9 +241,9 @@ def test_a_layer_is_told_from_its_first_step_until_it_is_given_up(studio, monkey
     studio.put(0, 0)
     studio.build()
     for first in (
-        "managing.adding.plan.prepare",
+        "features.layers.plan.prepare",
         "training.encoding.vae.fetch_vae",
-        "managing.adding._search.run.add_search",
+        "features.search.run.add_search",
     ):
         monkeypatch.setattr(f"faceloom.{first}", raising(KeyboardInterrupt))
     assert studio.run(*command)[0]

@@ -32,7 +32,7 @@ from tests.shards.casts import Role, cast, scene
 from tests.shards.decided import decide, decide_person
 from tests.shards.layered import add_latents, latent_values
 
-RELEASED = Path(__file__).parents[1] / "released"
+RELEASED = Path(__file__).parents[1] / "stored_data"
 
 
 @pytest.fixture
