@@ -85,14 +85,15 @@ class StandIn:
         """No clip takes longer."""
         return 0.0
 
-    def _close(self) -> None:
+    def close(self) -> None:
         """Nothing was opened."""
 
     def finish(self, decision: Decision, draft: Any) -> tuple[Decision, Any]:
         """The draft is the sample."""
         return decision, draft
 
-    def _decide_as_stream(self, clip: Clip) -> Any:
+    def decide_as_stream(self, clip: Clip) -> Any:
+        """Yield made-up decisions for a clip."""
         number, old = int(Path(clip.source_key).stem), self.template.decisions
         signatures, embeddings = self._make_up(number)
         clips = [replace(clip, t0_s=each.clip.t0_s, t1_s=each.clip.t1_s, box=each.clip.box) for each in old]

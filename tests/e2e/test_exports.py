@@ -26,8 +26,7 @@ def test_an_interrupted_export_ends_with_the_same_bytes(undisturbed: Path, tmp_p
 
 def test_an_export_with_new_crops_and_skeletons_that_is_killed_ends_with_the_same_bytes(undisturbed, tmp_path):
     command = (
-        "shards",
-        "export",
+        "export-clips",
         shutil.copytree(undisturbed, tmp_path / "dataset"),
         "--for",
         "folder",

@@ -30,7 +30,7 @@ pytestmark = pytest.mark.e2e
 
 
 class Listening(ByPitch):
-    def _make_tools(self, whisper):
+    def make_tools(self, whisper):
         return TranscriptionTools(Loudness(), whisper)
 
 

@@ -72,11 +72,11 @@ class PreviewModel(nn.Module):
     portrait's drawing in place of the noisy latents. The face projector ``face`` is not used.
 
     ``PortraitModel`` is the large diffusion model. Sharing its interface lets the same code train and export both. That
-    code reads the sizes of the inputs from ``latent_shape`` and ``_drawing_shape``.
+    code reads the sizes of the inputs from ``latent_shape`` and ``drawing_shape``.
     """
 
     latent_shape = SHAPE
-    _drawing_shape = (VIEWS_PER_SAMPLE, *VIEW_SIZE)
+    drawing_shape = (VIEWS_PER_SAMPLE, *VIEW_SIZE)
 
     def __init__(self, transformer: Any, face: nn.Module, guider: nn.Module) -> None:
         super().__init__()
