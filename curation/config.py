@@ -1,4 +1,4 @@
-"""Define the configuration of a curation run, and reconcile it with the one that an existing dataset has recorded.
+"""Define the configuration of a curation run.
 
 Most sections are defined next to the code that they configure. This module combines them in :class:`CurationConfig`.
 
@@ -6,11 +6,8 @@ Most sections are defined next to the code that they configure. This module comb
   their own sections. *Added* measures come from ``--measure`` or the section ``measures``, and are either packaged with
   Faceloom or written by the user.
 - A measure's *declaration* is what a dataset records about it, such as its statistics and limits, without its code.
-- A dataset's *record* (``dataset.json``) stores its configuration as a nested mapping, called ``tree`` here. A resumed
-  run must use the same settings, even if a newer release has other defaults.
-- A *build* (``faceloom build``) is a run that starts from the packaged config ``build``, called the *recipe* here.
-- A field with ``exclude_if`` is left out of the record while it has the value that matches earlier releases (usually
-  its default), so that adding a setting does not change the record of a dataset that does not use it.
+- A field with ``exclude_if`` is left out of a dataset's record while it has that value, so that adding a setting does
+  not change the record of a dataset that does not use it. ``stored_settings.py`` writes and reads these records.
 - A *block* is a group of consecutive clips that are written together, and the *ledger* is the table of per-clip results.
 """
 
@@ -19,9 +16,9 @@ import math
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar
 
-from pydantic import Field, PrivateAttr, ValidationError, field_validator
+from pydantic import Field, PrivateAttr, field_validator
 
-from faceloom.config import Section, leaves, load, packaged_settings, values
+from faceloom.config import Section, leaves, load, values
 from faceloom.curation.analysis.config import AnalysisConfig
 from faceloom.curation.audio.finding import VoiceConfig
 from faceloom.curation.character.bystanders import BystanderConfig
@@ -58,7 +55,6 @@ from faceloom.curation.selection.window import WindowConfig
 from faceloom.curation.shots.edits import EditConfig
 from faceloom.curation.shots.shots import ShotConfig
 from faceloom.errors import UserError
-from faceloom.history import CURRENT_FIX_LEVEL, FORMER_SETTINGS
 from faceloom.landmarks.backend import LandmarksConfig
 from faceloom.runtime.pools.workers import PoolConfig
 from faceloom.shards.schema import FRAMES
@@ -161,9 +157,7 @@ class RunConfig(Section):
 class _HistoryConfig(Section):
     """The number that all fixes of a release share."""
 
-    fixes: int = Field(0, ge=0, le=CURRENT_FIX_LEVEL)
-    """The level of bug fixes to apply; 0 behaves like version 0.5.0. A new build applies all fixes, and an existing
-    build keeps the level that it was started with."""
+    fixes: ClassVar[int] = 2  # RETIRED
 
 
 class CurationConfig(Section):
@@ -174,13 +168,13 @@ class CurationConfig(Section):
     video: VideoConfig = VideoConfig()
     shots: ShotConfig = ShotConfig()
     continuity: ContinuityConfig = ContinuityConfig()
-    edits: EditConfig = Field(EditConfig(), exclude_if=lambda edits: edits == EditConfig())
+    edits: EditConfig = EditConfig()
     census: CensusConfig = CensusConfig()
-    analysis: AnalysisConfig = Field(AnalysisConfig(), exclude_if=lambda analysis: analysis == AnalysisConfig())
+    analysis: ClassVar[AnalysisConfig] = AnalysisConfig()  # RETIRED
     character: CharacterConfig = CharacterConfig()
     bystanders: BystanderConfig = BystanderConfig()
     inset: InsetConfig = InsetConfig()
-    overlays: OverlayConfig = Field(OverlayConfig(), exclude_if=lambda overlays: overlays == OverlayConfig())
+    overlays: OverlayConfig = OverlayConfig()
     occlusion: OcclusionConfig = OcclusionConfig()
     text: TextConfig = Field(TextConfig(), exclude_if=lambda text: text == TextConfig())
     identity_check: IdentityCheckConfig = IdentityCheckConfig()
@@ -194,10 +188,10 @@ class CurationConfig(Section):
     export: ExportConfig = Field(ExportConfig(), exclude_if=lambda export: export == ExportConfig())
     voice: VoiceConfig = Field(VoiceConfig(), exclude_if=lambda voice: voice == VoiceConfig())
     sound: SoundConfig = Field(SoundConfig(), exclude_if=lambda sound: sound == SoundConfig())
-    listing: ListingConfig = Field(ListingConfig(), exclude_if=lambda listing: listing == ListingConfig())
-    beside: BesideConfig = Field(BesideConfig(), exclude_if=lambda beside: beside == BesideConfig())
+    listing: ListingConfig = ListingConfig()
+    beside: BesideConfig = BesideConfig()
     weights: WeightsConfig = Field(WeightsConfig(), exclude_if=lambda weights: weights == WeightsConfig())
-    history: _HistoryConfig = Field(_HistoryConfig(), exclude_if=lambda history: not history.fixes)
+    history: ClassVar[_HistoryConfig] = _HistoryConfig()  # RETIRED
     sample_video: SampleVideoConfig = SampleVideoConfig()
     flow: FlowConfig = FlowConfig()
     face: FaceConfig = FaceConfig()
@@ -350,8 +344,8 @@ def with_measures(config: CurationConfig, given: Sequence[str | Measure | type[M
 def attach_measures(
     config: CurationConfig, settings: dict[str, dict[str, Any]], measures: Sequence[DeclaredMeasure]
 ) -> CurationConfig:
-    """Return a copy of ``config`` with these added measures and their settings, or ``config`` itself if there are none."""
-    if not measures:
+    """Return a copy of ``config`` with these added measures and their settings, or ``config`` itself if neither has any."""
+    if not measures and not config._own:
         return config
     updated_config = config.model_copy(update={"measures": settings})
     updated_config._own = tuple(measures)
@@ -409,15 +403,6 @@ def keep_weight_versions(config: CurationConfig, begun_weights: WeightsConfig) -
     return updated_config
 
 
-def read_weight_versions(tree: Mapping[str, Any]) -> WeightsConfig:
-    """Return the weight versions in a recorded configuration.
-
-    Raises:
-        UserError: If they include settings that this version does not know.
-    """
-    return recorded_config({"weights": tree.get("weights", {})}).weights
-
-
 def _check_threshold(key: str, value: Any, constraints: Mapping[str, Any]) -> None:
     """Raise :class:`UserError` unless ``value`` is a number within the bounds of the setting ``key``.
 
@@ -441,132 +426,16 @@ def _check_threshold(key: str, value: Any, constraints: Mapping[str, Any]) -> No
 
 def other_than_default(config: CurationConfig) -> dict[str, Any]:
     """Return the settings that differ from the defaults, nested as in a configuration file below ``curate:``."""
-    return _diff_settings(values(type(config)()), values(config))
+    return diff_settings(values(type(config)()), values(config))
 
 
-def _diff_settings(old_tree: Mapping[str, Any], new_tree: Mapping[str, Any]) -> dict[str, Any]:
+def diff_settings(old_tree: Mapping[str, Any], new_tree: Mapping[str, Any]) -> dict[str, Any]:
     """Return the entries of the nested mapping ``new_tree`` that are missing from ``old_tree`` or differ from it."""
     changes: dict[str, Any] = {}
     for key, value in new_tree.items():
         if isinstance(value, Mapping):
-            if nested_changes := _diff_settings(old_tree.get(key, {}), value):
+            if nested_changes := diff_settings(old_tree.get(key, {}), value):
                 changes[key] = nested_changes
         elif key not in old_tree or value != old_tree[key]:
             changes[key] = value
     return changes
-
-
-RELEASED_DEFAULTS: Mapping[str, Any] = {row.key: row.value for row in FORMER_SETTINGS if row.was_default}
-"""The defaults of earlier releases, by dotted setting name.
-
-A record omits a newer setting that has such a value (``exclude_if``), so that it matches the records of those releases.
-"""
-
-
-def as_begun(config: CurationConfig, tree: Mapping[str, Any]) -> CurationConfig:
-    """Return ``config`` adjusted for continuing an existing dataset.
-
-    If the dataset was begun with a default of an earlier release, that default still applies, unless the user has set
-    the setting. The same holds for the versions of weights. If the dataset was begun with ``edits.find``, as a build
-    is, it also holds for the values of the packaged config ``build``.
-
-    Args:
-        tree: The configuration in the dataset's record.
-    """
-    sections: dict[str, Section] = {}
-
-    # `model_fields_set` holds the settings that the user has set. A record that lacks a setting has the former default.
-    for path, former_default in RELEASED_DEFAULTS.items():
-        section_name, _, key = path.partition(".")
-        section = sections.get(section_name, getattr(config, section_name))
-        if (
-            key not in section.model_fields_set
-            and tree.get(section_name, {}).get(key, former_default) == former_default
-        ):
-            sections[section_name] = section.model_copy(update={key: former_default})
-    config = keep_weight_versions(config.model_copy(update=sections), read_weight_versions(tree))
-    return restore_recipe(config, recorded_config(tree)) if tree.get("edits", {}).get("find") else config
-
-
-def restore_recipe(config: CurationConfig, begun_config: CurationConfig) -> CurationConfig:
-    """Return ``config`` without the changes that the packaged config ``build`` has had since a dataset was begun.
-
-    A setting goes back to its value in ``begun_config`` if it has the packaged value and the user has not set it. If
-    any setting goes back, the measures that the packaged config adds and the dataset lacks are removed too.
-    """
-    recipe = packaged_settings("build", CurationConfig.part)
-    sections = {}
-    for section_name in recipe.keys() - {"run", "measures", "weights"}:
-        section = getattr(config, section_name)
-        begun_section = getattr(begun_config, section_name)
-        recipe_keys = [
-            key
-            for key in recipe[section_name].keys() - section.model_fields_set
-            if getattr(section, key) == recipe[section_name][key]
-        ]
-        if begun_values := {
-            key: getattr(begun_section, key)
-            for key in recipe_keys
-            if getattr(begun_section, key) != getattr(section, key)
-        }:
-            sections[section_name] = section.model_copy(update=begun_values)
-    if not sections:
-        return config
-
-    newer_measures = recipe["measures"].keys() - begun_config.measures.keys()
-    measures = {
-        section_name: settings
-        for section_name, settings in config.measures.items()
-        if section_name not in newer_measures
-    }
-    restored_config = config.model_copy(update={**sections, "measures": measures})
-    restored_config._own = tuple(measure for measure in config._own if measure.declaration.name in measures)
-    return restored_config
-
-
-def kept_defaults(given: CurationConfig, begun: CurationConfig) -> list[str]:
-    """List the former defaults that :func:`as_begun` has restored, in the format of ``--set``.
-
-    Args:
-        given: The configuration that the user passed.
-        begun: The same configuration after :func:`as_begun`.
-    """
-    changed = leaves(_diff_settings(values(given), values(begun)))
-    recipe = leaves(packaged_settings("build", CurationConfig.part))
-    paths = (path for path in {**RELEASED_DEFAULTS, **recipe} if path in changed)
-    return [f"{path}={'null' if changed[path] is None else changed[path]}" for path in paths]
-
-
-DECLARATIONS = "declarations"
-"""The key under which a recorded configuration stores the declarations of the added measures, by name."""
-
-
-def recorded_config(tree: Mapping[str, Any]) -> CurationConfig:
-    """Rebuild the configuration that a dataset was curated with from its record (``DatasetRecord.config``).
-
-    A setting that is missing from a recorded section gets its former default if :data:`RELEASED_DEFAULTS` has one. All
-    other missing settings, and the whole section ``run``, get the current defaults. The record's entries on where the
-    dataset came from are ignored.
-
-    Raises:
-        UserError: If the record has settings that this version does not know.
-    """
-    sections = {name: dict(tree[name]) for name in CurationConfig.model_fields if name in tree and name != "run"}
-    for path, former_default in RELEASED_DEFAULTS.items():
-        name, _, key = path.partition(".")
-        if name in sections:
-            sections[name].setdefault(key, former_default)
-    try:
-        config = CurationConfig.model_validate(sections)
-        measures = [
-            DeclaredMeasure(MeasureDeclaration.model_validate(declaration))
-            for _, declaration in sorted(tree.get(DECLARATIONS, {}).items())
-        ]
-        return attach_measures(config, config.measures, measures)
-    except ValidationError as error:
-        first_error = error.errors()[0]
-        key = ".".join(map(str, first_error["loc"]))
-        raise UserError(
-            f"the dataset was curated with settings that this version does not know ({key}: {first_error['msg']}); "
-            "use the version of Faceloom that wrote it, or curate again"
-        ) from None

@@ -1,6 +1,6 @@
 """Settings for clustering the faces in the footage by identity."""
 
-from typing import Literal, Self
+from typing import ClassVar, Literal, Self
 
 from pydantic import Field, PrivateAttr
 
@@ -19,7 +19,7 @@ class PeopleConfig(Section):
     max_distance: float | None = Field(None, gt=0)
     """Maximum distance between the embeddings of two clusters of faces that count as the same person. The default is
     the model's own threshold."""
-    strict: bool = Field(False, exclude_if=lambda strict: not strict)
+    strict: ClassVar[bool] = True  # RETIRED
     """Whether faces from two videos are merged into one person only if the match is confident. The threshold becomes
     stricter where many people look alike. Less confident matches get separate ids, and the review page suggests merging
     them."""

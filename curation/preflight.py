@@ -38,16 +38,13 @@ from faceloom.curation.additions import Additions, additions
 from faceloom.curation.character.faces import FULL_RANGE_FILE, MTCNN_FILES
 from faceloom.curation.character.recognition import MODEL_KEY, NETWORKS, PEOPLE_KEY, Embedder
 from faceloom.curation.config import (
-    DECLARATIONS,
     ClipPoolConfig,
     CurationConfig,
     RunConfig,
-    as_begun,
     built_in,
     declarations,
     list_pool_measures,
     own_measures,
-    read_weight_versions,
     with_measures,
 )
 from faceloom.curation.execution.self_test import check_video
@@ -82,6 +79,7 @@ from faceloom.curation.planning.worker_memory import (
 )
 from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS, own_statistics
 from faceloom.curation.rules.table import RULES, rules_under
+from faceloom.curation.stored_settings import DECLARATIONS, as_begun, read_weight_versions, store_config
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.advice import Suggestion
@@ -428,13 +426,7 @@ def _check_models(
 
 def _dump_recorded_config(config: CurationConfig, *, all_statistics: bool) -> dict[str, Any]:
     """Return the configuration as a record holds it: with the added measures, but without storage, pools and devices."""
-    config_tree = config.model_dump(mode="json") | _dump_declarations(config)
-    # Where a run works, and on how many workers, does not change what it writes.
-    config_tree.pop("storage")
-    config_tree["run"] = {"block_clips": config.run.block_clips, "all_statistics": all_statistics}
-    for section in ("flow", "face"):
-        config_tree[section].pop("device")
-    return config_tree
+    return store_config(config) | {"run": {"block_clips": config.run.block_clips, "all_statistics": all_statistics}}
 
 
 def _can_reuse_additions(earlier: CurationPlan, pieces: SplitManifest | None, old_record: DatasetRecord | None) -> bool:
@@ -881,10 +873,10 @@ def inside_noise(config: MotionConfig) -> list[str]:
 def compute_fingerprints(config: CurationConfig) -> dict[str, str]:
     """Return one hash per group of sample fields, covering the code revision, settings and weights that determine it."""
     # Sections are excluded by name, so that a newly added section enters the fingerprint by default.
-    selection_settings = config.model_dump(
-        mode="json", exclude={"landmarks", "flow", "face", "run", "storage", "copies", "listing"}
-    )
-    selection_settings.get("analysis", {}).pop("defer_others", None)  # This setting does not change a sample.
+    tree = store_config(config)
+    other_sections = ("landmarks", "flow", "face", "copies", "listing", DECLARATIONS)
+    selection_settings = {name: section for name, section in tree.items() if name not in other_sections}
+    del selection_settings["analysis"]["defer_others"]  # It never changed a sample.
 
     # Collect the hashes of the models in use. `NETWORKS` has the face recognition models that the user supplies, and a
     # built-in measure is on if it has a `wanted_by`.
@@ -912,7 +904,7 @@ def compute_fingerprints(config: CurationConfig) -> dict[str, str]:
             detector=detector_hashes,
             recogniser=recogniser_hash,
             **measure_hashes,
-            **_dump_declarations(config),
+            **{key: tree[key] for key in tree.keys() & {DECLARATIONS}},
             **runtime_settings,
         ),
         "landmarks": fingerprint(
@@ -951,14 +943,6 @@ def tokens_fingerprint(config: FaceConfig) -> dict[str, str]:
             f"projector needs {[FACE_TOKENS, FACE_DIM]}; use google/siglip-so400m-patch14-384"
         )
     return {"face_tokens": encoder.fingerprint}
-
-
-def _dump_declarations(config: CurationConfig) -> dict[str, Any]:
-    """Return the entry of a recorded configuration that describes the added measures, or an empty dict without any."""
-    declarations_by_name = {
-        declaration.name: declaration.model_dump(mode="json") for declaration in declarations(config)
-    }
-    return {DECLARATIONS: declarations_by_name} if declarations_by_name else {}
 
 
 def check_people(config: CurationConfig, *, needs_model: bool = True) -> None:

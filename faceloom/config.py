@@ -34,7 +34,6 @@ from pydantic.fields import FieldInfo
 from pydantic_core import to_jsonable_python
 
 from faceloom.errors import UserError
-from faceloom.history import HISTORY_ONLY_SETTINGS
 from faceloom.text.settings_yaml import load_yaml
 from faceloom.text.yaml_spelling import resolve_raw_settings
 
@@ -318,8 +317,6 @@ def read_settings(path: Path, part: str | None) -> tuple[dict[str, Any], dict[st
     user_settings = {} if path.resolve().parent == _packaged_folder().resolve() else copy.deepcopy(file_settings)
     if base_name is None:
         return file_settings, user_settings
-    if base_name == "_history":
-        return _merge_trees(_read_history() if part == "curate" else {}, file_settings), user_settings
     packaged = _list_packaged_configs()
     if base_name not in packaged:
         raise UserError(
@@ -327,19 +324,6 @@ def read_settings(path: Path, part: str | None) -> tuple[dict[str, Any], dict[st
             f"{base_name!r}"
         )
     return _merge_trees(read_settings(packaged[base_name], part)[0], file_settings), user_settings
-
-
-def _read_history() -> dict[str, Any]:
-    """Return the settings behind ``extends: _history``, which the packaged config ``build`` uses.
-
-    They are those of the packaged config ``quick``, plus the current values of the settings that exist only for
-    compatibility with earlier builds.
-    """
-    tree = packaged_settings("quick", "curate")
-    for key, value in HISTORY_ONLY_SETTINGS.items():
-        if not key.startswith("measures."):  # Setting a key of a measure (a scoring plug-in) would enable it.
-            set_leaf(tree, key, value)
-    return tree
 
 
 def _merge_trees(defaults: dict[str, Any], overrides: dict[str, Any]) -> dict[str, Any]:

@@ -4,12 +4,13 @@ import shutil
 
 import pytest
 import yaml
+from faceloom.history import CURRENT_FIX_LEVEL, FORMER_SETTINGS, HISTORY_ONLY_SETTINGS
 
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.config import leaves, load, resolve, values
-from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
-from faceloom.history import CURRENT_FIX_LEVEL, FORMER_SETTINGS, HISTORY_ONLY_SETTINGS
 
 
 def test_every_former_value_can_still_be_set():

@@ -9,11 +9,12 @@ from faceloom import config
 from faceloom.animation.animate_config import AnimateConfig
 from faceloom.animation.batch.run import plan_batch
 from faceloom.config import Section
-from faceloom.curation.config import CurationConfig, as_begun, other_than_default
+from faceloom.curation.config import CurationConfig, other_than_default
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.motion.statistics import MotionConfig
 from faceloom.curation.preflight import prepare
 from faceloom.curation.rules.effects import changes
+from faceloom.curation.stored_settings import as_begun
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.training.config import EncodeConfig, TrainConfig

@@ -15,8 +15,9 @@ from typing import Any
 import psutil
 
 from faceloom.audit.sql import ask
-from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip, open_manifest
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.exports.record import read_record
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import read_field, read_index

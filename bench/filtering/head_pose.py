@@ -24,13 +24,13 @@ from typing import NamedTuple
 import cv2
 import numpy as np
 import scipy
+from faceloom.history import CURRENT_FIX_LEVEL
 from scipy.spatial.transform import Rotation
 
 from faceloom import config
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.motion.geometry import choose_head_geometry
-from faceloom.history import CURRENT_FIX_LEVEL
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.weights.models import model_path

@@ -36,10 +36,11 @@ from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import manifest_rows, read_fragments
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.selection.trial import WindowTrial
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.landmarks.extract import extract
 from faceloom.landmarks.landmarker import Landmarker
 from faceloom.landmarks.record import interpolate_missing

@@ -37,7 +37,7 @@ from bench.scaling.ledgers import _renamed, _with_renamed_samples
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.builder.overview.doubt import get_rule_statistics
 from faceloom.builder.overview.run import update_overview
-from faceloom.curation.config import recorded_config
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.exports import outcomes
 from faceloom.exports.record import RECORD, ExportRecord
 from faceloom.exports.targets.target import CAPTION

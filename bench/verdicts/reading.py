@@ -13,9 +13,10 @@ from faceloom.curation.analysis.first_look import SKIPPED_KEY
 from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
 from faceloom.curation.analysis.store.tables import PARTS
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.review.clips import ReviewClips
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.decisions.places import iter_ledger_fragments

@@ -1,6 +1,6 @@
 """Settings that reduce the time and storage that the analysis of footage takes."""
 
-from pydantic import Field
+from typing import ClassVar
 
 from faceloom.config import Section
 
@@ -8,12 +8,12 @@ from faceloom.config import Section
 class AnalysisConfig(Section):
     """What the analysis of the footage leaves out, to save time and space."""
 
-    skip_hopeless: bool = Field(False, exclude_if=lambda skip: not skip)
+    skip_hopeless: ClassVar[bool] = True  # RETIRED
     """Whether to reject a shot without tracking anyone if face detection shows that every face is clearly too small,
     turned away, or impossible to crop without other people. Requires ``character.each`` or ``window.tile``."""
-    defer_others: bool = Field(False, exclude_if=lambda defer: not defer)
+    defer_others: ClassVar[bool] = True  # RETIRED
     """Whether to postpone tracking people who cannot get a sample until their lips are needed to determine who is
     speaking. If an earlier measure rejects a window, the measure ``speaker`` then has no values for it."""
-    compact: bool = Field(False, exclude_if=lambda compact: not compact)
+    compact: ClassVar[bool] = True  # RETIRED
     """Whether to compress the stored analysis to less than half its size. Landmarks are then rounded to a thousandth of
     the face's size or finer, before any filter uses them."""

@@ -81,7 +81,7 @@ def analyse_photo(
 
     # The census settings that are left out of the key apply only to a sequence of frames.
     settings = (
-        config.census.model_dump(mode="json", exclude={"fps", "rest", "skim"}),
+        config.census.model_dump(mode="json", exclude={"fps", "rest"}),
         config.character.min_face_window_share,
     )
     (faces,) = store.get(CENSUS_TABLE, [PHOTO_RULE, model_keys, settings], scan).faces

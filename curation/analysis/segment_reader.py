@@ -91,6 +91,7 @@ from faceloom.curation.planning.model_files import (
 from faceloom.curation.quality.mishaps import choose_looks, find_conversion_errors
 from faceloom.curation.shots.rechecks import EditVerifier
 from faceloom.curation.shots.steps import FrameStepFinder, FrameStepMaps
+from faceloom.curation.stored_settings import store_section
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.landmarker import Box, Region
 from faceloom.video.shared_reader import SharedReader
@@ -281,7 +282,7 @@ class SegmentReader:
         inputs: list[object] = [
             frames_key,
             _get_census_model_key(self._config),
-            config.census.model_dump(mode="json", exclude={"fps", "rest"}),
+            store_section("census", config.census, exclude={"fps", "rest"}),
         ]
         if wants_silhouettes:
             size_limits = character.min_face_window_share, character.second_face_area, character.second_face_frame_share
@@ -804,7 +805,7 @@ def get_looks_key(part: SourceSegment, config: CurationConfig) -> list[Any]:
         (part.probed.width, part.probed.height),
         compute_look_gap_s(config, part.sampling.fps),
         _get_census_model_key(config),
-        config.census.model_dump(mode="json", exclude={"fps", "rest"}),
+        store_section("census", config.census, exclude={"fps", "rest"}),
     ]
 
 

@@ -106,8 +106,8 @@ def load_rule_names(record: DatasetRecord) -> Callable[[str], str]:
     read. Labels are not stored in the record, because every new wording would then change its checksum.
     """
     with suppress(ImportError, UserError):
-        from faceloom.curation.config import recorded_config
         from faceloom.curation.rules.reasons import name_rule
+        from faceloom.curation.stored_settings import recorded_config
 
         return partial(name_rule, config=recorded_config(record.config))
     return str

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from math import ceil
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, Self
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, Self
 
 import numpy as np
 from pydantic import Field, model_validator
@@ -94,7 +94,7 @@ class CensusConfig(Section):
     rest: bool = Field(False, exclude_if=lambda rest: not rest)
     """Whether to skip detection between the regular face detection frames while a tracked face stays in place.
     Landmarks are still fitted in every frame."""
-    skim: bool = Field(False, exclude_if=lambda skim: not skim)
+    skim: ClassVar[bool] = True  # RETIRED
     """Whether to search for small faces and silhouettes in only every second face detection frame, until another person
     appears in the shot. Anything that is visible in only one such frame may then be missed. A face that stays in place
     is also verified less often."""

@@ -3,6 +3,8 @@
 The *shapes* of footage are the forms in which it can be stored, such as plain video files, archives and HLS playlists.
 """
 
+from typing import ClassVar
+
 from pydantic import Field
 
 from faceloom.config import Section
@@ -11,9 +13,9 @@ from faceloom.config import Section
 class ListingConfig(Section):
     """What ``faceloom build`` lists. Unlike other settings, these may change after a build has begun."""
 
-    all_shapes: bool = False
+    all_shapes: ClassVar[bool] = True  # RETIRED
     """Whether to read archives, HLS playlists, videos without a file extension, and captions in a sibling folder."""
-    as_shown: bool = Field(False, exclude_if=lambda as_shown: not as_shown)
+    as_shown: ClassVar[bool] = True  # RETIRED
     """Whether to skip hidden files and animated images, decode file names in ZIP archives with their own code page, and
     look inside Parquet files and folders that are named like videos."""
     frames_fps: float | None = Field(None, ge=1, le=1000)

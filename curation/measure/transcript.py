@@ -12,11 +12,10 @@ seconds, which is 0 if that is not known. ``self.loaded`` is the result of ``loa
 import math
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, ClassVar
 
 import av
 import numpy as np
-from pydantic import Field
 from safetensors import SafetensorError, safe_open
 
 from faceloom.curation.audio import whisper_folder
@@ -51,7 +50,7 @@ class Transcription(Measure):
     language: str | None = None
     """The code of the spoken language, such as `en` or `pt`. For Chinese, `zh-Hans` and `zh-Hant` also select the
     script. By default, the language is detected."""
-    keep_signs: bool = Field(False, exclude_if=lambda keep_signs: not keep_signs)
+    keep_signs: ClassVar[bool] = True  # RETIRED
     """Whether a punctuation mark or symbol that follows a space, as in `Et vous ?` or `50 %`, stays attached to the
     preceding word. New builds turn this on."""
 

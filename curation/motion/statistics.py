@@ -7,7 +7,7 @@ landmarks.
 """
 
 from collections.abc import Mapping
-from typing import Literal
+from typing import ClassVar, Literal
 
 import numpy as np
 from pydantic import Field
@@ -31,10 +31,10 @@ class MotionConfig(Section):
     mode: Literal["any", "all"] = "any"
     """Which motion is required. With ``any``, the head, the mouth or the expression must move. With ``all``, the head
     must move, and so must the mouth or the expression; this is the literal reading of the SkyReels-A1 paper."""
-    own: bool = Field(False, exclude_if=lambda own: not own)
+    own: ClassVar[bool] = True  # RETIRED
     """Whether to count only the person's own motion, ignoring camera motion and the jitter of the landmarks while the
     mouth is still."""
-    measure_noise: bool = Field(False, exclude_if=lambda measure: not measure)
+    measure_noise: ClassVar[bool] = True  # RETIRED
     """Whether to measure the jitter of the landmarks. If false, it is estimated from the face's size and brightness,
     which makes the filter stricter for dark skin. Requires ``own``."""
     min_head_range_deg: float = Field(8.0, gt=0)

@@ -23,7 +23,7 @@ A *sure* overlay can reject a training sample. A *doubtful* one may be a thing i
 """
 
 from collections.abc import Iterator, Sequence
-from typing import NamedTuple
+from typing import ClassVar, NamedTuple
 
 import cv2
 import numpy as np
@@ -43,7 +43,7 @@ class OverlayConfig(Section):
     find: bool = False
     """Whether to search shots for overlays: on-screen captions, logos, banners, slides, insets and blurred padding.
     Crops then avoid them. Requires ``character.each`` or ``window.tile``."""
-    thorough: bool = Field(False, exclude_if=lambda wanted: not wanted)
+    thorough: ClassVar[bool] = True  # RETIRED
     """Whether to search two frames per second, also detect stickers and borders, and use a trained classifier to
     distinguish on-screen captions from text in the scene. Requires ``find``."""
     probe: bool = Field(False, exclude_if=lambda wanted: not wanted)

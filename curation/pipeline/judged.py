@@ -20,10 +20,11 @@ from typing import Any
 import pyarrow as pa
 
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.comparing import source_matches_sample
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.fetch import RESTORE, FetchError, LastSourceCache, SourceChangedError
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.index import DamageError, read_field, read_index

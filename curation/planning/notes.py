@@ -13,10 +13,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation.accounting.words import describe_rejection
-from faceloom.curation.config import CurationConfig, kept_defaults
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Manifest
 from faceloom.curation.preflight import CurationPlan, stand_in_note
 from faceloom.curation.rules.redecide import StatisticColumns
+from faceloom.curation.stored_settings import kept_defaults
 from faceloom.host.messages.plural import pluralize
 from faceloom.host.messages.terminal import escape_unprintable
 from faceloom.shards.contents.clips import ClipTable

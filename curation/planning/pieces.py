@@ -27,7 +27,7 @@ import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
 from faceloom.arrow.nulls import null_unless
-from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, parse_ids, with_ids
 from faceloom.curation.manifest.unboxed import find_taken_down
 from faceloom.curation.planning.lengths import (
@@ -39,6 +39,7 @@ from faceloom.curation.planning.lengths import (
     read_lengths,
 )
 from faceloom.curation.planning.revisions import apply_revisions
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.shards.dataset import DatasetRecord, Revision
 from faceloom.shards.side_tables.receipts import KeptOut
 from faceloom.storage.transfers import current

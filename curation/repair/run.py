@@ -14,7 +14,7 @@ from dataclasses import replace
 from itertools import chain
 from pathlib import Path
 
-from faceloom.curation.config import CurationConfig, as_begun, recorded_config, with_measures
+from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.ledger import write_fragment, write_telemetry
 from faceloom.curation.manifest.clips import Clip, Manifest, open_manifest, write_manifest
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
@@ -23,6 +23,7 @@ from faceloom.curation.preflight import CurationPlan, PoolSizes, compute_fingerp
 from faceloom.curation.repair.blocks import DamagedBlock, load_damaged_blocks
 from faceloom.curation.rules.statistics import own_statistics, own_texts
 from faceloom.curation.run import Runner
+from faceloom.curation.stored_settings import as_begun, recorded_config
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize

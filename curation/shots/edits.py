@@ -14,6 +14,7 @@ the frame that first showed its image (``first``), and the fraction of new frame
 """
 
 from collections.abc import Iterator
+from typing import ClassVar
 
 import cv2
 import numpy as np
@@ -41,7 +42,7 @@ class EditConfig(Section):
     min_burst_ratio: float = Field(4.0, gt=0)
     """Minimum change for detecting a flash or transition, as a multiple of the typical change in the 2 s before and
     after. This avoids false detections in handheld footage."""
-    recheck: bool = Field(False, exclude_if=lambda recheck: not recheck)
+    recheck: ClassVar[bool] = True  # RETIRED
     """Whether to use optical flow to distinguish cuts and transitions from camera jolts, pans, dropped frames,
     keyframes, on-screen captions and exposure changes. A trained classifier then detects jump cuts, and ``min_jump``
     applies only to wipes and to cases in which the classifier is unsure. Requires ``find``."""

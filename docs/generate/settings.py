@@ -6,6 +6,8 @@ from importlib import import_module
 from itertools import groupby
 from typing import Any
 
+from faceloom.history import HISTORY_ONLY_SETTINGS
+
 from docs.generate.formulas import formula
 from docs.generate.markdown import is_long, table, text
 from faceloom.builder.recipe import BuildRecipe
@@ -15,7 +17,6 @@ from faceloom.curation.config import CurationConfig, added_measures
 from faceloom.curation.measure.loading.code import BUILTIN_MEASURES
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.rules.effects import EFFECTS
-from faceloom.history import HISTORY_ONLY_SETTINGS
 
 _NODE = {"CPU": 64.0, "memory": 512.0 * 2**30}
 """Large enough that every setting that follows the hardware leaves its default."""

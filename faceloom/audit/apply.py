@@ -30,12 +30,13 @@ import yaml
 from faceloom.arrow.nulls import null_unless
 from faceloom.audit.what_if import WhatIf, what_if
 from faceloom.config import set_leaf
-from faceloom.curation.config import CurationConfig, other_than_default, reconfigured, recorded_config
+from faceloom.curation.config import CurationConfig, other_than_default, reconfigured
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, is_manifest, write_manifest
 from faceloom.curation.manifest.unboxed import is_clip_taken_down
 from faceloom.curation.rules.redecide import KEPT, NO_RULE, OUTCOMES, UNKNOWN
 from faceloom.curation.rules.table import rules_under
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize

@@ -29,8 +29,9 @@ from faceloom.audit.thresholds.proposals import LEAST_CORRECTED, against_noise
 from faceloom.audit.thresholds.reviews import Review, RuleScore, score
 from faceloom.audit.what_if import rows_of_manifest
 from faceloom.config import set_leaf
-from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.statistics import Statistic, statistics_under
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.contents.clips import ClipTable

@@ -28,12 +28,13 @@ from faceloom.curation.accounting.reading import get_window_frames, list_clips_w
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON
 from faceloom.curation.accounting.table import COLUMNS, build_stretch_table
 from faceloom.curation.accounting.words import SHORT_SHOT_RULE
-from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.manifest.clips import SCHEMA as MANIFEST_SCHEMA
 from faceloom.curation.rules.expressions import evaluate, statistics_in
 from faceloom.curation.rules.statistics import own_texts, statistics_under
 from faceloom.curation.rules.table import rules_under
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.updates.differences import describe_differences
 from faceloom.host.messages.commands import quote_path

@@ -27,7 +27,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation.character.leap_marks import shots_differ
-from faceloom.curation.config import CurationConfig, reconfigured, recorded_config
+from faceloom.curation.config import CurationConfig, reconfigured
 from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.rules.effects import EFFECTS, Change, changes
 from faceloom.curation.rules.expressions import Less, Number, evaluate, settings_in, statistics_in, where
@@ -45,6 +45,7 @@ from faceloom.curation.rules.redecide import (
     statistics_of_rules,
 )
 from faceloom.curation.rules.table import Rule, rules_under
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.shards.contents import clips
 from faceloom.shards.contents.batches import NameFactorizer
 from faceloom.shards.contents.clips import ClipTable

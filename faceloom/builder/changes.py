@@ -5,9 +5,7 @@ shots, faces and landmarks). A *recipe* (:class:`BuildRecipe`) holds the options
 an *override* is one ``key=value`` argument of ``--set``. A *measure* is a plug-in that scores windows of frames; it
 either comes with Faceloom or is the user's own code.
 
-A *former setting* (:data:`FORMER_SETTINGS`) is the value that a setting had in an earlier release. A build that was
-begun with it keeps it, and ``--reuse`` passes some of them on, so that the earlier work stays usable. A *target* is the
-trainer of ``--for``. ``leaves(values(config))`` flattens settings into a dictionary with dotted keys.
+A *target* is the trainer of ``--for``. ``leaves(values(config))`` flattens settings into a dictionary with dotted keys.
 """
 
 import json
@@ -21,12 +19,10 @@ from pathlib import Path
 
 from faceloom.builder.recipe import SPEAKER_LIMITS, BuildRecipe
 from faceloom.builder.request import BuildRequest
-from faceloom.builder.reuse import EarlierBuild
 from faceloom.config import leaves, load, values
 from faceloom.curation.config import (
     CurationConfig,
     attach_measures,
-    list_packaged_measures,
     own_measures,
     reconfigured,
 )
@@ -40,9 +36,7 @@ from faceloom.exports.targets.frames import AUTO, Frames, Lengths, format_frames
 from faceloom.exports.targets.shapes import resolve_lengths
 from faceloom.exports.targets.sizes import format_sizes
 from faceloom.exports.targets.target import Target
-from faceloom.history import CURRENT_FIX_LEVEL, FORMER_SETTINGS
 from faceloom.host.messages.commands import format_command
-from faceloom.shards.format.build_folder import DATASET_FOLDER
 from faceloom.storage.urls import is_remote
 from faceloom.takedown.erasure.beside import BuildOutputs
 from faceloom.text.settings_yaml import load_yaml
@@ -53,8 +47,8 @@ _LENGTH_SETTINGS = ("export.frames", "export.fps", "window.min_frames")
 """Settings that follow from the lengths of the exported clips."""
 _TRAINER_MEASURES = ("acoustics", "speaker", "transcript")
 """Measures that a rebuild gets if its trainer needs them, even if the first build did not have them."""
-_NO_SIGNS_OVERRIDE = "measures.transcript.keep_signs=false"
-"""The override that keeps the transcripts of a build that was begun without the setting ``keep_signs``."""
+_SEARCH_SWITCHES = ("video.vet", "overlays.watermarks", "overlays.probe")
+"""The settings that need a new analysis if they are turned on."""
 _MEASURE_PLACEHOLDER = "FILE.py:CLASS"
 """Stands in a command for a user's own measure, whose file is not known."""
 
@@ -149,8 +143,6 @@ def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
         for name in default_config.measures
         if name not in (*config.measures, *_TRAINER_MEASURES)
     ]
-    if "transcript" in list_packaged_measures(config) and "keep_signs" not in config.measures["transcript"]:
-        overrides.append(_NO_SIGNS_OVERRIDE)
     return replace(recipe, overrides=overrides, measures=[_MEASURE_PLACEHOLDER] * len(_list_custom_measures(config)))
 
 
@@ -167,14 +159,10 @@ def override_recipe(
     A different ``target`` resets the export options except the framing, so that it gets its own default length and
     size. It also drops the overrides of flow and face tokens, which no trainer reads.
     """
-    # A target that is None, or the same as before, resets nothing. `has_transcripts` says whether a target uses the
-    # spoken words.
+    # A target that is None, or the same as before, resets nothing.
     if target not in (None, recipe.target):
         unused_prefixes = "flow.", "face.encoder", "face.siglip_model", "face.device", "face.per"
         kept_overrides = [override for override in recipe.overrides if not override.startswith(unused_prefixes)]
-        transcript_overrides = [override for override in kept_overrides if override.startswith("measures.transcript.")]
-        if target and transcript_overrides == [_NO_SIGNS_OVERRIDE] and not target_of(target, None).has_transcripts:
-            kept_overrides.remove(_NO_SIGNS_OVERRIDE)  # Any setting of the measure would turn transcripts on.
         recipe = BuildRecipe(
             target, framing=recipe.framing, config=recipe.config, overrides=kept_overrides, measures=recipe.measures
         )
@@ -193,18 +181,13 @@ def override_recipe(
 def replace_config(recipe: BuildRecipe, config: str) -> BuildRecipe:
     """Return a copy of ``recipe`` with the file or packaged config ``config`` in place of its overrides.
 
-    The overrides that keep an older analysis usable stay, unless the config asks for other values. They are the former
-    values of analysis settings, and the versions of weights.
+    The overrides that keep an older analysis usable stay, unless the config asks for other values. They are the searches
+    that the build did not run, and the versions of weights.
     """
     new_config = load(CurationConfig, config)
     new_values = leaves(values(new_config))
 
-    # `is_search` marks the former settings whose change would require a new analysis.
-    kept_prefixes = [
-        former.override
-        for former in FORMER_SETTINGS
-        if former.is_search and new_values.get(former.key, former.value) == former.value
-    ]
+    kept_prefixes = [f"{key}=false" for key in _SEARCH_SWITCHES if not new_values[key]]
     kept_prefixes += [
         f"weights.{name}=" for name, _ in new_config.weights if name not in new_config.weights.model_fields_set
     ]
@@ -281,12 +264,11 @@ def format_rebuild_command(
     overrides = [override for override in recipe.overrides if not override.startswith("people.photos=")]
     if len(overrides) < len(recipe.overrides) and "--person" not in extra_arguments:
         arguments += ["--person", "PHOTO"]
-    inherited_overrides = _list_inherited_overrides(EarlierBuild(build / DATASET_FOLDER, out / DATASET_FOLDER), recipe)
     # Shorten values such as 2.0 to 2, except for a measure, whose settings may be of any type.
     overrides = [
         re.sub(r"^(?!measures)([\w.]+=\d+)\.0$", r"\1", override)
         for override in overrides
-        if override not in inherited_overrides
+        if override != "people.short_shots=true"  # It comes with the inherited --stills.
     ]
     return format_command(
         *arguments, *extra_arguments, *(word for override in overrides for word in ("--set", override))
@@ -365,25 +347,6 @@ def _choose_folder(build: Path, number: int) -> Path:
     named_build = build.resolve() if build.name in ("", "..") and not is_remote(build) else build
     folders = (named_build.parent / f"{named_build.name or 'build'}-{suffix}" for suffix in count(2))
     return next(islice(filterfalse(is_taken, folders), number, None))
-
-
-def _list_inherited_overrides(earlier: EarlierBuild, recipe: BuildRecipe) -> set[str]:
-    """Return the overrides that a rebuild command can omit, mostly because ``--reuse`` takes them from ``earlier``."""
-    inherited = set() if recipe.config else set(earlier.inherit_settings(BuildRecipe(recipe.target)))
-
-    # The video encoder's overrides are inherited only together, and only if they are exactly the former defaults.
-    encoder_overrides = {override for override in recipe.overrides if override.startswith("sample_video.")}
-    former_encoder_overrides = {
-        setting.override for setting in FORMER_SETTINGS if setting.key.startswith("sample_video.")
-    }
-    inherited = (
-        inherited | encoder_overrides
-        if encoder_overrides == former_encoder_overrides and inherited & encoder_overrides
-        else inherited - encoder_overrides
-    )
-    # `people.short_shots` comes with the inherited --stills. `history.fixes` is omitted because a new build takes every
-    # fix.
-    return inherited | {"people.short_shots=true", *(f"history.fixes={number}" for number in range(CURRENT_FIX_LEVEL))}
 
 
 def _abbreviate_lengths(lengths: Lengths, target: Target) -> Frames | None:

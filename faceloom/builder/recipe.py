@@ -16,14 +16,7 @@ from typing import Any
 
 from faceloom.config import load, packaged_settings, values
 from faceloom.curation.audio.roles import MAX_LISTENING_S, MAX_OVERLAP_S
-from faceloom.curation.config import (
-    CurationConfig,
-    keep_weight_versions,
-    list_packaged_measures,
-    read_weight_versions,
-    restore_recipe,
-    with_measures,
-)
+from faceloom.curation.config import CurationConfig, keep_weight_versions, with_measures
 from faceloom.curation.crop.export_crop import ExportConfig
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.planning.hardware import (
@@ -35,6 +28,7 @@ from faceloom.curation.planning.hardware import (
     choose_transcript_defaults,
 )
 from faceloom.curation.selection.clip_lengths import count_analysed_frames, count_window_frames
+from faceloom.curation.stored_settings import read_weight_versions, restore_recipe
 from faceloom.errors import UserError
 from faceloom.exports.clips.cutting import later_by
 from faceloom.exports.plan import frames_of
@@ -100,12 +94,6 @@ class BuildRecipe:
             return with_measures(config, self.measures)
 
         requested_config = load_with()
-
-        # `keep_signs` keeps a sign such as the `%` of `50 %` in the transcript, with the word before it. Only new
-        # builds turn it on.
-        if begun is None and "transcript" in list_packaged_measures(requested_config):
-            defaults["measures"].setdefault("transcript", {})["keep_signs"] = True
-            requested_config = load_with()
         if hardware is None:
             return requested_config
 
@@ -121,11 +109,6 @@ class BuildRecipe:
         if measure_defaults or "measures" in model_defaults:  # Both change the memory that workers need.
             requested_config = load_with(model_defaults, measure_defaults)
         return load_with(model_defaults, measure_defaults, choose_pool_defaults(requested_config, hardware))
-
-    def is_enabled_by_user(self, section: str, name: str) -> bool:
-        """Return whether the user's config or overrides turn on the setting ``section.name``, whatever its default is."""
-        config = self._load_config(self._make_defaults(), {section: {name: False}})
-        return bool(getattr(getattr(config, section), name))
 
     def make_crops(self, target: Target, known: ExportConfig, lengths: Lengths) -> ExportConfig:
         """Return the sizes and the framing of the export.

@@ -15,10 +15,11 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.builder.recipe import SPEAKER_LIMITS, BuildRecipe
-from faceloom.curation.config import CurationConfig, other_than_default, recorded_config
+from faceloom.curation.config import CurationConfig, other_than_default
 from faceloom.curation.crop.export_crop import ExportConfig
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.preflight import OtherRunError
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.checks.folders import exported_frames
 from faceloom.exports.plan import refuse_unpaired, resolve_export_lengths

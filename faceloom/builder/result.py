@@ -29,9 +29,10 @@ from faceloom.curation.accounting.words import (
     format_video_time,
 )
 from faceloom.curation.blame import is_defect
-from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import manifest_rows
 from faceloom.curation.planning.notes import why_not_kept
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.shards.contents.clips import ROW_COLUMN, ClipTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.replaced import ReplacedRows

@@ -1,4 +1,4 @@
-"""Implement ``--reuse``: find the settings and takedowns that a new build inherits from an earlier one.
+"""Implement ``--reuse``: find the takedowns that a new build inherits from an earlier one.
 
 The earlier build's samples and stored *analysis* (shots, faces and landmarks) are only read. The one thing that is
 written there is an entry that registers the new build.
@@ -14,14 +14,11 @@ from dataclasses import dataclass
 from itertools import chain
 from pathlib import Path
 
-from faceloom.builder.recipe import BuildRecipe
-from faceloom.config import leaves, values
-from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.curation.manifest.unboxed import is_clip_taken_down
 from faceloom.curation.planning.pieces import get_matching_piece_settings
 from faceloom.errors import UserError
-from faceloom.history import FORMER_SETTINGS
 from faceloom.host.messages.commands import format_command, quote_path
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
@@ -101,36 +98,6 @@ class EarlierBuild:
         analysed.
         """
         return get_matching_piece_settings(self.dataset, config) if list_analysed_parts(self.dataset) else []
-
-    def inherit_settings(self, recipe: BuildRecipe) -> list[str]:
-        """Return overrides for the former defaults that a new build must keep in order to reuse this build's work.
-
-        Put them before the user's own overrides. A feature that ``recipe`` explicitly turns on is not turned off.
-        """
-        if not list_analysed_parts(self.dataset):
-            return []
-        config = recorded_config(DatasetRecord.load(self.dataset).config)
-        requested_config = recipe.make_config()
-
-        # Each of `FORMER_SETTINGS` is a value from an earlier release. Its `inherited_with` names the kind of result
-        # that depends on it, and this table says which kinds the new build takes over. A build for a trainer makes
-        # other samples and no flow, and explicit encoder or flow model settings overrule the inheritance. A flow that
-        # skips frames (`every` > 1) is the variant for CPUs.
-        is_reused = {
-            "analysis": True,
-            "samples": not (recipe.target or requested_config.sample_video.model_fields_set),
-            "flow": config.flow.model != "none",
-            "cpu flow": config.flow.every > 1
-            and not (recipe.target or "model" in requested_config.flow.model_fields_set),
-            "takedowns": bool(kept_out(self.dataset)),
-        }
-        earlier_values = leaves(values(config))
-        return [
-            former.override
-            for former in FORMER_SETTINGS
-            if former.inherited_with and is_reused[former.inherited_with] and earlier_values[former.key] == former.value
-            if not (former.value is False and recipe.is_enabled_by_user(*former.key.split(".")))
-        ]
 
     def read_takedowns(self) -> KeptOut:
         """Return what was taken down from the earlier dataset, and so must stay out of the new one. This writes nothing.

@@ -27,7 +27,7 @@ from faceloom.builder.steps.repair import run_repair_step
 from faceloom.builder.steps.update import run_finishing_steps
 from faceloom.builder.summary.summary import BuildTotals, collect_sample_notes, count_yield, format_build_summary
 from faceloom.builder.summary.verdict import BuildSuccessLimits, report_build_verdict
-from faceloom.curation.config import recorded_config
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.exports.job import EXPORT_JOB_NAME
 from faceloom.host.messages.progress_hook import use_progress_display
 from faceloom.runtime import logs

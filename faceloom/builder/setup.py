@@ -119,12 +119,6 @@ class BuildSetup:
                 self._notes.append(
                     f"long videos are split into the same segments as in {first_path} (--set {piece_overrides[0]})"
                 )
-            if inherited_overrides := first_build.inherit_settings(request.recipe):
-                request = replace(request, overrides=[*inherited_overrides, *request.overrides])
-                self._notes.append(
-                    f"these settings are kept from {first_path}, so that its work can be reused: "
-                    f"{', '.join(inherited_overrides)}"
-                )
 
         # --stills keeps its value from an earlier run or a reused build. With stills, a new build also finds the people
         # in shots that are too short for a clip.

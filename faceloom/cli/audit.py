@@ -259,8 +259,9 @@ def what_if(
     from faceloom.audit.display import moves_table, what_if_as_json, what_if_tables
     from faceloom.audit.prediction.from_ledger import make_what_if_report
     from faceloom.audit.prediction.moves import move_to_json
-    from faceloom.curation.config import reconfigured, recorded_config
+    from faceloom.curation.config import reconfigured
     from faceloom.curation.rules.idle import describe_ineffective_settings
+    from faceloom.curation.stored_settings import recorded_config
     from faceloom.shards.dataset import DatasetRecord
     from faceloom.shards.side_tables.analysis import list_analysed_parts
 
@@ -351,7 +352,7 @@ def explain(
     from faceloom.audit.explain import explain as story_of
     from faceloom.audit.stills import describe_still_attempts, find_still_attempts
     from faceloom.builder.summary.what_if import advise_check
-    from faceloom.curation.config import recorded_config
+    from faceloom.curation.stored_settings import recorded_config
     from faceloom.shards.dataset import DatasetRecord
     from faceloom.storage.reading_once import cache_reads
 
@@ -497,8 +498,8 @@ def inspect(
     which takes as long as it did the first time.
     """
     from faceloom.audit.sheets.kept import inspect as draw
-    from faceloom.curation.config import recorded_config
     from faceloom.curation.rules.table import rules_under
+    from faceloom.curation.stored_settings import recorded_config
     from faceloom.shards.dataset import DatasetRecord
 
     rule_names = [known_rule.name for known_rule in rules_under(recorded_config(DatasetRecord.load(dataset).config))]

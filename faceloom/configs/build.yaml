@@ -2,7 +2,7 @@
 # A build adapts them to your hardware and to --for; `faceloom settings build` prints the result.
 # `faceloom curate --config build` uses them unchanged, with the flow and face tokens of a build without a GPU.
 # In the comments, "default" is the default of `faceloom curate`.
-extends: _history                # quick.yaml, and the fixes in faceloom/history.py
+extends: quick
 curate:
   video:
     piece_s: 60                  # default 0; long videos are split into segments that are processed in parallel
@@ -70,6 +70,8 @@ curate:
     model: raft-small            # default raft-large
     subtract_camera: true        # default false, as in the paper; a build also subtracts it on GPUs
     every: 4                     # default 1; compute one flow field per latent frame
+    quick: true                  # default false
+    coarse: true                 # default false
   face:
     encoder: siglip              # default patches
     per: shot                    # default sample; the samples of a person in one shot share their tokens

@@ -24,7 +24,7 @@ import numpy as np
 import pyarrow.compute as pc
 
 from faceloom.curation.accounting.words import describe_stretch_outcome, format_video_time, label_outcome
-from faceloom.curation.config import recorded_config
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.exports.reason_texts import describe_stored_reason
 from faceloom.exports.record import read_record
 from faceloom.exports.updates.differences import AWAITS_UPDATE_MESSAGE, NOT_EXPORTED, ONLY_EXPORTED, STANDS_IN_MESSAGE

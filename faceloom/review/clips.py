@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 from faceloom.builder.overview.doubt import LimitProximity
 from faceloom.builder.overview.ranking import PROXIMITY_COLUMNS
 from faceloom.builder.overview.run import ReviewOverview
-from faceloom.curation.config import recorded_config
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.review.texts import SampleTexts
 

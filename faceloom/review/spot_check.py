@@ -24,7 +24,7 @@ from pydantic import BaseModel
 
 from faceloom.audit.marks.drawing import sample_spot_check
 from faceloom.curation.accounting.words import label_outcome
-from faceloom.curation.config import recorded_config
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.html.page import assemble

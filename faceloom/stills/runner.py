@@ -27,10 +27,10 @@ import ray
 from PIL import Image
 
 from faceloom.curation.analysis.embeddings import normalise_box
-from faceloom.curation.config import recorded_config
 from faceloom.curation.overlays.loops import choose_loop_times, find_loops
 from faceloom.curation.pipeline.judged import COLUMNS, CuratedSource, SourceFinder, SourceOpener
 from faceloom.curation.pipeline.pictures import read_source_frames
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.landmarks.geometry import read_geometry

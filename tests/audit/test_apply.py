@@ -11,12 +11,13 @@ from hypothesis import strategies as st
 from faceloom.audit.apply import apply, redecided
 from faceloom.audit.what_if import what_if
 from faceloom.config import load
-from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision, read_ledger
 from faceloom.curation.manifest.clips import open_manifest
 from faceloom.curation.rules.outcome import Kept
 from faceloom.curation.rules.redecide import KEPT, REJECTED, UNKNOWN
 from faceloom.curation.samples import kept_sample
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.index import read_index

@@ -13,10 +13,11 @@ from hypothesis import strategies as st
 
 from faceloom.audit.what_if import WhatIf, what_if
 from faceloom.config import load
-from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision, read_ledger
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import RULES
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.shards.dataset import DatasetRecord
 from tests.curation.large_ledgers import made_up_ledger
 from tests.curation.ledgers import CONFIG, decided, ledgers, table_of

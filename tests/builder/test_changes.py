@@ -5,6 +5,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from faceloom.history import CURRENT_FIX_LEVEL
 
 from faceloom import Limit, Measure
 from faceloom.builder import reuse as _reuse
@@ -21,11 +22,11 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.summary import advice
 from faceloom.config import load
-from faceloom.curation.config import CurationConfig, reconfigured, recorded_config, with_measures
+from faceloom.curation.config import CurationConfig, reconfigured, with_measures
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.model_files import weights
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
-from faceloom.history import CURRENT_FIX_LEVEL
 from faceloom.takedown.erasure.beside import BuildOutputs
 
 CPUS = ClusterHardware([{"CPU": 2}])

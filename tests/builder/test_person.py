@@ -10,8 +10,8 @@ from faceloom.builder.person.choosing import choose_people
 from faceloom.builder.person.wanted import PersonQuery
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.summary.variety import describe_variety
-from faceloom.curation.config import recorded_config
 from faceloom.curation.manifest.clips import write_manifest
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.people.photos import EmbeddedPhoto
 from faceloom.people.run import find_people

@@ -20,13 +20,14 @@ from faceloom.builder.request import read_settings
 from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import CurationConfig, other_than_default, reconfigured, recorded_config, with_measures
+from faceloom.curation.config import CurationConfig, other_than_default, reconfigured, with_measures
 from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.curation.preflight import prepare
 from faceloom.curation.rules.effects import changes
 from faceloom.curation.selection.measures import MEASURES_TABLE
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.features.columns import plan as measuring
 from faceloom.shards.dataset import ledger_path

@@ -7,9 +7,10 @@ from typing import Any
 import pytest
 
 from faceloom.config import load
-from faceloom.curation.config import CurationConfig, RunConfig, as_begun, kept_defaults, recorded_config, with_measures
+from faceloom.curation.config import CurationConfig, RunConfig, with_measures
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import PoolSizes, advice, block_clips, large_block, pool_sizes, prepare
+from faceloom.curation.stored_settings import as_begun, kept_defaults, recorded_config
 from faceloom.errors import UserError
 
 

@@ -23,8 +23,9 @@ from faceloom.audit.sheets.rejected import write_sheets
 from faceloom.cli.demo import DEMO_BUILD_OVERRIDES, _choose_steps, can_resume_demo
 from faceloom.config import load
 from faceloom.curation.character.faces import FaceFinder
-from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import manifest_rows, read_ledger
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.ingest.corpora.demo import DEMO
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.shards.contents.table import SampleTable

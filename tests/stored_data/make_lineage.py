@@ -19,9 +19,9 @@ import pyarrow.parquet as pq
 
 from faceloom.audit.prediction.block import ReselectionQuery
 from faceloom.audit.prediction.dataset import reselect_dataset
-from faceloom.curation.config import recorded_config
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.lineage.uses import read_stored_uses
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH

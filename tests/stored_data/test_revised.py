@@ -9,7 +9,7 @@ import pytest
 import faceloom
 from faceloom.audit.prediction.block import ReselectionQuery
 from faceloom.audit.prediction.dataset import reselect_dataset
-from faceloom.curation.config import recorded_config
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.clips.precuts import StoredPrecut
 from faceloom.exports.updates.recut import find_exported_twins

@@ -2,7 +2,8 @@
 
 from faceloom.animation.checkpoint import RELEASE
 from faceloom.config import differences, load, values
-from faceloom.curation.config import CurationConfig, as_begun, kept_defaults
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.stored_settings import as_begun, kept_defaults
 from faceloom.fingerprint import fingerprint
 from faceloom.training.config import EncodeConfig, TrainConfig
 from faceloom.training.encoding.plan import as_begun as layer_as_begun

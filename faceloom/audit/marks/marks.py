@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from faceloom.audit.marks.marked import ReviewMark, read_marks
-from faceloom.curation.config import recorded_config
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.plural import pluralize

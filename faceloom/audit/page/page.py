@@ -40,11 +40,12 @@ from faceloom.audit.sources import WITHHELD_NOTE
 from faceloom.curation.accounting.account import TimeBreakdown
 from faceloom.curation.accounting.words import label_outcome
 from faceloom.curation.audio.said import WORDS_COLUMN
-from faceloom.curation.config import CurationConfig, other_than_default, recorded_config
+from faceloom.curation.config import CurationConfig, other_than_default
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.judged import SourceFinder
 from faceloom.curation.rules.redecide import NO_RULE
 from faceloom.curation.rules.statistics import own_texts
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.progress_hook import iter_with_progress

@@ -62,7 +62,7 @@ from faceloom.curation.accounting.words import SHORT_SHOT_RULE, describe_cuts, d
 from faceloom.curation.analysis.lanes import AnalysedLane
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.curation.pipeline.fetch import SourceChangedError
@@ -71,6 +71,7 @@ from faceloom.curation.rules.reasons import in_words, name_rule
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import RULES, find_rule
 from faceloom.curation.rules.telling import RuleCurve
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.host.machine import cores
 from faceloom.host.stderr import silence_stderr

@@ -15,8 +15,8 @@ import numpy as np
 from faceloom.curation.audio.lip_sync import MARK, LipSync, lip_features, lip_shape, sound_features
 from faceloom.curation.audio.speech import SOUND_RATE, SPEECH_FILE, SpeechFinder
 from faceloom.curation.audio.sync_fit import Talk, fit, found_share, speech_in_steps
-from faceloom.curation.config import read_weight_versions
 from faceloom.curation.samples import kept_clips
+from faceloom.curation.stored_settings import read_weight_versions
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry

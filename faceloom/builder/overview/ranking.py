@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.builder.overview.doubt import LimitProximity, get_rule_statistics
-from faceloom.curation.config import recorded_config
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.decisions.places import RowIndices
 

@@ -25,7 +25,7 @@ from faceloom.audit.page.shown import ExportLookup
 from faceloom.builder.changes import format_rebuild_command, recover_recipe
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.result import cache_time_breakdown
-from faceloom.curation.config import recorded_config
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.files import find_exported_video
 from faceloom.exports.outcomes import exported_clips, fragment_path

@@ -18,8 +18,8 @@ from faceloom.builder.summary.cache import memoise_in_catalogue
 from faceloom.config import leaves, values
 from faceloom.curation.accounting.reading import iter_stretch_batches
 from faceloom.curation.accounting.words import describe_sample_change, format_footage_duration
-from faceloom.curation.config import recorded_config
 from faceloom.curation.rules.effects import EFFECTS
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.dataset import DatasetRecord

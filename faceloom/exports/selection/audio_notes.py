@@ -13,8 +13,9 @@ from typing import Any
 from faceloom.curation.audio import roles
 from faceloom.curation.audio.said import TRANSCRIPT_MEASURE
 from faceloom.curation.audio.whisper import CHINESE_SCRIPT_PROMPTS
-from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.transcript import CPU_MODEL, GPU_MODEL
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.exports.plan import ExportPlan
 from faceloom.exports.selection.audio_rules import is_judged_later
 from faceloom.host.messages.commands import quote_path

@@ -24,12 +24,12 @@ from faceloom.curation.config import (
     MeasurePoolConfig,
     keep_weight_versions,
     own_measures,
-    read_weight_versions,
     with_measures,
 )
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.loading.own import DeclaredMeasure
 from faceloom.curation.planning.worker_memory import estimate_worker_gib, size_face_pool
+from faceloom.curation.stored_settings import read_weight_versions
 from faceloom.errors import UserError
 from faceloom.features.columns.names import find_taken_columns
 from faceloom.features.layers.plan import compute_pool_size

@@ -17,9 +17,10 @@ from typing import Any
 
 from faceloom import revisions
 from faceloom.config import load
-from faceloom.curation.config import ClipPoolConfig, CurationConfig, other_than_default, recorded_config
+from faceloom.curation.config import ClipPoolConfig, CurationConfig, other_than_default
 from faceloom.curation.planning.worker_memory import estimate_worker_gib, subtract_shared_memory
 from faceloom.curation.preflight import flow_fingerprint, tokens_fingerprint
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.runtime.pools.workers import fits, refuse_unreserved_gpu

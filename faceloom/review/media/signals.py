@@ -19,8 +19,8 @@ import cv2
 import numpy as np
 
 from faceloom.audit.sheets.heat import FLOW_TITLE, draw_legend, overlay_heatmap
-from faceloom.curation.config import recorded_config
 from faceloom.curation.flow.estimator import STRIDE
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.exports.clips.cutting import long_enough
 from faceloom.exports.record import read_record
 from faceloom.exports.reframing import ExportCrops

@@ -18,7 +18,6 @@ from faceloom.curation.config import (
     other_than_default,
     own_measures,
     reconfigured,
-    recorded_config,
     with_measures,
 )
 from faceloom.curation.execution.workers import FaceWork
@@ -29,6 +28,7 @@ from faceloom.curation.planning.worker_memory import estimate_worker_gib, size_f
 from faceloom.curation.preflight import PoolSizes, measures_on_cpus, pool_sizes, prepare
 from faceloom.curation.rules.effects import changes
 from faceloom.curation.rules.outcome import Failed, Kept
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.shards.schema import decode_field

@@ -4,8 +4,9 @@ import pytest
 
 from faceloom.config import load
 from faceloom.curation import preflight
-from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.planning.model_files import weights
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from tests.conftest import Run
 

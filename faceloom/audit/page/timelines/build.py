@@ -58,8 +58,9 @@ from faceloom.curation.accounting.table import (
     source_numbers,
 )
 from faceloom.curation.accounting.words import CUT_TIMES_KEY, JUMP_CUT_TIMES_KEY, label_outcome
-from faceloom.curation.config import CurationConfig, recorded_config
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.pipeline import judged
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.progress_hook import iter_with_progress
