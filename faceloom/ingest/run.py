@@ -138,7 +138,7 @@ def ingest(
     exclusions = None if exclusions is None else location(exclusions)
     list_and_write = partial(_ingest, dataset, location(root), location(out), name, licence, exclusions, columns)
     with use_listing_cache() as listing_cache:
-        listing_cache.listing = ListingConfig(all_shapes=bool(all_shapes), as_shown=as_shown, frames_fps=frames_fps)
+        listing_cache.listing = ListingConfig(frames_fps=frames_fps)
         try:
             return list_and_write()
         except UserError:
@@ -146,7 +146,7 @@ def ingest(
                 raise
 
         # The first attempt failed, and may have missed footage in archives or other shapes. Try again with those.
-        listing_cache.listing = ListingConfig(all_shapes=True, as_shown=as_shown, frames_fps=frames_fps)
+        listing_cache.listing = ListingConfig(frames_fps=frames_fps)
         return list_and_write()
 
 
