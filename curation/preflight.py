@@ -32,7 +32,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
-from faceloom import revisions
+from faceloom import __version__, revisions
 from faceloom.config import differences
 from faceloom.curation.additions import Additions, additions
 from faceloom.curation.character.faces import FULL_RANGE_FILE, MTCNN_FILES
@@ -79,7 +79,14 @@ from faceloom.curation.planning.worker_memory import (
 )
 from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS, own_statistics
 from faceloom.curation.rules.table import RULES, rules_under
-from faceloom.curation.stored_settings import DECLARATIONS, as_begun, read_weight_versions, store_config
+from faceloom.curation.stored_settings import (
+    DECLARATIONS,
+    as_begun,
+    has_former_algorithms,
+    migrate,
+    read_weight_versions,
+    store_config,
+)
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.advice import Suggestion
@@ -93,11 +100,13 @@ from faceloom.shards.dataset import (
     NEXT_RECORD_NAME,
     RECORD_NAME,
     DatasetRecord,
+    LaterRun,
     ManifestSummary,
     Revision,
     ledger_path,
 )
 from faceloom.shards.decisions.places import list_committed_parts
+from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
 from faceloom.shards.side_tables import captions, relations
 from faceloom.shards.side_tables.receipts import KeptOut, kept_out
@@ -156,6 +165,8 @@ class CurationPlan:
     """The manifest as the user passed it, before pieces and revisions were applied."""
     lacking: tuple[str, ...] = ()
     """One message per missing model, with how to get it. A plan with such messages can be shown, but not run."""
+    later_run: LaterRun | None = None
+    """What the remaining blocks are recorded as, if the dataset was begun with other algorithms."""
 
     @property
     def original_manifest(self) -> Manifest:
@@ -308,20 +319,29 @@ def prepare_plan(
     fingerprints = (
         compute_fingerprints(config)
         if not missing_model_messages
-        else dict(old_record.fingerprints if old_record else {})
+        else dict(old_record.latest_run.fingerprints if old_record else {})
     )
-    config_tree = _dump_recorded_config(config, all_statistics=all_statistics)
+    run = describe_run(config, fingerprints, all_statistics=all_statistics)
     record = DatasetRecord(
         complete=False,
-        config=config_tree,
-        config_fingerprint=fingerprint(config=_drop_listing_section(config_tree), fields=fingerprints),
-        fingerprints=fingerprints,
+        config=run.config,
+        config_fingerprint=run.config_fingerprint,
+        fingerprints=run.fingerprints,
         licences=_list_licences(manifest, num_clips, taken_down),
         manifest=ManifestSummary.of(manifest.sha256, num_clips, clips_per_block),
         revisions=all_revisions,
     )
     if old_record is not None:
-        _refuse_other_run(old_record, record, out)
+        _refuse_other_run(update_to_present_algorithms(old_record, config, fingerprints), record, out)
+
+    # A dataset that has blocks of other algorithms goes on describing the run that began it.
+    is_later_run = (
+        old_record is not None
+        and has_former_algorithms(old_record.config)
+        and (is_complete or list_committed_parts(out))
+    )
+    if old_record is not None and is_later_run:
+        record = _adopt_first_run(record, old_record)
 
     # Find the clips that are new to the dataset, and divide them into blocks.
     if earlier and _can_reuse_additions(earlier, pieces, old_record):
@@ -355,6 +375,10 @@ def prepare_plan(
     ):
         _refuse_lost_blocks(out, old_record, committed_blocks)
     _check_committed_fragments(out, committed_blocks, record, earlier, old_record if is_complete else None)
+    pending_blocks = set(range(record.manifest.blocks)) - committed_blocks
+    later_run = run if is_later_run and pending_blocks else None
+    if later_run is not None:
+        record = record.with_run(later_run, pending_blocks)
 
     # Until all clips that are added to a complete dataset are processed, readers must see it as it was. So the new
     # record goes into a separate file.
@@ -387,7 +411,7 @@ def prepare_plan(
             revision=revision,
             continues=True,
         )
-    return replace(plan, lacking=missing_model_messages)
+    return replace(plan, lacking=missing_model_messages, later_run=later_run)
 
 
 def _load_record_to_continue(out: Path) -> tuple[bool, DatasetRecord | None]:
@@ -424,9 +448,44 @@ def _check_models(
     return missing_model_messages
 
 
-def _dump_recorded_config(config: CurationConfig, *, all_statistics: bool) -> dict[str, Any]:
-    """Return the configuration as a record holds it: with the added measures, but without storage, pools and devices."""
-    return store_config(config) | {"run": {"block_clips": config.run.block_clips, "all_statistics": all_statistics}}
+def describe_run(config: CurationConfig, fingerprints: Mapping[str, str], *, all_statistics: bool) -> LaterRun:
+    """Return what a record stores about a run of this version with ``config``, without its blocks."""
+    tree = store_config(config) | {"run": {"block_clips": config.run.block_clips, "all_statistics": all_statistics}}
+    return LaterRun(
+        version=__version__,
+        config=tree,
+        config_fingerprint=fingerprint(config=_drop_listing_section(tree), fields=fingerprints),
+        fingerprints=fingerprints,
+    )
+
+
+def update_to_present_algorithms(
+    record: DatasetRecord, config: CurationConfig, fingerprints: Mapping[str, str]
+) -> DatasetRecord:
+    """Return a dataset's record with the settings and fingerprints that a run must have in order to write to it.
+
+    Args:
+        config: The settings of the planned run.
+        fingerprints: Its fingerprints. They replace those that differ only because the algorithms do.
+    """
+    latest = record.latest_run
+    expected = dict(latest.fingerprints)
+    if has_former_algorithms(latest.config) and fingerprints != expected:
+        # The group `video` covers all filters, so the caller compares settings and measures instead. The group
+        # `landmarks` can be computed as it was, which shows whether its models are the same.
+        expected["video"] = fingerprints["video"]
+        if expected["landmarks"] == _fingerprint_landmarks(config, latest.config["census"]):
+            expected["landmarks"] = fingerprints["landmarks"]
+    return record.model_copy(update={"config": {**record.config, **migrate(latest.config)}, "fingerprints": expected})
+
+
+def _adopt_first_run(record: DatasetRecord, old_record: DatasetRecord) -> DatasetRecord:
+    """Return ``record`` with the settings, fingerprints and later runs of ``old_record``, apart from a changed listing."""
+    tree = dict(old_record.config)
+    if migrate(tree)["listing"] != record.config["listing"]:
+        tree["listing"] = record.config["listing"]
+    kept_fields = {name: getattr(old_record, name) for name in ("config_fingerprint", "fingerprints", "runs")}
+    return record.model_copy(update={"config": tree, **kept_fields})
 
 
 def _can_reuse_additions(earlier: CurationPlan, pieces: SplitManifest | None, old_record: DatasetRecord | None) -> bool:
@@ -516,6 +575,11 @@ def _load_reusable_lengths(out: Path, old_record: DatasetRecord | None, *, is_re
 def _drop_listing_section(config: Mapping[str, Any]) -> dict[str, Any]:
     """Return a recorded configuration without the section ``listing``, on which no clip's outcome depends."""
     return {section: settings for section, settings in config.items() if section != "listing"}
+
+
+def list_setting_changes(old_tree: Mapping[str, Any], new_tree: Mapping[str, Any]) -> list[str]:
+    """List the differences between two recorded configurations that would change a clip's outcome."""
+    return differences(_drop_listing_section(old_tree), _drop_listing_section(new_tree))
 
 
 def _map_block_sizes(summary: ManifestSummary) -> dict[int, int]:
@@ -891,7 +955,6 @@ def compute_fingerprints(config: CurationConfig) -> dict[str, str]:
     }
     network = NETWORKS.get(config.identity_check.model)
     recogniser_hash = None if network is None else file_sha256(user_path(network.file, MODEL_KEY))
-    smirk_fingerprint = load_smirk("landmarks.backend").fingerprint if config.landmarks.backend == "smirk" else None
     runtime_settings = config.landmarks.model_dump(mode="json", include={"runtime"})  # This is empty by default.
 
     # `revisions` holds the version numbers of the code that produces each group. They are unrelated to a dataset's
@@ -907,17 +970,22 @@ def compute_fingerprints(config: CurationConfig) -> dict[str, str]:
             **{key: tree[key] for key in tree.keys() & {DECLARATIONS}},
             **runtime_settings,
         ),
-        "landmarks": fingerprint(
-            version=revisions.LANDMARKS,
-            census=selection_settings["census"],
-            face_landmarker=landmarker_hash,
-            smirk=smirk_fingerprint,
-            **runtime_settings,
-        ),
+        "landmarks": _fingerprint_landmarks(config, tree["census"]),
         **flow_fingerprint(config.flow),
         "face": fingerprint(version=revisions.FACE, template="facexlib-512", face_landmarker=landmarker_hash),
         **tokens_fingerprint(config.face),
     }
+
+
+def _fingerprint_landmarks(config: CurationConfig, stored_census: Mapping[str, Any]) -> str:
+    """Return the fingerprint of the landmarks, given the section ``census`` as a record stores it."""
+    return fingerprint(
+        version=revisions.LANDMARKS,
+        census=stored_census,
+        face_landmarker=sha256_of("face_landmarker"),
+        smirk=load_smirk("landmarks.backend").fingerprint if config.landmarks.backend == "smirk" else None,
+        **config.landmarks.model_dump(mode="json", include={"runtime"}),
+    )
 
 
 def flow_fingerprint(config: FlowConfig) -> dict[str, str]:
@@ -966,6 +1034,7 @@ def refuse_name_clashes(config: CurationConfig) -> None:
     rule_names = [rule.name for rule in rules_under(config)]
     column_names = [
         *LEDGER_SCHEMA.names,
+        MADE_BY_COLUMN,
         *relations.COLUMNS,
         *captions.COLUMNS,
         *(statistic.name for statistic in own_statistics(config)),
@@ -1111,7 +1180,7 @@ def _refuse_other_run(old_record: DatasetRecord, new_record: DatasetRecord, out:
                 "change, or choose another --out"
             )
 
-    changes = differences(_drop_listing_section(old_record.config), _drop_listing_section(new_record.config))
+    changes = list_setting_changes(old_record.config, new_record.config)
     old_summary = _reset_block_sizes(old_record.manifest)
     new_summary = new_record.manifest
     if (
@@ -1149,7 +1218,7 @@ def _refuse_foreign_fragment(fragment: Path, source: Path | BinaryIO, record: Da
             "again"
         ) from None
     run_fingerprint = metadata.get(b"run", b"").decode()
-    if run_fingerprint != record.config_fingerprint:
+    if run_fingerprint not in (record.config_fingerprint, *(run.config_fingerprint for run in record.runs)):
         raise UserError(
             f"{fragment} was written by a run with another configuration ({run_fingerprint[:12]}, this run has "
             f"{record.config_fingerprint[:12]}); choose another --out"

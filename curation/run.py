@@ -65,7 +65,14 @@ from faceloom.runtime.progress import Progress
 from faceloom.runtime.scheduler.crew import copy_procedure_for_node
 from faceloom.runtime.scheduler.dealer import BlockScheduler
 from faceloom.shards.catalogue.tables import remove_volumes
-from faceloom.shards.dataset import LEDGER_FOLDER, RECORD_NAME, SHARD_FOLDER, TELEMETRY_FOLDER, DatasetRecord
+from faceloom.shards.dataset import (
+    LEDGER_FOLDER,
+    PRECUT_FOLDER,
+    RECORD_NAME,
+    SHARD_FOLDER,
+    TELEMETRY_FOLDER,
+    DatasetRecord,
+)
 from faceloom.shards.decisions.places import list_committed_parts
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.photos import PHOTO_OUTCOME_LABEL, PHOTO_RULE
@@ -73,7 +80,7 @@ from faceloom.shards.side_tables.analysis import list_analysis_folders, remove_u
 from faceloom.shards.side_tables.receipts import kept_out
 from faceloom.shards.side_tables.signatures import SIGNATURE_FOLDER
 from faceloom.storage.urls import is_remote
-from faceloom.storage.whole_files import remove_temporaries
+from faceloom.storage.whole_files import remove_folder, remove_temporaries
 
 if TYPE_CHECKING:
     from faceloom.exports.clips.precutting import Precutter
@@ -108,7 +115,7 @@ class Runner:
         self.plan = plan
         self.reused = ReuseTally()
         self._precutter = precutter
-        self.earlier = earlier and earlier.for_build(plan.record.fingerprints)
+        self.earlier = earlier and earlier.for_build((plan.later_run or plan.record).fingerprints)
         self._sizes = sizes
         self.watch = Watch("curate", lease_for_writing(plan.out, "curate"), plan.out, report)
         """Holds the lease and displays the progress. Its ``check`` raises if another driver has taken over."""
@@ -157,6 +164,8 @@ class Runner:
         remove_temporaries(plan.out)
         self._remove_unfinished_writes()
         remove_uncommitted(plan.out, set(list_committed_parts(plan.out)))
+        if plan.later_run and not (plan.before and plan.before.runs):
+            remove_folder(plan.out / PRECUT_FOLDER)  # Former algorithms have cut these clips.
         # An abandoned run had more blocks than this one, so not all of its unfinished files would be overwritten.
         if plan.before and plan.before.manifest.blocks > plan.record.manifest.blocks:
             from faceloom.shards.repair.discarding import remove_unfinished_blocks
@@ -319,13 +328,20 @@ class Runner:
         self._attempted.add(block)
 
     @cached_property
-    def output(self) -> tuple[str, CurationConfig, str, str | None]:
-        """What a writer needs of the plan: the folder, the settings, and the fingerprints of the run and the face
-        encoder.
+    def output(self) -> tuple[str, CurationConfig, str, str | None, str | None]:
+        """What a writer needs of the plan: the folder, the settings, the fingerprints of the run and the face encoder,
+        and the version to store in the ledger, if any.
         """
         plan = self.plan
-        encoder_fingerprint = plan.record.fingerprints.get("face_tokens")
-        return str(plan.out.absolute()), plan.config, plan.record.config_fingerprint, encoder_fingerprint
+        run = plan.later_run or plan.record
+        made_by = plan.later_run.version if plan.later_run else None
+        return (
+            str(plan.out.absolute()),
+            plan.config,
+            run.config_fingerprint,
+            run.fingerprints.get("face_tokens"),
+            made_by,
+        )
 
     @cached_property
     def installation(self) -> str:
@@ -397,7 +413,7 @@ class Runner:
             UserError: If another driver has taken over the lease. Nothing is written then.
         """
         self.watch.check()
-        root, config, run_fingerprint, encoder_fingerprint = self.output
+        root, config, run_fingerprint, encoder_fingerprint, made_by = self.output
         decisions, samples = _drop_duplicate_windows([*map(self._tag_with_installation, decisions)], samples)
 
         # With `face.per=shot`, all samples of one person in one shot get the face tokens of the first. The writer
@@ -414,9 +430,6 @@ class Runner:
         statistics = own_statistics(config)
         texts = own_texts(config)
 
-        # A dataset that was begun without this statistic continues without its column.
-        omitted_columns = () if config.has_expression_strength else ("expression_strength",)
-
         def call_writer(writer: Callable[..., Any], is_first_attempt: bool) -> Any:
             return writer(
                 root,
@@ -428,7 +441,7 @@ class Runner:
                 statistics,
                 texts,
                 add_tokens,
-                omitted_columns,
+                made_by,
                 is_first_attempt,
                 describe,
             )

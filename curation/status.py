@@ -122,6 +122,10 @@ class Status:
         # A repacked dataset has no manifest; its record counts samples instead of clips.
         return rows if self.record.repacked else manifest_rows(rows)
 
+    def _list_blocks_by_version(self) -> dict[str, list[int]]:
+        """Return the blocks of each version, if a later one has written to the dataset with other algorithms."""
+        return self.record.list_blocks_by_version() if any(run.blocks for run in self.record.runs) else {}
+
     def as_json(self) -> dict[str, Any]:
         """Return the status as ``--json`` prints it.
 
@@ -143,6 +147,7 @@ class Status:
             "time": self.time.as_json(),
             "blocks": {"all": self.record.manifest.blocks, "committed": self.blocks},
             **self.record.model_dump(mode="json", include={"history"}),
+            **({"made_by": blocks} if (blocks := self._list_blocks_by_version()) else {}),
             "drivers": [
                 {"at_work": driver.at_work, "seen_s": round(driver.seen_s, 1), **asdict(driver.holder)}
                 for driver in self.drivers
@@ -177,9 +182,12 @@ class Status:
             lines.append(f"photos: {', '.join(photo_texts)}")
         if self._table and (note := self._table.describe_training_subset()):
             lines.append(note)
+        if blocks_by_version := self._list_blocks_by_version():
+            counts = (f"{version} ({pluralize(len(blocks), 'block')})" for version, blocks in blocks_by_version.items())
+            lines.append(f"made by: {', '.join(counts)}")
 
         # `history` lists the changes since the dataset was first complete, each with the signed change in the numbers
-        # of samples and of replaced rows. `_id` stays the same through these changes.
+        # of samples and of replaced rows. `id` stays the same through these changes.
         if self.record.history:
             lines.append(f"id: {self.record.id}")
         for number, change in [*enumerate(self.record.history, 1)][-_MAX_LISTED_CHANGES:]:

@@ -111,11 +111,6 @@ def has_former_algorithms(tree: Mapping[str, Any]) -> bool:
     )
 
 
-def name_algorithms(tree: Mapping[str, Any]) -> str:
-    """Return the releases whose algorithms a tree stands for. A record does not store the version that began it."""
-    return ("0.5.0 or earlier", "0.6.0", "0.7.0 or later")[tree.get("history", {}).get("fixes", 0)]
-
-
 def _list_sections_with_retired_keys(tree: Mapping[str, Any]) -> list[str]:
     """Return the sections of :data:`_RETIRED` that apply to a tree. Two features have their keys only if they are used."""
     # A declaration has hashes of code only if the measure is a user's own.

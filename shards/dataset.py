@@ -19,7 +19,7 @@ moved into place. Any process that loads the record finishes an interrupted move
 """
 
 import hashlib
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from copy import deepcopy
 from functools import lru_cache
@@ -239,6 +239,24 @@ class TakedownEntry(Record):
         return hashlib.blake2b(clip.encode(), digest_size=8, person=b"removed").hexdigest()
 
 
+class LaterRun(Record):
+    """The blocks that one version has written into a dataset that was begun with other algorithms.
+
+    The thresholds and models are those of the dataset. ``config`` and the fingerprints have the same meaning as in
+    :class:`DatasetRecord`.
+
+    Attributes:
+        version: The version of Faceloom. The ledger has it too, in the column ``made_by``.
+        blocks: The numbers of the run's blocks, including those that it has yet to write.
+    """
+
+    version: str
+    config: Mapping[str, Any]
+    config_fingerprint: str
+    fingerprints: Mapping[str, str]
+    blocks: tuple[int, ...] = ()
+
+
 class DatasetRecord(SealedRecord):
     """The content of ``dataset.json``. Its checksum identifies a complete dataset, including the bytes of its tars.
 
@@ -270,7 +288,7 @@ class DatasetRecord(SealedRecord):
     since.
     """
     removals: tuple[TakedownEntry, ...] = Field((), exclude_if=lambda removals: not removals)
-    """The takedowns, and the repairs that removed samples, oldest first. Released versions recorded none."""
+    """The takedowns, and the repairs that removed samples, oldest first. Early versions recorded none."""
     has_next: bool = Field(False, exclude_if=lambda has_next: not has_next)
     """Whether the files in ``next/`` take precedence over those with the same names. See
     :mod:`faceloom.storage.replacing`.
@@ -282,7 +300,44 @@ class DatasetRecord(SealedRecord):
     restored: tuple[str, ...] = Field((), exclude_if=lambda restored: not restored)
     """The ids of replaced rows that count again."""
     history: tuple[_Change, ...] = Field((), exclude_if=lambda history: not history)
-    """The changes since the dataset was first complete, oldest first. Released versions recorded none."""
+    """The changes since the dataset was first complete, oldest first. Early versions recorded none."""
+    runs: tuple[LaterRun, ...] = Field((), exclude_if=lambda runs: not runs)
+    """The runs that have written blocks with newer algorithms, oldest first. The other blocks are those of the run that
+    began the dataset, which ``config`` and the fingerprints describe.
+    """
+
+    @property
+    def begun_by(self) -> str:
+        """The versions with whose algorithms the dataset was begun. A record does not store the exact one."""
+        return ("0.5.0 or earlier", "0.6.0", "0.7.0 or later")[self.config.get("history", {}).get("fixes", 0)]
+
+    @property
+    def latest_run(self) -> "LaterRun | DatasetRecord":
+        """The last of ``runs``, or this record, which describes the first run."""
+        return self.runs[-1] if self.runs else self
+
+    def list_blocks_by_version(self) -> dict[str, list[int]]:
+        """Return the numbers of the blocks that each version has made, beginning with :attr:`begun_by`."""
+        version_by_block = {block: run.version for run in self.runs for block in run.blocks}
+        blocks_by_version: dict[str, list[int]] = {self.begun_by: []}
+        for block in range(self.manifest.blocks):
+            blocks_by_version.setdefault(version_by_block.get(block, self.begun_by), []).append(block)
+        return {version: blocks for version, blocks in blocks_by_version.items() if blocks}
+
+    def with_run(self, run: LaterRun, blocks: Collection[int]) -> "DatasetRecord":
+        """Return a copy of this record in which ``run`` has made ``blocks``, besides those that it had made before."""
+        remaining_blocks = set(range(self.manifest.blocks)) - set(blocks)
+        own_blocks = set(blocks)
+        other_runs = []
+        for listed_run in self.runs:
+            kept_blocks = remaining_blocks.intersection(listed_run.blocks)
+            if (listed_run.version, listed_run.config_fingerprint) == (run.version, run.config_fingerprint):
+                own_blocks |= kept_blocks
+            elif kept_blocks:
+                other_runs.append(listed_run.model_copy(update={"blocks": tuple(sorted(kept_blocks))}))
+        return self.model_copy(
+            update={"runs": (*other_runs, run.model_copy(update={"blocks": tuple(sorted(own_blocks))}))}
+        )
 
     @property
     def id(self) -> str:
@@ -292,7 +347,7 @@ class DatasetRecord(SealedRecord):
     @property
     def checksum_before_history(self) -> str | None:
         """The checksum that the dataset had before the first change in ``history``, or None if no change is recorded."""
-        # Each change appends to both tuples, but `continues` may reach further back, because released versions kept no
+        # Each change appends to both tuples, but `continues` may reach further back, because early versions kept no
         # history. So the position is counted from the end.
         return self.continues[-len(self.history) :][0] if self.history and self.continues else None
 

@@ -288,6 +288,12 @@ def _iter_description_lines(root: Path, record: DatasetRecord, people: pa.Table)
         "This reads the base layer only. To read flow, face tokens and latents that were added later, use "
         "`faceloom.open`.\n"
     )
+    if record.runs:
+        versions = ", ".join(dict.fromkeys([record.begun_by, *(run.version for run in record.runs)]))
+        yield (
+            f"The samples were made with the algorithms of several versions of Faceloom ({versions}). The column "
+            "`made_by` of `faceloom.open` and `faceloom audit sql` gives each sample's.\n"
+        )
     yield from _describe_arrays(root)
 
     # ``read_barred`` returns the replaced and the dropped samples, to which ``read_left_out`` adds the others that

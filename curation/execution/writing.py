@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from functools import lru_cache, partial
 from typing import Any, NamedTuple
 
+import pyarrow as pa
 import ray
 
 from faceloom.curation.cutting.shared_tokens import EncodedFields
@@ -23,6 +24,7 @@ from faceloom.curation.rules.statistics import Statistic
 from faceloom.runtime.engine import WRITER_OPTIONS
 from faceloom.runtime.nodes.roster import refuse_unchecked_node
 from faceloom.shards.dataset import LEDGER_FOLDER, LayerFile, ledger_path
+from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN
 from faceloom.shards.format.writer import write_layer
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.side_tables.analysis import ClipTables, remove_analysis, write_analysis
@@ -73,7 +75,7 @@ def write_block_files(
     added_statistics: Sequence[Statistic] = (),
     text_columns: Mapping[str, str] | None = None,
     add_tokens: Callable[..., Iterator[tuple[str, EncodedFields]]] | None = None,
-    omitted_columns: Sequence[str] = (),
+    made_by: str | None = None,
     is_first_attempt: bool = False,
     describe: CaptionFunction | None = None,
 ) -> WrittenBlock:
@@ -90,7 +92,7 @@ def write_block_files(
         add_tokens: If samples share face tokens, a function like
             :func:`faceloom.curation.cutting.shared_tokens.iter_samples_with_tokens` that takes the sample ids and a
             function to fetch a sample.
-        omitted_columns: The ledger columns that this dataset does not have.
+        made_by: The version to store in each row, if the dataset was begun with other algorithms.
         is_first_attempt: Whether no earlier attempt has left files of this block, so that none need be removed.
         describe: Returns the caption of a sample. If None, no captions are written.
     """
@@ -126,11 +128,8 @@ def write_block_files(
                 captions[key] = caption
 
     # The fragment is written last but serialised first, because the analysis records its checksum.
-    fragment = serialise_table(
-        build_fragment_table(decisions, run_fingerprint, added_statistics, text_columns).drop_columns(
-            list(omitted_columns)
-        )
-    )
+    rows = build_fragment_table(decisions, run_fingerprint, added_statistics, text_columns)
+    fragment = serialise_table(rows.append_column(MADE_BY_COLUMN, pa.repeat(made_by, len(rows))) if made_by else rows)
 
     # `attempts` sets how each transfer to remote storage is retried. It does not repeat this block.
     with attempts(storage):

@@ -12,6 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom import __version__
 from faceloom.curation.accounting.words import describe_rejection
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Manifest
@@ -21,11 +22,20 @@ from faceloom.curation.stored_settings import kept_defaults
 from faceloom.host.messages.plural import pluralize
 from faceloom.host.messages.terminal import escape_unprintable
 from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.schema import HEIGHT
 from faceloom.shards.side_tables.receipts import PERSON_COLUMNS, KeptOut
 
 _MAX_NAMED_SOURCES = 10
 """The number of withheld sources that a note names."""
+
+
+def describe_later_run(out: Path, record: DatasetRecord) -> str:
+    """Return the note for a run that writes to a dataset that was begun with former algorithms."""
+    return (
+        f"{out} was started with the algorithms of version {record.begun_by}; its finished samples stay, and new ones "
+        f"get those of version {__version__}. To redo all of them, build into a new folder with --reuse"
+    )
 
 
 def plan_notes(plan: CurationPlan, given: CurationConfig) -> Iterator[str]:
@@ -36,6 +46,8 @@ def plan_notes(plan: CurationPlan, given: CurationConfig) -> Iterator[str]:
     """
     if former_defaults := kept_defaults(given, plan.config):
         yield f"{plan.out} was started with different defaults, which still apply to it: {', '.join(former_defaults)}"
+    if plan.later_run is not None:
+        yield describe_later_run(plan.out, plan.record)
 
     # `refused` counts the manifest's clips that a takedown keeps out.
     if plan.additions is not None and plan.additions.refused:

@@ -15,22 +15,31 @@ from itertools import chain
 from pathlib import Path
 
 from faceloom.curation.config import CurationConfig, with_measures
-from faceloom.curation.ledger import write_fragment, write_telemetry
+from faceloom.curation.ledger import read_fragments, write_fragment, write_telemetry
 from faceloom.curation.manifest.clips import Clip, Manifest, open_manifest, write_manifest
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.planning.model_files import fetch_large_models, weights
-from faceloom.curation.preflight import CurationPlan, PoolSizes, compute_fingerprints, pool_sizes
+from faceloom.curation.planning.notes import describe_later_run
+from faceloom.curation.preflight import (
+    CurationPlan,
+    PoolSizes,
+    compute_fingerprints,
+    describe_run,
+    list_setting_changes,
+    pool_sizes,
+    update_to_present_algorithms,
+)
 from faceloom.curation.repair.blocks import DamagedBlock, load_damaged_blocks
 from faceloom.curation.rules.statistics import own_statistics, own_texts
 from faceloom.curation.run import Runner
-from faceloom.curation.stored_settings import as_begun, recorded_config
+from faceloom.curation.stored_settings import as_begun, has_former_algorithms, recorded_config
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize
 from faceloom.host.messages.terminal import escape_unprintable
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.progress import Progress
-from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
+from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, LaterRun, ledger_path
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.writer import write_layer
 from faceloom.shards.layers import layer_command, layer_ledger_path, layer_names
@@ -70,7 +79,14 @@ def repair_blocks(
     # Apply the defaults with which the dataset was begun, and attach its measures (plug-ins that score samples). The
     # fingerprints identify the weights, settings and code that made the samples.
     fetch_large_models(config := with_measures(as_begun(config, record.config)))
-    if compute_fingerprints(config) != record.fingerprints:
+    all_statistics = record.config["run"]["all_statistics"]
+    config = config.model_copy(
+        update={"run": config.run.model_copy(update={"block_clips": record.config["run"]["block_clips"]})}
+    )
+    run = describe_run(config, compute_fingerprints(config), all_statistics=all_statistics)
+    later_run = run if has_former_algorithms(record.config) else None
+    expected = update_to_present_algorithms(record, config, run.fingerprints)
+    if run.fingerprints != expected.fingerprints or (later_run and list_setting_changes(expected.config, run.config)):
         raise UserError(
             f"{root} is damaged, but was built with different settings; to repair it, run the command that built it"
         )
@@ -86,18 +102,26 @@ def repair_blocks(
             chain.from_iterable(block.clips for block in blocks.values()), file := current().scratch.file(".parquet")
         )
         intact_parts = frozenset(range(record.manifest.blocks)) - {*parts}
-        all_statistics = record.config["run"]["all_statistics"]
-        plan = CurationPlan(config, open_manifest(file), root, None, all_statistics, record, intact_parts, ())
+        plan = CurationPlan(
+            config, open_manifest(file), root, None, all_statistics, record, intact_parts, (), later_run=later_run
+        )
         _RepairRunner(plan, pool_sizes(config.run, connect(address), config), report, blocks).run()
     else:
         with lease_for_writing(root, "curate"):
-            _rebuild_and_swap(root, record, blocks, lambda: None)
+            _rebuild_and_swap(root, record, blocks, lambda: None, None)
 
     lines = [f"repaired {format_block_list(parts)} from the footage"]
 
     # The record (``dataset.json``) lists the hashes of the blocks. A layer that has no fragment for a rebuilt block
     # must be completed by the command that made it.
-    if DatasetRecord.load(root) != record:
+    if (new_record := DatasetRecord.load(root)) != record:
+        if later_run is not None:
+            lines.append(f"note: {describe_later_run(root, new_record)}")
+        if lost_ids := _list_lost_samples(root, blocks):
+            lines.append(
+                f"note: this version did not keep {pluralize(len(lost_ids), 'sample')} of the damaged blocks: "
+                f"{_join_abridged(lost_ids)}"
+            )
         lines.append(
             "note: the repaired files are not byte-identical to the originals, so the dataset has a new checksum"
         )
@@ -152,7 +176,7 @@ class _RepairRunner(Runner):
 
         The base class calls this while it holds the lease. Its ``process_blocks`` curates what :meth:`blocks` returns.
         """
-        _rebuild_and_swap(self._root, self.plan.record, self._damaged, self.process_blocks)
+        _rebuild_and_swap(self._root, self.plan.record, self._damaged, self.process_blocks, self.plan.later_run)
 
     def blocks(self) -> Iterator[tuple[int, list[Clip]]]:
         """Return the part number and the clips of each damaged block that has clips to curate."""
@@ -160,13 +184,18 @@ class _RepairRunner(Runner):
 
 
 def _rebuild_and_swap(
-    root: Path, record: DatasetRecord, blocks: Mapping[int, DamagedBlock], curate_clips: Callable[[], None]
+    root: Path,
+    record: DatasetRecord,
+    blocks: Mapping[int, DamagedBlock],
+    curate_clips: Callable[[], None],
+    later_run: LaterRun | None,
 ) -> None:
     """Write the new blocks to ``next/``, and swap them in unless samples were lost. The caller must hold the lease.
 
     Args:
         record: The dataset's record at the time when the repair was planned.
         curate_clips: Writes the blocks that have clips. The others are written here, as empty blocks.
+        later_run: What the new blocks are recorded as, if the dataset was begun with other algorithms.
 
     Raises:
         UserError: If the dataset has changed meanwhile, or if sources are lacking.
@@ -185,7 +214,19 @@ def _rebuild_and_swap(
     }:
         discard_prepared(root)
     _raise_if_sources_lacking(root, lacking_sources)
-    swap_blocks(root, record, list(blocks))
+    swap_blocks(root, record, list(blocks), later_run)
+
+
+def _list_lost_samples(root: Path, blocks: Mapping[int, DamagedBlock]) -> list[str]:
+    """Return the ids of the known samples of damaged blocks that are no samples after the repair."""
+    fragments = read_fragments([ledger_path(root, part) for part in blocks], ["clip_id", "outcome"])
+    kept_ids = {row["clip_id"] for rows in fragments for row in rows.to_pylist() if row["outcome"] == "kept"}
+    former_ids = {
+        clip_id
+        for block in blocks.values()
+        for clip_id in (block.remains.samples or block.remains.sampled) - block.replaced
+    }
+    return sorted(former_ids - kept_ids)
 
 
 def _prepare_empty_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> None:

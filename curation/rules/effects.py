@@ -125,13 +125,6 @@ EFFECTS: tuple[Effect, ...] = (
         "controls where and how the run executes, and does not affect which footage is kept",
     ),
     Effect(
-        # These must precede the entry for `motion`, whose other settings are thresholds.
-        ("motion.own", "motion.measure_noise"),
-        "measurement",
-        "controls whether camera motion and landmark noise count as motion",
-        stale=frozenset({"head_range_deg", "expression_activity", "motion_score"}),
-    ),
-    Effect(
         (
             "video.max_repeated_share",
             "character.max_people",
@@ -166,7 +159,7 @@ EFFECTS: tuple[Effect, ...] = (
         stale=_collect_statistics_from("census", "analysis_fps", "repeated_share"),
     ),
     Effect(
-        ("video.salvage", "video.decomb"),
+        ("video.decomb",),
         "measurement",
         "controls which frames are read, and how",
         stale=_collect_statistics_from("census", "damaged", "combed_share"),
@@ -185,9 +178,6 @@ EFFECTS: tuple[Effect, ...] = (
         only=statistic("duration_s") < (FRAMES - 1) / setting("video.fps"),
     ),
     Effect(("census",), "measurement", "controls which faces are detected", stale=_collect_statistics_from("census")),
-    Effect(("analysis.defer_others",), "sample", "controls how thoroughly people without a sample are analysed"),
-    Effect(("analysis.skip_hopeless",), "sample", "controls how thoroughly shots without a sample are analysed"),
-    Effect(("analysis.compact",), "sample", "controls whether landmarks are rounded, by far less than their noise"),
     Effect(
         ("landmarks.runtime",),
         "measurement",
@@ -220,7 +210,6 @@ EFFECTS: tuple[Effect, ...] = (
     Effect(
         (
             "overlays.find",
-            "overlays.thorough",
             "overlays.probe",
             "overlays.watermarks",
             "weights.laid_text",
@@ -276,20 +265,6 @@ EFFECTS: tuple[Effect, ...] = (
         frozenset(SoundConfig.statistics),
     ),
     Effect(("weights",), "nothing", "affects results only if the dataset has the measure that uses these weights"),
-    Effect(("quality.grading",), "sample", "controls whether the ledger flags samples that look ungraded"),
-    Effect(("quality.judge_exports",), "sample", "controls whether an export excludes clips with repeated frames"),
-    Effect(
-        ("character.own_panel",),
-        "measurement",
-        "controls whether faces in other panels of a split screen count",
-        _collect_statistics_from("census"),
-    ),
-    Effect(
-        ("character.rejoin",),
-        "measurement",
-        "controls which faces are tracked as one person",
-        _collect_statistics_from("census"),
-    ),
     Effect(
         ("quality.repeat_fps",),
         "measurement",
@@ -335,7 +310,6 @@ EFFECTS: tuple[Effect, ...] = (
         "controls how long windows are",
         _collect_statistics_from("window"),
     ),
-    Effect(("history",), "measurement", "controls which fixes apply", _collect_statistics_from("census")),
     Effect(("listing",), "sample", "controls which files count as footage"),
     Effect(("beside",), "sample", "controls whether sidecar files provide a video's caption, licence and URL"),
     Effect(("export.even_steps",), "sample", "controls whether frames of exported clips are interpolated"),
@@ -371,7 +345,6 @@ EFFECTS: tuple[Effect, ...] = (
     Effect(
         (
             "crop.mode",
-            "crop.search",
             "crop.max_above_head",
             "crop.portrait_min_share",
             "crop.portrait_max_share",
@@ -409,7 +382,7 @@ EFFECTS: tuple[Effect, ...] = (
         only=_NUM_AVOIDED_FACES > 0,
     ),
     Effect(
-        ("landmarks.backend", "crop.yuv", "sample_video", "flow", "face"),
+        ("landmarks.backend", "sample_video", "flow", "face"),
         "sample",
         "changes the contents of samples, which would have to be rebuilt, but not which footage is kept",
     ),

@@ -18,9 +18,9 @@ from faceloom.config import leaves, values
 from faceloom.curation.config import CurationConfig
 
 _TILING_SETTINGS = (
-    *(f"character.{name}" for name in ("max_people", "own_panel", "silhouettes", "max_passer_share")),
-    *("overlays.", "window.per_minute", "analysis.skip_hopeless", "bystanders.allow_", "people."),
-    *("character.max_silhouette_share", "crop.search", "crop.max_above_head", "weights.laid_text", "weights.patches"),
+    *(f"character.{name}" for name in ("max_people", "silhouettes", "max_passer_share")),
+    *("overlays.", "window.per_minute", "bystanders.allow_", "people."),
+    *("character.max_silhouette_share", "crop.max_above_head", "weights.laid_text", "weights.patches"),
 )
 """The settings that need ``window.tile`` or ``character.each``, except on clips that come with a face box."""
 _COMPOSITION_SETTINGS = ("crop.min_headroom", "crop.max_off_centre")
@@ -77,7 +77,7 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
     """
     export = config.export
     measures = config.measures
-    is_searched = config.crop.search and export.framing == "auto" and bool(export.sizes)
+    is_searched = export.framing == "auto" and bool(export.sizes)
     return {
         "with window.tile or character.each, as in a build": (
             config.fills_shots,
@@ -93,13 +93,13 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
         ),
         "when export.sizes is set, as it is by --for": (bool(export.sizes), ("crop.mode", "crop.portrait_")),
         "unless crop.mode is portrait or mix": (config.crop.mode in ("wide", "release"), "crop.portrait_"),
-        "on curation without export.sizes": (not export.sizes, ("export.small_size", "crop.search")),
-        "without export.framing=auto": (export.framing != "auto", ("crop.search", *_COMPOSITION_SETTINGS)),
+        "on curation without export.sizes": (not export.sizes, "export.small_size"),
+        "without export.framing=auto": (export.framing != "auto", _COMPOSITION_SETTINGS),
         "on curation without export.sizes, window.tile or character.each, except on manifest entries with a face box": (
             not (export.sizes or config.fills_shots),
             ("export.framing", *_COMPOSITION_SETTINGS),
         ),
-        "on curation without crop.search, export.sizes and export.framing=auto": (not is_searched, "crop.max_above_"),
+        "on curation without export.sizes and export.framing=auto": (not is_searched, "crop.max_above_"),
         "without character.silhouettes": (not config.character.silhouettes, "character.max_silhouette_share"),
         "on clips that are exported for another trainer; try --frames auto": (
             bool(export.seconds),
@@ -113,17 +113,15 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
         "without face.encoder=siglip": (config.face.encoder != "siglip", "face.siglip_model"),
         "with census.detector=blazeface": (config.census.detector == "blazeface", "census.mtcnn_"),
         "with identity_check.model=none": (
-            config.identity_check.model == "none" and not (config.people.find and config.history.fixes >= 2),
+            config.identity_check.model == "none" and not config.people.find,
             "identity_check.min_similarity",
         ),
-        "without edits.find": (not config.edits.find, ("edits.min_", "edits.recheck")),
+        "without edits.find": (not config.edits.find, ("edits.min_", "weights.jumps")),
         "without overlays.find": (config.fills_shots and not config.overlays.find, "overlays."),
         "without occlusion.hands": (not config.occlusion.hands, ("occlusion.max_hand_share", "occlusion.skim")),
-        "without people.find": (not config.people.find, ("people.max_distance", "people.strict", "people.model")),
+        "without people.find": (not config.people.find, ("people.max_distance", "people.model")),
         "without voice.find": (not config.voice.find, "voice."),
-        "without motion.own": (not config.motion.own, "motion.measure_noise"),
         "on curation without --for": (not export.seconds and not export.frames, _EXPORT_CLIP_SETTINGS),
-        "without edits.find and edits.recheck": (not (config.edits.find and config.edits.recheck), "weights.jumps"),
         "without sound.measure or the speaker measure": (
             not (config.sound.measure or "speaker" in measures),
             "weights.lip_sync",

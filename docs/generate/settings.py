@@ -6,8 +6,6 @@ from importlib import import_module
 from itertools import groupby
 from typing import Any
 
-from faceloom.history import HISTORY_ONLY_SETTINGS
-
 from docs.generate.formulas import formula
 from docs.generate.markdown import is_long, table, text
 from faceloom.builder.recipe import BuildRecipe
@@ -79,7 +77,6 @@ def page() -> Iterator[str]:
         if command != "curate":
             yield f"## {command}"
             yield from _of_command(command, model, meanings)
-    yield from ("## Appendix: history", _OF_HISTORY, history)
 
 
 def _value(value: Any) -> str:
@@ -88,11 +85,9 @@ def _value(value: Any) -> str:
 
 
 def _of_curation(meanings: _Meanings) -> Iterator[str]:
-    """The blocks of a user's choices, and last the table of the appendix."""
+    """The tables of the settings of `build` and `curate`."""
     builds = (BuildRecipe().make_config(ClusterHardware([node])) for node in (_NODE, _NODE | {"GPU": 1.0}))
-    on_cpus, on_gpus = (
-        HISTORY_ONLY_SETTINGS | {each.key: each.value for each in settings_of(build)} for build in builds
-    )
+    on_cpus, on_gpus = ({each.key: each.value for each in settings_of(build)} for build in builds)
 
     def row(setting: Setting) -> tuple[str, ...]:
         cpu, gpu = on_cpus[setting.key], on_gpus[setting.key]
@@ -106,15 +101,12 @@ def _of_curation(meanings: _Meanings) -> Iterator[str]:
         return f"`{setting.key}`", build, _value(setting.value), meaning
 
     headings = "setting", "`build`", "`curate`", "meaning"
-    of_steps = list(settings_of(CurationConfig()))
-    choices = (each for each in of_steps if each.key not in HISTORY_ONLY_SETTINGS)
-    for section, settings in groupby(choices, lambda each: each.key.partition(".")[0]):
+    for section, settings in groupby(settings_of(CurationConfig()), lambda each: each.key.partition(".")[0]):
         yield f"### {section}"
         yield table(headings, map(row, settings))
     measures = added_measures({}, list(BUILTIN_MEASURES))
     of_measures = [each for name, measure in measures.items() for each in settings_of(measure, f"measures.{name}.")]
-    yield _defaults([each for each in of_measures if each.key not in HISTORY_ONLY_SETTINGS], meanings, "measures")
-    yield table(headings, (row(each) for each in of_steps + of_measures if each.key in HISTORY_ONLY_SETTINGS))
+    yield _defaults(of_measures, meanings, "measures")
 
 
 def _of_targets() -> str:

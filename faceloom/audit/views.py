@@ -26,6 +26,7 @@ from faceloom.curation.manifest.clips import open_manifest
 from faceloom.errors import UserError
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import LEDGER_FOLDER, SHARD_FOLDER, TELEMETRY_FOLDER, DatasetRecord
+from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN
 from faceloom.shards.index import INDEX_SCHEMA
 from faceloom.shards.query.sample_view import SampleView, list_visible_columns
 from faceloom.shards.side_tables import captions, relations
@@ -37,7 +38,7 @@ from faceloom.storage.whole_files import is_temporary, parquet_source
 BESIDE_LEDGER_TABLE = "beside_ledger"
 """The name of the table with the columns that are stored outside the ledger, and joined to it."""
 _DEFAULT_LEDGER_SCHEMA = pa.schema(
-    [*LEDGER_SCHEMA, *(pa.field(name, pa.string()) for name in relations.COLUMNS + captions.COLUMNS)]
+    [*LEDGER_SCHEMA, *(pa.field(name, pa.string()) for name in (*relations.COLUMNS, *captions.COLUMNS, MADE_BY_COLUMN))]
 )
 """The columns that the table ``ledger`` has even if its files lack them."""
 
@@ -98,7 +99,9 @@ def join_added_columns(
     # the others are appended.
     added_columns = [name for name in list_visible_columns(table, query) if name in table.added_columns]
     stored_columns = tables["ledger"].schema.names
-    replaced_sql = ", ".join(f'b."{name}" AS "{name}"' for name in added_columns if name in stored_columns)
+    replacements = {MADE_BY_COLUMN: f"coalesce(f.{MADE_BY_COLUMN}, '{table.record.begun_by}')"}
+    replacements |= {name: f'b."{name}"' for name in added_columns if name in stored_columns}
+    replaced_sql = ", ".join(f'{value} AS "{name}"' for name, value in replacements.items())
     appended_sql = "".join(f', b."{name}"' for name in added_columns if name not in stored_columns)
     select = (
         f"SELECT f.* REPLACE ({replaced_sql}){appended_sql} FROM fragments f "  # noqa: S608

@@ -217,6 +217,8 @@ def repack(
                 "revisions": (),
                 "unlisted": None,
                 "restored": (),
+                # A repack's parts are not blocks. Its ledger says which run has made each sample.
+                "runs": tuple(run.model_copy(update={"blocks": ()}) for run in record.runs),
             }
             new_dataset = new_datasets[path]
             layer_parts = [(layer, parts) for layer in stored_layers]

@@ -17,6 +17,7 @@ from typing import Literal, get_args
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.arrow.changed_columns import with_columns
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.contents.columns import JOIN_KEY_COLUMNS, PROMPT, ColumnGroup, SideTableCache
@@ -25,7 +26,7 @@ from faceloom.shards.contents.presence import raise_if_files_lost
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions import left_out
 from faceloom.shards.decisions.places import iter_ledger_fragments, list_committed_parts
-from faceloom.shards.format.ledger_columns import NEWER_COLUMNS_SCHEMA
+from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN, NEWER_COLUMNS_SCHEMA
 from faceloom.shards.side_tables import receipts
 
 Scope = Literal["stored", "not_dropped", "training"]
@@ -244,6 +245,9 @@ class SampleTable:
         pending_fragments = []
         num_rows = 0
         for part, fragment in iter_ledger_fragments(self.root, columns, parts):
+            if MADE_BY_COLUMN in columns:
+                versions = _get_column_or_nulls(fragment, NEWER_COLUMNS_SCHEMA.field(MADE_BY_COLUMN))
+                fragment = with_columns(fragment, **{MADE_BY_COLUMN: versions.fill_null(self.record.begun_by)})
             pending_fragments.append(
                 fragment.append_column("part", pa.repeat(pa.scalar(part, pa.int32()), len(fragment)))
             )

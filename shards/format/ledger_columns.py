@@ -13,6 +13,10 @@ TRIED_CUTS_COLUMN = "review_cuts_tried"
 """The column, in a clip's own row, with a JSON object that maps the id of each cut to why it was refused, or to null.
 A clip's own row describes its first sample, and each further sample has another row.
 """
+MADE_BY_COLUMN = "made_by"
+"""The column with the version of Faceloom that made a row. Only the blocks of a record's later ``runs`` store it. For
+the other rows, readers fill in the record's ``begun_by``.
+"""
 STRETCHES_TYPE = pa.list_(
     pa.struct(
         [
@@ -52,7 +56,7 @@ NEWER_COLUMNS_SCHEMA = pa.schema(
         "text_boxes": pa.list_(pa.float32()),
         **dict.fromkeys(("lane", "revision"), pa.int32()),
         "stretches": STRETCHES_TYPE,
-        **dict.fromkeys((CUT_COLUMN, TRIED_CUTS_COLUMN, "failed_with"), pa.string()),
+        **dict.fromkeys((CUT_COLUMN, TRIED_CUTS_COLUMN, "failed_with", MADE_BY_COLUMN), pa.string()),
     }
 )
 """The names and types of the columns that older ledgers may lack. ``docs/reference/format.md`` describes the ledger's

@@ -24,6 +24,7 @@ from faceloom.shards.dataset import (
     NEXT_RECORD_NAME,
     SHARD_FOLDER,
     DatasetRecord,
+    LaterRun,
     ManifestSummary,
     RewrittenPart,
     TakedownEntry,
@@ -50,7 +51,9 @@ def read_prepared_outcomes(root: Path, part: int) -> pa.Table:
     return next(read_ledger_files([ledger_path(root / NEXT_FOLDER, part)], columns, "run the same command again"))
 
 
-def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> DatasetRecord:
+def swap_blocks(
+    root: Path, record: DatasetRecord, parts: Sequence[int], later_run: LaterRun | None = None
+) -> DatasetRecord:
     """Put the prepared blocks ``parts`` in place, and return the dataset's new record.
 
     A block counts as unchanged if it has its old bytes, or if its tar does and its old fragment is intact, which is
@@ -61,6 +64,9 @@ def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> Data
     same gaps where possible. If not, the layers lose the parts whose tars have changed.
 
     The caller must hold the dataset's lease, the lock that keeps other writers out.
+
+    Args:
+        later_run: What the changed blocks are recorded as, if the dataset was begun with other algorithms.
     """
     prepared = root / NEXT_FOLDER
     shards = list(record.shards)
@@ -94,7 +100,7 @@ def swap_blocks(root: Path, record: DatasetRecord, parts: Sequence[int]) -> Data
         gaps = [gap for part in parts_with_new_tar if (gap := find_gaps(root, record, shards[part]))]
         layers, rewritten_layer_parts = _prepare_layers(root, record, parts_with_new_tar, gaps)
         new_record = _make_successor_record(
-            root, record, new_record, outcomes_by_changed_part, [*gaps, *rewritten_layer_parts]
+            root, record, new_record, outcomes_by_changed_part, [*gaps, *rewritten_layer_parts], later_run
         )
 
         # A layer's `base` is the checksum of the dataset that it was made from. One that was up to date gets the new
@@ -149,6 +155,7 @@ def _make_successor_record(
     new_record: DatasetRecord,
     outcomes_by_part: Mapping[int, pa.Table],
     gaps: Sequence[RewrittenPart],
+    later_run: LaterRun | None,
 ) -> DatasetRecord:
     """Return ``new_record`` with the history, clip counts and gaps that make it the successor of ``old_record``.
 
@@ -187,6 +194,8 @@ def _make_successor_record(
     summary = ManifestSummary.of(old_record.manifest.sha256, 0, old_record.manifest.block_clips, new_clip_counts)
     update = {"manifest": summary, "continues": (*old_record.continues, old_record.checksum), "grown_from": grown_from}
     new_record = new_record.model_copy(update=update).with_history_from(old_record, "repair")
+    if later_run is not None:
+        new_record = new_record.with_run(later_run, outcomes_by_part)
 
     # Record the gaps like a takedown (a removal of footage), so that a reader that has already started can continue.
     # `doubtful` would list the samples that may show a removed person.
@@ -210,6 +219,8 @@ def _make_successor_record(
     summary = pending_record.manifest.model_copy(update={"sha256": "", "earlier": earlier_counts, "clips": num_clips})
     grown_from = grown_from | {new_record.checksum: num_blocks}
     update = {"manifest": summary, "continues": (*new_record.continues, new_record.checksum), "grown_from": grown_from}
+    if later_run is not None:
+        pending_record = pending_record.with_run(later_run, outcomes_by_part)
     pending_record.model_copy(update=update).save(root / NEXT_FOLDER, NEXT_RECORD_NAME)
     return new_record
 
