@@ -53,6 +53,9 @@ _RETIRED: Mapping[str, Mapping[str, object]] = {
 }
 """The retired keys of each section, with the values that stand for today's algorithms."""
 
+_EXACT_AUDIO_KEY = "exact_audio"
+"""A constant in a measure's record. Values that were stored without it may have missed the first 20 ms of audio."""
+
 _FORMER_DEFAULTS: Mapping[str, Any] = {
     "census.tiles": 4,
     "continuity.min_sudden_ratio": 0.0,
@@ -93,6 +96,39 @@ def store_section(name: str, section: Section, exclude: set[str] | None = None) 
         exclude: The settings to leave out.
     """
     return section.model_dump(mode="json", exclude=exclude) | dict(_RETIRED.get(name, {}))
+
+
+def store_measure_settings(declaration: MeasureDeclaration, settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings of an added measure as they are stored and hashed, with its retired keys."""
+    # A user's measure, which has hashes of code, may have the name of a packaged one.
+    return dict(settings) | ({} if declaration.code else dict(_RETIRED.get(f"measures.{declaration.name}", {})))
+
+
+def store_declaration(declaration: MeasureDeclaration, settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Return what the record of a measure that was run on a finished dataset stores as its ``declaration``."""
+    stored = declaration.model_dump(mode="json") | {"settings": store_measure_settings(declaration, settings)}
+    return stored if stored.get("vectors") else stored | {_EXACT_AUDIO_KEY: True}
+
+
+def continue_declaration(stored: Mapping[str, Any], begun: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a result of :func:`store_declaration` without the constants that the measure's existing record lacks.
+
+    The values of former algorithms can then be extended, and their record does not pass them off as today's.
+
+    Args:
+        begun: The ``declaration`` in the existing record.
+    """
+    retired = () if stored["code"] else _RETIRED.get(f"measures.{stored['name']}", ())
+    settings = {
+        key: value for key, value in stored["settings"].items() if key not in retired or key in begun["settings"]
+    }
+    continued = {key: value for key, value in stored.items() if key != _EXACT_AUDIO_KEY or key in begun}
+    return continued | {"settings": settings}
+
+
+def read_measure_settings(stored: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings in the ``declaration`` of a measure's record, without its retired keys."""
+    return dict(continue_declaration(stored, {"settings": {}})["settings"])
 
 
 def migrate(tree: Mapping[str, Any]) -> dict[str, Any]:

@@ -39,7 +39,6 @@ from faceloom.curation.motion.statistics import (
     MotionConfig,
     keep_own_motion,
     measure_jitter_cm,
-    own_motion,
     statistics_of_motion,
 )
 from faceloom.landmarks.extract import measured_record
@@ -58,7 +57,7 @@ _HEADINGS = (
         "largest per cm of jitter",
         "the same for the expression",
     ),
-    *("turns that count with guessed noise", "with measured noise"),
+    "turns that count",
 )
 _FRAMES, _TURN_DEG = 36, 10.0
 _IRISES = [468, 473]
@@ -102,22 +101,20 @@ def film(photo: np.ndarray, face: Face, take: Take, random: np.random.Generator)
 
 
 def measure(frames: list[np.ndarray], finder: FaceFinder, canonical: CanonicalFace) -> list[float] | None:
-    """The false head range, both statistics over the jitter, and twice whether a turn counts. None without a face."""
+    """The false head range, both statistics over the jitter, and whether a turn counts. None without a face."""
     if not (found := finder.census(frames[0])):
         return None
     faces, size = list(followed(frames, found[0].box, finder)), frames[0].shape[:2]
     points, blendshapes = np.stack([face.points for face in faces]), np.stack([face.blendshapes for face in faces])
     record, metric = measured_record(points, blendshapes, *size, canonical)
     still = statistics_of_motion(record.pose, mouth_aspect_ratio(points, *size), lip_gap_cm(metric), blendshapes, FPS)
-    jitter_cm, face_px = measure_jitter_cm(metric[:, canonical.basis]), np.median(face_height_px(points, *size))
-    skin, pose = skin_colours(frames[0], found[0], skin_points(canonical)[0])[None], record.pose.copy()
+    jitter_cm, pose = measure_jitter_cm(metric[:, canonical.basis]), record.pose.copy()
     turn = Rotation.from_euler("y", _TURN_DEG / 2 * np.sin(np.linspace(0, 2 * np.pi, len(pose)))[:, None], degrees=True)
     pose[:, :3, :3] = turn.as_matrix() @ pose[:, :3, :3]
-    silent = still | {"lip_gap_range_cm": 0.0}
-    turned = own_motion(silent, pose, face_px, skin), keep_own_motion(silent, pose, jitter_cm)
+    silent = statistics_of_motion(pose, mouth_aspect_ratio(points, *size), np.zeros(len(pose)), blendshapes, FPS)
     return [
         *(still["head_range_deg"], still["head_range_deg"] / jitter_cm, still["expression_activity"] / jitter_cm),
-        *(each["head_range_deg"] >= MotionConfig().min_head_range_deg for each in turned),
+        keep_own_motion(silent, jitter_cm)["head_range_deg"] >= MotionConfig().min_head_range_deg,
     ]
 
 

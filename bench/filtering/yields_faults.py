@@ -31,7 +31,6 @@ CHECKS_OFF = (
     "quality.max_colour_jump=null",
     "character.max_passer_share=null",
     "character.silhouettes=false",
-    "motion.own=false",
 )
 """All at once, because one check often catches what another is for: a passer can look like a wipe."""
 _ONE_CLIP_S, _PASSER_S = 6.0, 7.5  # the second leaves room for a clip after the passer

@@ -75,10 +75,9 @@ class Whisper:
     Args:
         folder: The model's folder, in the format of transformers.
         device: ``cuda`` for the GPU. Any other value selects the CPU.
-        keep_signs: Whether a sign after a space, as in ``50 %``, stays with the word before it.
     """
 
-    def __init__(self, folder: Path, device: str, *, keep_signs: bool = True) -> None:
+    def __init__(self, folder: Path, device: str) -> None:
         import torch
         from transformers import WhisperFeatureExtractor, WhisperForConditionalGeneration
 
@@ -100,7 +99,6 @@ class Whisper:
         self._tokenizer = whisper_folder.load_tokenizer(folder)
         self._languages = whisper_folder.read_language_tokens(folder)
         settings = whisper_folder.read_generation_config(folder)
-        self._keep_signs = keep_signs
         self._end_token = self._get_special_token("endoftext")
         self._suppressed_tokens = [token for token in settings.get("suppress_tokens") or () if token < self._end_token]
         num_layers = model.config.decoder_layers
@@ -242,7 +240,7 @@ class Whisper:
         if spoken_end > start:
             words.append((text, start, spoken_end))
             return True
-        if self._keep_signs and words:
+        if words:
             last_text, last_start, last_spoken_end = words[-1]
             if _CLOSING_SIGN.match(text) or (last_text[-1].isdigit() and _CURRENCY_SIGN.match(text)):
                 words[-1] = last_text + text, last_start, last_spoken_end

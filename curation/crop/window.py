@@ -10,7 +10,7 @@ import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass
 from math import ceil, floor
-from typing import ClassVar, Literal
+from typing import Literal
 
 import cv2
 import numpy as np
@@ -52,15 +52,9 @@ class CropConfig(Section):
     max_off_centre: float = Field(0.27, ge=0, exclude_if=lambda share: share == 0.27)
     """Maximum distance of the face from the centre, as a fraction of the crop's width. It must be met in 90 % of the
     frames, and applies to the framing ``auto``."""
-    search: ClassVar[bool] = True  # RETIRED
-    """Whether to search all scales and positions for the crop that shows the least of other people and of possible
-    overlays. The search never cuts off the head. Requires the framing ``auto`` and ``export.sizes``."""
     max_above_head: float | None = Field(None, gt=0, le=1, exclude_if=lambda share: share is None)
     """Maximum fraction of a crop's height that may be above the head, unless the source video allows no such crop.
-    Requires ``search``."""
-    yuv: ClassVar[bool] = True  # RETIRED
-    """Whether to crop and scale samples in YUV, like exported clips. Converting through RGB is slower, and makes
-    samples one level (of 255) darker than the source video."""
+    Requires the framing ``auto`` and ``export.sizes``."""
 
 
 @dataclass(frozen=True)

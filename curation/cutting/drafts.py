@@ -11,10 +11,8 @@ with which its voice is read. Its ``longer`` is a longer window around it that a
 An *export* is a set of clips for another trainer, which may need more frames or another crop than the sample has.
 """
 
-from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -27,7 +25,7 @@ from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.export_crop import to_sample_crop
 from faceloom.curation.crop.planes import FrameCropper, Picture
-from faceloom.curation.crop.window import CropWindow, render_window
+from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.cutting.videos import SampleVideoCache
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.selection.candidates import Candidate
@@ -100,18 +98,11 @@ def cut_draft(
         window_offsets = frame_indices - window.start
         crop = _sample_crop(window)
         source_indices = sampling.indices[frame_indices]
-        quick = config.sample_video.quick
 
-        # RGB frames are needed for SMIRK, and for a new video unless it is cropped in YUV.
-        frames: Iterable[Picture]
-        if smirk is not None or (earlier_sample is None and not config.crop.yuv):
-            frames, record = shown_frames(
-                reader.frames(source_indices), window.record, window_offsets, crop, smirk, quick
-            )
-        else:
-            record = window.record.frames(window_offsets)
-        if earlier_sample is None and config.crop.yuv:
-            frames = list(FrameCropper(reader, crop, quick).read(source_indices))
+        record = window.record if smirk is None else add_smirk_motion(window.record, reader, source_indices, smirk)
+        record = record.frames(window_offsets)
+        if earlier_sample is None:
+            frames = list(FrameCropper(reader, crop, config.sample_video.quick).read(source_indices))
 
     with clock.step("encode"):
         if earlier_sample is None:
@@ -154,45 +145,20 @@ def video_inputs(window: Candidate, probed: Probe, sampling: Sampling, config: C
         **window.hearing.to_meta(),
         **_make_deinterlacing_meta(probed, *sampling.times_s[frame_indices[[0, -1]]]),
         "settings": config.sample_video.model_dump(mode="json"),
-        **({"yuv": True} if config.crop.yuv else {}),
+        "yuv": True,  # Stored keys without this entry belong to videos that were cropped in RGB.
     }
 
 
-def shown_frames(
-    source: Iterable[np.ndarray],
-    record: LandmarkRecord,
-    at: np.ndarray,
-    crop: CropWindow,
-    smirk: "SmirkEncoder | None",
-    quick: bool = False,
-) -> tuple[np.ndarray, LandmarkRecord]:
-    """Crop a sample's frames and run SMIRK on the uncropped ones, in a single pass.
+def add_smirk_motion(
+    record: LandmarkRecord, reader: FrameReader, source_indices: np.ndarray, smirk: "SmirkEncoder"
+) -> LandmarkRecord:
+    """Run SMIRK on the uncropped frames of a window, and return the window's landmarks with its parameters.
 
     Args:
-        source: The uncropped frames: all frames of the window, and then the last one repeated as padding.
-        record: The landmarks of the window.
-        at: The position within the window of each frame of ``source``.
-        smirk: The SMIRK encoder, or None to skip it. It does not see the padding.
-        quick: Shrink the frames in a quicker way, which gives other bytes (the setting ``sample_video.quick``).
-
-    Returns:
-        The cropped frames, and their landmarks with SMIRK's parameters if it ran. Both include the padding.
+        source_indices: The numbers of the sample's frames in the source. SMIRK does not see the padding at their end.
     """
-    cropped_frames: list[np.ndarray] = []
-
-    def crop_while_iterating() -> Iterator[np.ndarray]:
-        for frame in source:
-            cropped_frames.append(render_window(frame, crop, quick))
-            yield frame
-
-    frames = crop_while_iterating()
-    if smirk is not None:
-        motion = smirk.encode(islice(frames, len(record)), record.points, record.found)
-        record = replace(record, smirk=motion)
-
-    # Crop the frames that SMIRK did not consume.
-    deque(frames, maxlen=0)
-    return np.stack(cropped_frames), record.frames(at)
+    frames = reader.frames(source_indices[: len(record)])
+    return replace(record, smirk=smirk.encode(frames, record.points, record.found))
 
 
 def draft_of(
@@ -288,10 +254,10 @@ def _assemble_draft(
         "audio": audio_status,
         **window.hearing.to_meta(),
     }
-    if config.face.open_eyes:
-        # Measure the landmarks as they are stored, after quantisation.
-        opening = measure_eye_opening(dequantise(quantise(record.points)), (probed.width, probed.height))
-        meta[EYES_OPEN_KEY] = bool((opening[record.found] >= SHUT_EYE_THRESHOLD).any())
+
+    # Measure the landmarks as they are stored, after quantisation.
+    opening = measure_eye_opening(dequantise(quantise(record.points)), (probed.width, probed.height))
+    meta[EYES_OPEN_KEY] = bool((opening[record.found] >= SHUT_EYE_THRESHOLD).any())
     if window.hearing.from_file and probed.audio_file is not None:
         meta["audio_file_bytes"] = Path(probed.audio_file.path).stat().st_size
 
@@ -343,8 +309,7 @@ def _assemble_draft(
         if boxes:
             meta[f"{kind}_xyxy"] = [[round(side) for side in (box.x0, box.y0, box.x1, box.y1)] for box in boxes]
 
-    # This is the source's rate of distinct frames, without repeated ones. It is infinite if it is unknown, or if
-    # ``quality.judge_exports`` is off.
+    # This is the source's rate of distinct frames, without repeated ones. It is infinite if it is unknown.
     if np.isfinite(full_window.pictures_per_s):
         meta["pictures_per_s"] = round(full_window.pictures_per_s, 3)
 

@@ -28,7 +28,6 @@ from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.face_tokens.encoder import (
     FaceEncoder,
     align_face,
-    choose_frame,
     choose_open_eyes_frame,
     face_encoder,
     fetch_encoder,
@@ -205,8 +204,8 @@ def finish(
             statistics |= flow_statistics
 
     with clock.step("identity"):
-        meta["face_frame"] = _choose_identity_frame(draft, "face", config)
-        meta["reference_frame"] = _choose_identity_frame(draft, "reference", config)
+        meta["face_frame"] = _choose_identity_frame(draft, "face")
+        meta["reference_frame"] = _choose_identity_frame(draft, "reference")
 
         # To save passes of the encoder, samples of one person in one shot may share tokens. This key then names the
         # sample that computes them.
@@ -238,10 +237,8 @@ def finish(
     return fields | {"meta.json": encode_field("meta.json", meta)}
 
 
-def _choose_identity_frame(draft: Draft, purpose: str, config: CurationConfig) -> int:
-    """Return the index of a pseudo-random frame that shows the face well.
-
-    Frames with open eyes are preferred if ``face.open_eyes`` is on.
+def _choose_identity_frame(draft: Draft, purpose: str) -> int:
+    """Return the index of a pseudo-random frame that shows the face well, with open eyes if possible.
 
     Args:
         purpose: ``"face"`` or ``"reference"``. Together with the clip id, it seeds the choice.
@@ -250,8 +247,6 @@ def _choose_identity_frame(draft: Draft, purpose: str, config: CurationConfig) -
     valid_frames = slice(draft.meta["n_valid"])
     yaw = head_pose_deg(decode_field("pose.npy", draft.fields["pose.npy"]))[valid_frames, 0]
     face_found = np.array(meta["found"])[valid_frames]
-    if not config.face.open_eyes:
-        return choose_frame(meta["clip_id"], purpose, face_found, yaw)
     points = dequantise(decode_field(_LANDMARKS_FIELD, draft.fields[_LANDMARKS_FIELD])[valid_frames])
     return choose_open_eyes_frame(
         meta["clip_id"], purpose, face_found, yaw, measure_eye_opening(points, meta["source_wh"])

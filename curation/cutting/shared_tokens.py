@@ -87,6 +87,5 @@ class SharedTokens:
             assert encoder is not None
             tokens = encode_field(_TOKENS_FIELD, encoder(face))
             self._stand_ins[token_source] = key, tokens
-            # The key exists only if `face.open_eyes` is on. Without it, the first stand-in is never replaced.
-            self._stand_in_has_open_eyes[token_source] = meta.get(EYES_OPEN_KEY, True)
+            self._stand_in_has_open_eyes[token_source] = meta[EYES_OPEN_KEY]
         return {**fields, _TOKENS_FIELD: tokens, "meta.json": encode_field("meta.json", meta)}

@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, Literal, Protocol
+from typing import TYPE_CHECKING, Any, Literal, Protocol
 
 import cv2
 import numpy as np
@@ -95,10 +95,6 @@ class FaceConfig(Section):
     """Whether face tokens are computed per ``sample`` or per ``shot``. With ``shot``, all samples of one person in one
     shot share the tokens of the first, so the encoder runs only once for them. A build without GPUs chooses this for
     SigLIP. `faceloom add` always computes them per sample."""
-    open_eyes: ClassVar[bool] = True  # RETIRED
-    """Whether to take the aligned face and the reference images (also in exports) from frames in which both eyes are
-    open, if the sample has any. If false, they may show a blink. `faceloom add` keeps the frame that was already
-    chosen."""
 
 
 class FaceEncoder(Protocol):

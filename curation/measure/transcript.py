@@ -12,7 +12,7 @@ seconds, which is 0 if that is not known. ``self.loaded`` is the result of ``loa
 import math
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import Any
 
 import av
 import numpy as np
@@ -50,9 +50,6 @@ class Transcription(Measure):
     language: str | None = None
     """The code of the spoken language, such as `en` or `pt`. For Chinese, `zh-Hans` and `zh-Hant` also select the
     script. By default, the language is detected."""
-    keep_signs: ClassVar[bool] = True  # RETIRED
-    """Whether a punctuation mark or symbol that follows a space, as in `Et vous ?` or `50 %`, stays attached to the
-    preceding word. New builds turn this on."""
 
     name = "transcript"
     statistics = {
@@ -93,7 +90,7 @@ class Transcription(Measure):
 
     def load(self, device: str) -> TranscriptionTools:
         """Load the speech detector and Whisper."""
-        return self.make_tools(Whisper(self._fetch_model_folder(), device, keep_signs=self.keep_signs))
+        return self.make_tools(Whisper(self._fetch_model_folder(), device))
 
     def make_tools(self, whisper: Callable[[np.ndarray, str | None], WhisperResult]) -> TranscriptionTools:
         """Load the speech detector, and bundle it with the language setting and a function that runs Whisper."""

@@ -7,13 +7,12 @@ landmarks.
 """
 
 from collections.abc import Mapping
-from typing import ClassVar, Literal
+from typing import Literal
 
 import numpy as np
 from pydantic import Field
 
 from faceloom.config import Section
-from faceloom.curation.motion.geometry import NOMINAL_CAMERA, HeadGeometry
 from faceloom.landmarks.angles import angular_speed_deg_s, geodesic_range_deg, head_pose_deg
 from faceloom.landmarks.mouth import expression_activity, jaw_open
 from faceloom.landmarks.percentiles import median, percentile
@@ -31,12 +30,6 @@ class MotionConfig(Section):
     mode: Literal["any", "all"] = "any"
     """Which motion is required. With ``any``, the head, the mouth or the expression must move. With ``all``, the head
     must move, and so must the mouth or the expression; this is the literal reading of the SkyReels-A1 paper."""
-    own: ClassVar[bool] = True  # RETIRED
-    """Whether to count only the person's own motion, ignoring camera motion and the jitter of the landmarks while the
-    mouth is still."""
-    measure_noise: ClassVar[bool] = True  # RETIRED
-    """Whether to measure the jitter of the landmarks. If false, it is estimated from the face's size and brightness,
-    which makes the filter stricter for dark skin. Requires ``own``."""
     min_head_range_deg: float = Field(8.0, gt=0)
     """Minimum motion of the head, in degrees: the largest of the ranges of yaw, pitch and roll."""
     min_mouth_aspect_range: float = Field(0.18, gt=0)
@@ -49,8 +42,7 @@ class MotionConfig(Section):
     min_expression_activity: float = Field(0.045, gt=0)
     """Minimum change of expression, measured as the mean deviation of all blendshapes over time."""
     min_expression_strength: float | None = Field(None, ge=0, exclude_if=lambda least: least is None)
-    """Minimum intensity of the expression, whether it changes or is held. It applies in either ``mode``. A new build
-    always measures the intensity; ``curate`` measures it only if this is set, even to 0."""
+    """Minimum intensity of the expression, whether it changes or is held. It applies in either ``mode``."""
     max_yaw_deg: float = 45.0
     """Maximum yaw (turning the head to the side), in degrees. 95 % of the frames must be below it."""
     max_held_yaw_deg: float | None = Field(None, ge=0, exclude_if=lambda held: held is None)
@@ -70,13 +62,6 @@ _MAX_ROLL_PER_TURN = 3.0
 
 A head that tilts also turns or nods by at least a third as much. Any further roll is attributed to the camera.
 """
-_RELIABLE_FACE_PX = 160.0
-"""The face height below which landmarks drift, and the more so the smaller the face is.
-
-For example, a guard who stands still, with a face of 75 px, seems to turn by up to 14°.
-"""
-_RELIABLE_SKIN_LEVEL = 80.0
-"""The level of the skin's brightest channel below which landmarks drift, and the more so the darker the face is."""
 _NOISE_PER_CM = {"head_range_deg": 90.0, "expression_activity": 0.45}
 """The largest value that noise alone gives these statistics, per cm of :func:`measure_jitter_cm`. See ``bench.skin``."""
 _STILL_LIPS_CM = 0.4
@@ -153,41 +138,7 @@ def statistics_of_motion(
     return statistics
 
 
-def own_motion(
-    statistics: Mapping[str, float],
-    pose: np.ndarray,
-    face_px: float,
-    skin: np.ndarray,
-    geometry: HeadGeometry = NOMINAL_CAMERA,
-) -> dict[str, float]:
-    """Return the motion statistics without the camera's motion, and with a guess of the landmarks' noise subtracted.
-
-    The noise is guessed from the face's size and brightness, and is subtracted from the head range and the expression
-    activity only if the lips are still. :func:`keep_own_motion` uses measured noise instead.
-
-    Args:
-        statistics: The result of :func:`statistics_of_motion`.
-        pose: The head's pose matrices, ``[T, 4, 4]``.
-        face_px: The height of the face in source px.
-        skin: RGB samples of the skin, ``[T, P, 3]``, with NaN in frames without a face.
-        geometry: The geometry with which the poses were fitted.
-    """
-    corrected = _remove_camera_motion(statistics, pose, geometry)
-    if corrected["lip_gap_range_cm"] < _STILL_LIPS_CM:
-        skin_level = median(skin.max(axis=2).astype(np.float32).mean(axis=1))
-
-        # A dark face counts as proportionally smaller. The factor is 0 from the reliable size up, and 1 at half that
-        # size. The noise is this factor times the statistic's default minimum.
-        noise_factor = max(0.0, _RELIABLE_FACE_PX / max(1.0, face_px * min(1.0, skin_level / _RELIABLE_SKIN_LEVEL)) - 1)
-        corrected |= {
-            name: max(0.0, corrected[name] - noise_factor * getattr(_DEFAULTS, f"min_{name}")) for name in _NOISE_PER_CM
-        }
-    return corrected | {"motion_score": motion_score(corrected)}
-
-
-def keep_own_motion(
-    statistics: Mapping[str, float], pose: np.ndarray, jitter_cm: float, geometry: HeadGeometry = NOMINAL_CAMERA
-) -> dict[str, float]:
+def keep_own_motion(statistics: Mapping[str, float], jitter_cm: float) -> dict[str, float]:
     """Return the motion statistics without the camera's motion, and with 0 for motion that noise alone explains.
 
     The head range and the expression activity are set to 0 only if the lips are still. Motion above the noise counts in
@@ -195,11 +146,9 @@ def keep_own_motion(
 
     Args:
         statistics: The result of :func:`statistics_of_motion`.
-        pose: The head's pose matrices, ``[T, 4, 4]``.
         jitter_cm: The result of :func:`measure_jitter_cm`.
-        geometry: The geometry with which the poses were fitted.
     """
-    corrected = _remove_camera_motion(statistics, pose, geometry)
+    corrected = _remove_camera_roll(statistics)
     if corrected["lip_gap_range_cm"] < _STILL_LIPS_CM:
         corrected |= {
             name: 0.0 for name, noise_per_cm in _NOISE_PER_CM.items() if corrected[name] <= noise_per_cm * jitter_cm
@@ -235,11 +184,12 @@ def measure_jitter_cm(rigid: np.ndarray) -> float:
     return median(np.linalg.norm(np.diff(rigid, 2, axis=0), axis=2).ravel())
 
 
-def _remove_camera_motion(
-    statistics: Mapping[str, float], pose: np.ndarray, geometry: HeadGeometry
-) -> dict[str, float]:
-    """Return a copy of ``statistics`` whose ``head_range_deg`` excludes what a pan or a roll of the camera explains."""
-    turn_deg = max(map(_percentile_range, head_pose_deg(geometry.remove_pan(pose)).T[:2]))
+def _remove_camera_roll(statistics: Mapping[str, float]) -> dict[str, float]:
+    """Return a copy of ``statistics`` whose ``head_range_deg`` excludes what a roll of the camera explains.
+
+    A pan needs no correction, because poses are relative to the line from the face to the camera.
+    """
+    turn_deg = max(statistics["yaw_range_deg"], statistics["pitch_range_deg"])
     tilt_deg = min(statistics["roll_range_deg"], _MAX_ROLL_PER_TURN * turn_deg)
 
     # A face that neither speaks nor blinks may be a photo, so its tilt does not count at all.

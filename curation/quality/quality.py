@@ -4,8 +4,6 @@ This module also holds the settings of the filters for frozen, badly exposed and
 of frames that can become a training sample.
 """
 
-from typing import ClassVar
-
 import cv2
 import numpy as np
 from pydantic import Field
@@ -38,14 +36,9 @@ class QualityConfig(Section):
     values for the face and for the whole image."""
     max_colour_jump: float | None = Field(None, ge=0, exclude_if=lambda limit: limit is None)
     """Maximum relative change in the ratio of two colour channels of the skin within four analysed frames."""
-    grading: ClassVar[bool] = True  # RETIRED
-    """Whether to record in the ledger which footage looks as if it was not colour-graded. This rejects nothing."""
     repeat_fps: float | None = Field(None, gt=0, exclude_if=lambda fps: fps is None)
     """The frame rate at which each window is checked against ``video.max_repeated_share``, including frames that are
     already repeated in the source video. A build sets it to the frame rate of its export."""
-    judge_exports: ClassVar[bool] = True  # RETIRED
-    """Whether every export excludes the clips that exceed ``video.max_repeated_share`` at the export's own frame
-    rate."""
 
 
 THUMBNAIL_WIDTH = 256

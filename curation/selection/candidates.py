@@ -45,8 +45,7 @@ class Candidate:
         overlays: The boxes of overlays, such as captions and logos, in source pixels.
         signs: The boxes of things that may be overlays, but may also be part of the scene.
         passers: The areas that are crossed by people who walk past.
-        pictures_per_s: The rate of distinct frames in the source. It is infinite if it is unknown, or if
-            ``quality.judge_exports`` is off.
+        pictures_per_s: The rate of distinct frames in the source. It is infinite if it is unknown.
         hearing: The audio file, track, channel and gain with which the shot's voice is read.
     """
 
@@ -127,7 +126,7 @@ def build_candidate(clip: FollowedClip, trial: WindowTrial, config: CurationConf
         overlays=surroundings.overlays or (),
         signs=surroundings.signs,
         passers=surroundings.passers or (),
-        pictures_per_s=trial.effective_fps if config.quality.judge_exports else inf,
+        pictures_per_s=trial.effective_fps,
     )
 
 

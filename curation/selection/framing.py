@@ -57,9 +57,9 @@ def frame_window(clip: FollowedClip, shot: Span, window: Span, config: CurationC
 def choose_shot_crop_size(clip: FollowedClip, shot: Span, config: CurationConfig) -> tuple[int, int]:
     """Return the export size, ``(width, height)``, in which the most trial windows of a shot have a good crop.
 
-    A good crop passes the rules and, with ``crop.search``, shows the whole head. Further criteria break ties, such as
-    how few distractions the crops show and how often the windows choose that size by themselves. The fallback
-    ``export.small_size`` never wins a tie.
+    A good crop passes the rules and shows the whole head. Further criteria break ties, such as how few distractions the
+    crops show and how often the windows choose that size by themselves. The fallback ``export.small_size`` never wins a
+    tie.
     """
     start, stop = shot
     length = min(config.window.min_frames, stop - start)
@@ -88,10 +88,8 @@ def choose_shot_crop_size(clip: FollowedClip, shot: Span, config: CurationConfig
 
         # Blemishes are flaws that no rule forbids, such as a possible logo or a part of somebody else's body.
         num_blemishes = sum(framed.around.count_blemishes(framed.crop, clip.census.content) for framed in passing_crops)
-        if not config.crop.search:
-            return len(passing_crops), -num_blemishes, preferred_sizes.count(size)
 
-        # With ``crop.search``, showing the whole head matters most: first among the passing crops, and then among all.
+        # Showing the whole head matters most: first among the passing crops, and then among all.
         whole_head_counts = (
             sum(shows_head(framed.crop, framed.subject, config.crop) for framed in group)
             for group in (passing_crops, crops)
@@ -165,8 +163,8 @@ def find_people_around(
         bystander_heads["poster"] = []
     bodies = None if silhouettes is None else merge_silhouettes_between(silhouettes, census_times_s, *span_s)
 
-    # ``crop.search`` tries all scales and positions for the best crop. It needs automatic framing and export sizes.
-    is_searched = config.crop.search and config.export.framing == "auto" and bool(config.export.sizes)
+    # The search tries all scales and positions for the best crop. It needs automatic framing and export sizes.
+    is_searched = config.export.framing == "auto" and bool(config.export.sizes)
     return Surroundings(bystander_heads, large_heads, small_heads, bodies, searched=is_searched)
 
 

@@ -30,8 +30,11 @@ from faceloom.video.probe import FrameReader, Probe
 
 _FIRST_MEASURES = {"picture"}
 """The measures that run before all others, because their rules come first."""
-_COSTLY_MEASURES = {"company", "cover"}
-"""The measures that are too slow to be worth running on a window that is already rejected."""
+_COSTLY_MEASURES = {"company", "cover", SPEAKER_MEASURE}
+"""The measures that are too slow to be worth running on a window that is already rejected.
+
+``speaker`` is among them because other people are tracked only when it needs their lips.
+"""
 
 
 class WindowMeasure(Protocol):
@@ -93,21 +96,16 @@ class WindowJudge:
         self.clock = clock
         self._prober = prober
 
-        # With ``analysis.defer_others``, other people are tracked only when the measure ``speaker`` needs their lips,
-        # which makes that measure costly too. These names apply only to Faceloom's own measures, and not to a user's
-        # measure of the same name.
-        defers_others = config.analysis.defer_others
-        costly_names = {*_COSTLY_MEASURES, SPEAKER_MEASURE} if defers_others else _COSTLY_MEASURES
+        # These names apply only to Faceloom's own measures, and not to a user's measure of the same name.
         first_names, self._costly = (
-            list_packaged_measures(config) & names for names in (_FIRST_MEASURES, costly_names)
+            list_packaged_measures(config) & names for names in (_FIRST_MEASURES, _COSTLY_MEASURES)
         )
         self._measures = sorted(measures, key=lambda measure: measure.name not in first_names)
         self._all_statistics = all_statistics
 
-        # Listing the other people may track their faces, so it is put off until a window is measured. With
-        # ``defer_others``, a lazy sequence is passed on as it is, and only a measure that reads its items pays for
-        # them.
-        self._others = cache(lambda: others if defers_others and isinstance(others, Sequence) else list(others))
+        # Listing the other people may track their faces, so it is put off until a window is measured. A lazy
+        # sequence is passed on as it is, and only a measure that reads its items pays for them.
+        self._others = cache(lambda: others if isinstance(others, Sequence) else list(others))
         self._notes: dict[tuple[int, int], tuple[list[float] | None, dict[str, str]]] = {}
         """The text boxes and text results of each measured window, keyed by its ``(start, stop)``."""
 

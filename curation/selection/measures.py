@@ -28,6 +28,7 @@ from faceloom.curation.config import CurationConfig, built_in, declarations
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.loading.own import LoadedMeasure
 from faceloom.curation.measure.view import Shot, SourceWindow
+from faceloom.curation.stored_settings import store_measure_settings
 from faceloom.landmarks.topology import BELOW_NOSE_TIP
 from faceloom.weights.own import WeightsConfig, list_measure_weights
 
@@ -371,7 +372,9 @@ def _iter_measure_specs(config: CurationConfig) -> Iterator[_MeasureSpec]:
     # Added measures are plug-ins, from the user or from Faceloom. ``declared.code`` holds the hashes of a user's code,
     # and is empty for Faceloom's own.
     for declared in declarations(config):
-        measure_settings: dict[str, Any] = leaves(config.measures.get(declared.name, {}))
+        measure_settings: dict[str, Any] = leaves(
+            store_measure_settings(declared, config.measures.get(declared.name, {}))
+        )
         result_settings = {name: value for name, value in measure_settings.items() if name not in declared.thresholds}
         identity = [declared.name, declared.revision, result_settings, declared.code, declared.weights]
 

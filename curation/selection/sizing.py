@@ -7,7 +7,7 @@ fallback.
 A crop is either for clips that are exported to other trainers, in one of ``export.sizes``, or for a 3:2 training sample
 if no sizes are set. Two fields of the surroundings decide how it is chosen:
 
-- ``searched`` is True with ``crop.search``, automatic framing and export sizes, provided that the neighbours are known.
+- ``searched`` is True with automatic framing and export sizes, provided that the neighbours are known.
 - ``large`` lists the heads of the neighbours that the crop must leave out. It is None if the neighbours are not known,
   which is the case when only the main person's best windows are selected.
 """
@@ -63,9 +63,8 @@ def choose_subject_crop(
                 subject.boxes, subject.face_px, subject.content, subject.avoid, crop_seed, config.crop
             )
 
-        # ``narrow_bars`` tightens a crop of which more than half would be black side bars. A build that was begun by a
-        # release without this fix has ``history.fixes`` 0, and must continue without it.
-        return narrow_bars(crop, subject, config.crop) if config.history.fixes else crop
+        # ``narrow_bars`` tightens a crop of which more than half would be black side bars.
+        return narrow_bars(crop, subject, config.crop)
 
     # This may call ``choose`` several times, with further neighbours or overlays added to ``subject.avoid``.
     return surroundings.choose_crop(subject, choose, config.crop)
@@ -103,7 +102,7 @@ def blame_enlargement(framed: SubjectCrop, export: ExportConfig, config: Curatio
     """Replace a failing crop with one that fails only because it exceeds ``crop.max_upscale``, if a suitable one exists.
 
     The replacement is rejected too, but its reason names the limit that the user could raise to keep the window.
-    Otherwise ``framed`` is returned, as it is whenever it passes or was not found by ``crop.search``.
+    Otherwise ``framed`` is returned, as it is whenever it passes or was not found by a search.
     """
     if not framed.around.searched or first_failure(framed.statistics, config) is None:
         return framed

@@ -171,8 +171,6 @@ def _fill_span(
     """
     start, stop = span
     full_length = judge.config.window.frames
-    # A build that an older release started must resume with that release's behaviour.
-    has_fixes = judge.config.history.fixes >= 1
     follows_fault = start > 0 and tiling.losses[start - 1] is not None and not judge.clip.track.starts[start]
 
     while start + min_length <= stop:
@@ -186,7 +184,7 @@ def _fill_span(
 
         # The cheap rules passed, so run the measures. If they reject the window, a shorter one may still pass.
         if isinstance(result, Candidate):
-            lengths = durations or (range(min_length, full_length, _STEP) if has_fixes else ())
+            lengths = durations or range(min_length, full_length, _STEP)
             window_stop = result.stop
             result = _run_measures(judge, result)
             step = MEASURED_STEP
@@ -213,7 +211,7 @@ def _fill_span(
             spare_frames = max(spare_frames, round(_LONG_SHOT_SHIFT_S * judge.clip.sampling.fps))
         if durations or result.stop - start == full_length:
             result = _shift_to_pause(judge, shot, result, spare_frames)
-        if has_fixes and follows_fault and result.start == start:
+        if follows_fault and result.start == start:
             result = _shift_past_fault(judge, shot, result, stop, durations)
 
         # Failed attempts also marked frames from here on, but what made them fail lies before this window.

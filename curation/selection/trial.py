@@ -27,7 +27,6 @@ from faceloom.curation.motion.statistics import (
     measure_expression_strength,
     measure_held_yaw_deg,
     measure_jitter_cm,
-    own_motion,
     statistics_of_motion,
 )
 from faceloom.curation.quality.exposure import COLOUR_JUMP_FRAMES
@@ -200,9 +199,8 @@ class WindowTrial:
         statistics = clip.per_frame.compute_identity_statistics(self.window, self._shot)
         statistics = {name: value for name, value in statistics.items() if not isnan(value)}
 
-        # Without a recognition model of the check's own, use the few embeddings that cluster faces by identity. A build
-        # that was begun without this fix continues without it.
-        if clip.embedding and self._config.identity_check.model == "none" and self._config.history.fixes >= 2:
+        # Without a recognition model of the check's own, use the few embeddings that cluster faces by identity.
+        if clip.embedding and self._config.identity_check.model == "none":
             start, stop = self._shot
             similarity = clip.embedding.measure_stranger_similarity((stop - start) / len(clip.track.record))
             if similarity is not None:
@@ -231,20 +229,11 @@ class WindowTrial:
         if self._config.motion.max_held_yaw_deg is not None:
             statistics["yaw_p10_deg"] = measure_held_yaw_deg(pose)
 
-        # A dataset that was begun without this statistic must continue without it.
-        if self._config.has_expression_strength:
-            statistics["expression_strength"] = measure_expression_strength(blendshapes)
+        statistics["expression_strength"] = measure_expression_strength(blendshapes)
 
-        # With `motion.own`, camera motion and landmark noise do not count as motion of the person.
-        if not self._config.motion.own:
-            return statistics
-
-        # Either measure the noise from the jitter of ``rigid``, the landmarks that no expression moves, or guess it
-        # from the face's height and the colours of its skin.
-        geometry = clip.track.geometry
-        if self._config.motion.measure_noise:
-            return keep_own_motion(statistics, pose, measure_jitter_cm(clip.track.rigid[frames]), geometry)
-        return own_motion(statistics, pose, self._framed.subject.face_px, clip.track.skin[frames], geometry)
+        # Camera motion and landmark noise do not count as motion of the person. The noise is the jitter of ``rigid``,
+        # the landmarks that no expression moves.
+        return keep_own_motion(statistics, measure_jitter_cm(clip.track.rigid[frames]))
 
     @cached_property
     def _occlusion(self) -> dict[str, float]:

@@ -122,9 +122,7 @@ class ExportPlan:
     notes: tuple[str, ...] = ()
     """Lines for the user that describe what the selection has chosen."""
     max_repeated_share: float | None = None
-    """The maximum fraction of an exported clip's frames that may repeat, or None if the dataset's settings do not check
-    that.
-    """
+    """The maximum fraction of an exported clip's frames that may repeat, or None if there is no limit."""
     left_out: ExportExclusions = field(default_factory=ExportExclusions)
     """The samples that the dataset leaves out, each with the reason."""
     followed: ExportChanges = field(default_factory=ExportChanges)
@@ -515,7 +513,7 @@ def _make_plan(
         shapes=None if record.crops is None else ExportCrops(record.crops, config),
         samples_done=sum(num_samples_by_part[part] for part in done_parts),
         notes=choice.notes if choice else (),
-        max_repeated_share=config.video.max_repeated_share if config.quality.judge_exports else None,
+        max_repeated_share=config.video.max_repeated_share,
         left_out=update_plan.left_out,
         followed=applied_changes,
         refused=retry_ids,

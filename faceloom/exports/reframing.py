@@ -172,7 +172,7 @@ class Reframer:
 
         # With a search, all scales and positions are tried for the crop that shows least of other people and of
         # possible overlays.
-        is_searched = config.crop.search and self._export_config.framing == "auto"
+        is_searched = self._export_config.framing == "auto"
 
         # With `allow_large`, a face on a poster rejects nothing. It is passed as a head that the crop avoids if it can,
         # but may show.

@@ -205,5 +205,5 @@ def test_a_refused_change_gets_a_short_command_with_all_settings_of_the_build(tm
 
 
 def test_the_transcripts_of_an_earlier_build_follow_only_to_a_trainer_that_reads_words():
-    earlier = BuildRecipe("ltx2", overrides=["measures.transcript.keep_signs=false"])
+    earlier = BuildRecipe("ltx2", overrides=["measures.transcript.language=en"])
     assert [override_recipe(earlier, each).overrides for each in ("musubi", "musubi:h3")] == [[], earlier.overrides]

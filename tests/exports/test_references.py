@@ -88,7 +88,7 @@ class Sample:
     speaking_s: float = 3.5
     listening_s: float = 0
     open_in: tuple | None = None
-    """The frames with open lids, in a dataset with ``face.open_eyes``."""
+    """The frames with open lids, if the sample says whether it has any."""
     id: str = ""
     track: str = ""
 

@@ -9,7 +9,6 @@ from faceloom.builder.recipe import BuildRecipe
 from faceloom.exports.checks.repeats import RepeatedFrameMonitor, estimate_repeat_fraction
 from faceloom.exports.checks.run import check
 from faceloom.exports.registry import TARGETS
-from faceloom.shards.dataset import DatasetRecord
 from tests import videos
 from tests.exports.test_exports import export
 from tests.exports.test_reframing import CHEAP, curated
@@ -38,16 +37,9 @@ def test_a_webcam_in_a_fast_file_suits_16_per_second_but_not_24(man, tmp_path):
     assert [row.faults for row in check(tmp_path / "16", TARGETS["musubi"], 33, repeats=True)] == [()]
 
 
-def test_a_clip_that_check_would_name_is_left_out_unless_the_dataset_is_older(man, tmp_path):
-    dataset, _ = curated(tmp_path, slow(man, 10, 30), CONFIG, pictures_per_s=30)  # as if curation had missed it
+def test_a_clip_that_check_would_name_is_left_out_even_if_curation_missed_it(man, tmp_path):
+    dataset, _ = curated(tmp_path, slow(man, 10, 30), CONFIG, pictures_per_s=30)
     assert left_out(dataset, tmp_path / "new") == pytest.approx(1 - 10 / 24, abs=0.12)
-
-    record = DatasetRecord.load(dataset)
-    del record.config["quality"]["judge_exports"]
-    record.save(dataset)
-    export(dataset, tmp_path / "old", "folder", 49, size="128x128")
-    (row,) = check(tmp_path / "old", TARGETS["folder"], 49, repeats=True)
-    assert ["of the frames repeat" in fault.what for fault in row.faults] == [True]
 
 
 def test_frames_that_are_taken_twice_count_even_if_nothing_is_known_of_the_source():

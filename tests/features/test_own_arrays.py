@@ -1,5 +1,6 @@
 """What a user's layer may declare and return, and what its window holds. None of this needs Ray."""
 
+import copy
 import gzip
 import io
 import re
@@ -15,8 +16,9 @@ from faceloom.curation.measure.loading.own import configure_measure
 from faceloom.errors import UserError
 from faceloom.features.arrays.plan import plan_own_layers
 from faceloom.features.arrays.values import ArrayError, check_declaration, encode_arrays
-from faceloom.features.columns.plan import prepare_measure_plans
+from faceloom.features.columns.plan import _select_fingerprinted_fields, prepare_measure_plans
 from faceloom.features.columns.stored_window import StoredWindow, iter_stored_samples
+from faceloom.fingerprint import fingerprint
 from faceloom.shards import schema
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.measures import begin_measure, write_part
@@ -162,27 +164,24 @@ def test_a_windows_audio_is_what_a_trainer_reads_without_the_padding(dataset):
     audio = StoredWindow(dataset, samples[1]).audio()
     assert len(audio) == round(25 / 12 * 16_000)
     assert np.array_equal(audio, faceloom.open(dataset).torch(["audio"])[1]["audio"][: len(audio)])
-    assert not np.array_equal(audio, StoredWindow(dataset, samples[1], former_audio=True).audio())
 
 
-@pytest.mark.parametrize(("fixes", "is_former"), [(0, True), (1, True), (2, False)])
-def test_in_old_builds_only_our_measures_keep_the_former_audio(tmp_path, fields, both, fixes, is_former):  # noqa: F811
+@pytest.mark.parametrize("name", ["acoustics", "transcript"])
+def test_values_of_former_algorithms_are_extended_under_their_record(tmp_path, fields, name):  # noqa: F811
     root = write(tmp_path / "dataset", fields, 1)
-    DatasetRecord.load(root).model_copy(update={"config": {"history": {"fixes": fixes}}}).save(root)
-    plans = prepare_measure_plans(root, ["acoustics", both])
-    assert {plan.record.name: plan.has_former_audio for plan in plans} == {"acoustics": is_former, "brightness": False}
-
-
-def test_values_that_a_release_has_stored_are_continued_with_the_former_audio(tmp_path, fields, both):  # noqa: F811
-    root = write(tmp_path / "dataset", fields, 1)
-    (plan,) = prepare_measure_plans(root, [both])
-    declaration = {key: value for key, value in plan.record.declaration.items() if key != "exact_audio"}
-    record = plan.record.model_copy(update={"declaration": declaration})
+    (plan,) = prepare_measure_plans(root, [name])
+    declaration = copy.deepcopy(plan.record.declaration)
+    assert declaration.pop("exact_audio")
+    assert declaration["settings"].pop("keep_signs", False) == (name == "transcript")
+    former_fingerprint = fingerprint(**_select_fingerprinted_fields(declaration))
+    record = plan.record.model_copy(update={"declaration": declaration, "fingerprint": former_fingerprint})
     begin_measure(root, record, keep=False)
     write_part(root, record, 0, pa.Table.from_pylist([{"clip_id": key} for key in IDS[:2]], record.file_schema))
     record.seal(root, plan.base, {})
 
     write(root, fields, 2)
-    (resumed,) = prepare_measure_plans(root, [both])
-    assert (resumed.left, resumed.has_former_audio) == ((1,), True)
-    assert not prepare_measure_plans(root, [both], replace=True)[0].has_former_audio
+    (resumed,) = prepare_measure_plans(root, [name])
+    assert resumed.left == (1,)
+    assert (resumed.record.declaration, resumed.record.fingerprint) == (declaration, former_fingerprint)
+    (replaced,) = prepare_measure_plans(root, [name], replace=True)
+    assert (replaced.left, replaced.record.declaration) == ((0, 1), plan.record.declaration)

@@ -30,7 +30,7 @@ _LENGTH_RULES = [
     "second_face_in_shot",
     "no_window",
 ]
-# These are not scored if the crop is searched for, because that search goes up to their limits on purpose.
+# These are not scored either, because the search for a crop goes up to their limits on purpose.
 _FRAMING_RULES = ["upscale", "padding", "head_cut_off", "off_centre"]
 _MIN_REPORTED_PROXIMITY = 0.5
 """A sample is reported as close to a threshold if its margin is at most half of the dataset's median margin."""
@@ -138,5 +138,4 @@ def _list_scored_rules(config: CurationConfig) -> list[Rule]:
     # A minimum sharpness of 0 and a maximum occluded fraction of 1 reject nothing, so these rules are then off.
     ignored_rules = [] if config.quality.min_sharpness else ["blurred"]
     ignored_rules += [] if config.occlusion.max_occluded_share < 1 else ["occluded"]
-    ignored_rules += _FRAMING_RULES if config.crop.search else []
-    return [rule for rule in rules_under(config) if rule.name not in _LENGTH_RULES + ignored_rules]
+    return [rule for rule in rules_under(config) if rule.name not in _LENGTH_RULES + _FRAMING_RULES + ignored_rules]

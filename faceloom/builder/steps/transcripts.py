@@ -15,6 +15,7 @@ from faceloom.builder.request import BuildRequest
 from faceloom.config import load
 from faceloom.curation.audio.said import TRANSCRIPT_MEASURE, WORDS_COLUMN
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.stored_settings import read_measure_settings
 from faceloom.errors import UserError
 from faceloom.exports.registry import target_of
 from faceloom.features.columns.plan import make_measuring_config, plan_measures
@@ -113,12 +114,7 @@ class LateTranscripts:
         Added samples therefore get the same model and language as the earlier ones.
         """
         record = _find_transcript_record(self.dataset)
-
-        # First transcripts get `keep_signs`, like those of a new build. It keeps a sign such as the `%` of `50 %` with
-        # its word.
-        stored_settings = (
-            {"keep_signs": True} if record is None or record.declaration is None else record.declaration["settings"]
-        )
+        stored_settings = read_measure_settings(record.declaration) if record and record.declaration else {}
         transcript_config = load(
             CurationConfig, None, self.overrides, defaults=[{"measures": {TRANSCRIPT_MEASURE: stored_settings}}]
         )

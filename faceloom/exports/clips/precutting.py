@@ -99,10 +99,6 @@ class _DraftCutter(ClipCutter):
     def __init__(self, precutter: Precutter, out: str) -> None:
         config = precutter.shapes.config
 
-        # `judge_exports` says whether exports leave out clips with too many repeated frames. The limit must equal the
-        # export's, because it is part of a precut's name.
-        max_repeated_fraction = config.video.max_repeated_share if config.quality.judge_exports else None
-
         # The empty table offers no earlier files to copy, but makes the cutter compute the cache key and the checksums.
         super().__init__(
             precutter.root,
@@ -112,7 +108,7 @@ class _DraftCutter(ClipCutter):
             config.storage,
             precutter.shapes,
             REUSABLE_FILES_SCHEMA.empty_table(),
-            max_repeated_fraction,
+            config.video.max_repeated_share,  # It must equal the export's, because it is part of a precut's name.
         )
 
         # This says whether a damaged source is read past its damage.

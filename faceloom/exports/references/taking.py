@@ -5,8 +5,8 @@ source video.
 
 In a sample's ``meta.json``, ``pts_s`` are the source times of its frames, of which the first ``n_valid`` are not
 padding, and ``found`` marks the frames with a measured face. ``longer`` is a longer span of the shot around the sample,
-and ``audio_moved_ms`` is the delay that brought the audio into sync with the lips. The entry on open eyes exists only
-if the dataset was curated with ``face.open_eyes``.
+and ``audio_moved_ms`` is the delay that brought the audio into sync with the lips. Samples of earlier releases may lack
+the entry on open eyes.
 """
 
 import errno

@@ -29,7 +29,7 @@ from faceloom.curation.config import (
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.loading.own import DeclaredMeasure
 from faceloom.curation.planning.worker_memory import estimate_worker_gib, size_face_pool
-from faceloom.curation.stored_settings import read_weight_versions
+from faceloom.curation.stored_settings import continue_declaration, read_weight_versions, store_declaration
 from faceloom.errors import UserError
 from faceloom.features.columns.names import find_taken_columns
 from faceloom.features.layers.plan import compute_pool_size
@@ -55,8 +55,6 @@ _SETTINGS = ("measures", "weights", "run.face", "run.measure.gpus", "run.wait_s"
 """The sections and settings of curation's configuration that have an effect on measuring."""
 _FINGERPRINTED_FIELDS = ("revision", "code", "weights", "statistics", "text_columns")
 """The fields of a measure's declaration that determine its values, apart from its settings."""
-_EXACT_AUDIO_KEY = "exact_audio"
-"""The key in a stored declaration which says that the measure got the audio that readers of the dataset get."""
 
 
 @dataclass(frozen=True)
@@ -107,11 +105,6 @@ class MeasurePlan:
         """
         return self.record.name == TRANSCRIPT_MEASURE
 
-    @property
-    def has_former_audio(self) -> bool:
-        """Whether the samples' audio is decoded as in releases up to 0.6.0, to match the values that those have stored."""
-        return _EXACT_AUDIO_KEY not in (self.record.declaration or {})
-
     def pool_size(self, resources: Mapping[str, float]) -> int:
         """Return ``run.face.workers`` if it is set, and otherwise how many workers fit into a cluster with these
         ``resources``.
@@ -143,16 +136,6 @@ def prepare_measure_plans(
     Raises:
         UserError: If a setting is invalid, or if :func:`plan_measure` refuses a measure.
     """
-    # ``keep_signs`` keeps a sign after a space, as in "50 %", with its word. It is off by default, but new builds turn
-    # it on.
-    stored_transcript = find_measure(dataset, "transcript") if "transcript" in measures else None
-    if (
-        stored_transcript
-        and stored_transcript.declaration
-        and stored_transcript.declaration["settings"].get("keep_signs")
-    ):
-        # A build has chosen this setting for the stored transcripts, so keep it unless the user overrides it.
-        overrides = ["measures.transcript.keep_signs=true", *overrides]
     config = load_settings(dataset, source, overrides, "measure")
     return plan_measures(dataset, make_measuring_config(config, measures), replace=replace)
 
@@ -257,22 +240,16 @@ def plan_measure(
     # With ``replace``, start afresh, unless this resumes an unfinished run of the same measure. Without it, refuse a
     # difference.
     if stored_record is not None and done_parts:
-        change = _describe_difference(stored_record, record, base)
+        continued_record = _continue_record(record, stored_record)
+        change = _describe_difference(stored_record, continued_record, base)
         if replace and (change or stored_record.complete):
             done_parts = set()
         elif change:
             advice = format_restart_advice(record.path(dataset, 0).parent) if record.has_vectors else "add --replace"
             raise UserError(f"{dataset} has {change}; to measure all samples again, {advice}")
         done_parts = _find_complete_parts(dataset, base, stored_record, sorted(done_parts))
-
-    # Stored values are continued as they began. A build from before this fix must also keep the bytes of the measures
-    # that come with Faceloom, which have no hashes of code.
-    if stored_record is not None and done_parts:
-        has_exact_audio = _EXACT_AUDIO_KEY in (stored_record.declaration or {})
-    else:
-        has_exact_audio = bool(declared_measure.declaration.code) or base.config.get("history", {}).get("fixes", 0) >= 2
-    if has_exact_audio and not record.has_vectors:
-        record = record.model_copy(update={"declaration": {**(record.declaration or {}), _EXACT_AUDIO_KEY: True}})
+        if done_parts:
+            record = continued_record
     return MeasurePlan(
         dataset,
         base,
@@ -304,7 +281,7 @@ def _make_record(declared_measure: DeclaredMeasure, settings: Mapping[str, Any],
     """
     declared = declared_measure.declaration
     setting_values = leaves(settings)
-    declaration = declared.model_dump(mode="json") | {"settings": settings}
+    declaration = store_declaration(declared, settings)
 
     columns = [
         MeasureColumn(name=declared.column_name(name), kind="number", unit=unit, meaning=meaning)
@@ -336,6 +313,16 @@ def _make_record(declared_measure: DeclaredMeasure, settings: Mapping[str, Any],
         declaration=declaration,
         fingerprint=fingerprint(**_select_fingerprinted_fields(declaration)),
         limits=tuple(limits),
+    )
+
+
+def _continue_record(record: MeasureRecord, stored_record: MeasureRecord) -> MeasureRecord:
+    """Return ``record`` as it is stored when its values are added to those of ``stored_record``."""
+    if record.declaration is None or stored_record.declaration is None:
+        return record
+    declaration = continue_declaration(record.declaration, stored_record.declaration)
+    return record.model_copy(
+        update={"declaration": declaration, "fingerprint": fingerprint(**_select_fingerprinted_fields(declaration))}
     )
 
 

@@ -81,13 +81,9 @@ class _Measurer:
 
     Args:
         recycle_mib: The worker asks to be replaced once its resident memory exceeds this many MiB.
-        former_audio: See :attr:`MeasurePlan.has_former_audio`.
     """
 
-    def __init__(
-        self, root: str, declared_measure: DeclaredMeasure, storage: StorageConfig, recycle_mib: int, former_audio: bool
-    ) -> None:
-        self._former_audio = former_audio
+    def __init__(self, root: str, declared_measure: DeclaredMeasure, storage: StorageConfig, recycle_mib: int) -> None:
         cv2.setNumThreads(1)  # The workers already run in parallel.
         bring_to_node(dict.fromkeys(declared_measure.models, f"measures.{declared_measure.declaration.name}"))
         self._measure = declared_measure.open(worker_device())
@@ -102,7 +98,7 @@ class _Measurer:
         """
         try:
             with attempts(self._storage):
-                window = StoredWindow(self._root, sample, former_audio=self._former_audio)
+                window = StoredWindow(self._root, sample)
                 measure = self._measure.measure
 
                 # A measure that gives an embedding for searching is called directly. The others give numbers and texts.
@@ -230,7 +226,6 @@ class MeasureRunner(SinglePoolRunner[StoredSample, _SampleResult]):
                 ray.put(plan.own),
                 plan.config.storage,
                 pool.recycle_mib,
-                plan.has_former_audio,
             ),
             "measure",
             pool.model_copy(update={"deadline_s": pool.deadline_s + plan.own.window_s}),

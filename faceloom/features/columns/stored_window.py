@@ -34,9 +34,7 @@ from faceloom.shards.index import DamageError, Entry, read_field, read_index
 from faceloom.shards.layers import layer_ledger_path
 from faceloom.shards.schema import BASE_LAYER, FRAMES, HEIGHT, TOKENS_FROM_KEY, TOKENS_LAYER, WIDTH, decode_field
 from faceloom.shards.video import decode_audio, decode_selected_frames
-from faceloom.storage import transfers
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
-from faceloom.video.sample_video import read_sound
 
 _TOKENS_FIELD = "face_tokens.npy"
 _FIELDS = ("video.mp4", "landmarks.u16.npy", "meta.json", _TOKENS_FIELD)
@@ -115,12 +113,9 @@ class StoredWindow(Window):
 
     Args:
         borrows: Also return face tokens that were computed from another sample of the same person and shot.
-        former_audio: Decode the audio as releases up to 0.6.0 did, whose first 20 ms or so may be silent by mistake. Work
-            that they have begun needs this to stay consistent.
     """
 
-    def __init__(self, root: Path, sample: StoredSample, *, borrows: bool = False, former_audio: bool = False) -> None:
-        self._former_audio = former_audio
+    def __init__(self, root: Path, sample: StoredSample, *, borrows: bool = False) -> None:
         self._borrows = borrows
         self._root = root
         self._sample = sample
@@ -136,28 +131,10 @@ class StoredWindow(Window):
         """
         if self._meta["audio"] != "kept":
             return None
-        if self._former_audio:
-            return self._read_former_audio()
         waveform = decode_audio(self._video, SOUND_RATE)
         if self.length < FRAMES:
             waveform = waveform[: round(self.length / self.fps * SOUND_RATE)]
         return None if peak_amplitude(waveform[None]) <= SILENCE_AMPLITUDE else waveform
-
-    def _read_former_audio(self) -> np.ndarray | None:
-        """Read the audio with the decoder for footage, which seeks and so loses the start of the first packet."""
-        temporary_file = transfers.current().scratch.file(".mp4")
-        try:
-            temporary_file.write_bytes(self._video)
-
-            # Read the unpadded span in one channel. False says that the file is not made of several joined recordings.
-            waveform = read_sound(str(temporary_file), 0.0, self.length / self.fps, False, SOUND_RATE, 1)
-        finally:
-            temporary_file.unlink(missing_ok=True)
-        return (
-            None
-            if waveform is None or peak_amplitude(waveform) <= SILENCE_AMPLITUDE
-            else np.asarray(waveform[0], np.float32)
-        )
 
     def face_tokens(self, fingerprint: str) -> np.ndarray | None:
         """Return the face tokens that the encoder with this ``fingerprint`` has made for the sample, or None if there

@@ -116,10 +116,10 @@ def prepare(
         layer_config = {"flow": config.flow.model_dump(mode="json", exclude={"device"})}
         layer_fingerprint = fingerprints["flow"]
     else:
-        # `per` and `open_eyes` have no effect here: each sample gets its own tokens, from the frame that it already has.
+        # `per` has no effect here: each sample gets its own tokens, from the frame that it already has.
         # `flow.threads` is torch's number of threads in the worker, which also runs the face encoder.
         layer_config = {
-            "face": config.face.model_dump(mode="json", exclude={"device", "per", "open_eyes"}),
+            "face": config.face.model_dump(mode="json", exclude={"device", "per"}),
             "flow": {"threads": config.flow.threads},
             "encoder_fingerprint": fingerprints["face_tokens"],
         }

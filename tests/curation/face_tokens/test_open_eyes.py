@@ -1,11 +1,10 @@
-"""Which frames may become the aligned face and the reference with ``face.open_eyes``."""
+"""Which frames may become the aligned face and the reference."""
 
 from collections import Counter
 
 import numpy as np
 import pytest
 
-from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.face_tokens.encoder import choose_frame, choose_open_eyes_frame
 from faceloom.landmarks.eyes import measure_eye_opening
 from tests.landmarks.eyes import make_eyes
@@ -44,9 +43,3 @@ def test_only_a_draw_with_shut_eyes_changes_and_all_open_frames_are_as_likely():
     after = np.array(draw([0.3, 0.05, 0.3, 0.05]))
     assert ((before == after) == np.isin(before, (0, 2))).all()
     assert Counter(after) == pytest.approx({0: 150, 2: 150}, abs=30)
-
-
-@pytest.mark.parametrize("target", [None, "musubi"])
-def test_only_new_builds_ask_for_open_eyes(target):
-    assert BuildRecipe(target).make_config().face.open_eyes
-    assert "open_eyes" not in BuildRecipe(target).make_config(begun={"face": {"encoder": "none"}}).face.model_dump()

@@ -4,6 +4,7 @@ import itertools
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import cv2
@@ -14,8 +15,7 @@ from faceloom import config
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop.window import CropConfig, choose_window
-from faceloom.curation.cutting.drafts import shown_frames
+from faceloom.curation.cutting.drafts import add_smirk_motion
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.text import TEXT_FILES
 from faceloom.curation.overlays.text_networks import TextFinder
@@ -60,12 +60,11 @@ def test_the_frames_that_pad_a_sample_play_no_part_in_what_smirk_makes_of_it() -
         WIDTH,
         HEIGHT,
     )
-    box = np.array([[300.0, 150.0, 420.0, 300.0]])
-    crop = choose_window(box, 150.0, (0, 0, WIDTH, HEIGHT), "clip", CropConfig())
     at = pad_to_window(np.arange(VALID))
     encoder: Any = CountingEncoder()
-    frames, shown = shown_frames((source[i] for i in at), record, at, crop, encoder)
-    assert len(frames) == len(shown) == len(at) == 49
+    reader: Any = SimpleNamespace(frames=lambda indices: (source[i] for i in indices))
+    shown = add_smirk_motion(record, reader, at, encoder).frames(at)
+    assert len(shown) == len(at) == 49
     assert shown.smirk is not None
     assert shown.smirk.shape[0] == 16  # of 0..32, not of 0..32 and sixteen times 32
     np.testing.assert_array_equal(shown.smirk.parameters[:, 0], at)

@@ -194,7 +194,7 @@ def test_the_next_sample_lends_its_tokens_if_the_first_has_failed(first, sharing
 def test_open_eyes_never_borrow_the_tokens_of_shut_ones(first, monkeypatch, openings, borrows):
     measured = iter(openings)
     monkeypatch.setattr(drafts, "measure_eye_opening", lambda *_: np.full(49, next(measured)))
-    made = cut(first.clip, "face.per=shot", "face.open_eyes=true", reuse=first.root)
+    made = cut(first.clip, "face.per=shot", reuse=first.root)
     metas = [json.loads(each["meta.json"]) for each in made.samples]
     assert ["face_tokens_from" in meta for meta in metas] == [False, borrows]
 
@@ -206,8 +206,8 @@ def test_open_eyes_never_borrow_the_tokens_of_shut_ones(first, monkeypatch, open
     assert (found["a"]["face_tokens.npy"] == found["b"]["face_tokens.npy"]) == borrows
 
 
-def test_face_and_reference_are_from_the_only_open_frame_also_after_a_build_that_ignored_the_eyes(first):
-    config = configs.load(CurationConfig, None, [*SETTINGS, "face.open_eyes=true"])
+def test_face_and_reference_are_from_the_only_open_frame_also_after_a_build_that_chose_others(first):
+    config = configs.load(CurationConfig, None, SETTINGS)
     face = workers.FaceWork(
         config, earlier=ReusableAnalysis.from_datasets(first.root).for_build(first.cut.fingerprints)
     )
@@ -223,7 +223,6 @@ def test_face_and_reference_are_from_the_only_open_frame_also_after_a_build_that
     meta = json.loads(fields["meta.json"])
     assert (meta["face_frame"], meta["reference_frame"], meta["eyes_open"]) == (frame, frame, True)
     assert fields["reference.jpg"] != first.cut.samples[0]["reference.jpg"]
-    assert "eyes_open" not in was
 
 
 def test_borrowed_tokens_are_never_taken_for_the_samples_own(first, sharing):

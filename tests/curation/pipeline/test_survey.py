@@ -266,7 +266,7 @@ def in_s_log3(frames):
     ids=["log", "graded", "dark", "muted", "black and white"],
 )
 def test_only_log_footage_looks_ungraded(decide, man, tmp_path, look, ungraded):
-    decision = decide(write(tmp_path, look(talking(man, 3)).astype(np.uint8)), "quality.grading=true")[0][0]
+    decision = decide(write(tmp_path, look(talking(man, 3)).astype(np.uint8)))[0][0]
     assert decision.statistics["ungraded"] == ungraded
 
 

@@ -27,7 +27,7 @@ SETTINGS = {
     "overlays": {"find": True, "thorough": True, "probe": True},
     "window": {"tile": True, "min_frames": 12, "frames": 12},
     "character": {"each": True, "min_face_px": 30},
-    "crop": {"search": True, "max_upscale": 3, "min_headroom": 0},
+    "crop": {"max_upscale": 3, "min_headroom": 0},
     "export": {"framing": "auto", "sizes": [(320, 192), (192, 320)]},
     "motion": {"min_head_range_deg": 0.01, "max_roll_deg": 35},
     "occlusion": {"hands": False},

@@ -107,18 +107,15 @@ def test_the_poses_of_a_window_do_not_depend_on_the_windows_before_it(clip):
         np.testing.assert_array_equal(gaps_cm, lip_gap_cm(expected.points))
 
 
-def test_a_new_build_judges_motion_by_the_noise_and_not_by_the_skin(clip):
-    def head_deg(level, noise_cm=0.0, settings=()):
+def test_motion_is_judged_by_the_noise_and_not_by_the_skin(clip):
+    def head_deg(level, noise_cm=0.0):
         noise = np.random.default_rng(0).normal(0, noise_cm, clip.track.rigid.shape)
         track = replace(clip.track, skin=np.full_like(clip.track.skin, level), rigid=clip.track.rigid + noise)
-        tried = trial.WindowTrial(
-            replace(clip, track=track), (0, COUNT), (150, 200), BuildRecipe(overrides=settings).make_config()
-        )
+        tried = trial.WindowTrial(replace(clip, track=track), (0, COUNT), (150, 200), BuildRecipe().make_config())
         return tried.statistics()["head_range_deg"]
 
     assert head_deg(20, 0.015) == head_deg(200) == pytest.approx(12, abs=0.5)
     assert head_deg(200, 0.05) == 0
-    assert head_deg(20, settings=["motion.measure_noise=false"]) < 8  # a build that was begun so
 
 
 @pytest.mark.parametrize("covered", [4, 7])
@@ -225,14 +222,10 @@ def test_the_time_before_a_fault_is_shared_like_that_before_a_cut(filled):
     assert filled(config, 200, faulty=range(91, 200)) == filled(config, 91) == [(0, 56), (56, 91)]
 
 
-BEGUN = BuildRecipe(overrides=["history.fixes=0"]).make_config()
-
-
 @pytest.mark.parametrize("frames", [46, 66])
 def test_a_sample_ends_before_the_fault_that_a_measure_finds(filled, frames):
     assert filled(BuildRecipe().make_config(), frames, measured=range(43, 46)) == [(0, 42)]
     assert {loss.rule.rule for loss in filled.tiling.losses[42:46]} == {"hand"}
-    assert filled(BEGUN, frames, measured=range(43, 46)) == []
 
 
 @pytest.mark.parametrize("kind", ["faulty", "measured"])
@@ -250,19 +243,19 @@ def test_a_sample_ends_before_the_fault_that_a_measure_finds(filled, frames):
 )
 def test_spare_frames_go_between_a_fault_and_the_next_sample(filled, kind, clean, expected):
     assert filled(BuildRecipe().make_config(), 24 + clean, **{kind: range(24)}) == expected
-    assert filled(BEGUN, 24 + clean, **{kind: range(24)})[0][0] == 24
 
 
 @pytest.mark.parametrize("frames", [None, 81, "auto"])
-def test_moving_past_a_fault_costs_no_window_and_a_trainer_no_frame(filled, frames):
+def test_moving_past_a_fault_costs_no_window_and_a_trainer_no_frame(filled, frames, monkeypatch):
     random = np.random.default_rng(0)
-    now, begun = (
-        BuildRecipe(frames and "musubi", frames, overrides=[f"history.fixes={n}"]).make_config() for n in (1, 0)
-    )
+    config = BuildRecipe(frames and "musubi", frames).make_config()
     moved = 0
     for _ in range(300):
         faulty = [frame for start in random.integers(0, 400, 3) for frame in range(start, start + 8)]
-        new, old = (np.array(filled(config, 400, faulty)).reshape(-1, 2) for config in (now, begun))
+        new = np.array(filled(config, 400, faulty)).reshape(-1, 2)
+        with monkeypatch.context() as unmoved:
+            unmoved.setattr(tiles, "_shift_past_fault", lambda _judge, _shot, window, *_: window)
+            old = np.array(filled(config, 400, faulty)).reshape(-1, 2)
         assert len(new) == len(old)
         assert not frames or np.diff(new).sum() >= np.diff(old).sum()
         moved += (new != old).any()
