@@ -249,13 +249,15 @@ def by_part(overrides: Sequence[str]) -> dict[str, list[str]]:
 
 
 def resolve(source: str) -> Path:
-    """Return the file that ``--config`` refers to, which is an existing path or the bare name of a packaged config."""
-    path = Path(source)
-    if path.is_file():
-        return path
+    """Return the file that ``--config`` refers to, which is the bare name of a packaged config or an existing path.
+
+    A file in the working folder that has the name of a packaged config must be passed as ``./NAME``.
+    """
     packaged = _list_packaged_configs()
     if source in packaged:
         return packaged[source]
+    if Path(source).is_file():
+        return Path(source)
     names = ", ".join(sorted(packaged)) or "none"
     raise UserError(f"no configuration file {source!r}; pass a YAML file or one of the packaged configs: {names}")
 

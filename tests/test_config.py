@@ -286,3 +286,12 @@ def test_the_overrides_of_a_whole_file_are_told_apart_by_their_parts():
     assert sorted_["encode"] == []
     with pytest.raises(UserError, match="begin with one of curate, encode"):
         config.by_part(["crop.mode=wide"])
+
+
+def test_a_file_in_the_working_folder_does_not_replace_a_packaged_config(run, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    usual = run("settings", "build")
+    (tmp_path / "build").write_text("curate: {motion: {max_roll_deg: 12.5}}")
+
+    assert run("settings", "build") == run("settings", "build", "--config", "build") == usual
+    assert "motion.max_roll_deg=12.5" in run("settings", "build", "--config", "./build")[1]

@@ -11,7 +11,6 @@ in ``model_fields_set`` if it was set explicitly.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
 from faceloom.config import load, packaged_settings, values
@@ -137,8 +136,7 @@ class BuildRecipe:
     def _load_config(self, *defaults: Mapping[str, Any]) -> CurationConfig:
         """Load the user's config and overrides on top of the settings trees ``defaults``."""
         # Ignore `--config build`. Loaded on top, it would undo what was fitted to the trainer and the hardware.
-        is_packaged_config = self.config == NAME and not Path(NAME).is_file()
-        return load(CurationConfig, None if is_packaged_config else self.config, self.overrides, defaults=defaults)
+        return load(CurationConfig, None if self.config == NAME else self.config, self.overrides, defaults=defaults)
 
     def _make_defaults(self) -> dict[str, Any]:
         """Return the packaged config as a settings tree, adapted to the user's settings and to what the trainer reads."""
