@@ -43,9 +43,6 @@ _OF_EFFECTS = """\
 A changed threshold can be evaluated from the statistics in the ledger, without processing the videos again.
 A setting that changes a measurement makes the statistics that depend on it stale, so they are treated as missing.
 [`apply`](../guides/audit.md#apply-stricter-thresholds) refuses settings that change only the samples."""
-_OF_HISTORY = """\
-These settings turn on bug fixes and speed-ups, so you should not need to change them.
-They exist so that builds started by earlier versions, repairs and plain `curate` still produce the same results."""
 _KINDS = {"threshold": "a threshold", "measurement": "a measurement", "sample": "the samples", "nothing": "nothing"}
 
 
@@ -67,8 +64,7 @@ def page() -> Iterator[str]:
     """The blocks of the page."""
     yield from ("# Settings", _INTRODUCTION, "## build and curate", _OF_CURATION)
     meanings = _Meanings()
-    *choices, history = _of_curation(meanings)
-    yield from choices
+    yield from _of_curation(meanings)
     yield from ("## What --for sets", "`--for` changes these settings, shown here for two typical trainers.")
     yield _of_targets()
     yield from ("## What a change affects", _OF_EFFECTS)

@@ -5,10 +5,8 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from faceloom.history import CURRENT_FIX_LEVEL
 
 from faceloom import Limit, Measure
-from faceloom.builder import reuse as _reuse
 from faceloom.builder.changes import (
     format_rebuild_command,
     override_recipe,
@@ -93,10 +91,8 @@ def test_a_dataset_that_lost_short_takes_offers_them(monkeypatch):
     monkeypatch.setattr(advice, "estimate_gains", lambda *_: {"gains": [[0, 8, 0]]})
     lost = [SimpleNamespace(name="too_short", seconds=9, full_seconds=9)]
     result = SimpleNamespace(seconds_in=9, seconds_out=0, reasons=lost)
-    _, command = advice._suggest_best_changes(
-        request, BuildRecipe(overrides=["history.fixes=0"]).make_config(), result, 1
-    )
-    assert command.endswith("--reuse old --set window.min_take_frames=17")  # and with today's fixes
+    _, command = advice._suggest_best_changes(request, BuildRecipe().make_config(), result, 1)
+    assert command.endswith("--reuse old --set window.min_take_frames=17")
     assert not [*advice._suggest_best_changes(request, BuildRecipe(config="skyreels_a1").make_config(), result, 1)]
 
 
@@ -128,13 +124,11 @@ def test_a_second_cut_of_an_older_build_adds_no_check_unless_it_asks_for_one(ask
     recipe = override_recipe(recover_recipe(Path("old/dataset"), was), overrides=[asked])
     built = BuildRecipe(overrides=shlex.split(format_rebuild_command("talks", Path("old"), recipe))[8::2]).make_config()
     assert [*built.measures] == [*added, "speaker"]
-    assert built.model_dump() == resolve_recipe_config(recipe, was).model_dump() | {
-        "history": {"fixes": CURRENT_FIX_LEVEL}
-    }
+    assert built.model_dump() == resolve_recipe_config(recipe, was).model_dump()
 
 
 def test_a_config_needs_no_search_that_an_older_build_lacks_unless_it_asks_for_one():
-    older = BuildRecipe(overrides=["edits.recheck=false", "overlays.thorough=false", "motion.max_yaw_deg=33"])
+    older = BuildRecipe(overrides=["video.vet=false", "overlays.probe=false", "motion.max_yaw_deg=33"])
     assert replace_config(older, "cpu").overrides == older.overrides[:2]
     assert not replace_config(older, "build").overrides
 
@@ -187,23 +181,12 @@ def test_a_refused_change_gets_a_short_command_with_all_settings_of_the_build(tm
     begun = ["character.min_face_px=36", "crop.max_upscale=6", "flow.model=raft-small", "flow.coarse=true"]
     asked = ["motion.max_roll_deg=38"]
     wanted = recorded(BuildRecipe(config="quick", overrides=begun + asked))
-    monkeypatch.setattr(_reuse, "list_analysed_parts", lambda _: [0])
-    monkeypatch.setattr(_reuse, "kept_out", lambda _: None)
-    monkeypatch.setattr(_reuse.DatasetRecord, "load", lambda _: SimpleNamespace(config=wanted.model_dump(mode="json")))
     (tmp_path / "old-2").mkdir()
     words = shlex.split(
         suggest_rebuild_command(BuildRequest(Path("talks"), tmp_path / "old", None, config, asked), wanted)
     )
     overrides = words[words.index("--set") + 1 :: 2]
     assert (words[4], len(overrides), "quick" in words) == (str(tmp_path / "old-3"), settings, bool(config))
-    inherited = _reuse.EarlierBuild(tmp_path, tmp_path).inherit_settings(
-        BuildRecipe(config=config, overrides=overrides)
-    )
-    built = recorded(BuildRecipe(config=config, overrides=inherited + overrides))
+    built = recorded(BuildRecipe(config=config, overrides=overrides))
     device = {"flow": {"device"}}
     assert built.model_dump(exclude=device) == wanted.model_dump(exclude=device)
-
-
-def test_the_transcripts_of_an_earlier_build_follow_only_to_a_trainer_that_reads_words():
-    earlier = BuildRecipe("ltx2", overrides=["measures.transcript.language=en"])
-    assert [override_recipe(earlier, each).overrides for each in ("musubi", "musubi:h3")] == [[], earlier.overrides]

@@ -1,0 +1,50 @@
+"""Settings in and out of a dataset's record, compared with the records that releases wrote."""
+
+import json
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from faceloom.config import leaves, load
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.stored_settings import has_former_algorithms, migrate, recorded_config, store_config
+from faceloom.errors import UserError
+
+
+def read_tree(release):
+    with tarfile.open(Path(__file__).parents[1] / f"stored_data/{release}.tar.xz") as archive:
+        member = next(member for member in archive if member.name.endswith("dataset/dataset.json"))
+        return json.load(archive.extractfile(member))["config"]
+
+
+def test_a_record_of_the_present_algorithms_is_stored_as_it_was_read():
+    tree = read_tree("dd856615")
+    assert not has_former_algorithms(tree)
+    assert store_config(recorded_config(tree)) | {"run": tree["run"]} == tree
+
+
+@pytest.mark.parametrize("release", ["0.1.0", "70fac04", "01ec0c92"])
+def test_an_older_record_keeps_its_thresholds_and_models(release):
+    tree = read_tree(release)
+    migrated = migrate(tree)
+
+    assert has_former_algorithms(tree)
+    assert not has_former_algorithms(migrated)
+    assert {key for key, value in leaves(tree).items() if leaves(migrated)[key] != value} <= {"history.fixes"}
+    assert recorded_config(migrated) == recorded_config(tree)
+
+
+def test_a_missing_key_means_the_former_default():
+    assert recorded_config({"occlusion": {}}).occlusion.hands is False
+    assert CurationConfig().occlusion.hands is True
+
+
+def test_plain_curate_has_the_present_algorithms():
+    assert not has_former_algorithms(store_config(CurationConfig()))
+
+
+@pytest.mark.parametrize("setting", ["history.fixes=0", "motion.own=false", "analysis.compact=true"])
+def test_a_retired_setting_is_unknown(setting):
+    with pytest.raises(UserError, match="no such key"):
+        load(CurationConfig, "build", [setting])
