@@ -45,7 +45,6 @@ from faceloom.curation.measure.loading.own import (
 from faceloom.curation.measure.occlusion import OcclusionConfig
 from faceloom.curation.measure.sound import SoundConfig
 from faceloom.curation.measure.text import TextConfig
-from faceloom.curation.motion.geometry import HeadGeometry, choose_head_geometry
 from faceloom.curation.motion.statistics import MotionConfig
 from faceloom.curation.overlays.insets import InsetConfig
 from faceloom.curation.overlays.overlays import OverlayConfig
@@ -210,11 +209,6 @@ class CurationConfig(Section):
         """Whether each shot is filled with windows. Otherwise only the best windows of a clip's main character are taken."""
         # `character.each` follows every person in the picture, and then chooses windows as `window.tile` does.
         return self.window.tile or self.character.each
-
-    @property
-    def head_geometry(self) -> HeadGeometry:
-        """How head pose and shape are derived from landmarks, everywhere in this dataset."""
-        return choose_head_geometry(self.history.fixes)
 
     @property
     def has_expression_strength(self) -> bool:

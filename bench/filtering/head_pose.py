@@ -10,9 +10,8 @@ Each folder is searched with its subfolders, and gets its own tables. Two layout
   looked at markers, partly with their eyes, so large labels may exaggerate. Roll has no label.
 
 Each image is pasted into a grey 1280 × 720 frame, once in the middle and once at a fifth of the width. The face is
-detected and tracked there as in a build. Its angles are computed as in a new build, and as in one that was begun with
-``history.fixes`` below 2. Errors are mean absolute differences over the faces that are found in both places, up to a
-labelled yaw of 45° and beyond. The second table shows what yaw the ledger of a new build has for each labelled yaw.
+detected and tracked there as in a build. Errors are mean absolute differences over the faces that are found in both
+places, up to a labelled yaw of 45° and beyond. The second table shows what yaw the ledger has for each labelled yaw.
 """
 
 import argparse
@@ -24,15 +23,14 @@ from typing import NamedTuple
 import cv2
 import numpy as np
 import scipy
-from faceloom.history import CURRENT_FIX_LEVEL
 from scipy.spatial.transform import Rotation
 
 from faceloom import config
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.motion.geometry import choose_head_geometry
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
+from faceloom.landmarks.head_pose import fit_as_seen
 from faceloom.weights.models import model_path
 
 _FRAME_SIZE = (1280, 720)
@@ -40,7 +38,6 @@ _IMAGE_SIDE_PX = 500
 """The longer side of an image in the frame."""
 _PLACES = {"middle": 0.5, "side": 0.2}
 """The x of an image's centre, as a fraction of the frame's width."""
-_BUILDS = {"new": CURRENT_FIX_LEVEL, "begun earlier": 1}
 _IMAGE_SUFFIXES = {".bmp", ".jpeg", ".jpg", ".png"}
 _POINTING_NAME = re.compile(r"personne\d+(?P<tilt>[+-]\d+)(?P<pan>[+-]\d+)")
 _MAX_LABEL_DEG = 99
@@ -104,14 +101,13 @@ def find_landmarks(labelled: LabelledImage, place: float, finder: FaceFinder) ->
 
 def measure_poses(
     labelled: LabelledImage, finder: FaceFinder, canonical: CanonicalFace
-) -> dict[tuple[str, str], np.ndarray] | None:
-    """Return the face's pose ``[4, 4]`` for each kind of build and each place, or None if it is missed in a place."""
+) -> dict[str, np.ndarray] | None:
+    """Return the face's pose ``[4, 4]`` for each place, or None if it is missed in a place."""
     poses = {}
     for place_name, place in _PLACES.items():
         if (points := find_landmarks(labelled, place, finder)) is None:
             return None
-        for build, fixes in _BUILDS.items():
-            poses[build, place_name] = choose_head_geometry(fixes).fit(points[None], _FRAME_SIZE, canonical).pose[0]
+        poses[place_name] = fit_as_seen(points[None], *_FRAME_SIZE, canonical).pose[0]
     return poses
 
 
@@ -123,24 +119,24 @@ def measure_errors_deg(labelled: LabelledImage, pose: np.ndarray) -> np.ndarray:
 
 
 def print_tables(
-    images: Sequence[LabelledImage], poses: Sequence[dict[tuple[str, str], np.ndarray] | None], max_yaw_deg: float
+    images: Sequence[LabelledImage], poses: Sequence[dict[str, np.ndarray] | None], max_yaw_deg: float
 ) -> None:
     """Print the mean errors, and the measured yaw for each labelled yaw. ``max_yaw_deg`` is a build's limit."""
-    found = [(image, by_case) for image, by_case in zip(images, poses, strict=True) if by_case]
-    print("labelled yaw | faces | build | place | errors of yaw | pitch | roll")
+    found = [(image, by_place) for image, by_place in zip(images, poses, strict=True) if by_place]
+    print("labelled yaw | faces | place | errors of yaw | pitch | roll")
     for is_moderate, name in ((True, "up to"), (False, "beyond")):
         group = [pair for pair in found if (abs(pair[0].angles_deg[0]) <= _MAX_MODERATE_YAW_DEG) == is_moderate]
-        for case in sorted(group[0][1]) if group else ():
-            errors_deg = np.mean([measure_errors_deg(image, by_case[case]) for image, by_case in group], axis=0)
+        for place in sorted(group[0][1]) if group else ():
+            errors_deg = np.mean([measure_errors_deg(image, by_place[place]) for image, by_place in group], axis=0)
             cells = ("" if np.isnan(error_deg) else f"{error_deg:.1f}°" for error_deg in errors_deg)
-            print(f"{name} {_MAX_MODERATE_YAW_DEG}°", len(group), *case, *cells, sep=" | ")
+            print(f"{name} {_MAX_MODERATE_YAW_DEG}°", len(group), place, *cells, sep=" | ")
 
     def round_yaw(image: LabelledImage) -> int:
         return _YAW_STEP_DEG * round(abs(image.angles_deg[0]) / _YAW_STEP_DEG)
 
     print(f"\nlabelled yaw | images | found | median measured yaw | within max_yaw_deg of {max_yaw_deg:g}")
     for label_deg in sorted({*map(round_yaw, images)}):
-        group_poses = [by_case["new", "middle"] for image, by_case in found if round_yaw(image) == label_deg]
+        group_poses = [by_place["middle"] for image, by_place in found if round_yaw(image) == label_deg]
         yaws_deg = np.abs(head_pose_deg(np.reshape(group_poses, (-1, 4, 4)))[:, 0])
         num_images = sum(round_yaw(image) == label_deg for image in images)
         median = f"{np.median(yaws_deg):.0f}°" if group_poses else ""
@@ -163,7 +159,7 @@ def main() -> None:
     canonical = read_geometry(task_file)
     for folder, images in images_by_folder.items():
         poses = [measure_poses(image, finder, canonical) for image in images]
-        print(f"\n{folder}: {sum(by_case is not None for by_case in poses)} of {len(images)} faces were found\n")
+        print(f"\n{folder}: {sum(by_place is not None for by_place in poses)} of {len(images)} faces were found\n")
         print_tables(images, poses, settings.motion.max_yaw_deg)
 
 

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from collections.abc import Sequence
-from itertools import cycle, product
+from itertools import cycle
 from pathlib import Path
 
 import numpy as np
@@ -27,7 +27,7 @@ from faceloom.video.probe import FrameReader, probe
 from faceloom.weights.models import model_path
 
 _SETTINGS = (KEEP_REPLAYS, "measures={}", "occlusion.hands=false", "people.find=false")
-_SEARCHES = {"today": (), "version 0.5.0": ("history.fixes=0",), "no search": ("overlays.watermarks=false",)}
+_SEARCHES = {"search": (), "no search": ("overlays.watermarks=false",)}
 _CLEAN_S, _CLEAN_CRFS = 4.0, (23, 32)
 _VIDEOS, _SECONDS, _OPACITY, _CRF = 30, 3.0, 0.3, 26
 _NAMES = (
@@ -47,11 +47,11 @@ _OFF_CENTRE = 0.3  # in the same
 
 
 def tabulate_watermarks(talkers: Sequence[Talker], fonts: Sequence[Path], folder: Path) -> Table:
-    """The verdicts on the marked videos, which are written to ``folder``, with each search and without one."""
+    """The verdicts on the marked videos, which are written to ``folder``, with the search and without it."""
     configs = {
         name: BuildRecipe("musubi", 33, overrides=[*_SETTINGS, *more]).make_config() for name, more in _SEARCHES.items()
     }
-    tools = FaceTools.load(model_path("face_landmarker", "bench.yields"), configs["today"])
+    tools = FaceTools.load(model_path("face_landmarker", "bench.yields"), configs["search"])
 
     def judge(path: Path) -> list[str]:
         clip, analysis, verdicts = Clip("bench", "a", str(path)), None, []
@@ -80,7 +80,7 @@ def tabulate_false_alarms(videos: Sequence[Path], folder: Path) -> Table:
     """How many of the clean ``videos`` get a watermark from the search alone, as they are and compressed into ``folder``."""
     census = FaceFinder(model_path("face_landmarker", "bench.yields"), CensusConfig()).census
     detector = LineFinder(model_path("text_detection", "bench.yields"), "bench.yields", quick=True)
-    alarms: Counter[tuple[str, bool]] = Counter()
+    alarms: Counter[str] = Counter()
     searched = 0
     for video in videos:
         probed = probe(str(video))
@@ -98,16 +98,16 @@ def tabulate_false_alarms(videos: Sequence[Path], folder: Path) -> Table:
         for crf in _CLEAN_CRFS:
             path = write_scene(scene, folder / "clean.mp4", crf=crf)
             encodings[f"CRF {crf}"] = list(FrameReader(probe(str(path))).frames(at))
-        for (name, views), former in product(encodings.items(), (False, True)):
-            finder = WatermarkFinder(detector, times_s[at], faces, former=former)
+        for name, views in encodings.items():
+            finder = WatermarkFinder(detector, times_s[at], faces)
             for view in views:
                 finder.add(view)
-            alarms[name, former] += bool(finder.found)
+            alarms[name] += bool(finder.found)
             if finder.found:
-                print(video.name, name, "version 0.5.0" if former else "today", flush=True)
-    table = Table(f"false alarms in {searched} clean videos", "today", "version 0.5.0")
-    for name in dict.fromkeys(name for name, _ in alarms):
-        table.add_row(name, str(alarms[name, False]), str(alarms[name, True]))
+                print(video.name, name, flush=True)
+    table = Table(f"{searched} clean videos", "false alarms")
+    for name, num_alarms in alarms.items():
+        table.add_row(name, str(num_alarms))
     return table
 
 

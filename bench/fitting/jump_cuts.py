@@ -150,10 +150,10 @@ def print_report(by_maker: Sequence[Sequence[Example]]) -> None:
         for kind, score, features in (each for own in by_maker[fold::_FOLDS] for each in own):
             is_cut = features is not None and bool(run_jump_model(features, weights) > MIN_JUMP_LOG_ODDS)
             found.setdefault(kind, []).append((score >= EditConfig().min_jump, is_cut))
-    print("| | steps | cuts without `edits.recheck` | with it |\n|---|---|---|---|")
+    print("| | steps | cuts by the plain jump score | by the model |\n|---|---|---|---|")
     for kind, rows in sorted(found.items()):
-        without, rechecked = np.sum(rows, axis=0)
-        print(f"| {kind} | {len(rows)} | {without} | {rechecked} |")
+        by_score, by_model = np.sum(rows, axis=0)
+        print(f"| {kind} | {len(rows)} | {by_score} | {by_model} |")
 
 
 def _describe(take: Take) -> tuple[np.ndarray, dict[int, np.ndarray]]:

@@ -93,7 +93,7 @@ def main() -> None:
     parser.add_argument("--write", action="store_true", help="store the fit as a new version of the weights")
     add_source_option(parser)
     given = parser.parse_args()
-    config = CurationConfig.model_validate({"overlays": {"find": True, "thorough": True}})
+    config = CurationConfig.model_validate({"overlays": {"find": True}})
     tools = FaceTools.load(model_path("face_landmarker", "census"), config)
     paths = {file_sha256(path): path for path in given.folder.iterdir() if path.is_file()}
     videos = [(maker, video) for maker in read_makers(given.labels) if not maker.is_aside for video in maker.videos]

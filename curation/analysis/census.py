@@ -44,10 +44,7 @@ class Census:
     aside: list[Bystander]
     inset: float
     panel: Region | None = None
-    """The same region as ``content`` if that is a panel and ``character.own_panel`` is on.
-
-    Whatever lies outside it is ignored.
-    """
+    """The same region as ``content`` if that is a panel. Whatever lies outside it is ignored."""
 
     @property
     def contested_s(self) -> np.ndarray:

@@ -29,7 +29,7 @@ faces are None, no panel is searched for, and the whole area is returned.
 _MIN_CROWD_FRAMES = 2
 """The number of consecutive census frames that must show too many characters for a crowd."""
 _MIN_STEADY_FRAMES = 2
-"""After this many consecutive census frames in one place, a face needs less verification with ``census.skim``."""
+"""After this many consecutive census frames in one place, a face needs less verification when skimming."""
 
 
 @dataclass(frozen=True, eq=False)
@@ -84,7 +84,8 @@ def scan_census_frames(
         silhouettes: The body detector, or None to skip that search.
         most_people: Stop once two consecutive frames show more characters than this.
         edges: An inset finder that is also fed each frame.
-        skim: While the shot shows only one person, search every second frame for large faces only (``census.skim``).
+        skim: While the shot shows only one person, search every second frame for large faces only.
+            Anything that is visible in only one such frame may then be missed.
     """
     bar_finder = BarFinder()
     size = (0, 0)

@@ -11,9 +11,6 @@ class AnalysisConfig(Section):
     skip_hopeless: ClassVar[bool] = True  # RETIRED
     """Whether to reject a shot without tracking anyone if face detection shows that every face is clearly too small,
     turned away, or impossible to crop without other people. Requires ``character.each`` or ``window.tile``."""
-    defer_others: ClassVar[bool] = True  # RETIRED
-    """Whether to postpone tracking people who cannot get a sample until their lips are needed to determine who is
-    speaking. If an earlier measure rejects a window, the measure ``speaker`` then has no values for it."""
     compact: ClassVar[bool] = True  # RETIRED
     """Whether to compress the stored analysis to less than half its size. Landmarks are then rounded to a thousandth of
     the face's size or finer, before any filter uses them."""

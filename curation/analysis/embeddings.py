@@ -15,7 +15,7 @@ from faceloom.curation.analysis.census import Census
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.character.recognition import Embedder, measure_similarity
 from faceloom.curation.crop.neighbours import boxes_to_array
-from faceloom.curation.motion.geometry import HeadGeometry
+from faceloom.curation.motion.geometry import measure_turns_deg
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.landmarker import Box, Face
 
@@ -112,7 +112,7 @@ class LaneEmbedding:
         return measure_similarity(self.embedding, self.stranger, self.network)
 
 
-def select_best_observations(census: Census, canonical: CanonicalFace, geometry: HeadGeometry) -> list[FaceObservation]:
+def select_best_observations(census: Census, canonical: CanonicalFace) -> list[FaceObservation]:
     """Split the census frames that show the main face into consecutive groups, and return the best observation of each.
 
     There are at most :data:`FRAMES` groups, of nearly equal size.
@@ -120,14 +120,13 @@ def select_best_observations(census: Census, canonical: CanonicalFace, geometry:
     timed_faces = [
         (float(time_s), face) for time_s, face in zip(census.cast.times_s, census.cast.main, strict=True) if face
     ]
-    return select_among_faces(timed_faces, census.size, canonical, geometry, FRAMES)
+    return select_among_faces(timed_faces, census.size, canonical, FRAMES)
 
 
 def select_among_faces(
     timed_faces: Sequence[tuple[float, Face]],
     size: tuple[int, int],
     canonical: CanonicalFace,
-    geometry: HeadGeometry,
     max_observations: int,
 ) -> list[FaceObservation]:
     """Split one person's detections into consecutive groups, and return the best observation of each.
@@ -138,7 +137,7 @@ def select_among_faces(
     """
     points = np.array([face.points for _, face in timed_faces])
     heights_px = face_height_px(points, *size).tolist()
-    turns_deg = geometry.measure_turns_deg(points, size, canonical).tolist()
+    turns_deg = measure_turns_deg(points, size, canonical).tolist()
     observations = [
         FaceObservation(time_s, face, height, turn)
         for (time_s, face), height, turn in zip(timed_faces, heights_px, turns_deg, strict=True)

@@ -27,7 +27,6 @@ from faceloom.curation.frames.timed_boxes import TimedBox
 from faceloom.curation.motion.replays import find_replays
 from faceloom.curation.overlays.overlays import ShotOverlays
 from faceloom.curation.quality.grading import looks_ungraded
-from faceloom.curation.shots.edits import find_edits
 from faceloom.curation.shots.rechecks import EditVerifier
 from faceloom.curation.shots.repeats import measure_freezes_s
 from faceloom.curation.shots.steps import FrameStepMaps
@@ -79,14 +78,14 @@ class FollowedClip:
     @cached_property
     def per_frame(self) -> PerFrameValues:
         """The cached per-frame values that the rules read, such as the face's box and height."""
-        return PerFrameValues(self.track, self.canonical, self.census.content)
+        return PerFrameValues(self.track, self.canonical)
 
     @cached_property
     def is_alone(self) -> bool:
         """Whether the face has a panel to itself.
 
         A neighbour who shares only one census frame with it is ignored, because that is more often a hand or a pattern.
-        This is False if the census has no ``panel``, which it has only on a split screen with ``character.own_panel``.
+        This is False if the census has no ``panel``, which it has only on a split screen.
         """
         main_frames = {census_index for census_index, face in enumerate(self.census.cast.main) if face}
         return bool(self.census.panel) and all(
@@ -133,28 +132,18 @@ class FollowedClip:
         return stretches(self.track.record.found & self.clear, self.track.starts | clear_changes, max_gap)
 
 
-def split_at_edits(clip: FollowedClip, config: CurationConfig, steps: FrameStepMaps | None = None) -> FollowedClip:
+def split_at_edits(clip: FollowedClip, config: CurationConfig, steps: FrameStepMaps | None) -> FollowedClip:
     """Return ``clip`` with a new shot after each jump cut, and at each frame of a flash or transition.
 
-    The clip is returned unchanged if ``edits.find`` is off or it has no ``changes``.
-
     Args:
-        steps: The optical flow at suspected edits. If it is passed, it is used to verify the edits.
+        steps: The optical flow at suspected edits. It is None if ``edits.find`` is off. The clip is then returned
+            unchanged, as it is if it has no ``changes``.
     """
-    if clip.changes is None or not config.edits.find:
+    if clip.changes is None or steps is None:
         return clip
     track = clip.track
-    times_s = clip.sampling.times_s
-    face_boxes = clip.per_frame.boxes
-
-    # Repeated frames, as in footage whose frame rate was raised, can look like cuts, and are skipped. A build that was
-    # begun without this fix has ``history.fixes`` 0, and keeps its behaviour.
-    skips_repeats = config.history.fixes >= 1
-    if steps is None:
-        is_edit = find_edits(clip.changes, times_s, face_boxes, clip.census.content, config.edits, skips_repeats)
-    else:
-        verifier = EditVerifier(clip.changes, steps, clip.census.content, config.weights, skips_repeats)
-        is_edit = verifier.find_edits(times_s, face_boxes, config.edits)
+    verifier = EditVerifier(clip.changes, steps, clip.census.content, config.weights)
+    is_edit = verifier.find_edits(clip.sampling.times_s, clip.per_frame.boxes, config.edits)
 
     # Each run of edit frames counts as one further cut, unless the track already breaks within it.
     num_new_cuts = sum(not track.starts[start:stop].any() for start, stop in runs_of(is_edit))
@@ -175,7 +164,7 @@ def track_statistics(clip: FollowedClip, windows: int, config: CurationConfig) -
         return max((stop - start - 1 for start, stop in spans), default=0) / clip.sampling.fps
 
     # The tiny grey images of the frames and the skin colours tell whether the footage lacks colour grading.
-    thumbnails = track.views if config.quality.grading else None
+    thumbnails = track.views
 
     # The three runs are ever stricter. ``track_run_s`` ends only where the face is lost, ``shot_run_s`` also where the
     # track breaks, and ``single_run_s`` also at a second character.

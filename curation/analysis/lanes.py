@@ -330,11 +330,10 @@ class SegmentAnalyser:
 
         if self.footage.computes_embeddings:
             with self.clock.step("embeddings"):
-                geometry = config.head_geometry
                 self.footage.compute_embeddings(
                     [
                         _list_observations(
-                            lane, select_among_faces(faces, frame_size, self.canonical, geometry, _SKIPPED_OBSERVATIONS)
+                            lane, select_among_faces(faces, frame_size, self.canonical, _SKIPPED_OBSERVATIONS)
                         )
                         for lane, faces in zip(lanes, group.people, strict=True)
                     ]
@@ -407,7 +406,7 @@ class SegmentAnalyser:
             self._store_overlays_for_stills(judged_pairs, sampling, census_frames)
 
         lanes += self._create_faceless_lanes(shot, is_empty, lane_statistics, conversion_errors)
-        return ShotAnalysis(lanes, find_onlookers, deferred if config.analysis.defer_others else {})
+        return ShotAnalysis(lanes, find_onlookers, deferred)
 
     def _create_person_lanes(
         self,
@@ -556,7 +555,7 @@ class SegmentAnalyser:
         with self.clock.step("embeddings"):
             observations = []
             for lane, person in lanes_and_people:
-                views = select_best_observations(person.census, self.canonical, self.config.head_geometry)
+                views = select_best_observations(person.census, self.canonical)
                 observations.append(_list_observations(lane, views))
             return self.footage.compute_embeddings(observations)
 
@@ -581,8 +580,7 @@ class SegmentAnalyser:
         # Replace the median face sizes by more lenient ones.
         statistics |= _compute_best_face_sizes(census, config)
 
-        # ``panel`` is set on a split screen with ``character.own_panel``. Faults of the image then count only within
-        # it.
+        # ``panel`` is set on a split screen. Faults of the image then count only within it.
         if census.panel:
             with self.clock.step("census"):
                 statistics |= self.footage.detect_conversion_errors(census_frames, census.panel)
@@ -612,9 +610,8 @@ class SegmentAnalyser:
     ) -> dict[AnalysedLane, AnalysedLane]:
         """Return a mapping from each hopeless lane to an ended copy of it, which takes the failure of its middle frame.
 
-        Unless ``analysis.defer_others`` is on, the result is empty if any lane may still pass. It is always empty
-        during :meth:`force_tracking`. A lane that may pass needs the other people's lips to tell who speaks, and only
-        that setting lets them be tracked later, on demand.
+        A lane that may pass needs the other people's lips to tell who speaks, so they are tracked later, on demand. The
+        result is empty during :meth:`force_tracking`.
         """
         ended_lanes = {}
         with self.clock.step("motion"):
@@ -624,8 +621,6 @@ class SegmentAnalyser:
                 if faults := self.foresee(lane, person):
                     rule, cause = faults[len(faults) // 2]
                     ended_lanes[lane] = replace(lane, ended=rule, cause=cause, faults=faults)
-                elif not self.config.analysis.defer_others:
-                    return {}
         return ended_lanes
 
     def _track_lane(self, lane: AnalysedLane, person: PersonInShot) -> AnalysedLane:

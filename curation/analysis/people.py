@@ -8,7 +8,6 @@ face, and a *cast* divides a census into the main character's faces (``main``) a
 frame, and ``tracks`` per person). A *silhouette* is the box around another person's body.
 """
 
-import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -17,7 +16,7 @@ import numpy as np
 from faceloom.curation.analysis.census import Census, usual_box
 from faceloom.curation.analysis.census_scan import CensusFrames, PanelLocator, compute_min_character_area
 from faceloom.curation.character.bystanders import bystanders, without
-from faceloom.curation.character.main_person import Cast, contested, find_cast, link_face_tracks
+from faceloom.curation.character.main_person import Cast, contested, find_cast
 from faceloom.curation.character.rejoining import group_faces_by_person
 from faceloom.curation.character.silhouettes import Silhouettes, keep_lasting_silhouettes
 from faceloom.curation.config import CurationConfig
@@ -37,7 +36,7 @@ class PersonInShot:
     Attributes:
         face: The median box of their face, in source pixels.
         census: The shot's census, with this person as the main character and their panel as the ``content``.
-        neighbours: The other faces, without the bystanders. With ``character.own_panel``, only those in the panel.
+        neighbours: The other faces, without the bystanders. On a split screen, only those in the panel.
         silhouettes: The bodies of other people, or None if they were not searched for.
         aside: ``"poster"`` or ``"mirror"`` if this is a bystander beside the shot's main character, and otherwise None.
     """
@@ -73,13 +72,8 @@ def find_people_to_track(
             [_person(track, cast.tracks, census_frames, locate_panel, canonical, config, alone=True)] if track else []
         )
 
-    # With ``character.rejoin``, somebody who is lost in a pan or behind something may be found again elsewhere. Without
-    # it, they must reappear at the same place.
-    tracks = (
-        group_faces_by_person(census_frames.faces)
-        if config.character.rejoin
-        else _join_interrupted_tracks(link_face_tracks(census_frames.faces))
-    )
+    # Somebody who is lost in a pan or behind something may be found again elsewhere.
+    tracks = group_faces_by_person(census_frames.faces)
 
     # Put the most prominent person first. The sizes of the others are compared with theirs.
     tracks.sort(key=lambda track: -sum(face.box.area * face.score for face in track.values()))
@@ -168,8 +162,8 @@ def _person(
     ]
     panel, inset = locate_panel(face_box, [box for box in staying_boxes if box.area >= min_area], census_frames.content)
 
-    # With ``character.own_panel``, only what is inside the person's panel counts. None stands for the whole frame.
-    own_panel = panel if config.character.own_panel and panel != census_frames.content else None
+    # Only what is inside the person's panel counts. None stands for the whole frame.
+    own_panel = panel if panel != census_frames.content else None
 
     # Ignore faces outside the panel. The box around a head is generous, so it might otherwise reach across a seam.
     neighbours = tuple(
@@ -200,33 +194,6 @@ def _person(
 def _enters_panel(track: Faces, panel: Region | None) -> bool:
     """Return whether the centre of the track's face ever lies inside ``panel``. None stands for the whole frame."""
     return any(is_inside(face.box, panel) for face in track.values())
-
-
-def _join_interrupted_tracks(tracks: list[dict[int, Face]]) -> list[dict[int, Face]]:
-    """Merge each track into an earlier one that ended near the place where it begins, and return the merged tracks."""
-    people: list[dict[int, Face]] = []
-    for track in tracks:
-        first_frame = min(track)
-        predecessors = [
-            person
-            for person in people
-            if max(person) < first_frame and _is_same_place(person[max(person)].box, track[first_frame].box)
-        ]
-
-        # Continue the predecessor that was seen last.
-        if predecessors:
-            max(predecessors, key=max).update(track)
-        else:
-            people.append(dict(track))
-    return people
-
-
-def _is_same_place(before: Box, after: Box) -> bool:
-    """Return whether the centres of two face boxes are at most one face height apart.
-
-    This also holds after a quick head movement or a faint cut. The later tracking tells these two cases apart.
-    """
-    return math.dist(before.centre, after.centre) <= max(before.height, after.height)
 
 
 def _select_character_tracks(

@@ -29,6 +29,7 @@ from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.character.recognition import Embedder
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.motion.geometry import POSE_TAGS, measure_turns_deg
 from faceloom.curation.overlays.bars import content_of
 from faceloom.curation.planning.model_files import census_weights, silhouette_weights
 from faceloom.errors import UserError
@@ -61,7 +62,6 @@ def analyse_photo(
     if clip.duplicate_of:
         return []
     size = probed.width, probed.height
-    geometry = config.head_geometry
     small_probe = shrink_photo(probed)
     scale = small_probe.width / probed.width
     read_small_image = cache(partial(read_photo, probed.path, (small_probe.width, small_probe.height)))
@@ -72,7 +72,7 @@ def analyse_photo(
 
     def embed(lane_number: int, face: Face, embedder: Embedder) -> LaneEmbedding:
         height_px = scale * float(face_height_px(face.points, *size))
-        turn_deg = float(geometry.measure_turns_deg(face.points[None], size, tools.canonical)[0])
+        turn_deg = float(measure_turns_deg(face.points[None], size, tools.canonical)[0])
         observation = FaceObservation(0.0, replace(face, box=_scale_box(face.box, scale)), height_px, turn_deg)
         lane = LaneObservations(lane_number, 0.0, PHOTO_DURATION_S, normalise_box(face.box, size), [observation])
         return embed_lanes([lane], [(0.0, read_small_image())], embedder, 0.0)[0]
@@ -109,7 +109,7 @@ def analyse_photo(
                 face.points,
                 embedder.name,
                 Embedder.sha256_of(embedder.name),
-                *geometry.tags.values(),
+                *POSE_TAGS.values(),
             ]
             store.get(LANE_EMBEDDINGS_TABLE, inputs, partial(embed, lane_number, face, embedder))
     return [normalise_box(face.box, size) for face in faces]

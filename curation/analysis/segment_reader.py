@@ -15,8 +15,6 @@ This module uses the following terms:
 
 ``store.get(table, inputs, compute)`` calls ``compute`` only if nothing is stored for these inputs. Literal words and
 numbers among the inputs mark revisions of an algorithm, so that results of other revisions are not reused.
-
-``history.fixes`` says which bug fixes a build applies. A new build takes all, and a begun build keeps its number.
 """
 
 import math
@@ -66,20 +64,13 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.frames.changes import ChangeFinder, FrameChanges
 from faceloom.curation.frames.regions import crop_to_region, is_inside, to_frame_coordinates, to_region_coordinates
 from faceloom.curation.frames.timed_boxes import TimedBox
-from faceloom.curation.motion.geometry import NOMINAL_CAMERA
+from faceloom.curation.motion.geometry import POSE_TAGS
 from faceloom.curation.overlays.cut_captions import find_cut_captions
 from faceloom.curation.overlays.emblems import EmblemFinder
 from faceloom.curation.overlays.insets import InsetFinder
-from faceloom.curation.overlays.lettering import track_text_lines
 from faceloom.curation.overlays.overlay_search import choose_search_frames
-from faceloom.curation.overlays.overlays import (
-    ShotOverlays,
-    choose_text_search_frames,
-    classify_overlays,
-    find_pop_ups,
-)
+from faceloom.curation.overlays.overlays import ShotOverlays, find_pop_ups
 from faceloom.curation.overlays.own_picture import find_camera_region
-from faceloom.curation.overlays.panels import find_panel
 from faceloom.curation.overlays.walls import find_panel_before_wall
 from faceloom.curation.overlays.watermarks import WatermarkFinder
 from faceloom.curation.planning.model_files import (
@@ -136,7 +127,7 @@ class SegmentReader:
         """The sampling of the shot whose census was requested last."""
         self._change_finder = ChangeFinder(self._size)
         self._emblem_finder = EmblemFinder(self._size)
-        self._step_finder = FrameStepFinder(self._change_finder) if config.edits.find and config.edits.recheck else None
+        self._step_finder = FrameStepFinder(self._change_finder) if config.edits.find else None
         self._thumbnails = FrameThumbnails()
 
     @property
@@ -154,7 +145,7 @@ class SegmentReader:
     def detect_shots(self) -> list[tuple[int, int]]:
         """Return the shots of the part, as ``(start, stop)`` spans of its sampled frames.
 
-        With ``edits.find`` and ``edits.recheck``, a cut that optical flow does not confirm is dropped.
+        With ``edits.find``, a cut that optical flow does not confirm is dropped.
         """
         sampling = self.part.sampling
         config = self._config.shots
@@ -184,7 +175,7 @@ class SegmentReader:
 
     @cached_property
     def steps(self) -> FrameStepMaps | None:
-        """The optical flow at each suspected edit, or None unless ``edits.find`` and ``edits.recheck`` are on."""
+        """The optical flow at each suspected edit, or None unless ``edits.find`` is on."""
         return None if self._step_finder is None else self._get_full_pass_result(STEPS, self._step_finder.steps)
 
     @cached_property
@@ -229,7 +220,7 @@ class SegmentReader:
                 character,
                 most_people=max_people,
                 edges=inset_finder,
-                skim=config.census.skim,
+                skim=True,
             )
 
         def is_usable(census_frames: CensusFrames) -> bool:
@@ -261,19 +252,16 @@ class SegmentReader:
                 edges = get_inset_finder()
                 if others is None:
                     panel = content
-                elif walls_key:
-                    panel, edges = find_panel_before_wall(edges, face, others, content)
                 else:
-                    panel = find_panel(edges, face, others, content)
+                    panel, edges = find_panel_before_wall(edges, face, others, content)
                 if camera_region_key:
                     panel = find_camera_region(edges, face, panel, content)
                 return panel, edges.support(face, panel)
 
             camera_region_key = ["own picture", 2] if others is not None and config.overlays.find else []
-            # Earlier builds take the lines of a striped wall for seams.
-            walls_key = ["no walls"] if others is not None and config.history.fixes >= 2 else []
-            return self._get_fixed_result(
-                PANELS_TABLE, [frames_key, face, others, content, *camera_region_key], walls_key, find
+            walls_key = ["no walls"] if others is not None else []
+            return self.store.get(
+                PANELS_TABLE, [frames_key, face, others, content, *camera_region_key, *walls_key], find
             )
 
         frames_key = hash_inputs([times_s, self._size])
@@ -399,20 +387,12 @@ class SegmentReader:
                 self._size,
                 model,
                 Embedder.sha256_of(model),
-                *self._config.head_geometry.tags.values(),
+                *POSE_TAGS.values(),
             ]
             try:
                 return self.store.get(LANE_EMBEDDINGS_TABLE, inputs, lambda: embed_all_lanes()[index])
             except NotAnalysed:
-                # Another head geometry prefers other frames of the lane, but they show the same person.
-                return next(
-                    (
-                        row
-                        for row in self.store.list_earlier_results(LANE_EMBEDDINGS_TABLE)
-                        if (row.network, row.lane, row.t0_s, *row.face) == (model, lane.lane, lane.t0_s, *lane.face)
-                    ),
-                    None,
-                )
+                return None
 
         return [get_embedding(index) for index in range(len(lanes))]
 
@@ -475,20 +455,15 @@ class SegmentReader:
             [face.box for face in frame_faces if is_inside(face.box, panel)] for frame_faces in census_frames.faces
         ]
 
-        # The key of the thorough search includes the hashes of its fitted models, unless they are in their first
-        # version. ``laid_text`` tells captions from text in the scene. ``patches`` belongs to the *probe*, an optional
+        # The key of the search includes the hashes of its fitted models, unless they are in their first version.
+        # ``laid_text`` tells captions from text in the scene. ``patches`` belongs to the *probe*, an optional
         # model that may refute a graphic, and that replaces the search for new colours.
         model_keys = self._config.weights.hash_refits("laid_text")
         if needs_overlay_probe(self._config):
             model_keys += ["veto", "no new colours", *self._config.weights.hash_refits("patches")]
-        # The 3 is the revision of the thorough search.
-        thorough_key = ["thorough", 3, *model_keys] if self._config.overlays.thorough else []
-        scene_key = ["no scene"] if thorough_key and self._separates_scene_from_graphics else []
-        wants_watermarks = bool(thorough_key) and self._config.overlays.watermarks
-
-        # The legacy watermark search mistakes some eyes and glasses for lettering. The current one has the key "no
-        # eyes".
-        uses_legacy_search = self._config.history.fixes < 1
+        # The 3 is the revision of the search.
+        search_key = ["thorough", 3, *model_keys, *(panel or ()), "no scene"]
+        wants_watermarks = self._config.overlays.watermarks
 
         @cache
         def get_watermark_finder() -> WatermarkFinder:
@@ -496,7 +471,7 @@ class SegmentReader:
             assert self._tools.overlays is not None
             times_s = sampling.times_s[choose_search_frames(sampling.times_s)]
             faces = _list_nearest_faces(face_boxes, census_frames.times_s, times_s)
-            return WatermarkFinder(self._tools.overlays.finder, times_s, faces, former=uses_legacy_search)
+            return WatermarkFinder(self._tools.overlays.finder, times_s, faces)
 
         def find_watermarks() -> ShotOverlays:
             finder = get_watermark_finder()
@@ -521,46 +496,15 @@ class SegmentReader:
             CHANGES_TABLE.revision,
             [*map(sha256_of, list_overlay_weights(self._config))],
         ]
-        watermark_inputs = inputs if uses_legacy_search else [*inputs, "no eyes"]
-        if wants_watermarks and not uses_legacy_search:
-            self._reuse_empty_watermarks(inputs, watermark_inputs)
-
         with self._clock.step("overlays"):
-            overlays = self._get_fixed_result(OVERLAYS_TABLE, [*inputs, *thorough_key, *(panel or ())], scene_key, find)
+            overlays = self.store.get(OVERLAYS_TABLE, [*inputs, *search_key], find)
             watermarks = (
-                self.store.get(WATERMARKS_TABLE, watermark_inputs, find_watermarks).sure if wants_watermarks else []
+                self.store.get(WATERMARKS_TABLE, [*inputs, "no eyes"], find_watermarks).sure if wants_watermarks else []
             )
         sure_emblems, doubtful_emblems = (
             [overlay for overlay in emblems if is_inside(overlay.box, panel)] for emblems in self._emblems
         )
         return ShotOverlays(overlays.sure + watermarks + sure_emblems, overlays.doubtful + doubtful_emblems)
-
-    def _get_fixed_result(
-        self, table: AnalysisTable[T], inputs: Sequence[object], fix_key: Sequence[str], compute: Callable[[], T]
-    ) -> T:
-        """Return a result whose key a fix has extended.
-
-        Without footage, as in ``what-if``, the result from before the fix serves instead, because most shots have the
-        same one.
-        """
-        try:
-            return self.store.get(table, [*inputs, *fix_key], compute)
-        except NotAnalysed:
-            return self.store.get(table, [*inputs], compute)
-
-    @property
-    def _separates_scene_from_graphics(self) -> bool:
-        """Whether a graphic's box leaves out the things that rest beside it. In earlier builds, it takes them in."""
-        return self._config.history.fixes >= 2
-
-    def _reuse_empty_watermarks(self, legacy_inputs: object, inputs: object) -> None:
-        """Record a shot's legacy watermark result under the current key, if an earlier build stored it and it is empty.
-
-        The current search finds a subset of what the legacy search found, so the shot need not be decoded again.
-        """
-        legacy_watermarks = self.store.peek(WATERMARKS_TABLE, legacy_inputs)
-        if legacy_watermarks and not legacy_watermarks.sure:
-            self.store.record_result(WATERMARKS_TABLE, inputs, legacy_watermarks)
 
     def _find_overlays_in_frames(
         self,
@@ -580,25 +524,14 @@ class SegmentReader:
                 if watermarks are not wanted.
         """
         assert self._tools is not None
+        assert self._tools.overlays is not None
         times_s = sampling.times_s
-
-        # ``search`` is the thorough search. If it is None, the quick one runs, which follows lines of text.
-        search = self._tools.overlays if self._config.overlays.thorough else None
         panel_changes, cells_region = changes.crop_to_panel(panel)
-        # The quick search compares its text lines with the grid cells of the frame changes, so it must use their
-        # region.
-        search_region = panel if search else cells_region
-        all_face_boxes = to_region_coordinates((box for frame_faces in face_boxes for box in frame_faces), cells_region)
-        frame_indices = (
-            choose_search_frames(times_s)
-            if search
-            else choose_text_search_frames(times_s, panel_changes, all_face_boxes)
-        )
+        frame_indices = choose_search_frames(times_s)
         search_times_s = times_s[frame_indices]
         nearest_faces = _list_nearest_faces(face_boxes, census_times_s, search_times_s)
         faces_in_region, faces_in_cells = (
-            [to_region_coordinates(boxes, region) for boxes in nearest_faces]
-            for region in (search_region, cells_region)
+            [to_region_coordinates(boxes, region) for boxes in nearest_faces] for region in (panel, cells_region)
         )
         dark_boxes: list[Box | None] = []
 
@@ -607,33 +540,16 @@ class SegmentReader:
             for frame, frame_faces in zip(
                 self.reader.frames(sampling.indices[frame_indices]), faces_in_region, strict=True
             ):
-                dark_boxes.append(find_dark_foreground(image := crop_to_region(frame, search_region), frame_faces))
+                dark_boxes.append(find_dark_foreground(image := crop_to_region(frame, panel), frame_faces))
                 if get_watermark_finder is not None:
                     get_watermark_finder().add(frame)
                 yield image
 
-        # The thorough search does not see the frame changes, so images that pop up are found separately. In the quick
-        # search, ``classify_overlays`` gets the changes itself.
-        shot_changes = panel_changes.between(times_s[0], times_s[-1])
-        if search:
-            probe = self._tools.probe if needs_overlay_probe(self._config) else None
-            searched_overlays = search.find(
-                read_frames(),
-                search_times_s,
-                faces_in_region,
-                probe,
-                separates_scene=self._separates_scene_from_graphics,
-            )
-            pop_ups = find_pop_ups(search_times_s, shot_changes, faces_in_cells)
-        else:
-            assert self._tools.lettering is not None
-            searched_overlays = classify_overlays(
-                track_text_lines(read_frames(), faces_in_region, self._tools.lettering),
-                search_times_s,
-                shot_changes,
-                faces_in_cells,
-            )
-            pop_ups = ShotOverlays([], [])
+        probe = self._tools.probe if needs_overlay_probe(self._config) else None
+        searched_overlays = self._tools.overlays.find(read_frames(), search_times_s, faces_in_region, probe)
+
+        # The search does not see the frame changes, so images that pop up are found separately.
+        pop_ups = find_pop_ups(search_times_s, panel_changes.between(times_s[0], times_s[-1]), faces_in_cells)
 
         # A dark foreground object is assumed to last from the previous searched frame until the next one.
         ends_s = times_s[[0, *frame_indices, -1]].tolist()
@@ -641,10 +557,10 @@ class SegmentReader:
             TimedBox(box, ends_s[index], ends_s[index + 2]) for index, box in enumerate(dark_boxes) if box
         )
         sure, doubtful = (
-            to_frame_coordinates(searched_boxes, search_region) + to_frame_coordinates(pop_up_boxes, cells_region)
+            to_frame_coordinates(searched_boxes, panel) + to_frame_coordinates(pop_up_boxes, cells_region)
             for searched_boxes, pop_up_boxes in zip(searched_overlays, pop_ups, strict=True)
         )
-        return ShotOverlays(sure, doubtful + to_frame_coordinates(dark_foregrounds, search_region))
+        return ShotOverlays(sure, doubtful + to_frame_coordinates(dark_foregrounds, panel))
 
     def track_face(
         self,
@@ -669,10 +585,10 @@ class SegmentReader:
 
         def run_tracker() -> Sightings:
             # Cache the frames of the whole shot, which its other lanes read too. If they do not all fit, prefer those
-            # that the thorough overlay search will need.
+            # that the overlay search will need.
             shot = self._current_shot
             self.reader.plan_span(
-                shot.indices, shot.indices[choose_search_frames(shot.times_s)] if config.overlays.thorough else ()
+                shot.indices, shot.indices[choose_search_frames(shot.times_s)] if config.overlays.find else ()
             )
             tools = self._tools
             frames = self.reader.frames(sampling.indices)
@@ -716,16 +632,12 @@ class SegmentReader:
         canonical: CanonicalFace,
         panel: Region | None,
     ) -> Sightings:
-        """Return the stored sightings for ``inputs``, or else those of ``run_tracker``, in this build's head geometry.
+        """Return the stored sightings for ``inputs``, or else those of ``run_tracker``.
 
-        If an earlier build has stored them in the former geometry, only their poses and rigid points are fitted again.
+        If they are stored without :data:`POSE_TAGS`, only their poses and rigid points are fitted again.
         """
-        geometry = self._config.head_geometry
-        if geometry is NOMINAL_CAMERA:
-            return self.store.get(TRACKS_TABLE, inputs, run_tracker)
-
-        refit = partial(refit_sightings, panel=panel, canonical=canonical, geometry=geometry)
-        tagged_inputs = {**inputs, **geometry.tags}
+        refit = partial(refit_sightings, panel=panel, canonical=canonical)
+        tagged_inputs = {**inputs, **POSE_TAGS}
         self.store.adopt(TRACKS_TABLE, tagged_inputs, inputs, refit)
 
         # Stored landmarks may be rounded. New ones are rounded before their fit too, so that reuse changes no byte.
@@ -736,16 +648,12 @@ class SegmentReader:
     def _find_false_cuts(self, cuts: Sequence[int], sampling: Sampling, panel: Region | None = None) -> set[int]:
         """Return the cuts, as frames of ``sampling``, that optical flow does not confirm.
 
-        The result is empty unless ``edits.find`` and ``edits.recheck`` are on.
+        The result is empty unless ``edits.find`` is on.
         """
         if not cuts or self.steps is None or self.changes is None:
             return set()
 
-        # With this fix, repeated frames, as in footage whose frame rate was raised, do not make motion look like a cut.
-        skips_repeats = self._config.history.fixes >= 1
-        verifier = EditVerifier(
-            self.changes, self.steps, panel or (0, 0, *self._size), self._config.weights, skips_repeats
-        )
+        verifier = EditVerifier(self.changes, self.steps, panel or (0, 0, *self._size), self._config.weights)
         with self._clock.step("shots"):
             return {cut for cut in cuts if not verifier.confirms_cut(sampling.times_s[cut - 1], sampling.times_s[cut])}
 

@@ -17,7 +17,7 @@ from faceloom.curation.measure.loading.served import RemoteMeasureCall, make_rem
 from faceloom.curation.measure.sound import SoundTools
 from faceloom.curation.overlays.overlay_search import OverlaySearch
 from faceloom.curation.overlays.patches import PatchProbe
-from faceloom.curation.overlays.text_networks import LineFinder, TextFinder
+from faceloom.curation.overlays.text_networks import TextFinder
 from faceloom.curation.planning.model_files import list_overlay_weights, needs_face_embeddings, needs_overlay_probe
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.mediapipe.hand_networks import HandFinder
@@ -38,9 +38,8 @@ class FaceTools:
         recogniser: The model of ``identity_check.model``, which checks that a track stays on one person.
         own: The measures that the user has added.
         silhouettes: Finds the bodies of other people.
-        lettering: Finds lines of text for the quick overlay search.
         embedder: The model of ``people.model``, which recognises a person across videos.
-        overlays: The thorough overlay search.
+        overlays: Searches a shot for overlays, such as captions and logos.
         probe: Looks for overlays in a crop.
     """
 
@@ -54,7 +53,6 @@ class FaceTools:
     """``hands``, ``sound`` and ``text`` hold what the built-in measures of those names have loaded."""
     own: tuple[LoadedMeasure, ...] = ()
     silhouettes: SilhouetteFinder | None = None
-    lettering: LineFinder | None = None
     embedder: Embedder | None = None
     overlays: OverlaySearch | None = None
     probe: PatchProbe | None = None
@@ -92,12 +90,9 @@ class FaceTools:
         finder = FaceFinder(task_file, config.census, config.landmarks.runtime)
         silhouettes = SilhouetteFinder(config.character) if config.character.silhouettes else None
 
-        # Overlays are captions, logos and the like. The quick search needs only the first model, the text detector.
         overlay_files = [model_path(name, key) for name, key in list_overlay_weights(config).items()]
-        if overlay_files and config.overlays.thorough:
+        if overlay_files:
             optional_tools["overlays"] = OverlaySearch(*overlay_files, weights=config.weights)
-        elif overlay_files:
-            optional_tools["lettering"] = LineFinder(overlay_files[0], "overlays.find")
         if needs_overlay_probe(config):
             optional_tools["probe"] = PatchProbe(config.weights)
         if needs_face_embeddings(config):

@@ -24,10 +24,10 @@ from faceloom.curation.character.recognition import Recogniser
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.frames.spans import runs_of
 from faceloom.curation.measure.occlusion import skin_colours, skin_points
-from faceloom.curation.motion.geometry import NOMINAL_CAMERA, HeadGeometry
 from faceloom.curation.quality.quality import face_sharpness, measure_head_change, thumbnail
 from faceloom.curation.shots.shots import CutFinder, DissolveFinder
 from faceloom.landmarks.geometry import CanonicalFace, pieces
+from faceloom.landmarks.head_pose import fit_as_seen
 from faceloom.landmarks.landmarker import Box, Face, Region
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord
 from faceloom.shards.side_tables.signatures import LOOKS_PER_S
@@ -79,8 +79,6 @@ class Track:
     """How much the area around the face differs from the previous frame, ``[T]``. Infinite if that frame has no face."""
     views: np.ndarray | None = None
     """A tiny grey image of each frame, ``[T, 18, 32]``."""
-    geometry: HeadGeometry = NOMINAL_CAMERA
-    """The geometry with which the poses and the rigid points were fitted."""
 
 
 @dataclass(frozen=True)
@@ -196,7 +194,7 @@ def sight(
             if recogniser is not None and i % embedding_stride == 0:
                 embeddings[i] = recogniser.embed(frame, face)
 
-    pose, rigid = _fit_heads(points, size, panel, canonical, config.head_geometry)
+    pose, rigid = _fit_heads(points, size, panel, canonical)
     face_found = np.asarray(np.isfinite(pose).all(axis=(1, 2)))
     record = LandmarkRecord(points, blendshapes, pose, face_found, width, height)
     is_dissolve = dissolve_finder.frames() if not one_shot else np.zeros(num_frames, bool)
@@ -219,16 +217,14 @@ def sight(
     )
 
 
-def refit_sightings(
-    sightings: Sightings, panel: Region | None, canonical: CanonicalFace, geometry: HeadGeometry
-) -> Sightings:
+def refit_sightings(sightings: Sightings, panel: Region | None, canonical: CanonicalFace) -> Sightings:
     """Return the sightings with their poses and rigid points fitted anew to their landmarks. This needs no pixels.
 
     Args:
         panel: The face's rectangle of a split screen, as in :func:`sight`.
     """
     record = sightings.record
-    pose, rigid = _fit_heads(record.points, (record.width, record.height), panel, canonical, geometry)
+    pose, rigid = _fit_heads(record.points, (record.width, record.height), panel, canonical)
     return replace(sightings, record=replace(record, pose=pose), rigid=rigid)
 
 
@@ -236,9 +232,8 @@ def track_of(seen: Sightings, canonical: CanonicalFace, config: CurationConfig) 
     """Turn the raw sightings ``seen`` into a track, by marking each frame that does not continue the previous one."""
     jumped = seen.jumped.copy()
     # A face that was lost for long may reappear elsewhere without any cut, so that is not a jump.
-    if config.character.rejoin:
-        for start, stop in runs_of(~seen.record.found):
-            jumped[stop : stop + 1] &= stop - start <= config.character.max_gap
+    for start, stop in runs_of(~seen.record.found):
+        jumped[stop : stop + 1] &= stop - start <= config.character.max_gap
 
     # Each frame of a dissolve begins a new span, and so does the frame after it.
     starts = jumped | seen.mixed | np.concatenate([[False], seen.mixed[:-1]])
@@ -266,12 +261,11 @@ def track_of(seen: Sightings, canonical: CanonicalFace, config: CurationConfig) 
         leap_marks(face_movements, seen.change, seen.views, seen.cuts, starts, config.continuity),
         seen.face_change,
         seen.views,
-        config.head_geometry,
     )
 
 
 def _fit_heads(
-    points: np.ndarray, size: tuple[int, int], panel: Region | None, canonical: CanonicalFace, geometry: HeadGeometry
+    points: np.ndarray, size: tuple[int, int], panel: Region | None, canonical: CanonicalFace
 ) -> tuple[np.ndarray, np.ndarray]:
     """Return the head poses ``[T, 4, 4]`` and the rigid points ``[T, B, 3]``, for the camera of the panel or the frame."""
     width, height = size
@@ -286,7 +280,7 @@ def _fit_heads(
         # Convert the landmarks from fractions of the frame to fractions of the panel.
         if panel is not None:
             chunk_points = ((chunk_points * [width, height, width] - [x, y, 0]) / [w, h, w]).astype(np.float32)
-        pose[chunk], rigid[chunk] = geometry.fit(chunk_points, (w, h), canonical, only=canonical.basis)
+        pose[chunk], rigid[chunk] = fit_as_seen(chunk_points, w, h, canonical, only=canonical.basis)
     return pose, rigid
 
 

@@ -78,9 +78,4 @@ def analyse_as_single_lane(analyser: SegmentAnalyser, all_statistics: bool = Fal
         if track_failure
         else create_onlooker_tracks([census], sampling, analyser.footage, analyser.canonical, config)
     )
-
-    # Each onlooker is a function that tracks that person on demand. Call them now, unless `defer_others` postpones that
-    # until a window needs their lips.
-    for track_onlooker in onlookers if not config.analysis.defer_others else ():
-        track_onlooker()
     yield ShotAnalysis([replace(lane, followed=followed)], lambda: onlookers)

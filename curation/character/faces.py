@@ -5,7 +5,7 @@ face below about 0.2 of the frame's height. The census therefore also searches s
 full-range model, or overlapping tiles with its short-range model, or it uses MTCNN. All of these report false
 positives, so a candidate counts only if MediaPipe's FaceLandmarker finds a face in an enlarged crop around it.
 
-A census has two parts, for large and for small faces. With ``census.skim``, the caller runs them separately, so that it
+A census has two parts, for large and for small faces. A caller may run them separately, so that it
 can skip the second. It then also passes *trusted* places, where recent census frames already had a face.
 """
 
@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from math import ceil
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, Literal, Self
+from typing import TYPE_CHECKING, Any, Literal, Self
 
 import numpy as np
 from pydantic import Field, model_validator
@@ -94,10 +94,6 @@ class CensusConfig(Section):
     rest: bool = Field(False, exclude_if=lambda rest: not rest)
     """Whether to skip detection between the regular face detection frames while a tracked face stays in place.
     Landmarks are still fitted in every frame."""
-    skim: ClassVar[bool] = True  # RETIRED
-    """Whether to search for small faces and silhouettes in only every second face detection frame, until another person
-    appears in the shot. Anything that is visible in only one such frame may then be missed. A face that stays in place
-    is also verified less often."""
 
     @model_validator(mode="before")
     @classmethod

@@ -16,7 +16,6 @@ record of its settings, so that the record matches those of releases that lacked
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import ClassVar
 
 import numpy as np
 from pydantic import Field
@@ -36,12 +35,6 @@ class CharacterConfig(Section):
     max_people: float = Field(9.0, ge=1, exclude_if=lambda most: most == 9)
     """Maximum number of people in a shot at once, counting only sufficiently large faces. A shot with more counts as a
     crowd, and is not analysed further. Requires ``each`` or ``window.tile``."""
-    rejoin: ClassVar[bool] = True  # RETIRED
-    """Whether a person keeps their face track after tracking is lost during a pan, a turn or an occlusion. Their
-    reappearance at another position then does not count as a cut. Requires ``each`` or ``window.tile``."""
-    own_panel: ClassVar[bool] = True  # RETIRED
-    """Whether, in a split screen, overlays, other people and image defects count only if they are inside the person's
-    own panel. Requires ``each`` or ``window.tile``."""
     silhouettes: bool = Field(False, exclude_if=lambda wanted: not wanted)
     """Whether crops also avoid people whose face is not visible, where possible. Requires ``each`` or
     ``window.tile``."""

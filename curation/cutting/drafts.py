@@ -28,6 +28,7 @@ from faceloom.curation.crop.planes import FrameCropper, Picture
 from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.cutting.videos import SampleVideoCache
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.motion.geometry import POSE_TAGS
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.curation.selection.sync import get_audio_delay_ms
 from faceloom.curation.selection.window import pad_to_window
@@ -250,7 +251,7 @@ def _assemble_draft(
         "crop_mode": crop.mode,
         "found": record.found.tolist(),
         "landmark_backend": config.landmarks.backend,
-        **config.head_geometry.tags,
+        **POSE_TAGS,
         "audio": audio_status,
         **window.hearing.to_meta(),
     }

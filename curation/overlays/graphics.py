@@ -96,8 +96,8 @@ def find_graphics(frames: OverlaySearchFrames, *, separates_scene: bool) -> Iter
     """Yield the graphics that are found in a batch of frames. One graphic may be detected many times.
 
     Args:
-        separates_scene: Keep things that only rest beside a graphic out of its box. Builds with a ``history.fixes``
-            below 2 do not.
+        separates_scene: Keep things that only rest beside a graphic out of its box. This needs some seconds of
+            frames.
     """
     gradients = np.stack([compute_gradient(grey) for grey in frames.small])
     # The border is often a dark line.

@@ -1,6 +1,6 @@
 """Find patches of a vivid colour that the whole image lacks at another time.
 
-The thorough overlay search looks at frames half a second apart, in which an animated sticker shows in no other way.
+The overlay search looks at frames half a second apart, in which an animated sticker shows in no other way.
 """
 
 from collections.abc import Iterator

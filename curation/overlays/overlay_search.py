@@ -1,4 +1,4 @@
-"""Run the thorough search for overlays (text, graphics and strips) on two frames per second of a shot.
+"""Search for overlays (text, graphics and strips) on two frames per second of a shot.
 
 The frames are processed in batches. Each detection has a probability. The result separates *sure* overlays from
 *doubtful* ones, which may be things in the room. A *probe* is an optional DINOv2 classifier that gives a second opinion
@@ -62,7 +62,7 @@ def choose_search_frames(times_s: np.ndarray) -> list[int]:
 
 
 class OverlaySearch:
-    """The thorough search for overlays, with the models that it needs.
+    """The search for overlays, with the models that it needs.
 
     Args:
         detector: The file of the text detector.
@@ -82,7 +82,7 @@ class OverlaySearch:
         faces: Sequence[Sequence[Box]],
         probe: PatchProbe | None = None,
         *,
-        separates_scene: bool = False,
+        separates_scene: bool = True,
     ) -> ShotOverlays:
         """Find the overlays in the sampled frames of one shot.
 

@@ -1,4 +1,4 @@
-"""Define the data that the parts of the thorough overlay search share: a batch of frames, and a detection.
+"""Define the data that the parts of the overlay search share: a batch of frames, and a detection.
 
 A batch covers some seconds of one shot, with frames about half a second apart. It computes grey copies, smaller copies,
 person masks and the background's motion on demand. Grey values are in levels from 0 to 255.

@@ -41,10 +41,6 @@ _FADE_RADII = (0.4, 0.75)
 """The distances from the crop's centre between which the gain fades to 0, in face heights. A busy room would distract
 the detector.
 """
-_STROKES_PX = 11
-"""The size of a median filter that removes the strokes of letters."""
-_STROKES_GAIN = 1.5
-"""The factor by which the legacy search amplifies those strokes."""
 _MIN_SCORE = 0.6
 """The text detector's minimum score for a line."""
 _MIN_ASPECT = 1.8
@@ -122,20 +118,15 @@ class WatermarkFinder:
         finder: The text detector.
         times_s: The times of the sampled frames, ``[N]``.
         faces: The faces in each of these frames, in source px.
-        former: Use the legacy search, which builds that were begun with it keep. It mistakes some eyes and glasses for
-            lettering.
     """
 
-    def __init__(
-        self, finder: LineFinder, times_s: np.ndarray, faces: Sequence[Sequence[Box]], *, former: bool = False
-    ) -> None:
+    def __init__(self, finder: LineFinder, times_s: np.ndarray, faces: Sequence[Sequence[Box]]) -> None:
         self.found: list[TimedBox] = []
         """The watermarks that were found. The list is complete after the last frame has been added."""
         self.seen = 0
         """The number of frames added."""
         self._finder = finder
         self._times_s = times_s
-        self._uses_legacy_search = former
         group_bounds = np.linspace(0, len(faces), 1 + max(1, round(len(faces) / _GROUP_FRAMES)), dtype=int).tolist()
         self._upcoming_groups = [
             (stop, [*_plan_crops(range(start, stop), faces)]) for start, stop in pairwise(group_bounds)
@@ -168,15 +159,11 @@ class WatermarkFinder:
     def _search(self, crop: _FaceCrop, neighbours: Sequence[_FaceCrop]) -> Iterator[TimedBox]:
         """Yield the watermarks in one crop. The crops of the neighbouring groups are used to extend their time spans."""
         steady_image = _draw_steady_edges(crop.pictures)
-        lines = self._detect_lines_on_face(steady_image, crop)
-        if self._uses_legacy_search:
-            lines = lines or self._detect_lines_on_face(_keep_strokes(steady_image), crop)
-        else:
-            lines = [
-                line
-                for line in lines
-                if _has_strokes(line, steady_image) and not _is_eyes(crop.place(line), crop.faces)
-            ]
+        lines = [
+            line
+            for line in self._detect_lines_on_face(steady_image, crop)
+            if _has_strokes(line, steady_image) and not _is_eyes(crop.place(line), crop.faces)
+        ]
         for line in lines:
             frame_indices = [*crop.views, *_find_in_neighbours(line, steady_image, crop, neighbours)]
             # A watermark may appear just after the frame before its first one, and stay until the frame after its last.
@@ -238,16 +225,6 @@ def _keep_steady_gradients(gradients: np.ndarray) -> np.ndarray:
         second_highest = np.maximum(second_highest, np.minimum(highest, gradient))
         highest = np.maximum(highest, gradient)
     return np.asarray(np.maximum(second_lowest, 0) + np.minimum(second_highest, 0))
-
-
-def _keep_strokes(steady_image: np.ndarray) -> np.ndarray:
-    """Remove the shading of a face that hardly moves from an image of steady edges, and keep the thin strokes.
-
-    Only the legacy search does this, because the face's eyes then look like letters.
-    """
-    return np.asarray(
-        cv2.addWeighted(steady_image, _STROKES_GAIN, cv2.medianBlur(steady_image, _STROKES_PX), -_STROKES_GAIN, 128)
-    )
 
 
 def _crosses_face(line: Line, faces: Sequence[Box]) -> bool:

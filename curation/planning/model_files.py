@@ -75,8 +75,7 @@ def list_overlay_weights(config: CurationConfig) -> dict[str, str]:
 
     Of the text models, only the detector (``TEXT_FILES[0]``) is needed, and not the recogniser.
     """
-    segmentation_weights = {SEGMENTATION_FILE: "overlays.thorough"} if config.overlays.thorough else {}
-    return {TEXT_FILES[0]: "overlays.find", **segmentation_weights} if config.overlays.find else {}
+    return dict.fromkeys((TEXT_FILES[0], SEGMENTATION_FILE), "overlays.find") if config.overlays.find else {}
 
 
 def needs_overlay_probe(config: CurationConfig) -> bool:

@@ -37,7 +37,7 @@ def estimate_worker_gib(config: CurationConfig, on_gpus: bool) -> tuple[float, f
     )
 
     # `company` and `cover` are measures that come with Faceloom.
-    has_small_models = config.overlays.thorough or not {"company", "cover"}.isdisjoint(config.measures)
+    has_small_models = config.overlays.find or not {"company", "cover"}.isdisjoint(config.measures)
     has_raft = config.flow.model != "none"
     has_siglip = config.face.encoder == "siglip"
     shared_gib = estimate_shared_gib(config, on_gpus)

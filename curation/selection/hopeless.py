@@ -19,6 +19,7 @@ from faceloom.curation.crop.framed import SubjectCrop
 from faceloom.curation.crop.neighbours import boxes_to_array
 from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.motion.geometry import fit_poses_in_crop
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.framing import find_people_around
 from faceloom.curation.selection.sizing import blame_enlargement, choose_subject_crop, frame_subject
@@ -136,7 +137,7 @@ def _estimate_crop_statistics(
     def measure_crop(crop: CropWindow) -> dict[str, float]:
         # The content is the frame without its bars, or the person's panel of a split screen.
         centre = crop.x + crop.w / 2, crop.y + crop.h / 2
-        pose = config.head_geometry.fit_poses_in_crop(points, census.size, canonical, centre, census.content[2:])
+        pose = fit_poses_in_crop(points, census.size, canonical, centre, census.content[2:])
         num_outliers = math.ceil(len(census_indices) / 20)  # This many frames may lie above the 95th percentile.
         yaw_deg = np.sort(np.abs(head_pose_deg(pose)[:, 0])).tolist()
         yaw_statistics = {"yaw_p95_deg": yaw_deg[-1 - num_outliers], "yaw_p10_deg": yaw_deg[0]}

@@ -209,10 +209,8 @@ class WindowTrial:
 
     @cached_property
     def _head(self) -> tuple[np.ndarray, np.ndarray]:
-        """The head poses ``[T, 4, 4]`` and the gaps between the lips ``[T]`` in cm, as seen in the judged region."""
+        """The head poses ``[T, 4, 4]`` and the gaps between the lips ``[T]`` in cm."""
         clip = self._clip
-        if self._judged_in_crop:
-            return clip.per_frame.estimate_pose_in_crop(self.crop, self.window)
         return clip.track.record.pose[self._frames], clip.per_frame.lip_gaps_cm[self._frames]
 
     @cached_property

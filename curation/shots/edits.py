@@ -1,4 +1,6 @@
-"""Detect the edits that leave a face in the same place: jump cuts, flashes, wipes and zoom transitions.
+"""Score the edits that leave a face in the same place: jump cuts, flashes, wipes and zoom transitions.
+
+``rechecks.py`` decides which candidates are edits.
 
 This needs every frame of the source. At the analysis rate of 12 fps, a person moves as far between two frames as across
 a jump cut. In array shapes, N counts source frames and T counts analysed frames.
@@ -14,7 +16,6 @@ the frame that first showed its image (``first``), and the fraction of new frame
 """
 
 from collections.abc import Iterator
-from typing import ClassVar
 
 import cv2
 import numpy as np
@@ -32,20 +33,18 @@ class EditConfig(Section):
 
     find: bool = False
     """Whether to search every frame of the source video for jump cuts, flashes, wipes and zoom transitions. No window
-    spans one of these edits."""
+    spans one of these edits. Optical flow distinguishes them from camera jolts, pans, dropped frames, keyframes,
+    on-screen captions and exposure changes."""
     min_jump: float = Field(0.32, gt=0)
     """Minimum score for detecting a jump cut. The score is the mean logarithm of the factor by which the sudden change
-    of head and body exceeds every change in the 0.2 s before and after. Changing on-screen captions do not count."""
+    of head and body exceeds every change in the 0.2 s before and after. Changing on-screen captions do not count.
+    A trained classifier detects jump cuts, so this applies only to wipes and to cases in which it is unsure."""
     min_burst: float = Field(5.0, gt=0)
     """Minimum change for detecting a flash or transition, in grey levels per frame at 30 fps. Two thirds of the image
     must change by this much."""
     min_burst_ratio: float = Field(4.0, gt=0)
     """Minimum change for detecting a flash or transition, as a multiple of the typical change in the 2 s before and
     after. This avoids false detections in handheld footage."""
-    recheck: ClassVar[bool] = True  # RETIRED
-    """Whether to use optical flow to distinguish cuts and transitions from camera jolts, pans, dropped frames,
-    keyframes, on-screen captions and exposure changes. A trained classifier then detects jump cuts, and ``min_jump``
-    applies only to wipes and to cases in which the classifier is unsure. Requires ``find``."""
     replays: bool = Field(False, exclude_if=lambda replays: not replays)
     """Whether footage that is repeated within one video is used only once. No window then contains a loop, or a
     boomerang effect after its first reversal. With ``copies.keep=best``, a sample that repeats other samples of its
@@ -84,36 +83,6 @@ _BURST_TAIL_FRACTION = 0.3
 """A transition can last for as long as its change stays at this fraction of ``edits.min_burst`` or more."""
 _FRAMES_PER_CHUNK = 1024
 """The number of frames that are processed at a time, because an hour of them would take much memory as float32."""
-
-
-def find_edits(
-    changes: FrameChanges,
-    times_s: np.ndarray,
-    faces: np.ndarray,
-    picture: Region,
-    config: EditConfig,
-    paced: bool = False,
-) -> np.ndarray:
-    """Return which analysed frames follow a jump cut, or a frame of a flash or transition, as bool ``[T]``.
-
-    Args:
-        times_s: The times of the analysed frames, ``[T]``.
-        faces: The face box ``(x0, y0, x1, y1)`` in each analysed frame, ``[T, 4]``, in source pixels. NaN if there is
-            none.
-        picture: The region of the source that holds the image, in pixels.
-        paced: Detect repeated frames, so that they do not count as calm ones.
-    """
-    changes = changes.between(times_s[0], times_s[-1])
-
-    # Give each source frame the box of the first analysed frame at or after it.
-    faces = faces[times_s.searchsorted(changes.times_s)]
-    repeats = FrameRepeats.measure(changes, picture) if paced else FrameRepeats.assume_new(changes)
-    is_transition = (detect_bursts(changes, picture, config, repeats) & repeats.is_new) | detect_wipes(
-        changes, faces, config
-    )
-    return mark_frames_after_edits(
-        changes.times_s[is_transition | (compute_jump_scores(changes, faces) >= config.min_jump)], times_s
-    )
 
 
 def compute_jump_scores(changes: FrameChanges, faces: np.ndarray, span_s: float = 0.0) -> np.ndarray:

@@ -63,19 +63,19 @@ _PATCH_CELLS = 7
 class EditVerifier:
     """Checks whether the changes between the frames of a video are real edits.
 
+    Speeds and usual changes are measured between distinct frames only, so that repeats do not look like cuts.
+
     Attributes:
         changes: The changes of every source frame.
         steps: The maps of the steps that may be edits.
         picture: The region of the source that holds the image, in pixels.
         weights: Selects the version of the jump-cut model.
-        paced: Measure speeds and usual changes between distinct frames only, so that repeats do not look like cuts.
     """
 
     changes: FrameChanges
     steps: FrameStepMaps
     picture: Region
     weights: WeightsConfig
-    paced: bool = False
 
     def confirms_cut(self, before_s: float, after_s: float) -> bool:
         """Return whether there may be a cut between the analysed frames at two times, whose colours differ.
@@ -84,7 +84,7 @@ class EditVerifier:
         """
         changes = self.changes.between(before_s, after_s)
         context = self.changes.between(before_s - _CONTEXT_S, after_s + _CONTEXT_S)
-        repeats = self._find_repeats(context)
+        repeats = FrameRepeats.measure(context, self.picture)
 
         # Subtract each cell's usual change, and combine the source frames between the two times into one map `[R, C]`.
         unusual_change = np.maximum(changes.change - np.median(context.change[repeats.is_new], axis=0), 0)
@@ -150,7 +150,7 @@ class EditVerifier:
             )
 
         # A burst counts only if a camera could not have caused it.
-        repeats = self._find_repeats(changes)
+        repeats = FrameRepeats.measure(changes, self.picture)
         is_effect = self._find_effects(changes, repeats)
         for start, stop in runs_of(detect_bursts(changes, self.picture, config, repeats)):
             is_effect[start:stop] |= self._exceeds_camera(read_maps(start, stop), repeats.new_share[start])
@@ -171,10 +171,6 @@ class EditVerifier:
         """The rows and columns of the cells that cover ``picture``."""
         x, y, width, height = self.picture
         return self.changes.box_to_cells(Box(x, y, x + width, y + height))
-
-    def _find_repeats(self, changes: FrameChanges) -> FrameRepeats:
-        """Find the repeated frames in ``changes``. If ``paced`` is off, every frame counts as distinct."""
-        return FrameRepeats.measure(changes, self.picture) if self.paced else FrameRepeats.assume_new(changes)
 
     def _exceeds_camera(self, maps: np.ndarray, distinct_fraction: float) -> bool:
         """Return whether any of the steps ``[k, 6, R, C]`` changes more than a camera could cause, or if there are no

@@ -284,11 +284,18 @@ def what_if(
             "--out only works for changed thresholds; with --for, --frames, --size or --framing, use --samples instead"
         )
     if changes_export or samples or list_analysed_parts(dataset):
+        from faceloom.audit.prediction.dataset import has_outdated_analysis
         from faceloom.builder.recipe import BuildRecipe
         from faceloom.builder.summary.what_if import predict_rebuild
 
         recipe = BuildRecipe(target, frames, size, framing, config=source, overrides=overrides or ())
         rebuild = predict_rebuild(dataset, recipe, hours, limit, samples)
+        if has_outdated_analysis(dataset):
+            typer.echo(
+                f"note: the stored analysis of {dataset} is from an earlier version, so this is an estimate from the "
+                "ledger; build into a new folder with --reuse to update it",
+                err=True,
+            )
 
     # `rebuild` is also None if the stored analysis does not apply to the question. Where it does answer, the ledger is
     # needed only for the JSON and for the CSV file of `--out`. In the report, a *move* is a clip whose outcome or rule

@@ -15,7 +15,7 @@ from faceloom.curation.character.dlib_resnet import DLIB_FILE
 from faceloom.curation.character.faces import FULL_RANGE_FILE, CensusConfig, FaceFinder
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.character.recognition import Embedder
-from faceloom.curation.motion.geometry import HeadGeometry
+from faceloom.curation.motion.geometry import measure_turns_deg
 from faceloom.errors import UserError
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.landmarks.landmarker import Face
@@ -82,8 +82,8 @@ def needs_download(model: str) -> bool:
     return bool(to_fetch(_list_needed_weights(model)))
 
 
-def read_photos(paths: Sequence[Path], model: str, geometry: HeadGeometry) -> tuple[list[EmbeddedPhoto], float]:
-    """Embed the face in each photo with the recognition ``model``, and measure its turn with ``geometry``.
+def read_photos(paths: Sequence[Path], model: str) -> tuple[list[EmbeddedPhoto], float]:
+    """Embed the face in each photo with the recognition ``model``, and measure how far it is turned.
 
     Returns:
         The photos, and the distance beyond which two photos show different people.
@@ -113,7 +113,7 @@ def read_photos(paths: Sequence[Path], model: str, geometry: HeadGeometry) -> tu
                 embedding = embedder.embed(image, face)
                 if not np.isfinite(embedding).all():
                     raise UserError(f"{path}: too little of the face is inside the image; use another photo")
-                (turn_deg,) = geometry.measure_turns_deg(
+                (turn_deg,) = measure_turns_deg(
                     face.points[None], (image.shape[1], image.shape[0]), canonical_face
                 ).tolist()
                 photos.append(EmbeddedPhoto(path, hashlib.sha256(path.read_bytes()).hexdigest(), embedding, turn_deg))

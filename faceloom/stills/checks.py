@@ -146,9 +146,8 @@ class StillChecker:
             if measure_class.name in config.measures
         ]
 
-        # Only the thorough overlay search is used for stills. Download the models that this machine lacks, and load
-        # them.
-        overlay_weights = list_overlay_weights(config) if config.overlays.thorough else {}
+        # Download the models that this machine lacks, and load them.
+        overlay_weights = list_overlay_weights(config)
         bring_to_node(
             overlay_weights | {model: f"measures.{measure.name}" for measure in measures for model in measure.models}
         )
@@ -236,7 +235,8 @@ class StillChecker:
         # The search compares several images, so a single one is passed twice.
         views = [crop_to_region(picture, candidate.panel) for picture in pictures] * (1 if pictures[1:] else 2)
         faces = to_region_coordinates([candidate.face.box, *candidate.others], candidate.panel)
-        sure, doubtful = self._search.find(views, np.arange(len(views)), [faces] * len(views))
+        # So few frames cannot show which things only rest beside a graphic.
+        sure, doubtful = self._search.find(views, np.arange(len(views)), [faces] * len(views), separates_scene=False)
         return ShotOverlays(
             to_frame_coordinates(sure, candidate.panel),
             to_frame_coordinates(doubtful if pictures[1:] else [], candidate.panel),

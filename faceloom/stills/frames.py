@@ -52,6 +52,7 @@ from faceloom.curation.frames.regions import is_inside
 from faceloom.curation.overlays.overlays import ShotOverlays
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.geometry import CanonicalFace
+from faceloom.landmarks.head_pose import fit_as_seen
 from faceloom.landmarks.landmarker import Box, Face, Region
 from faceloom.landmarks.topology import BLINK_BLENDSHAPES, INNER_LIP_MIDDLES, SMILE_BLENDSHAPES
 from faceloom.shards.format.inventory import has_file
@@ -263,7 +264,7 @@ class StillCandidateFinder:
 
         It has no time, as suits a photo. For a video frame, the caller fills in the remaining fields.
         """
-        pose = self.config.head_geometry.fit(face.points[None], census_frames.size, self.canonical).pose
+        pose = fit_as_seen(face.points[None], *census_frames.size, self.canonical).pose
         height_px = float(face_height_px(face.points, *census_frames.size))
         lips = face.points[INNER_LIP_MIDDLES, :2] * census_frames.size
         statistics = {

@@ -75,9 +75,9 @@ class WeightsConfig(Section):
     """The version of each of Faceloom's own weights. A dataset keeps the versions that it was started with."""
 
     jumps: int = _declare_version()
-    """Version of the bundled weights that detect jump cuts, for ``edits.recheck``."""
+    """Version of the bundled weights that detect jump cuts, for ``edits.find``."""
     laid_text: int = _declare_version()
-    """Version of the bundled weights that distinguish overlaid captions from text in the scene, for ``overlays.thorough``."""
+    """Version of the bundled weights that distinguish overlaid captions from text in the scene, for ``overlays.find``."""
     patches: int = _declare_version()
     """Version of the bundled weights that detect overlays and insets in a crop, for ``overlays.probe``."""
     covers: int = _declare_version()

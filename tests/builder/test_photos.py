@@ -9,7 +9,6 @@ from PIL import Image
 import faceloom
 from faceloom.builder import setup as _setup
 from faceloom.builder.steps import curate as _curating
-from faceloom.curation.motion.geometry import AS_SEEN
 from faceloom.errors import UserError
 from faceloom.people.photos import read_photos
 from faceloom.video.probe import FrameReader, probe
@@ -43,7 +42,7 @@ def test_every_kind_of_file_gives_the_same_face(astronaut, tmp_path):
     astronaut.crop((176, 68, 272, 176)).save(tmp_path / "only_face.png")
     far.save(tmp_path / "far.jpg")
     frame_of("woman").save(tmp_path / "z.jpg")
-    (clean, *same, other), _ = read_photos(sorted(tmp_path.iterdir()), "dlib", AS_SEEN)
+    (clean, *same, other), _ = read_photos(sorted(tmp_path.iterdir()), "dlib")
     distances = {each.path.name: np.linalg.norm(each.embedding - clean.embedding) for each in same}
     assert max(distances.values()) < 0.3, distances
     assert np.linalg.norm(other.embedding - clean.embedding) > 0.6
@@ -122,6 +121,6 @@ def test_nobody_is_skipped_if_not_all_are_known_by_photos(planned, astronaut, mo
 
 def test_a_face_from_the_side_is_refused(planned, astronaut, monkeypatch):
     astronaut.save("her.jpg")
-    monkeypatch.setattr(AS_SEEN, "measure_turns_deg", lambda *_: np.array([60.0]))
+    monkeypatch.setattr("faceloom.people.photos.measure_turns_deg", lambda *_: np.array([60.0]))
     with pytest.raises(UserError, match="from the front"):
         planned("her.jpg")

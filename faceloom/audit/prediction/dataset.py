@@ -19,6 +19,7 @@ from faceloom.audit.prediction.drawing import pick_random_clips, sum_clip_second
 from faceloom.audit.prediction.outlook import PredictedSample, ReselectionTotals
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import committed
+from faceloom.curation.stored_settings import has_former_algorithms
 from faceloom.errors import UserError
 from faceloom.host import machine
 from faceloom.host.messages.progress_hook import iter_with_progress
@@ -52,10 +53,15 @@ class ReselectionResult:
 
 
 def can_reselect(dataset: Path, recorded_config: CurationConfig) -> bool:
-    """Return whether a dataset has a stored analysis, and was built by trying every second rather than only the best
-    windows.
+    """Return whether a dataset has a stored analysis that is not outdated, and was built by trying every second rather
+    than only the best windows.
     """
-    return recorded_config.fills_shots and bool(list_analysed_parts(dataset))
+    return recorded_config.fills_shots and bool(list_analysed_parts(dataset)) and not has_outdated_analysis(dataset)
+
+
+def has_outdated_analysis(dataset: Path) -> bool:
+    """Return whether a dataset stores an analysis, but was begun with algorithms whose results today's cannot use."""
+    return has_former_algorithms(DatasetRecord.load(dataset).config) and bool(list_analysed_parts(dataset))
 
 
 def reselect_dataset(

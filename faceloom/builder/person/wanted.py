@@ -123,9 +123,7 @@ class PersonQuery:
 
         # ``stranger_distance`` is the embedding distance beyond which two photos show different people.
         embedded_photos, stranger_distance = read_photos(
-            [file for photo_files in files_by_path.values() for file in photo_files],
-            config.people.model,
-            config.head_geometry,
+            [file for photo_files in files_by_path.values() for file in photo_files], config.people.model
         )
         photo_by_file = {photo.path: photo for photo in embedded_photos}
         photos = {

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from faceloom.audit.prediction.block import ReselectionBlock, ReselectionQuery, reselect_block
-from faceloom.audit.prediction.dataset import can_reselect
+from faceloom.audit.prediction.dataset import can_reselect, has_outdated_analysis
 from faceloom.audit.prediction.report import SelectionReport, report_selection
 from faceloom.builder.changes import (
     format_rebuild_command,
@@ -67,17 +67,22 @@ def predict_rebuild(
 
     Returns:
         None if the caller should answer from the ledger instead, because nothing is asked that needs the analysis, or
-        because the analysis is missing or does not apply.
+        because the analysis is missing, outdated or does not apply.
 
     Raises:
-        UserError: If the export options or ``samples`` need an analysis that is missing or does not apply, or if the
-            CSV file cannot be written.
+        UserError: If the export options or ``samples`` need an analysis that is missing, outdated or does not apply,
+            or if the CSV file cannot be written.
     """
     record = DatasetRecord.load(dataset)
     old_config = recorded_config(record.config)
     changes_export = any((asked.target, asked.frames, asked.size, asked.framing))
     if not can_reselect(dataset, old_config):
         if changes_export or samples is not None:
+            if has_outdated_analysis(dataset):
+                raise UserError(
+                    f"the stored analysis of {dataset} is from an earlier version, and --for, --frames, --size, "
+                    "--framing and --samples require a current one; build into a new folder with --reuse to update it"
+                )
             raise UserError(
                 f"{dataset} has no stored analysis, which --for, --frames, --size, --framing and --samples require; a "
                 "new `faceloom build` stores one"

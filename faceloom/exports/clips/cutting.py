@@ -43,7 +43,7 @@ from faceloom.curation.clock import StepClock
 from faceloom.curation.crop.planes import FrameCropper
 from faceloom.curation.crop.window import render_window
 from faceloom.curation.execution.self_test import check_video
-from faceloom.curation.motion.geometry import get_sample_geometry
+from faceloom.curation.motion.geometry import POSE_TAGS
 from faceloom.curation.pipeline.fetch import FetchError, LastSourceCache, SourceChangedError
 from faceloom.curation.pipeline.judged import CuratedSource, DuplicateSources
 from faceloom.exports.checks.repeats import (
@@ -258,7 +258,7 @@ class ClipCutter:
             kept_clip = self.with_prompt(kept_clip, spec.sound_start_s, spec.frames, has_voice=voice is not None)
             details = replace(spec, kept=kept_clip).describe(target.fps, origins) if target.together else {}
             if details and "landmarks" in target.parts:
-                details |= get_sample_geometry(spec.meta).tags
+                details |= POSE_TAGS
             self.write_caption(kept_clip, details)
         return Cut(kept_clip, None, None, spec.crop.size, checksums, spec.frames, origins, spec.kept.caption)
 
@@ -547,7 +547,7 @@ class ClipCutter:
             **({"thickness": target.thickness} if target.thickness else {}),
             **({"even_steps": True} if self._interpolates_frames else {}),
             **({"measured": [*map(sha256_of, FACE_MODELS), bool(spec.kept.cut)]} if self.measured else {}),
-            **(get_sample_geometry(spec.meta).tags if "landmarks" in parts else {}),
+            **(POSE_TAGS if "landmarks" in parts else {}),
         }
         paths: dict[str, Path] = {part: self.output_path(part, spec.kept) for part in parts}
         return copy_or_write(

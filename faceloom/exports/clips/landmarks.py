@@ -18,13 +18,13 @@ from av.video.reformatter import VideoReformatter
 
 from faceloom.curation.crop.planes import Picture
 from faceloom.curation.frames.spans import runs_of
-from faceloom.curation.motion.geometry import get_sample_geometry
 from faceloom.exports.clips.faces import compute_mesh_boxes
 from faceloom.exports.clips.takes import ClipCutSpec
 from faceloom.exports.targets.target import Part
 from faceloom.exports.timeline import UnfitError
 from faceloom.landmarks.control import draw_control
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
+from faceloom.landmarks.head_pose import fit_as_seen
 from faceloom.landmarks.landmarker import Box, Face, Landmarker
 from faceloom.landmarks.record import BLENDSHAPES, POINTS, LandmarkRecord, interpolate_missing
 from faceloom.storage.whole_files import replacement, write_atomic
@@ -132,10 +132,9 @@ class ClipFaceTracker:
         if (longest_gap > max_gap_frames or longest_gap == num_frames) and not self._take.kept.cut:
             raise UnfitError(f"its face is not found for over {MAX_GAP_S} s, so it would lack landmarks")
 
-        # The poses follow the same convention as those of the dataset's sample.
         pose = np.tile(np.eye(4, dtype=np.float32), (num_frames, 1, 1))
         if self._in_full:
-            pose[has_face] = get_sample_geometry(self._take.meta).fit(points[has_face], size, self._canonical).pose
+            pose[has_face] = fit_as_seen(points[has_face], *size, self._canonical).pose
         return interpolate_missing(LandmarkRecord(points, blendshapes, pose, has_face, *size), max_gap_frames)
 
 

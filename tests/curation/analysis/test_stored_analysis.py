@@ -283,19 +283,12 @@ def test_a_hopeless_neighbour_is_followed_only_for_a_window_that_passes(
     (speaker,) = (each for each in tools.own if each.name == "speaker")
     tools = replace(tools, sound=None, own=(LoadedMeasure(Company().using(lambda frame: share), "company_"), speaker))
 
-    def run(defer):
-        now = settings(SKIP, "measures.company.max_share=0.5", f"analysis.defer_others={defer}")
-        pipeline = ClipPipeline(clip, tools, now, StepClock(), AnalysisStore(clip.clip_id, "one", earlier))
-        pipeline.select_windows(probe(clip.path))
-        return pipeline
-
-    eager, deferring = run(False), run(True)
-    assert (len(eager.get_analysis_tables()["tracks"]), len(deferring.get_analysis_tables()["tracks"])) == (2, tracks)
-    assert deferring.selection.stretches[0] == eager.selection.stretches[0]
-    assert len(deferring.selection.chosen) == tracks - 1
-    for late, early in zip(deferring.selection.chosen, eager.selection.chosen, strict=False):
-        assert "speaker_overlap_s" in late.window.statistics
-        assert late.window.statistics == pytest.approx(early.window.statistics, nan_ok=True)
+    now = settings("measures.company.max_share=0.5")
+    pipeline = ClipPipeline(clip, tools, now, StepClock(), AnalysisStore(clip.clip_id, "one", earlier))
+    selection = pipeline.select_windows(probe(clip.path))
+    assert len(pipeline.get_analysis_tables()["tracks"]) == tracks
+    assert len(selection.chosen) == tracks - 1
+    assert all("speaker_overlap_s" in chosen.window.statistics for chosen in selection.chosen)
 
 
 def test_a_crowd_is_not_taken_for_a_whole_census(clip, tools, first, tmp_path):

@@ -1,15 +1,13 @@
-"""The thorough search for overlays, in a drawn room with a camera that stands or sways."""
+"""The search for overlays, in a drawn room with a camera that stands or sways."""
 
 import cv2
 import numpy as np
 import pytest
 
 from bench.fitting.overlay_weights import print_fit
-from faceloom.curation.frames.changes import ChangeFinder
 from faceloom.curation.overlays.laid_text import TextOverlayFeatures
-from faceloom.curation.overlays.lettering import box_to_slices, track_text_lines
+from faceloom.curation.overlays.lettering import box_to_slices
 from faceloom.curation.overlays.overlay_search import OverlaySearch
-from faceloom.curation.overlays.overlays import classify_overlays
 from faceloom.curation.overlays.patches import PatchProbe
 from faceloom.curation.overlays.text_networks import LineFinder
 from faceloom.landmarks.landmarker import Box
@@ -160,15 +158,6 @@ def test_the_fit_finds_the_cue_that_decides(capsys):
     blank = TextOverlayFeatures(*[0.0] * len(TextOverlayFeatures._fields))
     print_fit([(maker, laid, blank._replace(moved=1 - laid)) for maker in "abc" for laid in (True, False) * 20])
     assert capsys.readouterr().out.count("1.00 of the overlays, 0.00 of the other lines") == 2
-
-
-def test_the_plain_search_still_finds_a_logo(task_file):
-    frames, finder, watcher = film(draw_room(), 6, 2), model_path("text_detection", "a test"), ChangeFinder((480, 270))
-    for at, frame in enumerate(frames):
-        logo = write(frame, "CHANNEL", 360, 30)
-        watcher.add(at, cv2.resize(frame[..., 0], watcher.shape))
-    lines = track_text_lines(frames, [[FACE]] * 2, LineFinder(finder, "a test"))
-    assert find_times(classify_overlays(lines, np.arange(2), watcher.changes(), [[FACE]] * 2).sure, logo) == (0, 1)
 
 
 @pytest.mark.parametrize(

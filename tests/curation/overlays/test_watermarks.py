@@ -3,7 +3,6 @@
 import cv2
 import numpy as np
 import pytest
-from PIL import Image, ImageDraw, ImageFont
 
 from faceloom.curation.overlays.text_networks import Line, LineFinder
 from faceloom.curation.overlays.watermarks import WatermarkFinder
@@ -18,8 +17,8 @@ FACE = Box(116, 85, 226, 210)
 def find(task_file):
     detector = LineFinder(model_path("text_detection", "a test"), "a test", quick=True)
 
-    def find(views, faces=(FACE,), former=False):
-        finder = WatermarkFinder(detector, np.arange(len(views)) / 2, [faces] * len(views), former=former)
+    def find(views, faces=(FACE,)):
+        finder = WatermarkFinder(detector, np.arange(len(views)) / 2, [faces] * len(views))
         for view in views:
             finder.add(view)
         return finder.found
@@ -49,23 +48,17 @@ def test_a_mark_is_found_in_its_place_on_the_second_of_two_faces(find, views, ti
     assert np.divide(found.box.centre, times) == pytest.approx(mark.centre, abs=10)
 
 
-def test_only_the_former_search_finds_faint_letters_on_a_face_that_does_not_move(find, views):
-    opaque = Image.fromarray(views[0])
-    ImageDraw.Draw(opaque).text((171, 180), "Stockfilms", "white", ImageFont.load_default(18), "ms")
+def test_a_face_that_does_not_move_has_no_mark(find, views):
     assert not find([views[0]] * 8)
-    marked = [cv2.addWeighted(views[0], 0.85, np.asarray(opaque), 0.15, 0)] * 8
-    (found,) = find(marked, former=True)
-    assert found.box.holds((171, 174))
-    assert not find(marked)
 
 
-def count_finds(views, edges, former=False):
+def count_finds(views, edges):
     """With a detector that always gives the line with these ``edges`` in the face's box."""
     # In the pictures of a look, the face is in the middle of 256 × 224 px, and 146 px high.
     size = np.array([146 * FACE.width / FACE.height, 146] * 2)
     x0, y0, x1, y1 = (np.array(edges) - 0.5) * size + (128, 112) * 2
     line = Line(np.array([[x0, y0], [x1, y0], [x1, y1], [x0, y1]]), 0.9)
-    finder = WatermarkFinder(lambda *_: [line], np.arange(8) / 2, [[FACE]] * 8, former=former)
+    finder = WatermarkFinder(lambda *_: [line], np.arange(8) / 2, [[FACE]] * 8)
     for view in views:
         finder.add(view)
     return len(finder.found)
@@ -85,13 +78,12 @@ def test_a_line_that_holds_both_eyes_is_a_mark_only_if_it_goes_beyond_the_face(v
     for y in (132, 175):
         write_faintly(views[:8], "Stockfilms", 105, y)
     assert count_finds(views[:8], edges) == is_mark
-    assert count_finds(views[:8], edges, former=True) == 1
 
 
 def test_a_line_without_sharp_edges_is_no_mark(views):
     edges = -0.02, 0.35, 0.82, 0.69  # what the detector made of a real nose
     shaded = np.stack([cv2.GaussianBlur(view, None, 6) for view in views[:8]])
-    assert (count_finds(shaded, edges), count_finds(shaded, edges, former=True)) == (0, 1)
+    assert count_finds(shaded, edges) == 0
     write_faintly(shaded, "Stock", 125, 160)
     assert count_finds(shaded, edges) == 1
 

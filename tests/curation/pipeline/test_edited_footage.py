@@ -195,25 +195,6 @@ def test_an_earlier_analysis_needs_only_the_search_for_watermarks(tools, talk, t
     assert (selection.rejected.rule, store.computed) == ("overlay", 1)
 
 
-@pytest.mark.parametrize("was_found", [False, True])
-def test_of_a_former_analysis_only_the_finds_of_watermarks_are_searched_again(tools, talk, tmp_path, was_found):
-    clip = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", list(talk[:60]), rate=FPS)))
-    former, earlier = settings("history.fixes=0"), AnalysisStore(clip.clip_id, "source")
-    fresh = AnalysisStore(clip.clip_id, "source")
-    with patch("faceloom.curation.overlays.watermarks._keep_strokes") as second_search:
-        second_search.return_value = np.full((224, 256, 3), 128, np.uint8)
-        write(second_search.return_value, "GLASSES" * was_found, 75, 95)
-        before = ClipPipeline(clip, tools, former, StepClock(), earlier).select_windows(probe(clip.path))
-        ClipPipeline(clip, tools, settings(), StepClock(), fresh).select_windows(probe(clip.path))
-    assert bool(before.chosen) != was_found
-
-    store = AnalysisStore(clip.clip_id, "source", fresh.to_tables() | earlier.to_tables())
-    assert ClipPipeline(clip, tools, settings(), StepClock(), store).select_windows(probe(clip.path)).chosen
-    # Other fixes always renew the lane's embedding, its panel and the shot's overlays.
-    assert store.computed == was_found + 3
-    assert store.to_tables()["watermarks"] == fresh.to_tables()["watermarks"]
-
-
 def test_a_crop_leaves_out_a_logo_without_letters(select, talk):
     frames, logo = talk[:60].copy(), Box(560, 20, 610, 70)
     for frame in frames:
@@ -337,7 +318,6 @@ def test_a_pan_in_another_panel_does_not_turn_a_sign_into_a_logo(select, talk):
     street[:, :] = np.where(street[..., :1] > 127, 255, 0)
     frames = np.concatenate([[street[:, at // 2 :][:, :WIDTH] for at in range(48)], own], 2)
     frames[:, :, WIDTH - 8 : WIDTH] = 0
-    assert select(frames, "character.own_panel=false").rejected.rule == "overlay"
     assert select(own).chosen
     assert select(frames).chosen
 
@@ -350,9 +330,9 @@ def test_swapped_colours_cost_only_their_panel(select, talk):
 
 
 def test_people_behind_are_sought_only_for_a_face_in_the_same_panel(task_file, talk, tmp_path):
-    def list_shares(frames, *more):
+    def list_shares(frames):
         clip = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", list(frames), rate=FPS)))
-        now = with_measures(settings("measures.company.max_share=1", "overlays.find=false", *more), ())
+        now = with_measures(settings("measures.company.max_share=1", "overlays.find=false"), ())
         selection = ClipPipeline(clip, FaceTools.load(task_file, now), now, StepClock()).select_windows(
             probe(clip.path)
         )
@@ -360,7 +340,7 @@ def test_people_behind_are_sought_only_for_a_face_in_the_same_panel(task_file, t
 
     frames = join(talk[:45], talk[60:105], 2)
     assert np.isnan(list_shares(frames)).tolist() == [True, True]
-    assert np.isnan(list_shares(frames, "character.own_panel=false")).tolist() == [False, False]
+    assert np.isnan(list_shares(talk[:45])).tolist() == [False]
 
 
 def test_a_body_in_another_panel_does_not_merge_with_the_speakers(select, tools, talk, monkeypatch):
@@ -370,11 +350,10 @@ def test_a_body_in_another_panel_does_not_merge_with_the_speakers(select, tools,
     monkeypatch.setattr(SilhouetteFinder, "_mask", lambda _, frame, region: crop_to_region(people, region))
     monkeypatch.setitem(vars(tools), "silhouettes", SilhouetteFinder(settings().character))
 
-    def list_rules(*more):
-        selection = select(join(talk[:45], talk[60:105], 1), "character.silhouettes=true", *more)
+    def list_rules():
+        selection = select(join(talk[:45], talk[60:105], 1), "character.silhouettes=true")
         return {each.rule for each in selection.stretches if each.lane == 1} - {"leftover"}
 
-    assert list_rules("character.own_panel=false") == {"other_body"}
     assert list_rules() == {None}
     people[HEIGHT + 60 :, :240] = people[HEIGHT + 60 :, 395:] = 1  # two beside him
     assert list_rules() == {"other_body"}
@@ -386,7 +365,6 @@ def test_somebody_who_walks_through_another_panel_costs_nothing(select, talk):
     for frame, x in zip(frames, range(-150, WIDTH, 15), strict=False):
         frame[30:, max(x, 0) : min(x + 150, WIDTH)] = coat[:, max(-x, 0) : WIDTH - x]
     one_shot = "shots.min_content=255", "shots.min_blend_change=255"
-    assert "passer" in rules(select(frames, *one_shot, "character.own_panel=false"))
     assert rules(select(frames, *one_shot)) <= {None, "leftover"}
 
 
@@ -405,7 +383,6 @@ def test_if_no_crop_is_good_a_rule_says_why_but_not_for_a_framing_that_was_asked
 
 def test_a_jolt_of_the_camera_leaves_one_shot(select, talk):
     frames = [*talk[:24], *np.roll(talk[24:48], 12, axis=2)]
-    assert not select(frames, "edits.recheck=false").chosen
     assert len(select(frames).chosen) == 1
 
 

@@ -17,8 +17,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.curation.rules.table import RULES
 from faceloom.landmarks.angles import head_pose_deg
-from faceloom.landmarks.mediapipe.backend import MediaPipeBackend
-from faceloom.landmarks.stored import record_of
+from faceloom.landmarks.geometry import metric_landmarks
 from faceloom.shards.schema import decode_field
 from faceloom.video.probe import probe
 from tests import fetched, videos
@@ -36,7 +35,6 @@ SETTINGS = [
     ),
     *(f"measures.{name}=false" for name in ("backlight", "company", "cover", "picture")),
 ]
-FORMER = "history.fixes=1"
 RAMP = np.linspace(-1, 1, FRAMES)
 SHAKE = np.sin(8 * RAMP + 3 * RAMP**2)  # A regular one would be taken for a loop.
 CAMERA_MOVES = {
@@ -113,9 +111,14 @@ def fixed(film, talker, tools):
 
 @pytest.fixture(scope="module")
 def at_the_side(film, talker, tools):
-    """The talker near the frame's upper left corner, as a new build and as a begun one see him."""
+    """The talker near the frame's upper left corner, as a build sees him, and with an analysis in MediaPipe's own poses."""
     clip = film(talker, x=-280, y=-60)
-    return clip, select(clip, tools), select(clip, tools, FORMER)
+    with (
+        patch("faceloom.curation.analysis.segment_reader.POSE_TAGS", {}),
+        patch("faceloom.curation.analysis.track.fit_as_seen", metric_landmarks),
+    ):
+        begun = select(clip, tools)
+    return clip, select(clip, tools), begun
 
 
 @pytest.mark.parametrize("move", CAMERA_MOVES)
@@ -142,13 +145,12 @@ def test_a_turning_head_is_enough_without_lips_and_expression(fixed, tools):
 
 
 def test_position_changes_neither_the_ledgers_yaw_nor_the_samples(fixed, at_the_side):
-    _, new, begun = at_the_side
+    _, new, _ = at_the_side
     for name in ("yaw_p95_deg", "yaw_p10_deg"):
         assert get_statistics(new)[name] == pytest.approx(get_statistics(fixed)[name], abs=1)
 
-    middle_deg, new_deg, begun_deg = (head_pose_deg(cut_sample(each)["pose.npy"]) for each in (fixed, new, begun))
+    middle_deg, new_deg = (head_pose_deg(cut_sample(each)["pose.npy"]) for each in (fixed, new))
     assert np.abs(new_deg - middle_deg).mean(axis=0).max() < 1.5
-    assert np.abs(begun_deg - middle_deg).mean(axis=0)[0] > 4
 
     middle_lane, new_lane = (each.selection.chosen[0].lane for each in (fixed, new))
     assert new_lane.embedding.turn_deg == pytest.approx(middle_lane.embedding.turn_deg, abs=1.5)
@@ -162,17 +164,8 @@ def test_the_audit_traces_the_yaw_of_census_frames_as_the_track_has_it(at_the_si
     assert evidence.values == pytest.approx(np.abs(tracked_deg), abs=1)
 
 
-def test_samples_of_the_two_conventions_differ_in_a_tag_and_in_rotations_but_are_drawn_alike(at_the_side, tools):
-    new, begun = map(cut_sample, at_the_side[1:])
-    assert (new["meta.json"]["pose_convention"], "pose_convention" in begun["meta.json"]) == ("as_seen", False)
-    np.testing.assert_array_equal(new["landmarks.u16.npy"], begun["landmarks.u16.npy"])
-    np.testing.assert_allclose(new["pose.npy"][..., 3], begun["pose.npy"][..., 3], atol=0.05)
-
-    backend = MediaPipeBackend(tools.canonical)
-    new_points, begun_points = (
-        backend.onto(record, record.frames(slice(1))) for record in map(record_of, (new, begun))
-    )
-    np.testing.assert_array_equal(new_points, begun_points)
+def test_a_sample_names_its_pose_convention(fixed):
+    assert cut_sample(fixed)["meta.json"]["pose_convention"] == "as_seen"
 
 
 def test_a_former_analysis_gives_new_poses_without_tracking_or_measuring_again(at_the_side, tools):
@@ -195,7 +188,7 @@ def test_a_former_analysis_gives_new_poses_without_the_footage(at_the_side, tool
     (chosen,) = pipeline.select_from_segments([begun.selection.chosen[0].lane.part]).chosen
     np.testing.assert_array_equal(chosen.window.record.pose, new.selection.chosen[0].window.record.pose)
     assert not chosen.unseen
-    assert chosen.lane.embedding is not None
+    assert np.abs(chosen.window.record.pose - begun.selection.chosen[0].window.record.pose).max() > 0.05
 
 
 def test_a_face_that_becomes_another_within_half_a_second_is_rejected(film, talker, tools):
@@ -214,9 +207,8 @@ def test_a_face_that_becomes_another_within_half_a_second_is_rejected(film, talk
     weights = ((np.arange(FRAMES) - 18) / 6).clip(0, 1).astype(np.float32)
     pictures = [cv2.blendLinear(other, talker[0], weight * mask, 1 - weight * mask) for weight in weights]
 
-    pipeline = select(clip := film(pictures, x=60 * RAMP), tools)
+    pipeline = select(film(pictures, x=60 * RAMP), tools)
     assert get_rules(pipeline) == {"identity_looks"}
-    assert "identity_looks" not in get_rules(select(clip, tools, FORMER, earlier=pipeline))
 
     # In a span that covers only half of the lane, the second face may lie beyond a cut.
     (embedding,) = iter_stored_results(pipeline.get_analysis_tables(), LANE_EMBEDDINGS_TABLE)

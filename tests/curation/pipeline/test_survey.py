@@ -207,7 +207,8 @@ def test_a_box_without_a_face_and_a_second_person_who_is_not_wanted_have_their_r
 
 def test_the_ledger_says_so_if_no_crop_leaves_the_neighbour_out(decide, split_screen, monkeypatch):
     monkeypatch.setattr(
-        "faceloom.curation.analysis.segment_reader.find_panel", lambda _edges, _face, _others, content: content
+        "faceloom.curation.analysis.segment_reader.find_panel_before_wall",
+        lambda edges, _face, _others, content: (content, edges),
     )
     ((decision, _),) = decide(split_screen, "crop.max_upscale=3.4", "crop.max_pad_share=0")
     assert {each.rule for each in decision.stretches} <= {"other_face", "padding"}
@@ -236,7 +237,7 @@ def test_somebody_who_is_hidden_and_comes_back_elsewhere_has_one_lane_and_is_no_
     hidden = first[:18].copy()
     hidden[:, 10:130, 30:150] = 90
     path = write(tmp_path, np.concatenate([first, hidden, later]))
-    stretches = decide(path, *NO_CUTS, "character.rejoin=true")[0][0].stretches
+    stretches = decide(path, *NO_CUTS)[0][0].stretches
     assert [(each.lane, each.rule) for each in stretches] == [(0, None), (0, "leftover"), (0, "face_lost")]
 
 

@@ -24,7 +24,7 @@ from faceloom.weights.own import WeightsConfig
 from tests import fetched, videos
 
 SETTINGS = {
-    "overlays": {"find": True, "thorough": True, "probe": True},
+    "overlays": {"find": True, "probe": True},
     "window": {"tile": True, "min_frames": 12, "frames": 12},
     "character": {"each": True, "min_face_px": 30},
     "crop": {"max_upscale": 3, "min_headroom": 0},

@@ -16,7 +16,6 @@ from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.track import Track
 from faceloom.curation.character.main_person import Cast
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection import tiles, trial
@@ -24,7 +23,6 @@ from faceloom.curation.selection.candidates import Candidate, candidates
 from faceloom.curation.selection.tiles import FrameRejection, tile_lane
 from faceloom.exports.registry import TARGETS
 from faceloom.landmarks.geometry import metric_landmarks
-from faceloom.landmarks.mouth import lip_gap_cm
 from faceloom.landmarks.record import LandmarkRecord
 from tests.landmarks.synthetic import CANONICAL, HEAD, photograph
 
@@ -94,17 +92,6 @@ def test_a_window_has_every_statistic_that_is_computed_of_it(clip):
     groups = (tried._framing, tried._quality, tried._identity, tried._motion, tried._occlusion)
     assert tried.statistics() == {name: value for group in groups for name, value in group.items()}
     assert candidates(clip, CONFIG)[0].statistics == tried.statistics()
-
-
-def test_the_poses_of_a_window_do_not_depend_on_the_windows_before_it(clip):
-    for x, start in [(100, 0), (100, 3), (100, 6), (100, 33), (100, 20), (104, 23), (104, 200), (104, 229), (104, 270)]:
-        pose, gaps_cm = clip.per_frame.estimate_pose_in_crop(
-            CropWindow(x, 0, 1080, 720, "wide", (0, 1280)), (start, start + 30)
-        )
-        centred = clip.track.record.points[start : start + 30] - [(x + 540) / 1280, 0.5, 0] + [0.5, 0.5, 0]
-        expected = metric_landmarks(centred, *SIZE, CANONICAL)
-        np.testing.assert_array_equal(pose, expected.pose)
-        np.testing.assert_array_equal(gaps_cm, lip_gap_cm(expected.points))
 
 
 def test_motion_is_judged_by_the_noise_and_not_by_the_skin(clip):

@@ -10,7 +10,7 @@ from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_re
 from faceloom.curation.analysis.store.tables import STEPS
 from faceloom.curation.frames.changes import ChangeFinder
 from faceloom.curation.shots import rechecks, steps
-from faceloom.curation.shots.edits import EditConfig, find_edits
+from faceloom.curation.shots.edits import EditConfig, compute_jump_scores, detect_bursts
 from faceloom.curation.shots.jumps import run_jump_model
 from faceloom.curation.shots.rechecks import EditVerifier
 from faceloom.curation.shots.repeats import FrameRepeats
@@ -28,21 +28,29 @@ def talk(man):
     return frames
 
 
-def watch(frames, fps=30, paced=False):
+def watch(frames, fps=30):
     watcher = ChangeFinder(SIZE)
     finder = steps.FrameStepFinder(watcher)
     for at, frame in enumerate(frames):
         watcher.add(at / fps, frame)
         finder.add(frame)
-    return EditVerifier(watcher.changes(), finder.steps(), (0, 0, *SIZE), WeightsConfig(), paced)
+    return EditVerifier(watcher.changes(), finder.steps(), (0, 0, *SIZE), WeightsConfig())
 
 
-def edits(frames):
-    """The frames that follow an edit, by the first opinion and by the second."""
-    recheck = watch(frames)
-    given = recheck.changes.times_s, np.tile(FACE, (len(frames), 1))
-    first = find_edits(recheck.changes, *given, recheck.picture, EditConfig())
-    return [np.flatnonzero(found).tolist() for found in (first, recheck.find_edits(*given, EditConfig()))]
+def edits(frames, fps=30):
+    """The frames that follow an edit."""
+    verifier = watch(frames, fps)
+    found = verifier.find_edits(verifier.changes.times_s, np.tile(FACE, (len(frames), 1)), EditConfig())
+    return np.flatnonzero(found).tolist()
+
+
+def suspects(frames):
+    """The frames that look like an edit without optical flow."""
+    changes, picture, config = watch(frames).changes, (0, 0, *SIZE), EditConfig()
+    is_jump = compute_jump_scores(changes, np.tile(FACE, (len(frames), 1))) >= config.min_jump
+    return np.flatnonzero(
+        is_jump | detect_bursts(changes, picture, config, FrameRepeats.measure(changes, picture))
+    ).tolist()
 
 
 def move(frame, x=0.0, zoom=1.0):
@@ -59,43 +67,39 @@ NO_EDITS = {
 
 @pytest.mark.parametrize("kind", NO_EDITS)
 def test_what_a_camera_does_is_no_edit(talk, kind):
-    first, second = edits([*talk[:AT], *(NO_EDITS[kind](frame, at) for at, frame in enumerate(talk[AT:50]))])
-    assert first
-    assert not second
+    frames = [*talk[:AT], *(NO_EDITS[kind](frame, at) for at, frame in enumerate(talk[AT:50]))]
+    assert suspects(frames)
+    assert not edits(frames)
 
 
 def test_lost_frames_are_no_cut_but_a_second_is(talk):
     held = [move(frame, 0.5 * at - 12) for at, frame in enumerate(talk[:80])]
-    assert edits(held[:AT] + held[AT + 2 : 50])[1] == []
-    assert edits(held[:AT] + held[AT + 30 :])[1] == [AT]
+    assert edits(held[:AT] + held[AT + 2 : 50]) == []
+    assert edits(held[:AT] + held[AT + 30 :]) == [AT]
 
 
 @pytest.mark.parametrize(("odds", "left_out", "cuts"), [(0.5, 0, []), (0.5, 30, [AT]), (3.0, 0, [AT])])
-def test_an_unsure_model_needs_the_first_opinion(talk, monkeypatch, odds, left_out, cuts):
+def test_an_unsure_model_needs_the_plain_jump_score(talk, monkeypatch, odds, left_out, cuts):
     monkeypatch.setattr(rechecks, "predict_jump_log_odds", lambda *_: np.where(np.arange(50) == AT, odds, -np.inf))
-    assert edits([*talk[:AT], *talk[AT + left_out : 50 + left_out]])[1] == cuts
+    assert edits([*talk[:AT], *talk[AT + left_out : 50 + left_out]]) == cuts
 
 
 def test_a_stutter_adds_no_cuts(talk):
-    first, second = edits(talk[np.arange(len(talk)) // 4 * 4])
-    assert set(second) <= set(first)
+    frames = talk[np.arange(len(talk)) // 4 * 4]
+    assert set(edits(frames)) <= set(suspects(frames))
 
 
-def find_at_rate(frames, own_fps, fps, paced=True):
-    """The pictures that follow an edit, by both opinions, if ``frames`` are repeated to reach ``fps``."""
+def find_at_rate(frames, own_fps, fps):
+    """The pictures that follow an edit, if ``frames`` are repeated to reach ``fps``."""
     shown = np.arange(len(frames) * fps // own_fps) * own_fps // fps
-    recheck = watch(np.array(frames)[shown], fps, paced)
-    given = recheck.changes.times_s, np.tile(FACE, (len(shown), 1))
-    first = find_edits(recheck.changes, *given, recheck.picture, EditConfig(), paced)
-    return [shown[found].tolist() for found in (first, recheck.find_edits(*given, EditConfig()))]
+    return shown[edits(np.array(frames)[shown], fps)].tolist()
 
 
 @pytest.mark.parametrize("fps", [50, 60])
 def test_repeated_frames_make_no_cut_of_a_sway(talk, fps):
     places = np.cumsum(0.3 + 3 * np.exp(-(((np.arange(60) - AT) / 4) ** 2)))
     frames = [move(frame, x - 20, 1 + x / 170) for frame, x in zip(talk, places, strict=False)]
-    assert find_at_rate(frames, 25, fps)[1] == find_at_rate(frames, 25, 25)[1] == []
-    assert find_at_rate(frames, 25, fps, paced=False)[1]
+    assert find_at_rate(frames, 25, fps) == find_at_rate(frames, 25, 25) == []
 
 
 EDITS = {
@@ -109,9 +113,9 @@ EDITS = {
 @pytest.mark.parametrize(("own_fps", "fps"), [(25, 50), (25, 60), (24, 30)])
 def test_edits_are_found_between_repeated_frames(talk, kind, own_fps, fps):
     frames = [*talk[:AT], *(EDITS[kind](frame, at) for at, frame in enumerate(talk[AT:50]))]
-    plain = find_at_rate(frames, own_fps, own_fps)[1]
+    plain = find_at_rate(frames, own_fps, own_fps)
     assert AT in plain
-    assert find_at_rate(frames, own_fps, fps)[1] == plain
+    assert find_at_rate(frames, own_fps, fps) == plain
 
 
 @pytest.mark.parametrize("still", [False, True])
@@ -124,14 +128,14 @@ def test_a_flash_in_quick_or_still_footage_is_no_raised_rate(talk, still):
 
 
 def test_a_punch_in_is_a_cut(talk):
-    assert edits([*talk[:AT], *(move(frame, zoom=1.12) for frame in talk[AT:50])])[1] == [AT]
+    assert edits([*talk[:AT], *(move(frame, zoom=1.12) for frame in talk[AT:50])]) == [AT]
 
 
 def test_a_zoom_is_found_although_the_wall_is_plain(talk):
     frames = talk[:50].copy()
     frames[:, :, :60] = frames[:, :, 195:] = 128
-    first, second = edits([move(frame, zoom=1.07 ** np.clip(at - AT + 1, 0, 4)) for at, frame in enumerate(frames)])
-    assert set(first) < set(second) == set(range(AT, AT + 4))
+    frames = [move(frame, zoom=1.07 ** np.clip(at - AT + 1, 0, 4)) for at, frame in enumerate(frames)]
+    assert set(suspects(frames)) < set(edits(frames)) == set(range(AT, AT + 4))
 
 
 def test_a_shot_ends_at_another_view_but_not_at_a_caption_a_key_frame_or_a_jolt(talk):
@@ -156,7 +160,7 @@ def test_the_steps_do_not_depend_on_how_many_frames_are_held(talk, monkeypatch):
 
 @pytest.mark.parametrize("count", [1, 2, 3])
 def test_very_few_frames_can_be_judged(talk, count):
-    assert 0 not in edits([talk[0] * 0, talk[0], talk[60]][:count])[1]
+    assert 0 not in edits([talk[0] * 0, talk[0], talk[60]][:count])
 
 
 def test_the_model_can_be_fitted_again(talk):

@@ -42,6 +42,7 @@ from faceloom.curation.analysis.store.stored_rows import read_clip_analyses
 from faceloom.curation.character.main_person import face_height_px
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.frames.spans import runs_of
+from faceloom.curation.motion.geometry import POSE_TAGS
 from faceloom.curation.motion.statistics import pose_ratio
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.table import Rule
@@ -49,6 +50,7 @@ from faceloom.curation.rules.telling import RuleCurve
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.errors import UserError
 from faceloom.landmarks.angles import angular_speed_deg_s, head_pose_deg
+from faceloom.landmarks.head_pose import fit_as_seen
 from faceloom.landmarks.topology import BELOW_NOSE_TIP, CHIN, INNER_LIP_MIDDLES, MOUTH_CORNERS
 from faceloom.shards.contents.clips import PART_COLUMN, ClipTable
 from faceloom.shards.side_tables.analysis import read_record
@@ -166,27 +168,16 @@ class MomentFinder:
         if rule.told.curve not in POSE_CURVES:
             return None
 
-        # Depending on the settings, the pose was evaluated in the whole frame or in the crop. Compute both, and take
-        # the one that comes closer to the recorded value.
-        x, y, w, h = meta["crop_xywh"]
-        width, height = meta["source_wh"]
-        _, _, filmed_width, filmed_height = meta.get("panel_xywh", (0, 0, width, height))
-        centre = x + w / 2, y + h / 2
-        poses = [pose]
-        with suppress(UserError):  # The landmarker's model file may be missing.
-            poses.append(
-                self._config.head_geometry.fit_poses_in_crop(
-                    points, (width, height), load_canonical_face(), centre, (filmed_width, filmed_height)
-                )
-            )
-        curves = [_compute_pose_curve(rule, candidate_pose, meta["fps"]) for candidate_pose in poses]
-        window_values = [float(np.nanpercentile(curve, _POSE_PERCENTILES.get(rule.name, 95))) for curve in curves]
-        best_index = _find_nearest(np.array(window_values), value)
+        # A sample without these tags stores its poses in another convention, so fit them to its landmarks.
+        if not POSE_TAGS.items() <= meta.items():
+            with suppress(UserError):  # The landmarker's model file may be missing.
+                width, height = meta["source_wh"]
+                pose = fit_as_seen(points, width, height, load_canonical_face()).pose
+        curve = _compute_pose_curve(rule, pose, meta["fps"])
+        window_value = float(np.nanpercentile(curve, _POSE_PERCENTILES.get(rule.name, 95)))
 
         # Shift the curve, so that its percentile equals the recorded value exactly.
-        return _make_value_moment(
-            rule, np.arange(len(points)), curves[best_index] + value - window_values[best_index], value
-        )
+        return _make_value_moment(rule, np.arange(len(points)), curve + value - window_value, value)
 
     def search_analysis(self, rule: Rule, stretch: Row, row: Row) -> LocatedMoment | None:
         """Find the frames that illustrate a stretch's value in the stored analysis, or return None if that is not
@@ -342,9 +333,7 @@ class MomentFinder:
             if face is None:
                 angles.append(np.nan)
                 continue
-            pose = self._config.head_geometry.fit_poses_in_crop(
-                face.points[None], census.size, load_canonical_face(), face.box.centre, census.content[2:]
-            )
+            pose = fit_as_seen(face.points[None], *census.size, load_canonical_face()).pose
             angles.append(abs(head_pose_deg(pose)[0, 0]))
         frames = np.searchsorted(lane.sampling.times_s, census.cast.times_s)
 
