@@ -49,7 +49,7 @@ def test_a_given_rate_factor_is_no_constant_quantiser():
 
 def test_a_begun_build_keeps_its_settings_if_its_config_extends_the_recipe(tmp_path):
     (file := tmp_path / "own.yaml").write_text("extends: build")
-    earlier = ["flow.model=raft-large", "flow.subtract_camera=false", "face.open_eyes=false", "sample_video.crf=11"]
+    earlier = ["flow.model=raft-large", "flow.subtract_camera=false", "sample_video.crf=11"]
     begun = BuildRecipe(config=str(file), overrides=earlier).make_config(CPUS)
     resumed = BuildRecipe(config=str(file)).make_config(CPUS, other_than_default(begun))
     assert resumed.model_dump() == begun.model_dump()

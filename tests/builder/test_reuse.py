@@ -7,6 +7,7 @@ import pytest
 from rich.console import Console
 
 from faceloom.builder.forecast.budget import sample
+from faceloom.builder.recipe import BuildRecipe
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.reuse import EarlierBuild
 from faceloom.builder.setup import BuildSetup
@@ -91,41 +92,18 @@ def test_a_build_that_was_begun_before_a_takedown_goes_on_only_after_the_same(ol
     assert earlier.read_takedowns() == kept_out(earlier.new)
 
 
-def test_savings_that_would_repeat_earlier_work_stay_off_unless_the_user_sets_them(footage, old, tmp_path):
-    def find_savings(*overrides, config=None):
-        request = BuildRequest(footage, tmp_path / "new", reuse=[old.parent], overrides=overrides, config=config)
-        config = BuildSetup(request, Console(quiet=True)).request.recipe.make_config(ClusterHardware([node(2, 16)]))
-        analysis = config.analysis
-        return config.census.skim, analysis.compact, config.crop.yuv, config.flow.quick, analysis.defer_others
-
-    assert all(find_savings())
-    write_analysis(old, 0, [], ledger_path(old, 0).read_bytes())
-    assert not any(find_savings())
-    (own := tmp_path / "own.yaml").write_text("curate: {census: {skim: true}, crop: {yuv: true}}")
-    assert find_savings(config=str(own)) == (True, False, True, False, False)
-    assert find_savings("analysis.compact=true") == (False, True, False, False, False)
-
-
-def test_a_second_cut_keeps_the_encoder_of_an_older_build(footage, old, tmp_path):
-    was, record = {"preset": "veryfast", "crf": 11, "quick": True}, DatasetRecord.load(old)
-    record.model_copy(update={"config": record.config | {"sample_video": was}}).save(old)
-    write_analysis(old, 0, [], ledger_path(old, 0).read_bytes())
-    request = BuildSetup(BuildRequest(footage, tmp_path / "new", reuse=[old.parent]), Console(quiet=True)).request
-    assert request.recipe.make_config().sample_video.model_dump() == was
-
-
-def test_a_second_cut_keeps_the_flow_that_an_older_build_chose_for_cpus(footage, old, tmp_path):
-    def find_flow(**options):
-        request = BuildRequest(footage, tmp_path / "new", reuse=[old.parent], **options)
-        return BuildSetup(request, Console(quiet=True)).request.recipe.make_config(ClusterHardware([node(2, 16)])).flow
-
-    was = {"model": "raft-large", "scale": 0.3, "iterations": 3, "every": 4, "quick": True, "batch_pairs": 1}
+def test_a_second_cut_inherits_no_former_default(footage, old, tmp_path):
+    encoder = {"preset": "veryfast", "crf": 11, "quick": True}
+    flow = {"model": "raft-large", "scale": 0.3, "iterations": 3, "every": 4, "batch_pairs": 1}
     record = DatasetRecord.load(old)
-    record.model_copy(update={"config": record.config | {"flow": was}}).save(old)
+    record.model_copy(update={"config": record.config | {"sample_video": encoder, "flow": flow}}).save(old)
     write_analysis(old, 0, [], ledger_path(old, 0).read_bytes())
-    assert find_flow().model_dump(exclude={"device", "threads"}) == was
-    assert find_flow(target="musubi").model == "none"
-    assert find_flow(config="build", overrides=["flow.subtract_camera=true"]).subtract_camera
+    hardware = ClusterHardware([node(2, 16)])
+
+    request = BuildSetup(BuildRequest(footage, tmp_path / "new", reuse=[old.parent]), Console(quiet=True)).request
+
+    config, usual = request.recipe.make_config(hardware), BuildRecipe().make_config(hardware)
+    assert (config.sample_video, config.flow) == (usual.sample_video, usual.flow)
 
 
 def test_a_second_cut_is_compared_on_the_videos_of_both_builds(tmp_path):

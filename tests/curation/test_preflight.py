@@ -87,8 +87,8 @@ def test_a_run_of_the_recipe_goes_on_as_it_was_begun(tmp_path) -> None:
     today = with_measures(load(CurationConfig, "build", quick))
     resumed = prepare(as_begun(today, begun.record.config), manifest, out)
     assert resumed.record == begun.record
-    assert {"crop.search=False", "character.min_face_px=64.0"} <= {*kept_defaults(today, resumed.config)}
-    assert as_begun(load(CurationConfig, "build", ["crop.search=true"]), begun.record.config).crop.search
+    assert {"video.vet=False", "character.min_face_px=64.0"} <= {*kept_defaults(today, resumed.config)}
+    assert as_begun(load(CurationConfig, "build", ["video.vet=true"]), begun.record.config).video.vet
 
 
 def test_a_dataset_of_an_earlier_release_goes_on_with_the_defaults_of_that_release() -> None:

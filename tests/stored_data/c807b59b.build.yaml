@@ -1,3 +1,4 @@
+# The thresholds and models of that release's builds.
 extends: quick
 curate:
   video:
@@ -6,22 +7,16 @@ curate:
     find: true
   character:
     each: true
-    rejoin: true
     silhouettes: true
     max_passer_share: 0.02
   overlays:
     find: true
   export:
     framing: auto
-  quality:
-    grading: true
-    judge_exports: true
   copies:
     keep: best
   people:
     find: true
-  motion:
-    own: true
   window:
     tile: true
     most: 100000

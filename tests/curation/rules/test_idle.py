@@ -21,8 +21,8 @@ ROUTES = {
     "curate": lambda: load(CurationConfig, None, SMALL),
 }
 ELSEWHERE = (
-    *("run.", "storage.", "flow.", "face.", "measures.", "listing.", "beside.", "copies.", "history."),
-    *("people.max_distance", "people.strict", "video.piece_frames", "weights.drawn_captions"),
+    *("run.", "storage.", "flow.", "face.", "measures.", "listing.", "beside.", "copies."),
+    *("people.max_distance", "video.piece_frames", "weights.drawn_captions"),
     *("export.even_steps", "export.video.", "sound."),  # without sound.measure, the section refuses its settings
 )
 """Read outside the analysis, selection and draft of a clip."""
@@ -32,7 +32,7 @@ OTHER_FOOTAGE = (
 )
 """Read only for a second face, an edit, audio, photos and the like."""
 READ_IN_VAIN = (
-    *("character.max_contested_", "character.max_passer_share", "character.silhouettes", "crop.search"),
+    *("character.max_contested_", "character.max_passer_share", "character.silhouettes"),
     *("export.framing", "overlays.", "people.find", "weights.laid_text", "weights.patches"),
 )
 """Read, though the note is right: to load an unused network, beside a switch that is off, or to limit a zero."""
