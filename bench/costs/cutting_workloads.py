@@ -18,7 +18,7 @@ CommandTimer = Callable[[Iterable[Sequence[object]]], float]
 _CHECKOUT = Path(__file__).parents[2]
 _BARE = ("face.encoder=none", "flow.model=none")
 _SCRIPT_CHECKS_ONLY = (
-    *("video.decomb=false", "video.vet=false", "video.salvage=false", "edits.find=false", "edits.replays=false"),
+    *("video.decomb=false", "video.vet=false", "edits.find=false", "edits.replays=false"),
     *("overlays.find=false", "overlays.probe=false", "overlays.watermarks=false", "character.silhouettes=false"),
     *("character.max_silhouette_share=null", "character.max_passer_share=null", "quality.max_held_s=null"),
     *("quality.max_clipped_share=null", "quality.min_contrast=null", "quality.max_colour_jump=null"),

@@ -136,7 +136,7 @@ class FaceWork:
         try:
             path = source.path(clock)
             with clock.step("probe"):
-                probed = self._sources.probe(path, self._config.video.salvage, photos=self._config.people.find)
+                probed = self._sources.probe(path, photos=self._config.people.find)
             self._with_audio(clip, probed, clock)
             allowed_s = compute_extra_deadline_s(clip, probed, self._config) + compute_max_wait_s(self._config)
         except (Exception, OutageError) as error:
@@ -262,12 +262,12 @@ class FaceWork:
     def _probe_and_check(self, clip: Clip, path: str) -> Probe:
         """Probe a clip's local file, and refuse footage that cannot be processed.
 
-        Photos are accepted only with ``people.find``, and an animated one is refused if ``listing.as_shown`` is on. If
+        Photos are accepted only with ``people.find``, and an animated one is refused. If
         long clips are split (``video.piece_s``), the clip must also pass :func:`check_clip_duration`.
         """
         config = self._config
-        probed = self._sources.probe(path, config.video.salvage, photos=config.people.find)
-        if config.listing.as_shown and probed.photo and has_animation(probed.path):
+        probed = self._sources.probe(path, photos=config.people.find)
+        if probed.photo and has_animation(probed.path):
             raise NotFootageError(f"{path} {ANIMATED_IMAGE_MESSAGE}")
         if config.video.piece_s:
             check_clip_duration(clip, probed)

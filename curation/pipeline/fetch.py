@@ -274,11 +274,11 @@ class LastSourceCache:
         self._last = LocalSource(clip, self._config)
         return self._last
 
-    def probe(self, path: str, salvage: bool = False, *, photos: bool = True) -> Probe:
+    def probe(self, path: str, *, salvage: bool = True, photos: bool = True) -> Probe:
         """Return the probe of a local file. The last one is cached, because probing reads the whole file.
 
         Args:
-            salvage: Prepare the probe for salvaging a damaged video.
+            salvage: Accept a damaged video, and read past its damage, as curation does.
             photos: Accept a photo as well as a video.
         """
         version = _stat_version(path)

@@ -83,13 +83,11 @@ class CuratedSource:
         clip: Names the source, with its current paths.
         checksum: The checksum in the ledger. That of a separate audio file follows after a ``+``.
         traces: Other evidence of the source's identity, for a row without a checksum.
-        salvage: Whether the dataset was curated with ``video.salvage``, so that the file must be probed in the same way.
     """
 
     clip: Clip
     checksum: str | None = None
     traces: _SourceEvidence | None = None
-    salvage: bool = False
 
     def find_checksum(self) -> str | None:
         """Return the checksum from the ledger, or else from the stored analysis, where earlier releases kept it, or None."""
@@ -117,7 +115,7 @@ class CuratedSource:
                 video_checksum, _, sources.judged_audio = curated_checksum.partition("+")
                 if current_checksum != video_checksum:
                     raise SourceChangedError(f"{refusal}: its checksum differs; {RESTORE}")
-            probed = sources.probe(path, self.salvage)
+            probed = sources.probe(path)
             if not curated_checksum and self.traces and not self.traces.match(probed):
                 raise SourceChangedError(f"{refusal}: its frames differ; {RESTORE}")
             return probed
@@ -170,7 +168,7 @@ class SourceFinder:
             traces = _SourceEvidence(
                 self._root, part, row["of_clip"] or row["clip_id"], sample, self._config.sample_video.crf
             )
-        return CuratedSource(clip, row["file_checksum"], traces, self._config.video.salvage)
+        return CuratedSource(clip, row["file_checksum"], traces)
 
 
 class DuplicateSources:

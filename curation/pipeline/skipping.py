@@ -22,6 +22,7 @@ from faceloom.curation.analysis.segment_reader import get_looks_key
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.store.tables import DAMAGE_TABLE, LOOKS_TABLE, SKIPPED_SPANS_TABLE
 from faceloom.curation.character.faces import FaceFinder
+from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.selection.every_second import TiledLane
 from faceloom.curation.selection.tiles import FrameRejection, Tiling
@@ -86,10 +87,11 @@ class FacelessSpanSkipper:
             self._inspections.append(inspection := DamageInspection(part.probed, first, last))
             self.analysed.append(replace(piece, probed=replace(piece.probed, lend=inspection.lend_frames)))
 
-    def confirm_clean(self) -> bool:
+    def confirm_clean(self, clock: StepClock) -> bool:
         """Finish inspecting the analysed pieces, and return whether they are free of damage. If so, store that."""
         for inspection in self._inspections:
-            inspection.finish()
+            with clock.step("probe"):
+                inspection.finish()
             if inspection.has_found_damage:
                 return False
         for piece in self.analysed:

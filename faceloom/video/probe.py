@@ -23,7 +23,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from itertools import groupby
 from pathlib import Path
-from typing import ClassVar
 
 import av
 import numpy as np
@@ -79,9 +78,6 @@ class VideoConfig(Section):
     """The exact number of analysed frames in a segment, instead of a whole number of windows. A build with ``--reuse``
     sets this if its window length would otherwise produce different segments from those that were analysed. Requires
     ``piece_s``."""
-    salvage: ClassVar[bool] = True  # RETIRED
-    """Whether to use the intact parts of a damaged file. Only the damaged seconds, up to the next clean keyframe, are
-    then rejected."""
     decomb: bool = Field(False, exclude_if=lambda decomb: not decomb)
     """Whether to detect interlacing and telecine from the frames themselves, regardless of the file's flags."""
     vet: bool = Field(False, exclude_if=lambda vet: not vet)

@@ -4,7 +4,9 @@ Each result is stored under a hash of its inputs. Another source file, setting o
 simply not there. The keys do not say how the frames were repaired, so the caller clears the store when it finds that
 they are damaged or need other deinterlacing.
 
-A *compact* store saves space: it rounds some results, and compresses their large arrays with :func:`pack_array`.
+The store is *compact*: to save space, it rounds some results, and compresses their large arrays with
+:func:`pack_array`. Older datasets may have exact results in plain lists. These are rounded and compressed when a build
+reuses them, and are served as they are to a reader without the footage.
 """
 
 import hashlib
@@ -38,8 +40,8 @@ class AnalysisTable(Generic[T]):
         columns: The columns besides ``clip_id`` and ``key``.
         encode: Converts a result to a row.
         decode: Converts a row back to the result, bit for bit.
-        packed: The array columns that a compact store compresses, each with the axes along which its values are similar.
-        round: Rounds a result before a compact store saves and returns it. None if it is kept exact.
+        packed: The array columns that are stored compressed, each with the axes along which its values are similar.
+        round: Rounds a result before the store saves and returns it. None if it is kept exact.
     """
 
     name: str
@@ -52,12 +54,12 @@ class AnalysisTable(Generic[T]):
 
     @property
     def schema(self) -> pa.Schema:
-        """The Arrow schema of the table. Its metadata holds the revision, for those who read the files."""
+        """The Arrow schema of the table with plain lists. Its metadata holds the revision, for those who read the files."""
         return self._describe(self.columns)
 
     @property
     def compact_schema(self) -> pa.Schema:
-        """The Arrow schema of the table in a compact store, where the ``packed`` columns hold compressed arrays."""
+        """The Arrow schema of the table as it is saved, where the ``packed`` columns hold compressed arrays."""
         return self._describe({**self.columns, **dict.fromkeys(self.packed, PACKED_ARRAY_TYPE)})
 
     def _describe(self, columns: Mapping[str, pa.DataType]) -> pa.Schema:
@@ -77,8 +79,6 @@ class AnalysisStore:
             off.
 
     Attributes:
-        compact: Whether results are rounded and compressed. It starts as in the earlier build, and may be changed only
-            before the first request.
         reused: The number of results that :meth:`get` and :meth:`adopt` took from the earlier build.
         computed: The number of results that :meth:`get` had to compute while caching was on.
     """
@@ -91,7 +91,9 @@ class AnalysisStore:
         self.reused = self.computed = 0
         self._clip_id = clip_id
         self._earlier = earlier or {}
-        self.compact = any(map(_is_packed, self._earlier.values()))
+        # The keys of later results hash the tracks. Without the footage, those results could not be computed again for
+        # rounded tracks, so an exact analysis stays exact.
+        self._is_compact = footage or any(map(_is_packed, self._earlier.values()))
         self._earlier_row_indices = {
             (name, key): row_index
             for name, table in self._earlier.items()
@@ -121,7 +123,7 @@ class AnalysisStore:
         """
         if self.source is None:
             return self.record_result(table, inputs, compute())
-        key = self._compute_key(table, inputs, self.compact)
+        key = self._compute_key(table, inputs, self._is_compact)
         row = self._recorded_rows.get(table.name, {}).get(key)
         if row is None:
             row = self._find_earlier(table, inputs, key)
@@ -142,17 +144,17 @@ class AnalysisStore:
         """
         result = self.round_result(table, result)
         if self.source is not None:
-            key = self._compute_key(table, inputs, self.compact)
+            key = self._compute_key(table, inputs, self._is_compact)
             self._recorded_rows.setdefault(table.name, {})[key] = self._encode_row(table, key, result)
         return result
 
     def round_result(self, table: AnalysisTable[T], result: T) -> T:
         """Round ``result`` if this store is compact and the table defines a rounding."""
-        return table.round(result) if self.compact and table.round else result
+        return table.round(result) if self._is_compact and table.round else result
 
     def peek(self, table: AnalysisTable[T], inputs: object) -> T | None:
         """Return the earlier build's result for ``inputs``, or None. The result is not recorded for saving."""
-        row = self._find_earlier(table, inputs, self._compute_key(table, inputs, self.compact))
+        row = self._find_earlier(table, inputs, self._compute_key(table, inputs, self._is_compact))
         return None if row is None else table.decode(_read_row(row))
 
     def adopt(
@@ -166,7 +168,7 @@ class AnalysisStore:
             former_inputs: The inputs by which an earlier release knew the result.
             convert: Brings the result up to date without the footage. By default, it is taken as it is.
         """
-        key = self._compute_key(table, inputs, self.compact)
+        key = self._compute_key(table, inputs, self._is_compact)
         if key in self._recorded_rows.get(table.name, {}) or (table.name, key) in self._earlier_row_indices:
             return
         if (result := self.peek(table, former_inputs)) is not None:
@@ -201,28 +203,25 @@ class AnalysisStore:
         return {name: pa.concat_tables(rows.values()).combine_chunks() for name, rows in self._recorded_rows.items()}
 
     def _find_earlier(self, table: AnalysisTable[Any], inputs: object, key: str) -> pa.Table | None:
-        """Return the earlier build's row in the format that this store writes, or None if it has none.
-
-        A compact store can use an exact result by rounding it, but an exact store cannot use a rounded one.
-        """
+        """Return the earlier build's row in the format of this store, or None if it has none."""
         row_index = self._earlier_row_indices.get((table.name, key))
-        if row_index is None and self.compact and table.round:
+        if row_index is None and self._is_compact and table.round:
             row_index = self._earlier_row_indices.get((table.name, self._compute_key(table, inputs, compact=False)))
         if row_index is None:
             return None
         row = self._earlier[table.name].slice(row_index, 1)
 
-        # The earlier build wrote the other format, so pack or unpack the row.
-        if table.packed and _is_packed(row) != self.compact:
+        # The earlier build wrote exact results in plain lists, so round and compress the row.
+        if table.packed and self._is_compact and not _is_packed(row):
             return self._encode_row(table, key, self.round_result(table, table.decode(_read_row(row))))
         # Apply the schema again, because Parquet renames the items of lists, which would change the new file's bytes.
-        return pa.table(row.columns, schema=table.compact_schema if self.compact else table.schema)
+        return pa.table(row.columns, schema=table.compact_schema if self._is_compact else table.schema)
 
     def _encode_row(self, table: AnalysisTable[T], key: str, result: T) -> pa.Table:
         """Convert a result to an Arrow table with one row, with its large arrays compressed if this store is compact."""
         cells = {"clip_id": self._clip_id, "key": key, **table.encode(result)}
         schema = table.schema
-        if self.compact:
+        if self._is_compact:
             cells |= {name: pack_array(cells[name], axes) for name, axes in table.packed.items()}
             schema = table.compact_schema
         return pa.table([_make_column(cells[column.name], column.type) for column in schema], schema=schema)

@@ -190,8 +190,8 @@ def _has_same_sampling(part: SourceSegment, config: CurationConfig) -> bool:
     This compares the handling of damaged and stereoscopic video, and the frame rate of the analysis. The rate does not
     matter for a part that is damaged, or that its duration alone rejects.
     """
-    # A part has the statistic `damaged` if it was analysed with `video.salvage`, which splits a clip around its damage.
-    if ("damaged" in part.statistics) != config.video.salvage:
+    # A stored part without the statistic `damaged` was never searched for damage, around which a clip is split.
+    if "damaged" not in part.statistics:
         return False
 
     # This statistic comes from `video.vet`, which rejects 3D and other unusual footage.

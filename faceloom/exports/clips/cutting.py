@@ -363,11 +363,8 @@ class ClipCutter:
         transcript = kept_clip.said and kept_clip.said.between(start_s, start_s + num_frames / target.fps)
         caption = add_silence_sentence(kept_clip.caption, kept_clip.silence)
 
-        # `target.speech` names the style in which the model's prompts quote speech. An export that was begun with
-        # revision 1 of the export rules keeps its stricter test of whether the caption already has the spoken words.
-        prompt = build_prompt(
-            target.speech, caption, transcript, music=kept_clip.has_music, loosely=target.revision > 1
-        )
+        # `target.speech` names the style in which the model's prompts quote speech.
+        prompt = build_prompt(target.speech, caption, transcript, music=kept_clip.has_music)
         if target.names_references:
             prompt = format_reference_prompt(prompt, voice=has_voice)
         return replace(kept_clip, caption=prompt, said=transcript)
@@ -650,7 +647,7 @@ class ClipCutter:
             driver.verify_checksums(
                 checksum, kept_clip.clip.path, self.sources.get_combined_checksum(probed).partition("+")[0]
             )
-            driver_probe = self._drivers.probe(driver.path)
+            driver_probe = self._drivers.probe(driver.path, salvage=False)
 
         crop = window_around(driver, begin_s, end_s, (driver_probe.width, driver_probe.height), spec.crop.size)
         if crop is None:

@@ -111,9 +111,6 @@ class _DraftCutter(ClipCutter):
             config.video.max_repeated_share,  # It must equal the export's, because it is part of a precut's name.
         )
 
-        # This says whether a damaged source is read past its damage.
-        self._salvage = config.video.salvage
-
     def cut_draft(
         self, clip: Clip, sources: LastSourceCache, draft: Draft, probed: Probe, reader: FrameReader
     ) -> Precut:
@@ -131,9 +128,7 @@ class _DraftCutter(ClipCutter):
         # export.
         kept_clip = KeptClip(0, clip, clip.clip_id, {}, "")
         landmarks = decode_field("landmarks.u16.npy", draft.fields["landmarks.u16.npy"])
-        spec = self.choose_frames_and_crop(
-            kept_clip, draft.meta, landmarks, sources.probe(probed.path, self._salvage), StepClock()
-        )
+        spec = self.choose_frames_and_crop(kept_clip, draft.meta, landmarks, sources.probe(probed.path), StepClock())
         spec = replace(spec, reader=reader if _decodes_same_pixels(probed, spec.probed) else None)
 
         for name in self.target.list_clip_files(kept_clip.clip_id):

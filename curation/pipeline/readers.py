@@ -1,0 +1,51 @@
+"""Keep the readers of a clip's segments, so that samples are cut from the frames that the analysis has decoded.
+
+A *segment* is a run of frames with one frame size and no damage. Skipping the spans without a usable face splits a
+segment into *pieces*.
+"""
+
+from faceloom.curation.analysis.first_look import SKIPPED_KEY
+from faceloom.curation.analysis.segment_reader import SegmentReader
+from faceloom.video.probe import FrameReader, Probe
+from faceloom.video.shared_reader import SharedReader
+
+
+class ClipReaders:
+    """The readers that still have frames of one clip in memory.
+
+    Attributes:
+        current: The reader of the segment that is being analysed, or was analysed last.
+    """
+
+    def __init__(self) -> None:
+        self.current: SegmentReader | None = None
+        self._piece_readers: list[SharedReader] = []
+        """The readers of consecutive pieces. They share one cache."""
+        self._was_transparent = False
+
+    @property
+    def has_transparency(self) -> bool:
+        """Whether any frame that was decoded so far has transparent areas."""
+        return self._was_transparent or (self.current is not None and self.current.has_transparency)
+
+    def switch_to(self, footage: SegmentReader) -> None:
+        """Make ``footage`` the current reader. This frees the previous segment's frames, unless both are pieces."""
+        self._was_transparent = self.has_transparency
+        self.current = footage
+
+        # A piece's deinterlacing plan covers only its own frames, so such a piece cannot share a cache.
+        if SKIPPED_KEY in footage.part.statistics and footage.part.probed.combing is None:
+            if self._piece_readers:
+                footage.reader.take_over_cache(self._piece_readers[-1])
+            self._piece_readers.append(footage.reader)
+        else:
+            self.forget_pieces()
+
+    def forget_pieces(self) -> None:
+        """Drop the readers of earlier pieces, so that the next piece starts with an empty cache."""
+        self._piece_readers.clear()
+
+    def get_frame_reader(self, probed: Probe) -> FrameReader:
+        """Return a frame reader for one segment. If its reader from the analysis is left, frames may be cached."""
+        readers = [*self._piece_readers, *([] if self.current is None else [self.current.reader])]
+        return next((reader for reader in readers if reader.probe is probed), None) or FrameReader(probed)
