@@ -33,10 +33,10 @@ from rich.console import Console
 
 from bench.scaling.scale_meter import Meter
 from bench.scaling.scale_workers import SECONDS, StandIn, analyse, decide_block, search_without_pixels
+from faceloom.builder import run as builder_run
 from faceloom.builder.progress import BuildStep, StepDisplay
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.run import BuildRunner
-from faceloom.builder.steps import update
 from faceloom.builder.steps.stills_option import MAX_STILLS_PER_PERSON
 from faceloom.curation import run
 from faceloom.curation.card import card
@@ -95,7 +95,7 @@ def main() -> None:
             run.Runner.process_blocks = lambda runner: _run_by_block(runner, worker)
             aside._MAX_DRIVER_BYTES, sorting.offload_if_large, card.offload_if_large = 0, _time_aside, _time_aside
             if given.target and not given.stills:
-                update.update_stills = _only_cast
+                builder_run.update_stills = _only_cast
             LengthReader.lengths = lambda _, clips: [float(SECONDS)] * len(clips)
         with _start_nodes(given.nodes) as address, counting_calls() as calls:
             print(json.dumps(_build(replace(request, address=address), Meter(calls))))

@@ -1,32 +1,49 @@
-"""Run the steps of a build in order.
+"""Run a build. :meth:`BuildRunner._run_steps` lists all of its steps, in order.
 
-A build repairs its dataset, lists the footage, curates it, runs the finishing steps (which include the export), and
-prints a summary. Most options are checked before the first step. The footage, and conflicts with the dataset's saved
-settings, are checked after the repair and before any new clip is curated. A *job* is the lease that keeps a second
-command out and records the build's state.
+Most options are checked before the first step. The footage, and conflicts with the dataset's saved settings, are checked
+after the repair and before any new clip is curated.
+
+A *job* is the lease that keeps a second command out and records the build's state. A *decision* is something that a
+reviewer did, and a *cut* is a decision that makes new samples. *Reused* datasets are those that ``--reuse`` names.
 
 Code that needs the audit page is imported where it is used, so that the first clip does not wait for DuckDB and pandas.
 """
 
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from rich.console import Console
 
+from faceloom.builder.clip_format import choose_clip_format
 from faceloom.builder.forecast import plan
 from faceloom.builder.job import make_build_job
+from faceloom.builder.person.choosing import choose_people
 from faceloom.builder.progress import BuildStep, StepDisplay
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.result import BuildResult
 from faceloom.builder.setup import BuildSetup
 from faceloom.builder.steps.catalogue import update_catalogue
+from faceloom.builder.steps.copies import mark_worse_copies
 from faceloom.builder.steps.curate import run_curation_step
-from faceloom.builder.steps.decisions.cutting import resume_cuts
+from faceloom.builder.steps.decisions.cutting import make_cuts, resume_cuts
+from faceloom.builder.steps.decisions.steps import sync_decisions
 from faceloom.builder.steps.export import ExportSummary, run_export_step
 from faceloom.builder.steps.inventory import check_contents
+from faceloom.builder.steps.people import run_people_step
 from faceloom.builder.steps.repair import run_repair_step
-from faceloom.builder.steps.update import run_finishing_steps
-from faceloom.builder.summary.summary import BuildTotals, collect_sample_notes, count_yield, format_build_summary
+from faceloom.builder.steps.searching import embed_new_samples
+from faceloom.builder.steps.tables import check_tables
+from faceloom.builder.summary.summary import (
+    BuildTotals,
+    FinishingResults,
+    collect_sample_notes,
+    count_yield,
+    format_build_summary,
+)
 from faceloom.builder.summary.verdict import BuildSuccessLimits, report_build_verdict
+from faceloom.captions.prompts.inheriting import inherit_captions
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.exports.job import EXPORT_JOB_NAME
 from faceloom.host.messages.progress_hook import use_progress_display
@@ -34,11 +51,13 @@ from faceloom.runtime import logs
 from faceloom.runtime.jobs.state import job_path, remove_ended_job
 from faceloom.runtime.nodes.needs import require_on_nodes, requirement_scope, set_node_wait_s
 from faceloom.runtime.nodes.outside import refuse_external_driver
+from faceloom.shards.catalogue.parallel_map import allow_cluster
 from faceloom.shards.catalogue.tables import may_have_catalogue
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.format.unfinished import BuildJob
 from faceloom.shards.side_tables.measures import find_vectors_record
+from faceloom.stills.update import StillsRequest, update_stills
 from faceloom.storage.runs import run_as_driver
 from faceloom.storage.transfers import attempts
 
@@ -97,18 +116,24 @@ class BuildRunner:
                 return self._run_steps(job)
 
     def _run_steps(self, job: BuildJob) -> BuildResult:
-        """Run the steps of the build, beginning with the repair, and report their progress to ``job``."""
+        """Run all steps of the build, and report their progress to ``job``.
+
+        ``steps.run(step, function, *args)`` announces a step, and returns ``function(*args)``. The update after a review
+        (``steps/update.py``) calls some of the same functions, in the same order.
+        """
         setup = self._setup
-        request = self._setup.request
-        console = self._setup.console
+        request = setup.request
+        dataset = request.dataset
+        console = setup.console
         steps = StepDisplay(console, hidden=_list_unasked_steps(setup), job=job)
 
         # Make sure that an existing dataset is intact: refuse lost files, remake damaged blocks (groups of clips), and
         # finish any interrupted work on the clips that a reviewer has cut differently.
-        check_contents(request.dataset, cuts_stills=request.stills is not None)
+        check_contents(dataset, cuts_stills=request.stills is not None)
         run_repair_step(setup)
-        setup.print_lines(resume_cuts(request.dataset, request))
+        setup.print_lines(resume_cuts(dataset, request))
 
+        # List the footage, and turn it into samples.
         steps.announce(BuildStep.LIST)
         with use_progress_display(steps.report_progress), setup.temporary_manifest() as manifest:
             num_beyond_limit = steps.run(BuildStep.CURATE, run_curation_step, setup, manifest, self._log.open)
@@ -116,36 +141,53 @@ class BuildRunner:
             # From here to `end_last_steps`, readers of the dataset warn that it is unfinished, because the new samples
             # still lack captions, people and the like.
             job.begin_last_steps()
-            steps.run(BuildStep.CATALOGUE, update_catalogue, request.dataset, setup.sources.reads_analysis)
-            finishing_results = run_finishing_steps(
-                request.dataset,
-                request,
-                setup,
-                steps,
-                setup.print_lines,
-                lambda: run_export_step(setup, steps.report_progress),
+            steps.run(BuildStep.CATALOGUE, update_catalogue, dataset, setup.sources.reads_analysis)
+
+            # Apply reviews. Their notes are printed at once, because after an interruption, the next run has nothing
+            # left to inherit or report.
+            setup.print_lines(steps.run(BuildStep.DECISIONS, _inherit_decisions_and_captions, dataset, setup.reused))
+            setup.print_lines(steps.run(BuildStep.CUTS, make_cuts, dataset, request))
+
+            # Annotate the samples.
+            config = setup.config
+            if setup.transcripts:
+                steps.run(BuildStep.TRANSCRIPTS, setup.transcripts.transcribe_missing, config, console, request.address)
+            setup.print_lines(
+                steps.run(BuildStep.SEARCH, embed_new_samples, dataset, setup.reused, config, console, request.address)
             )
+            file_notes = steps.run(BuildStep.NEIGHBOURS, _read_sidecar_files, setup)
+            setup.print_lines(check_tables(dataset, setup.reused))
+            people = steps.run(BuildStep.PEOPLE, run_people_step, dataset, "build", setup.reused)
+            choice = steps.run(BuildStep.CHOICE, choose_people, request, setup.wanted, config)
+            steps.run(
+                BuildStep.PROMPTS, setup.prompts.apply, choose_clip_format(request, setup.options, config), console
+            )
+            stills_request = _make_stills_request(setup)
+
+            # Export. The audit page follows even a refusal, such as of `--person`, because it helps to understand it.
+            with _auditing_afterwards(setup, steps):
+                if choice is not None:
+                    people += choice.get_lines_or_raise()
+                copies = steps.run(BuildStep.COPIES, mark_worse_copies, dataset)
+                stills = steps.run(BuildStep.STILLS, update_stills, dataset, stills_request, request.address, console)
+                with allow_cluster(request.address):  # Packing may use the cluster even if no clip must be cut.
+                    exported = steps.run(BuildStep.EXPORT, run_export_step, setup, steps.report_progress)
             job.end_last_steps()
 
             # This run has finished the export, so the job file of an earlier, interrupted export is obsolete.
             if request.target is not None:
                 remove_ended_job(job_path(request.export, EXPORT_JOB_NAME))
 
-            totals = steps.run(
-                BuildStep.YIELD,
-                count_yield,
-                request,
-                finishing_results.exported,
-                finishing_results.stills.count,
-                setup.reused,
-            )
+            # Summarise.
+            totals = steps.run(BuildStep.YIELD, count_yield, request, exported, stills.count, setup.reused)
             if console.quiet:  # The remaining steps mainly serve the printed summary.
-                return self._record_verdict(totals, finishing_results.exported)
+                return self._record_verdict(totals, exported)
             advice = steps.run(BuildStep.ADVICE, _try_other_settings, setup, totals.result)
             notes = steps.run(BuildStep.NOTES, collect_sample_notes, setup)
-            summary = format_build_summary(setup, num_beyond_limit, finishing_results, totals, advice, notes)
+            results = FinishingResults(file_notes, people, copies, stills, exported)
+            summary = format_build_summary(setup, num_beyond_limit, results, totals, advice, notes)
         setup.print_lines(["", *summary])
-        return self._record_verdict(totals, finishing_results.exported)
+        return self._record_verdict(totals, exported)
 
     def _record_verdict(self, totals: BuildTotals, exported: ExportSummary) -> BuildResult:
         """Log whether the build has succeeded, fill in :attr:`summary`, and return the build's result."""
@@ -174,6 +216,53 @@ def _list_unasked_steps(setup: BuildSetup) -> list[BuildStep]:
         BuildStep.EXPORT: setup.request.target is not None,
     }
     return [step for step, is_asked in is_requested.items() if not is_asked]
+
+
+def _inherit_decisions_and_captions(dataset: Path, reused: Sequence[Path]) -> list[str]:
+    """Carry the dataset's decisions over to its new footage, and inherit the decisions and captions of ``reused``
+    datasets.
+
+    Returns:
+        The lines to print.
+    """
+    if not reused:
+        return sync_decisions(dataset, None)
+    return [
+        line
+        for reused_dataset in reused
+        for line in (*sync_decisions(dataset, reused_dataset), *inherit_captions(dataset, reused_dataset))
+    ]
+
+
+def _read_sidecar_files(setup: BuildSetup) -> list[str]:
+    """Apply the sidecar files beside the videos to the dataset, and return the summary's lines on them."""
+    setup.neighbours.apply(setup.request.dataset)
+    return list(setup.neighbours.format_lines())
+
+
+def _make_stills_request(setup: BuildSetup) -> StillsRequest:
+    """Return what the build's options ask of its stills, the single images of each person."""
+    request = setup.request
+
+    # Naming a captioner in this run makes it try again the stills on which it has failed.
+    ask_again = request.captioner is not None
+    return StillsRequest(request.stills, setup.neighbours.photo_captions, request.retry_failed, ask_again)
+
+
+@contextmanager
+def _auditing_afterwards(setup: BuildSetup, steps: StepDisplay) -> Iterator[None]:
+    """Run the ``with`` block, and then update the audit page and the overview.
+
+    If the block raises :class:`UserError`, only the page is written. That step is then not announced, so that it does
+    not seem to be the cause.
+    """
+    from faceloom.builder.overview.run import update_overview
+    from faceloom.builder.steps.audit_page import update_page_on_exit
+
+    with update_page_on_exit(setup.request, setup.console):
+        yield
+        steps.announce(BuildStep.AUDIT)
+    update_overview(setup.request.dataset)
 
 
 def _try_other_settings(setup: BuildSetup, result: BuildResult) -> list[str]:

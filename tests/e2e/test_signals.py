@@ -47,7 +47,7 @@ PLACES = {
         "spent",
     ),  # a clip is decided, but not yet committed
     # The first command that gets here has curated, so Ray is connected.
-    "finding duplicate footage": ("faceloom.builder.steps.update", "mark_worse_copies"),
+    "finding duplicate footage": ("faceloom.builder.run", "mark_worse_copies"),
     "exporting": ("faceloom.exports.run", "write_all_lists"),  # the clips are there, but not their lists
 }
 

@@ -19,7 +19,6 @@ from faceloom.builder.setup import BuildSetup
 from faceloom.builder.steps.decisions.steps import describe_drops
 from faceloom.builder.steps.export import ExportSummary
 from faceloom.builder.steps.inventory import record_contents
-from faceloom.builder.steps.update import FinishingResults
 from faceloom.builder.summary.audio_notes import describe_audio_issues, describe_music
 from faceloom.builder.summary.cache import memoise_in_catalogue
 from faceloom.builder.summary.comparing import compare_builds, describe_comparison
@@ -43,6 +42,7 @@ from faceloom.shards.decisions.left_out import describe_barred
 from faceloom.shards.format.own_arrays import OWN_PREFIX
 from faceloom.shards.layers import LayerRecord, layer_command, layer_names
 from faceloom.shards.side_tables.measures import find_measure
+from faceloom.stills.update import StillsSummary
 
 
 @dataclass(frozen=True)
@@ -171,6 +171,23 @@ def _describe_other_voices_cached(dataset: Path) -> str | None:
     return memoise_in_catalogue(
         dataset, "voices", lambda: describe_other_voices(dataset), added_measure and added_measure.checksum
     )
+
+
+@dataclass(frozen=True)
+class FinishingResults:
+    """The results of the steps after curation, in their order.
+
+    Attributes:
+        file_notes: The summary's lines on the sidecar files.
+        people: The summary's lines on the people that were found and chosen.
+        copies: The summary's lines on near-duplicates.
+    """
+
+    file_notes: list[str]
+    people: list[str]
+    copies: list[str]
+    stills: StillsSummary
+    exported: ExportSummary
 
 
 def format_build_summary(
