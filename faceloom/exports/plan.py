@@ -45,7 +45,7 @@ from faceloom.exports.outcomes import (
     list_settled,
     store_record,
 )
-from faceloom.exports.record import RECORD, ExportRecord, read_record
+from faceloom.exports.record import EXPORT_REVISION, RECORD, ExportRecord, read_record
 from faceloom.exports.references.choosing import ReferenceChooser
 from faceloom.exports.references.voices import VOICE_REFERENCES_OPTION, validate_voice_references
 from faceloom.exports.reframing import ExportCrops
@@ -394,7 +394,7 @@ def prepare(
         records_origins = voice_references or ("reference" in target.parts and has_people(dataset))
         record = record.model_copy(update={"references": records_origins, "voice_references": voice_references})
         record = record.model_copy(update={"silent_share": None if silent_share is None else float(silent_share)})
-        record = record.model_copy(update={"licences": target.packed, "revision": target.revision})
+        record = record.model_copy(update={"licences": target.packed, "revision": EXPORT_REVISION})
         if "control" in target.parts:
             record = record.model_copy(update={"line_thickness": choose_thickness(crops.sizes if crops else ())})
         if drivers is not None:
@@ -486,6 +486,8 @@ def _make_plan(
         retry_ids = update_plan.refused if retry else {}
         if retry_ids or len(done_parts) < num_parts:
             record = record.model_copy(update={"complete": False})
+        elif record.complete:  # The update alone brings the export to the present revision.
+            record = record.as_complete()
 
         # Create the export, or apply the changes to the existing one.
         try:

@@ -30,6 +30,9 @@ from faceloom.storage.whole_files import read_bytes
 RECORD = "export.json"
 """The file name of the record."""
 
+EXPORT_REVISION = 2
+"""The revision of the rules by which exports are written."""
+
 
 class ExportRecord(SealedRecord):
     """The contents of ``export.json``, which say how an export is made. A later run must not add clips that are made
@@ -76,9 +79,9 @@ class ExportRecord(SealedRecord):
     """Whether samples in tar shards include their licence, and omit the path of their source. False in released versions.
     """
     revision: int = Field(1, exclude_if=lambda revision: revision == 1)
-    """The revision of the export rules. From 2 on, a reference has the same licence as its clip, a quotation in a
-    caption is recognised regardless of punctuation, and the trainer configurations keep all LoRAs and reach the highest
-    noise level.
+    """The revision of the export rules that the whole export is known to follow. Below :data:`EXPORT_REVISION`, a
+    reference may have another licence than its clip, and the trainer configurations may be outdated. The next update
+    corrects both.
     """
     silent_share: float | None = Field(None, exclude_if=lambda share: share is None)
     """The maximum fraction of clips in which the person is silent or listens."""
@@ -120,6 +123,13 @@ class ExportRecord(SealedRecord):
             return self
         return self.model_copy(update={"dataset": base.checksum, "dataset_id": base.id, "shards": _hash_shards(base)})
 
+    def as_complete(self) -> "ExportRecord":
+        """Return the record of this export once all its clips and references are up to date.
+
+        The revision is raised only then, because the work that an earlier one calls for may be interrupted.
+        """
+        return self.model_copy(update={"complete": True, "revision": max(self.revision, EXPORT_REVISION)})
+
     @property
     def gets_stills(self) -> bool:
         """Whether the export includes still images.
@@ -150,7 +160,6 @@ class ExportRecord(SealedRecord):
             track=None if is_silent else target.track,
             digits=self.subfolder_digits,
             thickness=self.line_thickness,
-            revision=self.revision,
         )
 
 

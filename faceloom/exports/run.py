@@ -175,7 +175,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         clips = list_clips(plan.out, range(plan.parts))
         plan.followed.copies += write_all_lists(plan.out, plan.target, plan.record.lengths, clips)
         update_catalogue(plan.out)
-        store_record(plan.out, plan.record.model_copy(update={"complete": True}))
+        store_record(plan.out, plan.record.as_complete())
         return True
 
     def _follow_dataset(self) -> bool:

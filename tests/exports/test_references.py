@@ -515,19 +515,21 @@ def test_a_clip_without_footage_gets_another_voice_or_waits_for_its_own(tmp_path
     assert (out / f"videos/{own.id}.mp4").read_bytes() == video
 
 
-@pytest.mark.parametrize("is_begun", [False, True])
-def test_an_image_has_the_licence_of_its_clip_also_after_a_correction(tmp_path, footage, is_begun):
+@pytest.mark.parametrize("revision", [1, 2])
+def test_an_image_has_the_licence_of_its_clip_also_after_a_correction(tmp_path, footage, revision):
     def export_with(*licences):
         rows = pq.read_table(ledger_path(dataset, 0))
         labels = {row["clip_id"]: row | {"licence": each} for row, each in zip(rows.to_pylist(), licences, strict=True)}
         amend_dataset(dataset, {0: labels}, pa.schema({"clip_id": pa.string(), "part": pa.int64()}).empty_table(), ())
+        if revision == 1:  # Such an export may mix licences although the dataset has never changed.
+            DatasetRecord.load(dataset).model_copy(update={"history": ()}).save(dataset)
         return {row["source_key"]: row["reference_source"] for row in export(dataset)[0].values()}
 
     dataset, out = dataset_of(tmp_path, footage, [*map(Sample, "abc")]), tmp_path / "out"
     first = export_with("CC0-1.0", "CC0-1.0", "CC-BY-NC-4.0")
     assert first == {"a": "b", "b": "a", "c": "c"}
-    if is_begun:
-        read_record(out).model_copy(update={"revision": 1}).write(out / "export.json")
+    read_record(out).model_copy(update={"revision": revision}).write(out / "export.json")
     second = export_with("CC0-1.0", "CC-BY-NC-4.0", "CC-BY-NC-4.0")
-    assert second == (first if is_begun else {"a": "a", "b": "c", "c": "c"})
+    assert second == {"a": "a", "b": "c", "c": "c"}
+    assert read_record(out).revision == 2
     assert prepare(dataset, out, "folder", 9, CAPTION).finished

@@ -109,4 +109,3 @@ def test_a_transcript_of_a_released_version_says_no_more_than_is_known(tmp_path,
 def test_a_quotation_counts_however_it_is_punctuated(caption, heard, has_them):
     said = saying("en", *(f" {word}" for word in heard.split()))
     assert [build_prompt(each, caption, said) == caption for each in ("ltx2", "h3")] == [has_them] * 2
-    assert build_prompt("ltx2", caption, said, loosely=False) != caption

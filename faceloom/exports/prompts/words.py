@@ -116,18 +116,16 @@ def read_transcripts(dataset: Path, part: int, clip_ids: Collection[str]) -> dic
     return transcripts
 
 
-def build_prompt(
-    convention: str | None, caption: str, transcript: Transcript | None, *, music: bool = False, loosely: bool = True
-) -> str:
+def build_prompt(convention: str | None, caption: str, transcript: Transcript | None, *, music: bool = False) -> str:
     """Combine a caption, music and speech into a prompt, in the form on which the model was trained.
 
     Speech that was not transcribed reliably is neither quoted nor denied, and words that the caption already has are
-    not repeated. The prompt is one line, except that the fields of MiniMax-H3 start new lines.
+    not repeated, even if their punctuation or spelling differs slightly. The prompt is one line, except that the fields
+    of MiniMax-H3 start new lines.
 
     Args:
         convention: ``ltx2`` or ``h3``. With None, the caption is returned unchanged.
         music: Whether the clip has background music.
-        loosely: Also treat the words as present in the caption if their punctuation or spelling differs slightly.
 
     Raises:
         ValueError: If the convention is unknown.
@@ -136,12 +134,7 @@ def build_prompt(
         return caption
     if convention not in ("ltx2", "h3"):
         raise ValueError(f"unknown convention {convention!r} for quoting speech")
-    if (
-        loosely
-        and transcript
-        and transcript.reliable_text
-        and _contains_transcript(_collapse_to_line(caption), transcript)
-    ):
+    if transcript and transcript.reliable_text and _contains_transcript(_collapse_to_line(caption), transcript):
         transcript = None
     text = _add_speech(
         convention, _add_music(_collapse_to_line(caption)) if music else _collapse_to_line(caption), transcript

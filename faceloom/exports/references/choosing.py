@@ -90,10 +90,8 @@ class ReferenceChooser:
 
         group_ids = compute_group_ids(samples, read_people(dataset, PEOPLE_COLUMNS), read_copies(dataset))
 
-        # An export that was begun with revision 1 of the export rules goes on ignoring licences.
-        if target.revision > 1:
-            # A clip states only its own licence, so a person counts as a different person under each licence.
-            group_ids = replace(group_ids, person=group_ids.person + len(samples) * factorize(read_licences(samples)))
+        # A clip states only its own licence, so a person counts as a different person under each licence.
+        group_ids = replace(group_ids, person=group_ids.person + len(samples) * factorize(read_licences(samples)))
         self._group_ids = group_ids
         self._is_usable = is_chosen(samples, chosen, SampleTable(dataset).read_left_out()["clip_id"])
 

@@ -13,12 +13,6 @@ from typing import NamedTuple
 from faceloom.exports.targets.frames import Lengths
 from faceloom.exports.targets.sizes import Size
 
-EXPORT_REVISION = 2
-"""The revision that new exports get. It versions the export rules, and an export keeps the one it began with.
-
-From revision 2 on, the trainer configurations keep all checkpoints. ``ExportRecord.revision`` lists all differences.
-"""
-
 
 @dataclass(frozen=True)
 class ExportContents:
@@ -59,8 +53,6 @@ class ExportContents:
     """Whether each clip comes with a ``keep_mask`` video, which is black on the face and white elsewhere."""
     samples: int = 0
     """The total number of clips and stills."""
-    revision: int = EXPORT_REVISION
-    """The revision with which the export was begun. Older exports keep getting their original training settings."""
 
     @property
     def steps(self) -> int:

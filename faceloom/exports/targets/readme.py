@@ -74,9 +74,7 @@ def describe_run(export: ExportContents, memory: str, options: Mapping[int, str]
 
 
 def describe_disk(export: ExportContents, checkpoint_gb: float | None, extra_note: str = "", saves: int = 0) -> str:
-    """Return the README's section on the disk space for checkpoints, or an empty string for an export of revision 1.
-
-    ``export.revision`` is the version of the export rules with which the export was begun.
+    """Return the README's section on the disk space for checkpoints.
 
     Args:
         checkpoint_gb: The size of one checkpoint in GB, or None if it is unknown.
@@ -95,8 +93,7 @@ def describe_disk(export: ExportContents, checkpoint_gb: float | None, extra_not
         extra_note,
         "The base model's weights and any cache need additional space.",
     )
-    # The settings of revision 1 let trainers delete most checkpoints, so these figures would be wrong for them.
-    return "## Disk space\n\n" + "\n".join(filter(None, lines)) + "\n\n" if export.revision > 1 else ""
+    return "## Disk space\n\n" + "\n".join(filter(None, lines)) + "\n\n"
 
 
 def introduce_inference(export: ExportContents) -> str:

@@ -20,7 +20,6 @@ from faceloom.errors import UserError
 from faceloom.exports.stills import ExportedStill, list_stills
 from faceloom.exports.storage import get_trainer_path
 from faceloom.exports.targets.contents import (
-    EXPORT_REVISION,
     ExportContents,
     ReadmeGuide,
     SizeArguments,
@@ -200,8 +199,6 @@ class Target:
     """Whether the clips are packed into tars. Their files stay in :attr:`folder` only until then."""
     thickness: int = 0
     """The line thickness of landmark drawings, as OpenCV counts it. 0 makes it depend on each clip's height."""
-    revision: int = EXPORT_REVISION
-    """The version of the export rules with which the export was begun; see ``ExportRecord.revision``."""
 
     @property
     def trainer(self) -> TrainerAdapter:
@@ -388,7 +385,6 @@ class Target:
             root, videos, lengths, self.fps, clip_sizes, size_family, self.multiple, "voice" in self.parts
         )
         contents = replace(contents, control="control" in self.parts, masks="keep_mask" in self.parts)
-        contents = replace(contents, revision=self.revision)
         still_sizes = {(still.width, still.height) for still in stills}
         return replace(contents, subfolders=bool(self.digits), stills=still_sizes, has_clips=has_clips or not stills)
 

@@ -104,10 +104,6 @@ class _TrainingRecipe:
         # Without this setting, the trainer stretches short clips to num_frames.
         auto_frame_count_line = "\n          auto_frame_count: true" * (len(export.lengths) > 1)
 
-        # An export that was begun with revision 1 of the export rules keeps its original settings, which lack this
-        # line.
-        keep_saves_line = f"\n        max_step_saves_to_keep: {export.num_checkpoints}" * (export.revision > 1)
-
         # The resolution is the square root of the largest clip's area, rounded up.
         clips_dataset = f"""
         - folder_path: {quote(export.videos)}
@@ -138,7 +134,8 @@ config:
         {network}
       save:
         dtype: bf16
-        save_every: {export.save_steps}{keep_saves_line}
+        save_every: {export.save_steps}
+        max_step_saves_to_keep: {export.num_checkpoints}
       train:
         batch_size: 1
         steps: {export.steps}

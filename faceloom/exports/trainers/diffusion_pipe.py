@@ -8,8 +8,7 @@ with one of its models, and *stills* are single training images.
 A ``Loader`` describes how the trainer reads data. Its texts, like the second argument of a ``Fault``, complete the
 sentence "the trainer ..." for one kind of fault, such as an unreadable file (``broken``), too low a frame rate
 (``repeats``) or missing audio (``mute``). A target accepts lengths of ``step * n + remainder`` frames from ``fewest``
-on. ``export.revision`` is the version of the export rules with which an export was begun, and one of revision 1 keeps
-its original settings.
+on.
 """
 
 import math
@@ -205,7 +204,7 @@ class _TrainingRecipe:
         Each one has its own output folder, because the trainer resumes the latest run in that folder.
         """
         # Without a shift, the high-noise expert's timesteps end at 0.976, below the first steps of Wan's inference.
-        shift_line = "shift = 12\n" * (name == _HIGH_NOISE_TOML and export.revision > 1)
+        shift_line = "shift = 12\n" * (name == _HIGH_NOISE_TOML)
         return f"""\
 dataset = {quote(export.out / DATASET_TOML)}
 output_dir = "{Path(name).stem.replace("train", "output")}"

@@ -12,8 +12,7 @@ and *stills* are single training images. In the instructions, ``PRINTED`` is a p
 
 A clip may come with a *voice reference* (the person's speech from another clip), a *control video* (its face landmarks,
 drawn) and a *mask* (black on the face). ``export.voices``, ``export.control`` and ``export.masks`` say which it has,
-and ``export.voice`` is the path of one voice reference. An export that was begun with ``revision`` 1 of the export
-rules keeps its original settings.
+and ``export.voice`` is the path of one voice reference.
 
 The texts of the ``Loader`` complete the sentence "the trainer ..." in the reports of ``--check``, each for one kind of
 fault, such as an unreadable row (``broken``) or missing audio (``mute``).
@@ -268,7 +267,7 @@ def _render_checkpoints(export: ExportContents) -> str:
     return f"""\
 checkpoints:
   interval: {export.save_steps}
-  keep_last_n: {"-1  # all" if export.revision > 1 else 10}"""
+  keep_last_n: -1  # all"""
 
 
 def _render_config_1_6(export: ExportContents, strategy: str, output_name: str) -> str:

@@ -9,8 +9,7 @@ A ``Loader`` describes how the trainer reads data. Its texts complete the senten
 
 A target's ``columns`` map each column of the list to the kind of data in it. ``trains_middle`` says that the trainer
 uses only the middle four fifths of a video, and ``pose_on_reference`` that the reference image must come from the
-clip's own shot, because the pose is laid over it. ``remainder=0`` asks for 4n frames instead of 4n + 1. An export that
-was begun with ``revision`` 1 of the export rules keeps its original settings.
+clip's own shot, because the pose is laid over it. ``remainder=0`` asks for 4n frames instead of 4n + 1.
 """
 
 import math
@@ -131,7 +130,7 @@ def _compose_guide(script: str, export: ExportContents, *, experts: bool = False
         repair: Instructions for fixing a bug in the trainer. They are used only if ``experts`` is False.
     """
     # An expert's LoRA is saved inside the training state, which is too large to keep forty of, so save less often.
-    save_steps = min(1000, export.steps // 10) if experts and export.revision > 1 else export.save_steps
+    save_steps = min(1000, export.steps // 10) if experts else export.save_steps
     # Rank 64 doubles the LoRA's size. A state adds two optimiser buffers. Without a state, the LoRA is saved in two
     # formats.
     disk_section = describe_disk(
@@ -141,9 +140,7 @@ def _compose_guide(script: str, export: ExportContents, *, experts: bool = False
     length_text = f"{export.steps} steps on one GPU, and saves a checkpoint every {save_steps} steps"
     run_arguments = f"PRINTED --max_train_steps={export.steps} --checkpointing_steps={save_steps}"
     if experts:
-        run_arguments += (
-            f" --save_state{' --checkpoints_total_limit=5' * (export.revision == 1)} --resume_from_checkpoint=latest"
-        )
+        run_arguments += " --save_state --resume_from_checkpoint=latest"
         edit_instructions = (
             " and `--use_peft_lora` options. With the latter, training cannot be resumed.\n"
             f"{models.BOTH_EXPERTS_NOTE}\n"

@@ -30,7 +30,7 @@ from faceloom.arrow.id_index import is_among
 from faceloom.exports.clip_files import list_files
 from faceloom.exports.clip_ids import ClipIds
 from faceloom.exports.outcomes import STATE_COLUMNS, committed_parts, drivers_of, open_fragments
-from faceloom.exports.record import ExportRecord
+from faceloom.exports.record import EXPORT_REVISION, ExportRecord
 from faceloom.exports.reference_origins import REFERENCE_KINDS, has_origins
 from faceloom.exports.references.samples import ChosenClipsByPart, group_by_licence
 from faceloom.exports.selection.left_out import SCHEMA, ExportExclusions
@@ -526,9 +526,10 @@ class _UpdatePlanner:
         It is empty unless the licences must be checked, because an input list may have corrected one since a reference
         was chosen.
         """
-        # Only from revision 2 of the export rules on must a reference have its clip's licence. A dataset without a
-        # `history` has recorded no change since it was first complete.
-        must_check = self._record.revision > 1 and self._base.history and self._scope in ("all", "run")
+        # A dataset without a `history` has recorded no change since it was first complete. The references of an earlier
+        # revision were chosen regardless of licences.
+        may_differ = self._base.history or self._record.revision < EXPORT_REVISION
+        must_check = may_differ and self._scope in ("all", "run")
         return group_by_licence(self._dataset, self._base.manifest.blocks) if must_check else {}
 
     @cached_property

@@ -279,10 +279,7 @@ def _build_row_prompt(
 ) -> str:
     """Build the prompt for the clip of a fragment's row from a caption and a transcript, as the cutter does."""
     caption = add_silence_sentence(caption, row.get("silence"))
-
-    # An export that was begun with revision 1 of the export rules keeps its stricter test of whether the caption
-    # already has the spoken words.
-    prompt = build_prompt(target.speech, caption, transcript, music=has_music, loosely=target.revision > 1)
+    prompt = build_prompt(target.speech, caption, transcript, music=has_music)
     return (
         format_reference_prompt(prompt, voice=row.get("voice_sample") is not None)
         if target.names_references

@@ -168,8 +168,10 @@ class _UpdateWriter:
                 self._pack_shards()
             elif self._has_changed:
                 self._write_lists()
-            elif self._record.complete and lacks_added_configuration(out, target):
-                self._write_lists(unchanged=True, keep_listing=True)
+            elif self._record.complete and (
+                self._before.revision < self._record.revision or lacks_added_configuration(out, target)
+            ):
+                self._update_configurations()
             update_catalogue(out)
         self._store(self._record)
 
@@ -178,6 +180,13 @@ class _UpdateWriter:
         return replace(
             self._followed, may_have_cache=not cache_folders or not cache_folders.isdisjoint(file_names(out))
         )
+
+    def _update_configurations(self) -> None:
+        """Write the unedited configurations of a complete export again, although its clips have not changed."""
+        # A single list of clips stays as it is, but per-bucket lists are written together with `dataset.toml`.
+        if self._target.trainer.bucket_lists:
+            self._followed.copies += back_up_edited_lists(self._out, self._target, self._changes.parts)
+        self._write_lists(unchanged=is_legacy_dataset_toml(self._out), keep_listing=True)
 
     def _pack_shards(self) -> None:
         """Update the tar shards to match the rows, and leave the record incomplete if clips turn out to be lost.

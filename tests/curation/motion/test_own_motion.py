@@ -17,10 +17,12 @@ WAVE = np.sin(np.linspace(0, 2 * np.pi, 49))
 
 def moves(head=(0, 0, 0), camera=(0, 0, 0), jitter_cm=0.01, lips_cm=0.0, expression=0.0):
     """Whether the rule is passed as measured, and by the own motion. Head and camera swing by these yaw, pitch and roll."""
-    own, view = (Rotation.from_euler("YXZ", np.outer(WAVE, each), degrees=True) for each in (head, camera))
+    own, view = (Rotation.from_euler("YXZ", np.outer(WAVE, each), degrees=True) for each in (head, (0, 0, camera[2])))
     poses = np.tile(np.eye(4), (len(WAVE), 1, 1))
     poses[:, :3, :3], poses[:, :3, 3] = (view * own).as_matrix(), view.apply([0, 0, -60])
     points = np.stack([photograph(HEAD, pose, *SIZE) for pose in poses])
+    # MediaPipe sees only a square around the face, so a pan or a tilt merely shifts its landmarks.
+    points[..., :2] += np.outer(WAVE, camera[:2])[:, None] / 63
     points[7] = np.nan
     pose, shapes = fit_as_seen(points, *SIZE, CANONICAL).pose, np.outer(expression * WAVE, np.ones(52))
     measured = statistics_of_motion(pose, 0 * WAVE, lips_cm / 2 * WAVE, shapes, 12)

@@ -60,6 +60,7 @@ def judge(clip, **statistics):
         config=CONFIG,
         statistics=statistics,
         find_failed_rule=broken,
+        accept_if_passing=lambda window: None if broken(window) else window,
         measure_and_reframe=lambda each: each,
         on_taken=lambda _: None,
     )
@@ -111,6 +112,7 @@ def test_a_window_begins_as_soon_as_a_cover_ends(clip, covered):
     cheap, cover = judging.find_failed_rule, Rejected("cover_on_face", covered / 12, 0.1)
     judging.measure_and_reframe = lambda window: replace(window, texts={"measured": ""})
     judging.find_failed_rule = lambda window: cover if window.texts and window.start < covered else cheap(window)
+    judging.accept_if_passing = lambda _: None  # Otherwise spare frames would delay the window.
     assert tile_lane(judging).windows[0].start == covered
 
 

@@ -1,0 +1,51 @@
+"""An update brings an export that a release wrote under revision 1 to today's rules, and keeps its clips."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from faceloom.exports.record import EXPORT_REVISION, read_record
+from tests import fetched
+from tests.archives import unpack
+from tests.stored_data.content import done, files
+from tests.stored_data.make_builds import FOOTAGE
+
+ARCHIVES = Path(__file__).parents[1] / "stored_data"
+OUT = Path("finished/export")
+
+
+@pytest.fixture(params=["70fac04", "12616a47"])
+def update(request, run, tmp_path, monkeypatch):
+    unpack(ARCHIVES / f"{request.param}.tar.xz", tmp_path)
+    shutil.copy(fetched.model(FOOTAGE), tmp_path / "man.mp4")
+    monkeypatch.chdir(tmp_path)
+    assert read_record(OUT).revision == 1
+    return lambda: done(run("export-clips", "finished/dataset", "--for", "musubi", "--frames", "17", "--out", OUT))
+
+
+def test_clips_stay_and_unedited_files_follow_the_present_revision(update):
+    clips = files(OUT / "videos")
+
+    update()
+
+    record = read_record(OUT)
+    assert (record.revision, record.complete) == (EXPORT_REVISION, True)
+    assert files(OUT / "videos") == clips != {}
+    assert "## Disk space" in (OUT / "README.md").read_text()
+    assert not list(OUT.glob("*.edited-*"))
+
+    updated = files(OUT)
+    update()
+    assert files(OUT) == updated
+
+
+def test_edits_are_kept(update):
+    (OUT / "README.md").write_text("My notes")
+    with (OUT / "dataset.toml").open("a") as file:
+        file.write("# My setting\n")
+
+    update()
+
+    assert (OUT / "README.md").read_text() == "My notes"
+    assert any("# My setting" in path.read_text() for path in OUT.glob("dataset.toml*"))
