@@ -8,6 +8,7 @@ import pytest
 from faceloom.exports.record import EXPORT_REVISION, read_record
 from tests import fetched
 from tests.archives import unpack
+from tests.exports.test_exports import export
 from tests.stored_data.content import done, files
 from tests.stored_data.make_builds import FOOTAGE
 
@@ -38,6 +39,13 @@ def test_clips_stay_and_unedited_files_follow_the_present_revision(update):
     updated = files(OUT)
     update()
     assert files(OUT) == updated
+
+
+@pytest.mark.usefixtures("update", "task_file")
+def test_its_samples_get_searched_crops_and_references_in_a_new_export():
+    rows, told = export(Path("finished/dataset"), Path("new"), "folder", 9, size="128x128", framing="auto")
+    assert [row["outcome"] for row in rows] == ["exported"] * 2, told
+    assert len(files(Path("new"), "*.mp4")) >= 2
 
 
 def test_edits_are_kept(update):
