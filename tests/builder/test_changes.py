@@ -176,7 +176,7 @@ def test_the_recipe_of_a_build_gives_its_encoder_again(tmp_path, monkeypatch, gi
     assert recover_recipe(tmp_path, was).make_config().sample_video == was.sample_video
 
 
-@pytest.mark.parametrize(("config", "settings"), [(None, 4), ("quick", 5)])
+@pytest.mark.parametrize(("config", "settings"), [(None, 7), ("quick", 5)])
 def test_a_refused_change_gets_a_short_command_with_all_settings_of_the_build(tmp_path, monkeypatch, config, settings):
     begun = ["character.min_face_px=36", "crop.max_upscale=6", "flow.model=raft-small", "flow.coarse=true"]
     asked = ["motion.max_roll_deg=38"]

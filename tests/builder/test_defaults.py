@@ -81,7 +81,7 @@ def test_a_file_called_build_is_not_the_recipe(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "build").write_text("curate: {window: {most: 3}}")
     assert BuildRecipe().make_config().window.most > 3
-    own = BuildRecipe(config="build").make_config()
+    own = BuildRecipe(config="./build").make_config()
     assert (own.window.most, own.character.each) == (3, True)
 
 
