@@ -19,7 +19,6 @@ from typing import Any, ClassVar
 from pydantic import Field, PrivateAttr, field_validator
 
 from faceloom.config import Section, leaves, load, values
-from faceloom.curation.analysis.config import AnalysisConfig
 from faceloom.curation.audio.finding import VoiceConfig
 from faceloom.curation.character.bystanders import BystanderConfig
 from faceloom.curation.character.continuity import ContinuityConfig
@@ -169,7 +168,6 @@ class CurationConfig(Section):
     continuity: ContinuityConfig = ContinuityConfig()
     edits: EditConfig = EditConfig()
     census: CensusConfig = CensusConfig()
-    analysis: ClassVar[AnalysisConfig] = AnalysisConfig()  # RETIRED
     character: CharacterConfig = CharacterConfig()
     bystanders: BystanderConfig = BystanderConfig()
     inset: InsetConfig = InsetConfig()

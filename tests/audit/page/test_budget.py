@@ -27,9 +27,9 @@ def film(path):
     return Clip("set", "talk", str(videos.write(path, frames, rate=5, gop=50, options={"sc_threshold": "0"})))
 
 
-@pytest.mark.parametrize(("name", "salvage"), [("a.mp4", True), ("a.ts", True), ("a.mkv", False)])
-def test_key_frames_are_taken_but_not_at_the_edge_and_a_dear_stretch_only_if_it_is_important(tmp_path, name, salvage):
-    source = CuratedSource(film(tmp_path / name), salvage=salvage)
+@pytest.mark.parametrize("name", ["a.mp4", "a.ts", "a.mkv"])
+def test_key_frames_are_taken_but_not_at_the_edge_and_a_dear_stretch_only_if_it_is_important(tmp_path, name):
+    source = CuratedSource(film(tmp_path / name))
     wishes = [
         FrameRequest(9, 17),
         FrameRequest(8, 12),

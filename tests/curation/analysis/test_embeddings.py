@@ -103,7 +103,7 @@ def test_lanes_that_a_rule_ends_have_the_same_rows_and_cost_no_decoding(clip, to
 
 
 def test_a_hopeless_shot_keeps_its_people_for_a_takedown_and_its_frames_for_stills(clip, tools, first):
-    now = settings("analysis.skip_hopeless=true", "analysis.compact=true", "export.sizes=[[1600,1600]]")
+    now = settings("export.sizes=[[1600,1600]]")
     tables = decide(clip, tools, now).get_analysis_tables()
     assert "tracks" not in tables
     assert tables["embeddings"] == first.get_analysis_tables()["embeddings"]

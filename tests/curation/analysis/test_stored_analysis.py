@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import patch
 
 import numpy as np
 import pytest
@@ -37,7 +38,7 @@ BUILD = [
     *("sound.own_turns=true", "measures.speaker.max_overlap_s=null", "sample_video.preset=ultrafast"),
 ]
 SHORT = ["window.frames=33"]
-SKIP, ENLARGED = "analysis.skip_hopeless=true", ["export.sizes=[[1600,1600]]"]
+ENLARGED = ["export.sizes=[[1600,1600]]"]
 
 
 class Width(Measure):
@@ -71,11 +72,13 @@ def tools(task_file):
     return FaceTools.load(task_file, settings())
 
 
-def decide(clip, tools, now, earlier=None, source="one"):
-    """The pipeline after its selection, and its store."""
+def decide(clip, tools, now, earlier=None, source="one", exact=False):
+    """The pipeline after its selection, and its store. An ``exact`` one is neither rounded nor packed, as in old datasets."""
     width = LoadedMeasure(Width(**now.measures["width"]), "width_")
     tools = replace(tools, own=(*(each for each in tools.own if each.name != "width"), width))
     store = AnalysisStore(clip.clip_id, source, earlier)
+    if exact:
+        store._is_compact = False
     pipeline = ClipPipeline(clip, tools, now, StepClock(), store)
     pipeline.select_windows(probe(clip.path))
     return pipeline, store
@@ -118,6 +121,12 @@ def from_store_alone(clip, tools, now, earlier, cuts=()):
     parts = [part for _, part in iter_stored_results(earlier, PARTS)]
     store = AnalysisStore(clip.clip_id, "one", earlier, footage=False)
     return ClipPipeline(clip, tools.canonical, now, StepClock(), store, cuts=cuts).select_from_segments(parts)
+
+
+def without_skipping(*arguments):
+    """As ``from_store_alone``, but no face counts as hopeless."""
+    with patch("faceloom.curation.pipeline.clip.predict_rule_failures", return_value=None):
+        return from_store_alone(*arguments)
 
 
 def test_the_same_settings_decode_nothing_and_store_the_same_again(clip, tools, first, earlier, monkeypatch):
@@ -186,22 +195,23 @@ def test_a_face_that_was_too_small_to_follow_is_open_and_then_followed_from_the_
 
 
 def test_a_compact_analysis_is_smaller_and_the_same_from_footage_from_itself_and_from_an_exact_one(
-    clip, tools, first, earlier, tmp_path, monkeypatch
+    clip, tools, first, tmp_path, monkeypatch
 ):
-    now = settings("analysis.compact=true")
-    fresh, _ = decide(clip, tools, now)
-    compact = stored(fresh, clip, tmp_path)
-    assert compact["tracks"].nbytes < earlier["tracks"].nbytes / 3
-    for rounded, exact in zip(fresh.selection.chosen, first.selection.chosen, strict=True):
+    unpacked, _ = decide(clip, tools, settings(), exact=True)
+    exact_tables = stored(unpacked, clip, tmp_path / "unpacked")
+    compact = stored(first, clip, tmp_path)
+    assert compact["tracks"].nbytes < exact_tables["tracks"].nbytes / 3
+    for rounded, exact in zip(first.selection.chosen, unpacked.selection.chosen, strict=True):
         points = exact.window.record.points
         assert 0 < np.abs(rounded.window.record.points - points).max() < np.ptp(points[0, :, 0]) / 2000
-    assert from_store_alone(clip, tools, settings(), compact).stretches == fresh.selection.stretches
-    assert told(decide(clip, tools, settings(), compact)[0].selection) == told(first.selection)
+    for tables, pipeline in (compact, first), (exact_tables, unpacked):
+        selection = from_store_alone(clip, tools, settings(), tables)
+        assert (selection.stretches, selection.unseen) == (pipeline.selection.stretches, [])
 
     monkeypatch.setattr(tools.finder, "follow", lambda *_: pytest.fail("a face was followed again"))
-    for name, tables in {"compact": compact, "exact": earlier}.items():
-        again, _ = decide(clip, tools, now, tables)
-        assert told(again.selection) == told(fresh.selection)
+    for name, tables in {"compact": compact, "exact": exact_tables}.items():
+        again, _ = decide(clip, tools, settings(), tables)
+        assert told(again.selection) == told(first.selection)
         stored(again, clip, tmp_path / name)
         assert BlockAnalysis(tmp_path / name, 0).record == BlockAnalysis(tmp_path, 0).record
 
@@ -212,16 +222,16 @@ def test_a_compact_analysis_is_smaller_and_the_same_from_footage_from_itself_and
 def test_a_hopeless_shot_keeps_its_reason_is_open_under_a_looser_limit_and_is_then_followed(
     clip, tools, first, earlier, tmp_path
 ):
-    skipped, _ = decide(clip, tools, settings(SKIP, *ENLARGED))
-    followed = from_store_alone(clip, tools, settings(*ENLARGED), earlier)
+    skipped, _ = decide(clip, tools, settings(*ENLARGED))
+    followed = without_skipping(clip, tools, settings(*ENLARGED), earlier)
     tables = stored(skipped, clip, tmp_path)
     assert "tracks" not in tables
     for guessed, known in zip(skipped.selection.stretches, followed.stretches, strict=True):
         assert replace(guessed, value=pytest.approx(guessed.value, rel=0.1)) == known
     assert first_failure(skipped.selection.statistics, settings(*ENLARGED)) == skipped.selection.rejected
 
-    assert {each.rule for each in from_store_alone(clip, tools, settings(SKIP), tables).stretches} == {"not_analysed"}
-    assert told(decide(clip, tools, settings(SKIP), tables)[0].selection) == told(first.selection)
+    assert {each.rule for each in from_store_alone(clip, tools, settings(), tables).stretches} == {"not_analysed"}
+    assert told(decide(clip, tools, settings(), tables)[0].selection) == told(first.selection)
 
 
 @pytest.mark.parametrize("missed", [1, 2])
@@ -231,7 +241,7 @@ def test_a_face_in_a_hopeless_shot_is_not_lost_for_one_miss_of_the_census(clip, 
         return predict_rule_failures(lane, person, *more)
 
     monkeypatch.setattr("faceloom.curation.pipeline.clip.predict_rule_failures", foresee)
-    stretches = from_store_alone(clip, tools, settings(SKIP, *ENLARGED), earlier).stretches
+    stretches = from_store_alone(clip, tools, settings(*ENLARGED), earlier).stretches
     assert any(each.rule == "face_lost" for each in stretches) == (missed > 1)
 
 
@@ -241,14 +251,14 @@ def test_a_hopeless_shot_is_searched_for_overlays_only_for_stills(clip, tools, e
     monkeypatch.setattr(
         "faceloom.curation.analysis.segment_reader.SegmentReader.detect_overlays", lambda *given: searched.append(given)
     )
-    from_store_alone(clip, tools, settings(SKIP, *ENLARGED, f"people.short_shots={stills}"), earlier)
+    from_store_alone(clip, tools, settings(*ENLARGED, f"people.short_shots={stills}"), earlier)
     assert len(searched) == stills
 
 
 @pytest.mark.parametrize("limit_deg", [1, 5, 10, 15, 20, 30])
 def test_skipping_loses_no_window_and_no_neighbour(clip, tools, earlier, limit_deg):
     limit = f"motion.max_yaw_deg={limit_deg}"
-    skipping, whole = (from_store_alone(clip, tools, settings(limit, *more), earlier) for more in ([SKIP], []))
+    skipping, whole = (select(clip, tools, settings(limit), earlier) for select in (from_store_alone, without_skipping))
     assert told(skipping)[-1] == told(whole)[-1]
     assert skipping.unseen == whole.unseen
 
@@ -256,7 +266,7 @@ def test_skipping_loses_no_window_and_no_neighbour(clip, tools, earlier, limit_d
 def test_a_reviewers_cut_in_a_hopeless_shot_is_measured_as_without_skipping(clip, tools, earlier):
     cut = SimpleNamespace(id="cut", places=[SimpleNamespace(span_s=(0.0, 4.1), face=None)], crop=None, others=[])
     skipping, whole = (
-        from_store_alone(clip, tools, settings(*ENLARGED, *more), earlier, [cut]) for more in ([SKIP], [])
+        select(clip, tools, settings(*ENLARGED), earlier, [cut]) for select in (from_store_alone, without_skipping)
     )
     assert skipping.tried_cuts == {"cut": None}
     assert told(skipping) == told(whole)
@@ -280,6 +290,8 @@ def test_a_hopeless_neighbour_is_followed_only_for_a_window_that_passes(
         return predict_rule_failures(lane, person, canonical, settings(*ENLARGED) if lane.number else now)
 
     monkeypatch.setattr("faceloom.curation.pipeline.clip.predict_rule_failures", foresee)
+    # The measure `company` skips a face that has a panel to itself.
+    monkeypatch.setattr("faceloom.curation.analysis.followed.FollowedClip.is_alone", False)
     (speaker,) = (each for each in tools.own if each.name == "speaker")
     tools = replace(tools, sound=None, own=(LoadedMeasure(Company().using(lambda frame: share), "company_"), speaker))
 

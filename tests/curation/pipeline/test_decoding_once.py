@@ -19,7 +19,7 @@ from tests import videos
 from tests.combs import find_parts, pair_fields, weave
 
 SETTINGS = [
-    *("character.each=true", "window.most=16", "edits.find=true", "video.salvage=true", "video.decomb=true"),
+    *("character.each=true", "window.most=16", "edits.find=true", "video.decomb=true"),
     *("occlusion.hands=false", "measures.picture={}", "sample_video.preset=ultrafast"),
 ]
 

@@ -7,6 +7,7 @@ import pytest
 
 from faceloom import config as configs
 from faceloom.audit.prediction.block import _reselect_clip
+from faceloom.curation.analysis.parts import split_into_segments
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.store.tables import PARTS
 from faceloom.curation.analysis.tools import FaceTools
@@ -21,21 +22,27 @@ from tests import videos
 from tests.combs import pair_fields, weave
 from tests.damage import FRAMES, list_packets, play, write_film
 
-CONFIG = configs.load(
-    CurationConfig, None, ["video.salvage=true", "window.tile=true", "edits.find=true", "occlusion.hands=false"]
-)
-RELEASED = CONFIG.model_copy(update={"video": video.VideoConfig()})
+CONFIG = configs.load(CurationConfig, None, ["window.tile=true", "edits.find=true", "occlusion.hands=false"])
 
 
 @pytest.fixture(scope="module")
-def decide():
-    tools = FaceTools.load(model_path("face_landmarker", "census"), CONFIG, None)
+def tools():
+    return FaceTools.load(model_path("face_landmarker", "census"), CONFIG, None)
 
+
+def decide_uninspected(clip, tools):
+    """The selection and the analysis without a search for damage, as old datasets have them."""
+    store = AnalysisStore(clip.clip_id, "bytes")
+    (segment,) = split_into_segments(clip, video.probe(clip.path), CONFIG.video)
+    store.record_result(PARTS, [segment.sampling.times_s], ("bytes", segment))
+    return ClipPipeline(clip, tools, CONFIG, StepClock(), store).select_from_segments([segment]), store.to_tables()
+
+
+@pytest.fixture(scope="module")
+def decide(tools):
     def decide(clip, config=CONFIG, earlier=None):
         pipeline = ClipPipeline(clip, tools, config, StepClock(), AnalysisStore(clip.clip_id, "bytes", earlier))
-        return pipeline.select_windows(
-            video.probe(clip.path, salvage=config.video.salvage)
-        ), pipeline.get_analysis_tables()
+        return pipeline.select_windows(video.probe(clip.path, salvage=True)), pipeline.get_analysis_tables()
 
     return decide
 
@@ -56,9 +63,9 @@ def list_damaged(stretches):
     return [(each.t0_s, each.t1_s) for each in stretches if each.rule == "damaged"]
 
 
-def test_a_whole_file_is_decoded_once_and_judged_as_before(decide, whole, monkeypatch):
+def test_a_whole_file_is_decoded_once_and_judged_as_without_the_search(decide, tools, whole, monkeypatch):
     clip, sizes, decode = Clip("set", "whole", str(whole)), [], containers.ResizeSafeDecoder.__call__
-    before, _ = decide(clip, RELEASED)
+    before, _ = decide_uninspected(clip, tools)
     monkeypatch.setattr(
         containers.ResizeSafeDecoder, "__call__", lambda *given: sizes.append(given[1].size) or decode(*given)
     )
@@ -68,19 +75,18 @@ def test_a_whole_file_is_decoded_once_and_judged_as_before(decide, whole, monkey
     assert sum(map(bool, sizes)) == FRAMES
 
 
-def test_concealed_frames_are_a_stretch_also_with_a_stored_analysis(decide, whole):
+def test_concealed_frames_are_a_stretch_also_with_a_stored_analysis(decide, tools, whole):
     data, (at, size, _) = bytearray(whole.read_bytes()), list_packets(whole)[48]
     data[at + size // 2 : at + size // 2 + 3] = b"\0\0\2"  # ends the slice of the key frame at 1.92 s
     clip = save(whole, data)
     assert play(whole.with_stem("damaged"))[1]
-    (fresh, analysis), (released, older) = decide(clip), decide(clip, RELEASED)
+    (fresh, analysis), (_, older) = decide(clip), decide_uninspected(clip, tools)
     ((t0_s, t1_s),) = list_damaged(fresh.stretches)
     assert 1.7 < t0_s <= 1.92 < t1_s == 2.4
     assert {each.rule for each in fresh.stretches} == {"damaged", "shot_too_short"}
     for earlier in (analysis, older):
         again, stored = decide(clip, earlier=earlier)
         assert (again.stretches, stored) == (fresh.stretches, analysis)
-    assert decide(clip, RELEASED, analysis)[0].stretches == released.stretches
     assert _reselect_clip(clip, analysis, CONFIG).stretches == fresh.stretches
     assert _reselect_clip(clip, older, CONFIG) is None
     best_only = CONFIG.model_copy(update={"window": CurationConfig().window})
@@ -106,7 +112,7 @@ def test_combs_are_found_on_both_sides_of_damage(decide, man, tmp_path):
     whole = videos.write(tmp_path / "whole.mp4", weave(man, pair_fields("telecine", 80)), rate=25, gop=12)
     data, (at, size, _) = bytearray(whole.read_bytes()), list_packets(whole)[48]
     data[at + size // 2 : at + size // 2 + 3] = b"\0\0\2"
-    clip, config = save(whole, data), CONFIG.model_copy(update={"video": video.VideoConfig(salvage=True, decomb=True)})
+    clip, config = save(whole, data), CONFIG.model_copy(update={"video": video.VideoConfig(decomb=True)})
     fresh, analysis = decide(clip, config)
     assert len(list_damaged(fresh.stretches)) == 1
     parts = AnalysisStore(clip.clip_id, "bytes", analysis).list_earlier_results(PARTS)

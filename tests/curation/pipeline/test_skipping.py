@@ -230,6 +230,5 @@ def test_a_file_without_timestamps_is_skipped_only_as_a_whole(film, select, talk
     assert not skipped_s(select(film([*scenery(7), *talk], "b.avi", codec="mpeg4"))[1])
 
 
-@pytest.mark.parametrize("setting", ["history.fixes=1", "people.short_shots=true"])
-def test_begun_builds_and_those_with_stills_skip_nothing(film, select, setting):
-    assert {"looks", "skipped"}.isdisjoint(select(film(scenery(4)), setting)[1])
+def test_a_build_with_stills_skips_nothing(film, select):
+    assert {"looks", "skipped"}.isdisjoint(select(film(scenery(4)), "people.short_shots=true")[1])

@@ -93,15 +93,13 @@ def test_a_clip_without_a_sample_is_rejected_by_the_rule_that_cost_most(decide, 
     assert decision.outcome.rule == rule
 
 
-def test_a_minimum_of_strength_selects_and_a_begun_dataset_goes_on_without_the_statistic(decide, man, tmp_path):
+def test_a_minimum_of_strength_selects(decide, man, tmp_path):
     video = write(tmp_path, talking(man, 4.1))
-    ((begun, _),) = decide(video)
-    assert "expression_strength" not in begun.statistics
-    ((new, _),) = decide(video, "history.fixes=1")
+    ((new, _),) = decide(video)
     strength = new.statistics["expression_strength"]
     ((kept, draft),) = decide(video, f"motion.min_expression_strength={strength - 0.01}")
     assert draft is not None
-    assert kept.statistics == begun.statistics | {"expression_strength": pytest.approx(strength)}
+    assert kept.statistics == new.statistics
     ((weak, _),) = decide(video, f"motion.min_expression_strength={strength + 0.3}")
     assert weak.outcome.rule == "weak_expression"
 
