@@ -26,6 +26,7 @@ from numpy.typing import NDArray
 from faceloom.curation.ledger import committed, manifest_rows, read_fragments
 from faceloom.curation.manifest import unboxed
 from faceloom.curation.manifest.clips import Clip, Manifest, parse_ids
+from faceloom.curation.manifest.former_names import find_curated_under_former_name, find_taken_down
 from faceloom.curation.pipeline.aliases import find_aliased_clips
 from faceloom.errors import UserError
 from faceloom.shards.dataset import ManifestSummary, ledger_path
@@ -198,6 +199,12 @@ def _find_additions(
         np.concatenate([ledger_ids, clip_ids_to_uint64(unboxed.find_curated_without_box(manifest, outcomes))])
     )
     is_known, is_new = _classify_clips(manifest, limit, known_ids, taken_down)
+
+    # Earlier releases also listed some footage under other names, and it must not be curated a second time.
+    names = read_fragments(paths, ["dataset", "source_key"])
+    if paths and (renamed_ids := find_curated_under_former_name(manifest, is_new, names)):
+        known_ids = np.sort(np.concatenate([known_ids, clip_ids_to_uint64(renamed_ids)]))
+        is_known, is_new = _classify_clips(manifest, limit, known_ids, taken_down)
     num_refused = int((~is_known & ~is_new).sum())
 
     # A known source may be listed as the duplicate of another one. Reverse that relation, since it came first.
@@ -248,7 +255,7 @@ def _classify_clips(
         is_known[row_slice] = known_ids.take(np.searchsorted(known_ids, ids), mode="clip") == ids
 
     # Exclude the clips that a takedown covers, and then those whose file is such footage under another name.
-    is_new = ~is_known & ~unboxed.find_taken_down(manifest, ~is_known, taken_down)
+    is_new = ~is_known & ~find_taken_down(manifest, ~is_known, taken_down)
     return is_known, is_new & ~find_aliased_clips(manifest, is_new, taken_down)
 
 

@@ -1,6 +1,6 @@
 """Settings for clustering the faces in the footage by identity."""
 
-from typing import ClassVar, Literal, Self
+from typing import Literal, Self
 
 from pydantic import Field, PrivateAttr
 
@@ -19,10 +19,6 @@ class PeopleConfig(Section):
     max_distance: float | None = Field(None, gt=0)
     """Maximum distance between the embeddings of two clusters of faces that count as the same person. The default is
     the model's own threshold."""
-    strict: ClassVar[bool] = True  # RETIRED
-    """Whether faces from two videos are merged into one person only if the match is confident. The threshold becomes
-    stricter where many people look alike. Less confident matches get separate ids, and the review page suggests merging
-    them."""
     photos: tuple[str, ...] = Field((), exclude_if=lambda photos: not photos)
     """The SHA-256 of each reference photo that the build was started with. It is set by ``--person``."""
     max_photo_distance: float | None = Field(None, gt=0, exclude_if=lambda distance: distance is None)

@@ -1,4 +1,4 @@
-"""How often different people get one id, with and without `people.strict`, and who is held out among many.
+"""How often different people get one id, and who is held out among many.
 
     python -m bench.lookalikes --makers BUILD
     python -m bench.lookalikes --photos lfw --work DIR [--half 1]
@@ -40,7 +40,6 @@ from faceloom.splits.drawing import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE, draw_
 from faceloom.weights.models import file_sha256
 
 _LIMIT = MAX_DISTANCE_BY_MODEL["dlib"]
-_MODES = {"not strict": False, "strict": True}
 _TONES = {"darkest tenth": (0, 0.1), "next four tenths": (0.1, 0.5), "lighter half": (0.5, 1)}
 _FALSE_MATCHES = 4e-6, 25e-6
 _OWN_DISTANCE, _HELD_OUT = 0.3, 0.02
@@ -74,14 +73,11 @@ def compare_makers(build: Path) -> None:
     lanes = read_lanes(dataset)
     sources, video = np.unique(lanes.rows["source_key"].to_pylist(), return_inverse=True)
     makers, traits = zip(*(labels[file_sha256(paths[source])] for source in sources), strict=True)
-    for mode, strict in _MODES.items():
-        found = cluster_lanes(lanes, _LIMIT, strict=strict)[0]
-        sharing = np.bincount(video, find_shared(np.array(makers)[video], found)) > 0
-        print(
-            f"{mode}: {len(set(makers))} makers, {found.max() + 1} ids; videos that share one: {_tell_share(sharing)}"
-        )
-        for tone in ("dark skin", "medium skin", "light skin"):
-            print(f"  {tone}: {_tell_share(sharing[[tone in each for each in traits]])}")
+    found = cluster_lanes(lanes, _LIMIT)[0]
+    sharing = np.bincount(video, find_shared(np.array(makers)[video], found)) > 0
+    print(f"{len(set(makers))} makers, {found.max() + 1} ids; videos that share one: {_tell_share(sharing)}")
+    for tone in ("dark skin", "medium skin", "light skin"):
+        print(f"  {tone}: {_tell_share(sharing[[tone in each for each in traits]])}")
 
 
 def compare_photos(folders: Sequence[Path], work: Path, half: int | None) -> None:
@@ -90,12 +86,11 @@ def compare_photos(folders: Sequence[Path], work: Path, half: int | None) -> Non
     if half is not None:
         embeddings, truth, lightness = (each[truth % 2 == half] for each in (embeddings, truth // 2, lightness))
     rank = (np.bincount(truth, lightness) / np.bincount(truth)).argsort().argsort() / (truth.max() + 1)
-    for mode, strict in _MODES.items():
-        found, _, may_be = cluster_lanes(make_lanes(embeddings), _LIMIT, strict=strict)
-        sharing = np.bincount(truth, find_shared(truth, found)) > 0
-        print(f"{mode}: {_tell_recall(truth, found, may_be)}; people who share an id: {_tell_share(sharing)}")
-        for tone, (low, high) in _TONES.items():
-            print(f"  {tone}: {_tell_share(sharing[(low <= rank) & (rank < high)])}")
+    found, _, may_be = cluster_lanes(make_lanes(embeddings), _LIMIT)
+    sharing = np.bincount(truth, find_shared(truth, found)) > 0
+    print(f"{_tell_recall(truth, found, may_be)}; people who share an id: {_tell_share(sharing)}")
+    for tone, (low, high) in _TONES.items():
+        print(f"  {tone}: {_tell_share(sharing[(low <= rank) & (rank < high)])}")
 
 
 def make_people(count: int, false_matches: float, seed: int = 0) -> tuple[np.ndarray, np.ndarray]:
@@ -122,23 +117,22 @@ def run_trial(count: int) -> None:
     truth = np.arange(count).repeat(2)
     for rate in _FALSE_MATCHES:
         embeddings, is_typical = make_people(count, rate)
-        for mode, strict in _MODES.items():
-            found, _, may_be = cluster_lanes(make_lanes(embeddings), _LIMIT, strict=strict)
-            lane, other, sizes = (
-                np.asarray(pc.list_parent_indices(may_be)),
-                np.asarray(may_be.values),
-                np.bincount(found),
-            )
-            doubts = np.unique(np.sort(np.column_stack([found[lane], other])), axis=0)
-            side = draw_sides(sizes, doubts, permutation(len(sizes), "hold out", 0), _HELD_OUT)[found]
-            held, sharing = np.unique(truth[side == HELD_OUT_SIDE]), np.bincount(truth, find_shared(truth, found)) > 0
-            print(
-                f"{rate * 1e6:g} false matches in a million, {mode}: {_tell_recall(truth, found, may_be)}; "
-                f"share an id: {_tell_share(sharing)}; held out: {len(held):,}, {is_typical[held].mean():.1%} typical, "
-                f"{np.isin(held, truth[side == TRAINING_SIDE]).sum()} also in training; "
-                f"on neither side: {np.mean(side == NO_SIDE):.1%}",
-                flush=True,
-            )
+        found, _, may_be = cluster_lanes(make_lanes(embeddings), _LIMIT)
+        lane, other, sizes = (
+            np.asarray(pc.list_parent_indices(may_be)),
+            np.asarray(may_be.values),
+            np.bincount(found),
+        )
+        doubts = np.unique(np.sort(np.column_stack([found[lane], other])), axis=0)
+        side = draw_sides(sizes, doubts, permutation(len(sizes), "hold out", 0), _HELD_OUT)[found]
+        held, sharing = np.unique(truth[side == HELD_OUT_SIDE]), np.bincount(truth, find_shared(truth, found)) > 0
+        print(
+            f"{rate * 1e6:g} false matches in a million: {_tell_recall(truth, found, may_be)}; "
+            f"share an id: {_tell_share(sharing)}; held out: {len(held):,}, {is_typical[held].mean():.1%} typical, "
+            f"{np.isin(held, truth[side == TRAINING_SIDE]).sum()} also in training; "
+            f"on neither side: {np.mean(side == NO_SIDE):.1%}",
+            flush=True,
+        )
 
 
 def main() -> None:

@@ -89,10 +89,10 @@ def footage(given: Path, work: Path, labels: Path) -> None:
     names = np.array([known.get(lane, "") for lane in lanes.rows["lane_id"].to_pylist()])
     truth, labelled, kept = _numbers(names), names != "", lanes.rows["track"].is_valid().to_numpy()
     print(f"{labelled.sum()} of {len(names)} lanes have a label\nlimit | with samples | all lanes | sure lanes")
-    for share, strict in ((1, False), *((share, True) for share in _SHARES)):
-        person, sure, may_be = cluster_lanes(lanes, share * default, strict=strict)
+    for share in _SHARES:
+        person, sure, may_be = cluster_lanes(lanes, share * default)
         sets = (labelled & each for each in (kept, labelled, sure.to_numpy(zero_copy_only=False)))
-        mark = "*" * bool(share == 1) if strict else " without people.strict"
+        mark = "*" * bool(share == 1)
         print(f"{share * default:.3f}{mark}", *(_cell(truth[at], person[at]) for at in sets), sep=" | ")
         if share == 1:
             # What a takedown of each person's largest group would find.
@@ -188,7 +188,7 @@ def make_lanes(embeddings: np.ndarray) -> LaneEmbeddings:
 
 
 def _of_photos(embeddings: np.ndarray, limit: float) -> np.ndarray:
-    return cluster_lanes(make_lanes(embeddings), limit, strict=True)[0]
+    return cluster_lanes(make_lanes(embeddings), limit)[0]
 
 
 def photos(folders: Sequence[Path], work: Path) -> None:
@@ -267,9 +267,7 @@ def _write_made_up(root: Path, count: int) -> None:
         write_analysis(root, part, tables, ledger_path(root, part).read_bytes())
     manifest = ManifestSummary.of("", count // _IN_VIDEO, _IN_BLOCK // _IN_VIDEO)
     known = {"config_fingerprint": "", "fingerprints": {}, "licences": ()}
-    DatasetRecord(complete=True, config={"people": {"find": True, "strict": True}}, manifest=manifest, **known).save(
-        root
-    )
+    DatasetRecord(complete=True, config={"people": {"find": True}}, manifest=manifest, **known).save(root)
 
 
 def _measured(root: Path) -> str:

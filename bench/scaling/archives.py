@@ -22,7 +22,6 @@ from bench.faults.fuzz_parsers import pack_tar, pack_zip
 from faceloom.builder.sources.listing import list_footage
 from faceloom.builder.steps.sidecars import SidecarFiles
 from faceloom.curation.manifest.beside import BesideConfig
-from faceloom.curation.manifest.listing import ListingConfig
 from faceloom.curation.manifest.stamps import read_stamps
 from faceloom.curation.manifest.survey import use_listing_cache
 from tests.s3 import BUCKET, Endpoint, Request, s3_endpoint
@@ -30,10 +29,10 @@ from tests.s3 import BUCKET, Endpoint, Request, s3_endpoint
 
 def time_listing(footage: Path, manifest: Path) -> float:
     """The CPU seconds in which a build finds the videos, their captions and their stamps."""
-    began_s, listing = time.process_time(), ListingConfig(all_shapes=True)
+    began_s = time.process_time()
     with use_listing_cache():
-        list_footage(footage, manifest, (), listing)
-        SidecarFiles(footage, manifest, BesideConfig(captions=True, downloads=True), is_manifest=False, listing=listing)
+        list_footage(footage, manifest)
+        SidecarFiles(footage, manifest, BesideConfig(captions=True, downloads=True), is_manifest=False)
         read_stamps(pq.read_table(manifest)["path"].to_pylist())
     return time.process_time() - began_s
 
@@ -68,7 +67,6 @@ def count_fetched(s3: Endpoint, objects: dict[str, bytes], options: list[str]) -
 
     with TemporaryDirectory() as out, s3.fault(prefix, count):
         command = [sys.executable, "-m", "faceloom", "build", f"s3://{BUCKET}/in", "--out", out, *options]
-        command += ["--set", "listing.all_shapes=true"]
         subprocess.run(command, env=os.environ | s3.environment, stdout=sys.stderr, check=True)
         outcomes = pq.read_table(Path(out, "dataset/ledger"), columns=["outcome"])["outcome"]
     return sizes, outcomes.to_pylist().count("kept")

@@ -4,8 +4,6 @@
 are omitted from a saved configuration while they are False.
 """
 
-from typing import ClassVar
-
 from pydantic import Field
 
 from faceloom.config import Section
@@ -19,8 +17,5 @@ class BesideConfig(Section):
     metadata: bool = Field(False, exclude_if=lambda metadata: not metadata)
     """Whether captions are also read from tables in the folder, JSON files, WebDataset keys, and the ``prompt`` or
     ``text`` column of a video list."""
-    by_form: ClassVar[bool] = True  # RETIRED
-    """Whether to check the form of a text before using it as a caption. Annotations are then not used, pronouns only
-    cause a note, and colour codes are removed."""
     downloads: bool = False
     """Whether to read a video's licence and URL from yt-dlp's ``.info.json`` file."""

@@ -1,9 +1,4 @@
-"""Settings for what counts as footage in a folder, and the advice that is shown when something was not read.
-
-The *shapes* of footage are the forms in which it can be stored, such as plain video files, archives and HLS playlists.
-"""
-
-from typing import ClassVar
+"""Settings for what counts as footage in a folder, and the advice that is shown when something was not read."""
 
 from pydantic import Field
 
@@ -13,18 +8,12 @@ from faceloom.config import Section
 class ListingConfig(Section):
     """What ``faceloom build`` lists. Unlike other settings, these may change after a build has begun."""
 
-    all_shapes: ClassVar[bool] = True  # RETIRED
-    """Whether to read archives, HLS playlists, videos without a file extension, and captions in a sibling folder."""
-    as_shown: ClassVar[bool] = True  # RETIRED
-    """Whether to skip hidden files and animated images, decode file names in ZIP archives with their own code page, and
-    look inside Parquet files and folders that are named like videos."""
     frames_fps: float | None = Field(None, ge=1, le=1000)
     """The frame rate at which folders of numbered frames are read as videos. If it is not set, they are not read."""
 
 
 PLAIN_LISTING = ListingConfig()
-"""The default settings, under which videos are recognised only by their suffix."""
-ALL_SHAPES_ADVICE = "add --set listing.all_shapes=true (for `faceloom ingest`: --all-shapes)"
+"""The default settings, under which folders of frames are not read."""
 FRAMES_FPS_ADVICE = (
     "if they are video frames, specify their frame rate: --set listing.frames_fps=25 (for `faceloom ingest`: "
     "--frames-fps 25)"

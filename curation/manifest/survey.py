@@ -30,7 +30,7 @@ from unicodedata import normalize
 
 from faceloom.curation.manifest.folders.answers import FileResultCache
 from faceloom.curation.manifest.folders.key_ranges import S3KeyLister
-from faceloom.curation.manifest.listing import PLAIN_LISTING, ListingConfig
+from faceloom.curation.manifest.listing import PLAIN_LISTING
 from faceloom.errors import UserError
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.runtime.tasks import is_connected, map_tasks
@@ -126,16 +126,12 @@ class ListingCache:
         """Whether photos are listed as sources too."""
         self.captions = True
         """Whether a table of clips may supply captions under any recognised heading, and not only under ``caption``."""
-        self.by_form = True
-        """The setting ``beside.by_form``: whether the form of a text is used to judge if it is a caption."""
         self.unread_photos: dict[str, int] = {}
         """The number of photos in each folder that were skipped because :attr:`photos` is False."""
         self.checksums: dict[tuple[str, str | None], str | None] = {}
         """The content checksums of the few sources that were read, by ``(video path, audio path)``. None means
         unreadable.
         """
-        self.may_hold_more = False
-        """Whether more footage might have been found with ``listing.all_shapes``."""
         self.wants_absent = dataset is not None
         """Whether :attr:`absent` is collected."""
         self.absent: list[pa.RecordBatch] = []
@@ -149,14 +145,15 @@ class ListingCache:
         self.problems: dict[str, dict[str, str]] = {}
         """For each opened archive, maps its unreadable members to the reasons. The name "" stands for the archive itself.
         """
-        self.tops: dict[tuple[str, bool], str] = {}
-        """The top folder of each archive, by ``(archive, listing.as_shown)``."""
-        self._as_shown_by_path: dict[str, bool] = {}
-        """For each path of a renamed zip member, the value of ``listing.as_shown`` under which :meth:`walk` yields it.
+        self.tops: dict[str, str] = {}
+        """The top folder of each archive."""
+        self.former_paths: dict[str, str] = {}
+        """Maps the path of a member of an opened zip to the garbled path that earlier releases gave it, if they did.
 
-        Such a member has its correctly decoded name (True) and the garbled one that earlier releases gave it (False).
-        Both paths can be looked up.
+        Datasets have stored the garbled paths, so these can be looked up too.
         """
+        self._garbled_paths: set[str] = set()
+        """The garbled paths that are not the correct path of any member. :meth:`walk` omits them."""
         self._stored_names: dict[str, dict[str, str]] = {}
         """For each folder, maps its non-ASCII names, both as stored and in NFC form, to the stored names."""
         self._folders: dict[str, FolderListing | None] = {}
@@ -168,7 +165,7 @@ class ListingCache:
         self._num_files_below: Counter[str] = Counter()
         """For each S3 folder, how many files the separate listings below it have found."""
 
-    def walk(self, root: str, listing: ListingConfig = PLAIN_LISTING) -> Iterator[tuple[str, list[str]]]:
+    def walk(self, root: str) -> Iterator[tuple[str, list[str]]]:
         """Yield ``(path, file names)`` for a remote or archived folder and each folder below it, depth first in name
         order.
 
@@ -180,18 +177,12 @@ class ListingCache:
         elif self._walked_roots.isdisjoint(iter_path_and_parents(root)):
             self._add_tree(root, _list_tree(root, self._join))
 
-        # Descend through the cached listings. A zip member that is cached under two names is yielded under only one of
-        # them: the correct one with ``listing.as_shown``, and otherwise the garbled one.
         pending_paths = [root]
         while pending_paths:
             if folder := self._folders.get(path := pending_paths.pop()):
                 pending_paths += (f"{path}/{name}" for name in sorted(folder.folders, reverse=True))
-                visible_names = (
-                    name
-                    for name in folder.names
-                    if self._as_shown_by_path.get(f"{path}/{name}") in (None, listing.as_shown)
-                )
-                yield path, [*visible_names] if self._as_shown_by_path else folder.names
+                visible_names = (name for name in folder.names if f"{path}/{name}" not in self._garbled_paths)
+                yield path, [*visible_names] if self._garbled_paths else folder.names
 
     def match_stored_unicode(self, path: str) -> str:
         """Return ``path`` with each component in the Unicode normal form in which it is stored.
@@ -230,8 +221,13 @@ class ListingCache:
                 self.problems[archive] = {"": f"cannot be read ({result.strerror or result})"}
             else:
                 files, self.problems[archive], *renamed_members = result
-                for name, former_name in renamed_members:
-                    self._as_shown_by_path |= {f"{archive}!/{former_name}": False, f"{archive}!/{name}": True}
+                former_paths = {
+                    f"{archive}!/{name}": f"{archive}!/{former_name}"
+                    for name, former_name in renamed_members
+                    if former_name
+                }
+                self.former_paths |= former_paths
+                self._garbled_paths |= set(former_paths.values()) - former_paths.keys()
                 self._add_tree(f"{archive}!", files)
 
     def open_containing_archives(self, paths: Iterable[str]) -> None:

@@ -9,10 +9,8 @@ from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import replace
 
-import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-from numpy.typing import NDArray
 
 from faceloom.curation.manifest.clips import IDENTITY_COLUMNS, Clip, Manifest, make_ids
 from faceloom.shards.side_tables.receipts import KeptOut
@@ -70,20 +68,3 @@ def is_clip_taken_down(clip: Clip, taken_down: KeptOut) -> bool:
     # passed as the latter. The clip's other fields let it match by source, person or licence too.
     unboxed_id = None if clip.box is None else replace(clip, box=None).clip_id
     return taken_down.has({"clip_id": clip.clip_id, "of_clip": unboxed_id, **vars(clip)})
-
-
-def find_taken_down(manifest: Manifest, is_requested: NDArray[np.bool_], taken_down: KeptOut) -> NDArray[np.bool_]:
-    """Return a mask of the manifest's clips that a takedown covers.
-
-    Args:
-        manifest: The clips.
-        is_requested: A mask of the clips to check, starting at the first row. The result has the same length, and is
-            False for the others.
-        taken_down: The footage that was taken down from the dataset.
-    """
-    is_taken_down = np.zeros(len(is_requested), bool)
-    if taken_down:
-        is_taken_down[is_requested] = [
-            is_clip_taken_down(clip, taken_down) for clip in manifest.iter_chosen_clips(is_requested)
-        ]
-    return is_taken_down

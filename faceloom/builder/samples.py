@@ -116,9 +116,8 @@ def make_samples(
 def _list_pieces(footage: Path, config: CurationConfig) -> list[Clip]:
     """List the clips of ``footage``, with long videos split into pieces as in a build."""
     with attempts(config.storage) as transfers, use_listing_cache() as listing_cache:
-        # These two settings say how the captions in a list of clips are recognised.
+        # This setting says how the captions in a list of clips are recognised.
         listing_cache.captions = config.beside.metadata
-        listing_cache.by_form = config.beside.by_form
         manifest_path = transfers.scratch.file(".parquet")
         _print_to_stderr(list_footage(footage, manifest_path, listing=config.listing))
         # This adds the licences of downloaded videos to the manifest file.

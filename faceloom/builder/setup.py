@@ -212,9 +212,8 @@ class BuildSetup:
             self._parts = combine_manifests(request, manifest, is_new=self._stored_settings is None)
             return list(describe_manifests(self._parts))
         with use_listing_cache() as listing_cache:
-            # These two settings say how the captions in a list of clips are recognised.
+            # This setting says how the captions in a list of clips are recognised.
             listing_cache.captions = self.config.beside.metadata
-            listing_cache.by_form = self.config.beside.by_form
             return list_footage(request.footage, manifest, request.columns, self.config.listing, photos=lists_photos)
 
     def _list_footage(self, manifest: Path) -> None:

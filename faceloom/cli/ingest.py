@@ -96,12 +96,11 @@ def _make_ingest_command(dataset: Dataset) -> Callable[..., None]:
         ] = None,
         as_json: AsJson = False,
         columns: ListColumns = None,
-        all_shapes: Annotated[
+        all_shapes: Annotated[  # noqa: ARG001 - documented commands pass it
             bool,
             typer.Option(
                 "--all-shapes",
-                help="Also read videos that are stored in other forms: archives, HLS playlists and files without an "
-                "extension. By default, these are read only if there are no other videos.",
+                help="Has no effect, because archives, HLS playlists and videos without an extension are always read.",
             ),
         ] = False,
         frames_fps: Annotated[
@@ -121,8 +120,6 @@ def _make_ingest_command(dataset: Dataset) -> Callable[..., None]:
             licence=licence,
             exclusions=exclusions,
             columns=columns or (),
-            # With None, archives, playlists and videos without a suffix are read only if there is nothing else.
-            all_shapes=all_shapes or None,
             frames_fps=frames_fps,
         )
         if as_json:

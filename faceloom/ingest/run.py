@@ -6,9 +6,7 @@ everything that it finds: a clip, an item that is left out, a count of ignored f
 Clips are spooled to disk while they are listed, so that they need not be held in memory. Duplicates are marked in a
 second pass, because only then is it known which files have equal sizes and must be compared.
 
-The *listing cache* is shared with the adapter. It holds the folder listings, and the settings that say which *shapes*
-of footage are read besides plain video files, such as archives and playlists. During the listing, its flag
-``may_hold_more`` is set if reading all shapes might have found more footage.
+The *listing cache* is shared with the adapter. It holds the folder listings, and the settings of the listing.
 """
 
 import csv
@@ -17,7 +15,6 @@ import shutil
 from array import array
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import IO, BinaryIO
@@ -28,14 +25,7 @@ import pyarrow as pa
 from faceloom.curation.manifest.clips import SCHEMA, Clip, is_manifest, record_batches, write_batches
 from faceloom.curation.manifest.entries import Entry, Ignored, LeftOut, Notice
 from faceloom.curation.manifest.folders.archives import is_read_as_folder
-from faceloom.curation.manifest.listing import (
-    ALL_SHAPES_ADVICE,
-    FRAMES_FPS_ADVICE,
-    PHOTOS_ADVICE,
-    RAW_ADVICE,
-    RAW_SUFFIXES,
-    ListingConfig,
-)
+from faceloom.curation.manifest.listing import FRAMES_FPS_ADVICE, PHOTOS_ADVICE, RAW_ADVICE, RAW_SUFFIXES, ListingConfig
 from faceloom.curation.manifest.survey import get_listing_cache, use_listing_cache
 from faceloom.errors import UserError
 from faceloom.host.messages.progress_hook import iter_with_progress
@@ -112,9 +102,7 @@ def ingest(
     licence: str | None = None,
     exclusions: AnyPath | None = None,
     columns: Sequence[str] = (),
-    all_shapes: bool | None = None,
     frames_fps: float | None = None,
-    as_shown: bool = True,
 ) -> Report:
     """List the clips of a dataset, and write them to a manifest atomically.
 
@@ -126,33 +114,16 @@ def ingest(
         licence: A licence to record instead of the adapter's.
         exclusions: A CSV file to write, with the name of everything that was left out and the reason.
         columns: For a list of clips, what its columns mean, each as ``HEADING=MEANING``.
-        all_shapes: Whether archives, playlists and videos without a suffix are read too. With None, they are read only
-            if nothing can be listed without them.
         frames_fps: The frame rate at which folders of numbered frames are read. With None, they are not read.
-        as_shown: The setting ``listing.as_shown``, which among other things leaves out hidden files.
 
     Raises:
         UserError: If ``root`` does not have the dataset's layout, if there is nothing to list, if a file cannot be
             written, or if an output file exists that Faceloom did not write.
     """
     exclusions = None if exclusions is None else location(exclusions)
-    list_and_write = partial(_ingest, dataset, location(root), location(out), name, licence, exclusions, columns)
     with use_listing_cache() as listing_cache:
         listing_cache.listing = ListingConfig(frames_fps=frames_fps)
-        try:
-            return list_and_write()
-        except UserError:
-            if all_shapes is not None or not listing_cache.may_hold_more or _is_pipe(location(root)):
-                raise
-
-        # The first attempt failed, and may have missed footage in archives or other shapes. Try again with those.
-        listing_cache.listing = ListingConfig(frames_fps=frames_fps)
-        return list_and_write()
-
-
-def _is_pipe(path: Path) -> bool:
-    """Return whether ``path`` is a local pipe, which cannot be read a second time."""
-    return not is_remote(path) and path.is_fifo()
+        return _ingest(dataset, location(root), location(out), name, licence, exclusions, columns)
 
 
 def _ingest(
@@ -164,16 +135,11 @@ def _ingest(
     exclusions: Path | None,
     columns: Sequence[str],
 ) -> Report:
-    """Make one attempt at :func:`ingest`, using the listing settings of the current listing cache."""
+    """Carry out :func:`ingest` within its listing cache."""
     tally = _Tally()
 
     # A Parquet file that holds the videos themselves is read like a folder, not like a list of clips.
-    if (
-        dataset is LIST
-        and not columns
-        and is_parquet(root.name)
-        and is_read_as_folder(root, get_listing_cache().listing)
-    ):
+    if dataset is LIST and not columns and is_parquet(root.name) and is_read_as_folder(root):
         dataset = FOLDER
     entries = dataset.entries(root, columns) if columns else dataset.entries(root)
 
@@ -206,7 +172,7 @@ def _ingest(
         # The keys of ``tally.ignored`` are suffixes, which show whether the folder holds photos.
         if not spool.rows:
             problem = f"no video in {root}" if root.is_file() else f"no video below {root}"
-            remedies = [text for text in tally.notices if text.endswith((ALL_SHAPES_ADVICE, FRAMES_FPS_ADVICE))]
+            remedies = [text for text in tally.notices if text.endswith(FRAMES_FPS_ADVICE)]
             remedies = remedies or [f"expected: {dataset.layout}"]
             if dataset.name == FOLDER.name and any(map(is_photo, tally.ignored)) and not get_listing_cache().photos:
                 remedies.insert(0, PHOTOS_ADVICE)

@@ -111,7 +111,7 @@ def folder_of(root: Path) -> Path:
 
 def _resolve_root(root: Path) -> Path:
     """Return the absolute path of a folder, or ``ARCHIVE!`` for an archive. Raise :class:`UserError` for anything else."""
-    is_archive_file = is_read_as_folder(root, get_listing_cache().listing) and root.is_file()
+    is_archive_file = is_read_as_folder(root) and root.is_file()
     return location(f"{absolute(root)}!") if is_archive_file else folder_of(root)
 
 

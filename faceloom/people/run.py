@@ -40,6 +40,14 @@ from faceloom.people.clustering.grouping import cluster_by_identity, cluster_inc
 from faceloom.people.clustering.index import Ints
 from faceloom.people.clustering.parting import split_clusters_strictly
 from faceloom.people.earlier_build import match_earlier_lanes
+from faceloom.people.former_ids import (
+    FORMER_IDS_COLUMN,
+    describe_changed_ids,
+    has_former_ids,
+    list_ids_to_remember,
+    mask_dropped_people,
+    remember_former_ids,
+)
 from faceloom.people.ids import assign_person_ids
 from faceloom.people.lanes import LANES_CATALOGUE_TABLE, LaneEmbeddings, read_lanes, slice_rows
 from faceloom.people.overwritten import find_overwritten_lanes
@@ -58,7 +66,6 @@ from faceloom.shards.side_tables.people import (
     SCHEMA,
     encode_people,
     has_person_choice,
-    has_strict_people,
     mark_chosen_people,
     read_people,
     write_encoded_people,
@@ -90,12 +97,14 @@ class _PeopleUpdate(NamedTuple):
         people: The table, or only the requested columns and those that are needed to write it.
         is_first: Whether there was no earlier file.
         changes_card: Whether the dataset's card must be updated.
+        note: What to tell the user about ids that have changed, if anything.
     """
 
     encoded: pa.Buffer
     people: pa.Table
     is_first: bool
     changes_card: bool
+    note: str | None
 
 
 def get_max_distance(config: Mapping[str, Any]) -> float:
@@ -134,7 +143,7 @@ def find_people(
         # For a large dataset on a cluster, the update runs as a Ray task that reserves its memory. It may take long, so
         # check afterwards that the lease is still held.
         work = partial(_make_update, record, command, [reused_root.absolute() for reused_root in reused], columns)
-        encoded, people, is_first, changes_card = offload_if_large(work, root, record, _BYTES_PER_SAMPLE)
+        encoded, people, is_first, changes_card, note = offload_if_large(work, root, record, _BYTES_PER_SAMPLE)
         lease.check()
         if is_first and PEOPLE_NAME in (inventory := read_inventory(root)).files:
             # The table was lost. Write it at once, because updating the card reads it.
@@ -153,6 +162,8 @@ def find_people(
         if changes_card:
             update_card(root, record, people.select(["track", "person"]))
         write_encoded_people(root, encoded, chosen=has_person_choice(people))
+    if note:
+        logger.warning("%s", note)
     return people
 
 
@@ -170,16 +181,14 @@ def _make_update(
         Catalogue(root, record).update([LANES_CATALOGUE_TABLE], map_tasks)
         lanes = read_lanes(root)
         rows = lanes.rows
-        clustering = cluster_lanes(
-            lanes, get_max_distance(record.config), previous, strict=has_strict_people(record.config)
-        )
+        clustering = cluster_lanes(lanes, get_max_distance(record.config), previous)
         del lanes
         new_lanes = rows.append_column("person", [clustering[0]])
         inherited = (
             _read_inherited(reused_root, root, new_lanes, get_max_distance(record.config)) for reused_root in reused
         )
         # The dataset's own earlier ids come first, and so take precedence over inherited ones.
-        earlier = pa.concat_tables([_select_inherited_columns(previous), *inherited])
+        earlier = pa.concat_tables([_select_inherited_columns(root, previous), *inherited])
         people = _build_people_table(rows, *clustering, earlier, revert_review(previous))
         base = record.checksum
         people = _drop_lost_lanes(root, record, people)
@@ -187,7 +196,11 @@ def _make_update(
     selected_columns = people if columns is None else people.select(sorted({*columns, "track", "person", "chosen"}))
     changes_card = is_outdated or not people["person"].equals(previous["person"])
     return _PeopleUpdate(
-        encode_people(people, base), selected_columns, get_base_checksum(previous) is None, changes_card
+        encode_people(people, base),
+        selected_columns,
+        get_base_checksum(previous) is None,
+        changes_card,
+        describe_changed_ids(people, previous),
     )
 
 
@@ -201,9 +214,9 @@ def cluster_people_in_parts(root: Path, parts: Collection[int], before: pa.Table
     """
     lanes = read_lanes(root, parts, skip_damaged=True)
     config = DatasetRecord.load(root).config
-    clustering = cluster_lanes(lanes, get_max_distance(config), before, strict=has_strict_people(config))
+    clustering = cluster_lanes(lanes, get_max_distance(config), before)
     return apply_people_decisions(
-        _build_people_table(lanes.rows, *clustering, _select_inherited_columns(before), revert_review(before)),
+        _build_people_table(lanes.rows, *clustering, _select_inherited_columns(root, before), revert_review(before)),
         read_decisions(root),
     )
 
@@ -260,10 +273,9 @@ def _read_inherited(reused_root: Path, root: Path, lanes: pa.Table, limit: float
 
     # This tells by checksums which videos the two builds share, even under other names.
     renaming = SourceRenaming(reused_root, root)
-    people = with_columns(
-        people, lane_id=null_where(find_overwritten_lanes(renaming, people, limit), people["lane_id"])
-    )
-    earlier = _select_inherited_columns(people)
+    lane_ids = null_where(find_overwritten_lanes(renaming, people, limit), people["lane_id"])
+    earlier = with_columns(_select_inherited_columns(reused_root, people), lane_id=lane_ids)
+    people = with_columns(people, lane_id=lane_ids)
     old_rows = match_earlier_lanes(renaming, people, lanes, limit)
     matched_rows = with_columns(earlier.take(old_rows[old_rows >= 0]), lane_id=lanes["lane_id"].filter(old_rows >= 0))
 
@@ -273,28 +285,36 @@ def _read_inherited(reused_root: Path, root: Path, lanes: pa.Table, limit: float
     )
 
 
-def _select_inherited_columns(people: pa.Table) -> pa.Table:
-    """Return what the next clustering inherits from ``people``: each ``lane_id``, its ``person`` before any review, and
-    the review's flags.
+def _select_inherited_columns(root: Path, people: pa.Table) -> pa.Table:
+    """Return what the next clustering inherits from ``people``: each ``lane_id``, its ``person`` before any review, the
+    review's flags, and its former ids.
 
-    The table must have been read with all its columns.
+    The table is that of the dataset ``root``, and must have been read with all its columns.
     """
     flags = {
         name: people[name] if is_reviewed(people) else pa.repeat(False, len(people)) for name in _REVIEW_FLAG_COLUMNS
     }
-    return pa.table({"lane_id": people["lane_id"], "person": revert_review(people)["person"], **flags})
+    if has_former := has_former_ids(root, people):  # Reviewed people keep their lanes.
+        flags[REVIEWED_COLUMN] = pc.or_(flags[REVIEWED_COLUMN], mask_dropped_people(root, people))
+    return pa.table(
+        {
+            "lane_id": people["lane_id"],
+            "person": revert_review(people)["person"],
+            FORMER_IDS_COLUMN: list_ids_to_remember(people, has_former=has_former),
+            **flags,
+        }
+    )
 
 
 def cluster_lanes(
-    lanes: LaneEmbeddings, limit: float, before: pa.Table | None = None, *, strict: bool = False
+    lanes: LaneEmbeddings, limit: float, before: pa.Table | None = None
 ) -> tuple[Ints, pa.Array, pa.ListArray]:
-    """Cluster lanes into people.
+    """Cluster lanes into people. The lanes of two sources are merged only if the match is certain.
 
     Args:
         limit: The largest distance at which two clusters are merged.
         before: The previous table of people. A large dataset that has grown only a little continues from it. The doubts
             are computed afresh in any case.
-        strict: Merge the lanes of two sources only if the match is certain.
 
     Returns:
         For each lane: the number of its person, counting from 0; whether that is sure; and the numbers of the other
@@ -314,11 +334,9 @@ def cluster_lanes(
     if (num_known := np.count_nonzero(known_person >= 0)) >= _MIN_KNOWN_LANES and len(
         known_person
     ) - num_known <= _MAX_NEW_FRACTION * num_known:
-        # In strict mode, recheck the lanes with doubts. The parts of a cluster must find each other again, or they
-        # would count as a crowd of lookalikes.
-        clusters = cluster_incrementally(
-            lanes.embeddings, is_good, constraints, limit, known_person, had_doubts & strict
-        )
+        # Recheck the lanes with doubts. The parts of a cluster must find each other again, or they would
+        # count as a crowd of lookalikes.
+        clusters = cluster_incrementally(lanes.embeddings, is_good, constraints, limit, known_person, had_doubts)
     else:
         clusters = cluster_by_identity(lanes.embeddings, is_good, constraints, limit)
     cluster_of_lane = clusters.get_lane_clusters()
@@ -326,7 +344,7 @@ def cluster_lanes(
 
     # Split each cluster into parts that are surely one person. The more lookalikes a cluster has, the narrower its
     # limit.
-    if strict and len(cluster_of_lane):
+    if len(cluster_of_lane):
         narrow_limits = compute_narrow_limits(clusters, is_good, limit)
         del clusters  # Free the clusters, which take as much memory as all embeddings.
         cluster_of_lane, doubts = split_clusters_strictly(
@@ -387,7 +405,7 @@ def _build_people_table(
     # If some people were chosen, a new person is not. Otherwise everybody is.
     is_everybody_chosen = not has_person_choice(previous)
     columns["chosen"] = _pick_commonest_values(columns["person"], columns["chosen"]).fill_null(is_everybody_chosen)
-    return pa.table(columns, SCHEMA).replace_schema_metadata(previous.schema.metadata)
+    return remember_former_ids(pa.table(columns, SCHEMA).replace_schema_metadata(previous.schema.metadata), earlier)
 
 
 def _convert_doubts_to_ids(may_be: pa.ListArray, ids: pa.Array) -> pa.ListArray:

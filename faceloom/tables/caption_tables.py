@@ -42,8 +42,6 @@ class CaptionTable:
         path: The table file.
         given: The user passed this table for its captions. If no column looks like captions, those with a caption-like
             heading are then used anyway.
-        by_form: When deciding whether a column holds captions, also consider the form of its texts, such as whether
-            they read like speech.
 
     Attributes:
         headings: The headings of the table, except those of row numbers.
@@ -58,7 +56,7 @@ class CaptionTable:
             column twice.
     """
 
-    def __init__(self, path: Path, *, given: bool, by_form: bool = True) -> None:
+    def __init__(self, path: Path, *, given: bool) -> None:
         name_headings = NAME_HEADINGS if given else _FILE_HEADINGS
 
         # The headings serve only to find the header, which must have a `source` column, and `--table` is the option
@@ -74,9 +72,7 @@ class CaptionTable:
 
         # `choose_headings` judges columns by their headings and their texts, and `rank_headings` by their headings
         # alone.
-        self.captions, self.passed_over = choose_headings(
-            self.headings, [row.cells for row in first_rows], by_form=by_form
-        )
+        self.captions, self.passed_over = choose_headings(self.headings, [row.cells for row in first_rows])
         if given and not self.captions:
             self.captions = rank_headings(self.headings)
         if not self.files or not (self.captions or (self.passed_over and not given)):

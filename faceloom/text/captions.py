@@ -2,10 +2,6 @@
 
 A *heading* is a column name or a JSON key. A *vague* heading, such as ``text``, may also hold something other than
 captions, so its contents are checked.
-
-The parameter ``by_form`` is the setting ``beside.by_form``. It enables newer rules that judge a text by its form: they
-remove terminal colour codes, reject dataset annotations, and no longer reject a text merely for its pronouns. It is off
-for datasets that were begun without it.
 """
 
 import ast
@@ -76,15 +72,15 @@ def _rank_heading(heading: str) -> tuple[int, ...]:
     )
 
 
-def list_captions(cell: object, *, by_form: bool = True) -> list[str]:
+def list_captions(cell: object) -> list[str]:
     """Return the captions in a cell, each as a single line.
 
     The cell may hold a list of them, also as JSON or pandas would write it.
     """
-    return [text for text in split_cell(cell, by_form=by_form) if text]
+    return [text for text in split_cell(cell) if text]
 
 
-def split_cell(cell: object, *, by_form: bool = True) -> list[str]:
+def split_cell(cell: object) -> list[str]:
     """Extract the captions of a cell like :func:`list_captions`, but keep the positions of a list's items.
 
     A list yields exactly one string per item: the item's first caption, or ``""`` if it has none.
@@ -95,31 +91,25 @@ def split_cell(cell: object, *, by_form: bool = True) -> list[str]:
         with suppress(UnicodeDecodeError):
             cell = cell.decode()
     if isinstance(cell, list):
-        return [next(iter(list_captions(item, by_form=by_form)), "") for item in cell]
+        return [next(iter(list_captions(item)), "") for item in cell]
     if isinstance(cell, dict):
         # In a conversation, only the answer is a caption.
         if cell.get("role", cell.get("from")) in ("system", "user", "human"):
             return []
         answer_keys = ["value"] if "from" in cell else []
-        return find_captions(cell, [*rank_headings(map(str, cell)), "content", "en", *answer_keys], by_form=by_form)
+        return find_captions(cell, [*rank_headings(map(str, cell)), "content", "en", *answer_keys])
     if not isinstance(cell, str):
         return []
 
     # Remove tokens such as `<video>`, and the apostrophe that keeps a spreadsheet from evaluating a cell (`unguarded`).
     cell = strip_placeholders(cell)
-    text = unguarded(
-        " ".join(cell.split())
-        if cell.isprintable()
-        else to_single_line(strip_terminal_codes(cell) if by_form else cell)
-    )
+    text = unguarded(" ".join(cell.split()) if cell.isprintable() else to_single_line(strip_terminal_codes(cell)))
     return (
         [] if text in MISSING_VALUE_TEXTS or SPREADSHEET_ERROR.fullmatch(text) or _FILE_NAME.fullmatch(text) else [text]
     )
 
 
-def find_captions(
-    cells: Mapping[str, object], headings: Iterable[str] | None = None, *, by_form: bool = True
-) -> list[str]:
+def find_captions(cells: Mapping[str, object], headings: Iterable[str] | None = None) -> list[str]:
     """Return the captions under the first heading of a row that has any.
 
     Args:
@@ -127,7 +117,7 @@ def find_captions(
         headings: The headings to try, in order. The default is the row's caption headings, best first.
     """
     ranked = rank_headings(cells) if headings is None else headings
-    return next(filter(None, (list_captions(cells.get(heading), by_form=by_form) for heading in ranked)), [])
+    return next(filter(None, (list_captions(cells.get(heading)) for heading in ranked)), [])
 
 
 def parse_list_cell(cell: object) -> list[Any] | None:
@@ -166,9 +156,7 @@ def flatten_nested_cells(cells: Mapping[str, object]) -> dict[str, object]:
     return nested_cells | dict(cells)
 
 
-def choose_headings(
-    headings: Sequence[str], rows: Sequence[Mapping[str, object]], *, by_form: bool = True
-) -> tuple[list[str], list[str]]:
+def choose_headings(headings: Sequence[str], rows: Sequence[Mapping[str, object]]) -> tuple[list[str], list[str]]:
     """Decide from a sample of rows which columns hold captions.
 
     A vague heading is rejected if more than a third of its texts do not look like captions. ``text`` is also rejected
@@ -195,7 +183,7 @@ def choose_headings(
 
     for heading in ranked_headings:
         if _rank_heading(heading)[1]:  # The heading is vague.
-            num_doubtful = sum(_is_doubtful_caption(text, by_form=by_form) for text in texts[heading])
+            num_doubtful = sum(_is_doubtful_caption(text) for text in texts[heading])
             is_upload_description = plain(heading) == "description" and "title" in normalised_headings
             if (
                 3 * num_doubtful > len(texts[heading])
@@ -223,12 +211,12 @@ def choose_headings(
     ]
 
 
-def _is_doubtful_caption(text: str, *, by_form: bool) -> bool:
+def _is_doubtful_caption(text: str) -> bool:
     """Return whether a text reads like speech, fails the checks for captions, or has no letters."""
     # `plainly` requires a clear sign of speech besides pronouns. The 0 below is the video's duration, which skips the
     # stricter limit on words for long videos.
-    is_spoken = by_form and is_likely_transcript(text, plainly=True)
-    return is_spoken or bool(find_caption_problem(text, 0, by_form=by_form)) or not any(map(str.isalpha, text))
+    is_spoken = is_likely_transcript(text, plainly=True)
+    return is_spoken or bool(find_caption_problem(text, 0)) or not any(map(str.isalpha, text))
 
 
 def _has_sentences(heading: str, rows: Sequence[Mapping[str, object]]) -> bool:

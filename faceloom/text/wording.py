@@ -53,14 +53,11 @@ _UNSPACED_CHARACTER = re.compile("[\u0e00-\u0e7f\u3040-\u30ff\u3400-\u9fff]")
 """Matches a character of a script that has no spaces between words: Thai, Japanese or Chinese."""
 
 
-def find_caption_problem(text: str, video_s: float, *, by_form: bool = True) -> str | None:
+def find_caption_problem(text: str, video_s: float) -> str | None:
     """Return why a text is unusable as a caption and how to fix it, or None if it is usable.
 
     Args:
         video_s: The duration of the video in seconds.
-        by_form: The setting ``beside.by_form``, which is off for datasets that were begun without it. If True, dataset
-            annotations are rejected, the labelled fields of a structured caption are recognised, and pronouns alone do
-            not make a text a transcript.
     """
     line = to_single_line(text)
     text = "\n".join(text.splitlines())
@@ -72,18 +69,14 @@ def find_caption_problem(text: str, video_s: float, *, by_form: bool = True) -> 
         return "it is formatted text (RTF); save it as plain text"
     if _SUBTITLE_CUE.search(line) or len(_TIMED_LINE.findall(text)) > 1:
         return f"it contains timestamps, like a transcript or a list of chapters; {_REMEDY}"
-    if by_form and _is_annotation(text):
+    if _is_annotation(text):
         return f"it contains a dataset's annotations, such as numbers or spoken words; {_REMEDY}"
 
     # A dialogue has at least three speaker labels, of which one repeats.
-    speaker_counts = Counter(
-        name for name in _SPEAKER_LABEL.findall(text) if not (by_form and _CAPTION_FIELD_NAME.fullmatch(name))
-    )
-    unquoted = _remove_quoted_speech(line) if by_form else _QUOTED_SPEECH.sub(" ", line)
-    takes_turns = speaker_counts.total() > 2 and len(speaker_counts) < speaker_counts.total()
-    if takes_turns or (not by_form and _has_many_pronouns(unquoted)):
+    speaker_counts = Counter(name for name in _SPEAKER_LABEL.findall(text) if not _CAPTION_FIELD_NAME.fullmatch(name))
+    if speaker_counts.total() > 2 and len(speaker_counts) < speaker_counts.total():
         return f"it reads like a transcript; {_REMEDY}, and put spoken words in quotes"
-    if _LINK.search(unquoted):
+    if _LINK.search(_remove_quoted_speech(line)):
         return f"it contains a link, like the description of an upload; {_REMEDY}"
 
     if video_s >= LONG_VIDEO_S and num_words > _MAX_WORDS_FOR_LONG_VIDEO:

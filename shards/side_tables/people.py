@@ -11,9 +11,9 @@ keeps the automatic result in the :data:`PRE_REVIEW_COLUMNS`, and notes in its m
 *inventory* lists the files that a dataset must have, so that their loss is noticed.
 """
 
-from collections.abc import Mapping
+import json
+from collections.abc import Collection, Mapping
 from pathlib import Path
-from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -72,6 +72,8 @@ _CHOICE_KEY = b"choice"
 """The metadata key that exists once people were chosen. Its value is ``yes``, followed by the ids of the chosen people
 whom a reviewer has split off.
 """
+_FORMER_LANES_KEY = b"former"
+"""The metadata key of the result of :func:`get_former_lanes`, as JSON."""
 _STREAMED_BYTES = 64 << 20
 """A file of at least this size is written straight from its buffer, instead of being copied into ``bytes`` first."""
 
@@ -101,11 +103,6 @@ EMBEDDING_COLUMNS = {
 - ``stranger`` is null unless several frames seem to show somebody else, as after a missed cut. It is then their mean
   embedding, and the lane may show that person too.
 """
-
-
-def has_strict_people(config: Mapping[str, Any]) -> bool:
-    """Return whether ``people.strict`` is set in a dataset's stored configuration."""
-    return bool(config.get("people", {}).get("strict"))
 
 
 def read_people(root: Path, columns: list[str] | None = None) -> pa.Table:
@@ -147,11 +144,19 @@ def encode_people(people: pa.Table, base: str) -> pa.Buffer:
 
     The result is an Arrow buffer, which a Ray task can return without a copy, unlike ``bytes``.
     """
-    # Keep only the choice and the two keys that describe the applied review decisions.
+    # Nothing may remain of a lane that was taken down.
+    if former_lanes := get_former_lanes(people):
+        listed_ids = pa.array([lane_id for lane_ids in former_lanes.values() for lane_id in lane_ids], pa.string())
+        present_ids = set(listed_ids.filter(pc.is_in(listed_ids, people["lane_id"])).to_pylist())
+        people = with_former_lanes(
+            people, {former_id: present_ids.intersection(lane_ids) for former_id, lane_ids in former_lanes.items()}
+        )
+
+    # Keep only the choice, the former ids and the two keys that describe the applied review decisions.
     metadata = {
         key: value
         for key, value in _get_metadata(people).items()
-        if key in (_CHOICE_KEY, APPLIED_DECISIONS_KEY, DECISION_TARGETS_KEY)
+        if key in (_CHOICE_KEY, _FORMER_LANES_KEY, APPLIED_DECISIONS_KEY, DECISION_TARGETS_KEY)
     }
     return pa.py_buffer(serialise_table(people.replace_schema_metadata({**metadata, b"base": base})))
 
@@ -207,6 +212,21 @@ def mark_chosen_people(people: pa.Table, chosen: pa.Array | pa.ChunkedArray | No
 def get_chosen_split_ids(people: pa.Table) -> set[str]:
     """Return the ids of the chosen people who exist only because a reviewer split them off from another person."""
     return set(_get_metadata(people).get(_CHOICE_KEY, b"").decode().split()[1:])
+
+
+def get_former_lanes(people: pa.Table) -> dict[str, list[str]] | None:
+    """Return, for each id that goes back to an earlier release, the ids of the lanes that a later clustering took from it.
+
+    The result is None unless the table was clustered again from such ids.
+    """
+    stored_text = _get_metadata(people).get(_FORMER_LANES_KEY)
+    return None if stored_text is None else dict(json.loads(stored_text))
+
+
+def with_former_lanes(people: pa.Table, lanes_by_id: Mapping[str, Collection[str]]) -> pa.Table:
+    """Return the table with the metadata that :func:`get_former_lanes` reads."""
+    text = json.dumps({person: sorted(lane_ids) for person, lane_ids in sorted(lanes_by_id.items()) if lane_ids})
+    return people.replace_schema_metadata({**_get_metadata(people), _FORMER_LANES_KEY: text})
 
 
 def _get_metadata(people: pa.Table) -> dict[bytes, bytes]:

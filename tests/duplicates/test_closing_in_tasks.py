@@ -108,7 +108,7 @@ def test_tasks_find_the_same_people_among_lookalikes(monkeypatch):
 
     def find():
         barred = cluster_by_identity(embeddings, np.ones(2600, bool), links, LIMIT).get_lane_clusters()
-        return [each.tolist() for each in (barred, *run.cluster_lanes(make_lanes(embeddings), LIMIT, strict=True))]
+        return [each.tolist() for each in (barred, *run.cluster_lanes(make_lanes(embeddings), LIMIT))]
 
     expected = find()
     monkeypatch.setattr(index, "_POINTS_PER_TASK", 600)

@@ -11,7 +11,7 @@ import pyarrow.parquet as pq
 import pytest
 from PIL import Image
 
-from faceloom.curation.manifest.listing import ListingConfig
+from faceloom.curation.manifest.listing import PLAIN_LISTING
 from faceloom.curation.manifest.stamps import read_stamps
 from faceloom.curation.pipeline.fetch import LastSourceCache
 from faceloom.errors import UserError
@@ -22,7 +22,6 @@ from faceloom.storage.transfers import StorageConfig
 from faceloom.video.probe import LfsPointerError, NotFootageError
 from tests.curation.manifest.test_shapes import MP4, Listed, pack, write
 
-NEW, BEGUN = ListingConfig(all_shapes=True, as_shown=True), ListingConfig(all_shapes=True)
 POINTER = "version https://git-lfs.github.com/spec/v1\noid sha256:0\nsize 5\n"
 
 
@@ -41,16 +40,15 @@ def root(request, tmp_path):
 def test_hidden_videos_are_named_and_a_folder_named_like_one_is_entered(root, tmp_path, given):
     files = {"a.mp4": "a", "a.txt": "new", ".trashed-b.mp4": "b", "x/.old/a.mp4": "a", "talk.mp4/1.mp4": "c"}
     footage = write(root, {given: files} if given else files) / given
-    found = Listed(footage, tmp_path, NEW)
+    found = Listed(footage, tmp_path, PLAIN_LISTING)
     assert (found.read(), found.captions) == ({"a.mp4": "a", "talk.mp4/1.mp4": "c"}, {"a.mp4": "new"})
     assert ".trashed-b.mp4, x/.old/a.mp4: it is hidden" in found.told
-    assert ".trashed-b.mp4" in Listed(footage, tmp_path, BEGUN).rows
 
 
 def test_a_link_shows_a_hidden_folder_and_what_hides_beside_a_packed_folder_is_named(tmp_path):
     root = write(tmp_path / "in", {".store/a.mp4": "a", "t.zip": {"t/b.mp4": "b", ".old/c.mp4": "c"}})
     (root / "shown").symlink_to(".store")
-    found = Listed(root, tmp_path, NEW)
+    found = Listed(root, tmp_path, PLAIN_LISTING)
     assert [*found.rows] == ["shown/a.mp4", "t/b.mp4"]
     assert "c.mp4: it is hidden" in found.told
 
@@ -60,10 +58,9 @@ def test_first_bytes_decide_where_a_name_says_nothing(root, tmp_path, given):
     videos = {name: MP4 + name.encode() for name in ("a.bin", "AVSEQ01.DAT", "k1.video")}
     files = videos | {"a.txt": "a man", "weights.bin": "numbers", "b.mp4": "b", "c.mp4.part": MP4, "GL01.LRV": MP4}
     footage = write(root, {given: files} if given else files) / given
-    found = Listed(footage, tmp_path, NEW)
+    found = Listed(footage, tmp_path, PLAIN_LISTING)
     assert set(found.rows) == {*videos, "b.mp4"}
     assert found.captions == {"a.bin": "a man"}
-    assert [*Listed(footage, tmp_path, BEGUN).rows] == ["b.mp4"]
 
 
 def pack_in(page, files):
@@ -94,16 +91,17 @@ NAMES = {
 @pytest.mark.parametrize(("page", "name"), [(page, name) for page in NAMES for name in NAMES[page].split()])
 def test_a_zip_from_windows_has_its_names(tmp_path, page, name):
     root = write(tmp_path, {"a.zip": pack_in(page, {f"{name}.mp4": "video", f"{name}.txt": "a man"})})
-    found = Listed(root / "a.zip", tmp_path, NEW)
+    found = Listed(root / "a.zip", tmp_path, PLAIN_LISTING)
     assert (found.read(), found.captions) == ({f"{name}.mp4": "video"}, {f"{name}.mp4": "a man"})
 
 
-def test_a_begun_build_keeps_its_garbled_keys_and_both_paths_are_read(root, tmp_path):
+def test_the_garbled_path_that_a_dataset_has_stored_is_read_too(root, tmp_path):
     write(root, {"表情.zip": pack_in("cp932", {"表情/ソロ.mp4": "video", "表情/ソロ.txt": "a man"})})
-    for listing, key in ((BEGUN, "ò/Åε/â/âì.mp4"), (NEW, "ソロ.mp4")):
-        found = Listed(root / "表情.zip", tmp_path, listing)
-        assert (found.read(), found.captions) == ({key: "video"}, {key: "a man"})
-        assert read_stamps(found.column("path").values()).tolist() == [*found.stamps.values()]
+    found = Listed(root / "表情.zip", tmp_path, PLAIN_LISTING)
+    assert (found.read(), found.captions) == ({"ソロ.mp4": "video"}, {"ソロ.mp4": "a man"})
+    assert read_stamps(found.column("path").values()).tolist() == [*found.stamps.values()]
+    garbled = f"{root}/表情.zip!/ò/Åε/â/âì.mp4"
+    assert (location(garbled).read_bytes(), read_stamps([garbled])["size"].tolist()) == (b"video", [5])
 
 
 def test_each_part_of_a_path_may_have_its_own_form(root, tmp_path):
@@ -111,7 +109,7 @@ def test_each_part_of_a_path_may_have_its_own_form(root, tmp_path):
     rows = {"été.zip!/été/café.mp4": "a", "été/é/été.mp4": "b"}
     files = {f"{apart}.zip": {f"{apart}/café.mp4": "a"}, f"{apart}/é/{apart}.mp4": "b"}
     write(root, {**files, "l.csv": "\n".join(["video", *rows])})
-    assert Listed(root / "l.csv", tmp_path, NEW).read() == rows
+    assert Listed(root / "l.csv", tmp_path, PLAIN_LISTING).read() == rows
 
 
 def as_parquet(columns, **options):
@@ -134,7 +132,7 @@ def test_parquet_is_read_like_an_archive_and_no_page_again_for_each_video(tmp_pa
     cells = [{"bytes": video, "path": f"/home/x/{at}.mov"} for at, video in enumerate(videos)]
     columns = {"video": [*cells, None], "prompt": [f"man {at}" for at in range(11)]}
     data = as_parquet(columns, compression=compression, **options)
-    found = Listed(write(tmp_path, {"a.parquet": data}) / "a.parquet", tmp_path, NEW)
+    found = Listed(write(tmp_path, {"a.parquet": data}) / "a.parquet", tmp_path, PLAIN_LISTING)
     assert found.captions == {f"{at}.mov": f"man {at}" for at in range(10) if at != 3}
     assert "000010.mp4, 3.mov: is a row without a video" in found.told
     sizes, read = [], parts._read_range
@@ -157,15 +155,15 @@ def test_a_folder_of_parquet_files_tells_videos_from_lists_and_faults(root, tmp_
         "list.parquet": as_parquet({"path": ["c.mp4"], "thumbnail": [b"\xff\xd8"]}),
         "c.mp4": "c",
     }
-    found = Listed(write(root, files), tmp_path, NEW)
+    found = Listed(write(root, files), tmp_path, PLAIN_LISTING)
     assert [*found.rows] == ["a/000000.mp4", "a/000001.mp4", "b/7-000001.mp4", "b/7.mp4", "c.mp4"]
     assert found.captions == {"b/7.mp4": "a man"}
     assert all(
         told in found.told for told in ("cut.parquet: is truncated", "with LZ4", "git lfs pull", "prompt: is a col")
     )
-    assert [*Listed(root / "list.parquet", tmp_path, NEW).rows] == [*Listed(root, tmp_path, BEGUN).rows] == ["c.mp4"]
+    assert [*Listed(root / "list.parquet", tmp_path, PLAIN_LISTING).rows] == ["c.mp4"]
     with pytest.raises(UserError, match="git lfs pull"):
-        Listed(root / "lfs.parquet", tmp_path, NEW)
+        Listed(root / "lfs.parquet", tmp_path, PLAIN_LISTING)
 
 
 def test_a_page_is_never_held_whole(tmp_path):
@@ -208,6 +206,6 @@ def test_an_animated_picture_is_no_photo(tmp_path, suffix):
     first, second = (Image.new("RGBA", (16, 16), (red, 0, 0, 99)) for red in (0, 255))
     first.save(tmp_path / f"still.{suffix}")
     first.save(tmp_path / f"moves.{suffix}", save_all=True, append_images=[second])
-    found = Listed(tmp_path, tmp_path, NEW, photos=True)
+    found = Listed(tmp_path, tmp_path, PLAIN_LISTING, photos=True)
     assert [*found.rows] == [f"still.{suffix}"]
     assert f"moves.{suffix}: is an animated image" in found.told

@@ -44,7 +44,6 @@ class Published(Project):
     def list(self, footage, config):
         with use_listing_cache() as survey:
             survey.captions = config.metadata
-            survey.by_form = config.by_form
             self.notes = list_footage(footage, self.manifest, self.columns, LISTING)
             return SidecarFiles(
                 footage, self.manifest, config, is_manifest=False, dataset=self.dataset, listing=LISTING
@@ -320,7 +319,5 @@ def test_each_export_is_read_back_with_its_captions(here, target):
 def test_a_new_build_takes_a_caption_in_any_language_and_without_colours(tmp_path, place, written):
     files = {"a.mp4": "a", place: written if place == "a.txt" else json.dumps({"video": "a.mp4", "text": written})}
     wanted = "A man." if "\x1b" in written else written.replace("\n", " ")
-    for by_form in (True, False):
-        here = Published(tmp_path / str(by_form), tmp_path / f"{by_form}/set")
-        found, _ = here.read(files, place * (place == "list.jsonl"), NEW.model_copy(update={"by_form": by_form}))
-        assert (found == [wanted]) == by_form
+    found, _ = Published(tmp_path / "in", tmp_path / "in/set").read(files, place * (place == "list.jsonl"))
+    assert found == [wanted]

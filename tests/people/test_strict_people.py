@@ -1,4 +1,4 @@
-"""With ``people.strict``, only sure matches join two sources. The others remain doubts."""
+"""Only sure matches join two sources. The others remain doubts."""
 
 import numpy as np
 import pytest
@@ -28,7 +28,7 @@ AXES = np.eye(128)
 )
 def test_an_unsure_match_joins_lanes_of_one_source_only(tmp_path, other, is_joined):
     later = Seen(**vars(other) | {"embedding": other.embedding + 3, "t0_s": 6})
-    rows = found(tmp_path, *singles("a", 0), video("b", other), video("c", Seen(at(0) + 3), later), strict=True)
+    rows = found(tmp_path, *singles("a", 0), video("b", other), video("c", Seen(at(0) + 3), later))
     assert ["c 0 0", "c 6 0"] in people(rows)
     assert (["a0 0 0", "b 0 0"] in people(rows)) == is_joined
     assert rows["b 0 0"]["may_be"] == [rows["a0 0 0"]["person"]] * (not is_joined)
@@ -37,22 +37,22 @@ def test_an_unsure_match_joins_lanes_of_one_source_only(tmp_path, other, is_join
 def test_a_name_joins_but_a_face_between_twins_joins_neither(tmp_path):
     named = [video(f"n{x}", Seen(at(x)), person_id="anna") for x in (3, 4)]
     twins = video("twins", Seen(at(0)), Seen(at(0.4), lane=1))
-    rows = found(tmp_path, *named, twins, *singles("v", 0.19), strict=True)
+    rows = found(tmp_path, *named, twins, *singles("v", 0.19))
     assert [each for each in people(rows) if each[1:]] == [["n3 0 0", "n4 0 0"]]
 
 
 @pytest.mark.parametrize(("lookalikes", "others", "is_joined"), [(0, 60, True), (4, 0, True), (4, 56, False)])
 def test_the_limit_falls_with_a_crowd_among_many_people(lookalikes, others, is_joined):
     faces = np.vstack([at(-0.195), at(0.195), 0.47 * AXES[1 : 1 + lookalikes], AXES[9 : 9 + others]])
-    person = cluster_lanes(make_lanes(faces), 0.45, strict=True)[0]
+    person = cluster_lanes(make_lanes(faces), 0.45)[0]
     assert (person[0] == person[1]) == is_joined
 
 
 def test_of_many_people_hardly_any_share_an_id():
     truth, lanes = np.arange(500).repeat(2), make_lanes(make_people(500, 2e-4)[0])
-    wide, strict = (cluster_lanes(lanes, 0.45, strict=strict)[0] for strict in (False, True))
-    assert find_shared(truth, wide).mean() > 0.005 > find_shared(truth, strict).mean()
-    assert scores(truth, strict)[1] > 0.95
+    person = cluster_lanes(lanes, 0.45)[0]
+    assert find_shared(truth, person).mean() < 0.005
+    assert scores(truth, person)[1] > 0.95
 
 
 @pytest.mark.parametrize("least_known", [1, 1000])
@@ -60,9 +60,9 @@ def test_growth_keeps_ids_and_doubts(tmp_path, monkeypatch, least_known):
     monkeypatch.setattr(run, "_MIN_KNOWN_LANES", least_known)
     monkeypatch.setattr(run, "_MAX_NEW_FRACTION", 2)
     first = [*singles("v", -0.21, 0.21, 5), *singles("turned", 5.3, turn_deg=60)]
-    before = found(tmp_path, *first, strict=True)
+    before = found(tmp_path, *first)
     crowd = video("crowd", *(Seen(0.5 * AXES[number], 6 * number) for number in range(1, 8)))
-    after = found(tmp_path, *first, crowd, strict=True)
+    after = found(tmp_path, *first, crowd)
     assert ["v0 0 0", "v1 0 0"] in people(after)
     assert {lane: after[lane] for lane in before} == before
 
@@ -70,7 +70,7 @@ def test_growth_keeps_ids_and_doubts(tmp_path, monkeypatch, least_known):
 def test_a_takedown_of_any_part_of_a_person_doubts_the_main_part(tmp_path, monkeypatch):
     monkeypatch.setattr(parting, "_MAX_NAMED_PARTS", 1)
     monkeypatch.setattr(parting, "CELL", 1)
-    rows = found(tmp_path, *singles("v", 0, 0.1), *singles("turned", 0.3, turn_deg=60), strict=True)
+    rows = found(tmp_path, *singles("v", 0, 0.1), *singles("turned", 0.3, turn_deg=60))
     for lane, doubted in (("v0 0 0", ["turned0"]), ("turned0 0 0", ["v0", "v1"])):
         (plan,) = find([tmp_path], Request(persons=(rows[lane]["person"],))).found
         assert [doubt.lane.source_key for doubt in plan.doubts] == doubted

@@ -9,6 +9,7 @@ from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
+from faceloom.curation.stored_settings import migrate
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, ledger_path
 from faceloom.shards.side_tables.analysis import write_analysis
 from faceloom.shards.side_tables.people import EMBEDDING_COLUMNS, EMBEDDINGS_TABLE
@@ -65,12 +66,14 @@ def video(name, *lanes, person_id=None, dataset="set", checksum=None):
     return [replace(rows[0], stretches=stretches), *rows[1:]], pa.Table.from_pylist(embedded, schema)
 
 
-def embedded_dataset(root, *videos, **settings):
+def embedded_dataset(root, *videos, is_former=False, **settings):
     """A complete dataset with a block for each video, before people are found. If there is one already, it has grown."""
     continues = (DatasetRecord.load(root).checksum,) if (root / RECORD_NAME).exists() else ()
     record = ledgers.write_whole_dataset(root, [rows for rows, _ in videos])
     manifest = record.manifest.of(record.manifest.sha256, 0, 1, (1,) * len(videos))
-    config = record.config | {"people": {"find": True, **settings}}
+    config = migrate(record.config | {"people": {"find": True, **settings}})
+    if is_former:
+        del config["people"]["strict"]
     record.model_copy(update={"config": config, "continues": continues, "manifest": manifest}).save(root)
     for part, (_, table) in enumerate(videos):
         write_analysis(root, part, [{EMBEDDINGS_TABLE: table}], ledger_path(root, part).read_bytes())

@@ -4,8 +4,7 @@ An archive counts as the folder that has its name without the suffix. In paths, 
 and ``talks.zip!/a.mp4`` is a member. A Parquet file that holds videos is treated like an archive.
 
 ``contents.places`` maps each folder's path to its files: their ``names``, and the folder's ``prefix``, which is its path
-relative to the footage's root. The setting ``listing.as_shown`` enables Parquet files, and changes how the names in a
-zip are decoded, so an archive's cached root depends on it.
+relative to the footage's root.
 """
 
 import re
@@ -14,7 +13,6 @@ from pathlib import Path
 
 from faceloom.curation.manifest.folders.contents import FolderContents
 from faceloom.curation.manifest.folders.names import is_hidden, is_system_folder, normalise_nfc
-from faceloom.curation.manifest.listing import ListingConfig
 from faceloom.curation.manifest.survey import ListingCache
 from faceloom.storage.archives.entries import FormatError
 from faceloom.storage.archives.names import get_archive_stem, is_archive, is_later_part, is_parquet, split_member_path
@@ -71,10 +69,10 @@ def find_parquets(listing_cache: ListingCache, contents: FolderContents) -> list
     return [path for path, answer in answers if answer is not False]
 
 
-def is_read_as_folder(file: Path, listing: ListingConfig) -> bool:
-    """Return whether a file is read like a folder: an archive or, with ``listing.as_shown``, a Parquet file of videos."""
+def is_read_as_folder(file: Path) -> bool:
+    """Return whether a file is read like a folder: an archive, or a Parquet file of videos."""
     with suppress(OSError):  # Reading the file as a list of clips will report the error.
-        if listing.as_shown and is_parquet(file.name) and not split_member_path(str(file)):
+        if is_parquet(file.name) and not split_member_path(str(file)):
             return bool(_holds_videos(str(file)))
     return is_archive(file.name)
 
@@ -92,19 +90,18 @@ def _holds_videos(path: str) -> bool | None:
         return True if explain_placeholder_file(parts.read(0, HEAD_BYTES)) else None
 
 
-def find_archive_root(listing_cache: ListingCache, archive: str, listing: ListingConfig | None = None) -> str:
+def find_archive_root(listing_cache: ListingCache, archive: str) -> str:
     """Return the folder in an archive that stands for the archive itself.
 
     This is ``talks.zip!/talks`` if everything except hidden files and system folders lies in that folder, and
-    ``talks.zip!`` otherwise. ``listing`` defaults to the settings of the cache.
+    ``talks.zip!`` otherwise.
     """
-    listing = listing or listing_cache.listing
     top_level_names = set()
-    if cached_root := listing_cache.tops.get((archive, listing.as_shown)):
+    if cached_root := listing_cache.tops.get(archive):
         return cached_root
 
     # Collect the top-level names. Folders that contain files get a trailing slash.
-    for folder, names in listing_cache.walk(archive_root := f"{archive}!", listing):
+    for folder, names in listing_cache.walk(archive_root := f"{archive}!"):
         top_level_names.update(
             names if folder == archive_root else [folder[len(archive_root) :].split("/")[1] + "/"] * bool(names)
         )
@@ -113,7 +110,7 @@ def find_archive_root(listing_cache: ListingCache, archive: str, listing: Listin
         normalise_nfc(get_archive_stem(archive.rpartition("/")[2])) + "/"
     ]
     return listing_cache.tops.setdefault(
-        (archive, listing.as_shown),
+        archive,
         f"{archive_root}/{visible_names[0][:-1]}" if has_single_namesake_folder else archive_root,
     )
 

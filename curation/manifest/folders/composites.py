@@ -36,11 +36,6 @@ from faceloom.video.playlists.names import has_image_suffix, is_playlist, split_
 from faceloom.video.playlists.reading import Unusable
 
 
-def count_playlists(contents: FolderContents) -> int:
-    """Count the playlists that are not hidden, going by their names alone."""
-    return sum(len(_list_playlist_names(folder_files)) for folder_files in contents.places.values())
-
-
 def add_playlists(listing_cache: ListingCache, contents: FolderContents) -> None:
     """Add each HLS playlist to ``contents`` as a source, and remove its files from the folders' remaining names.
 

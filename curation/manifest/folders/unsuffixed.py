@@ -7,7 +7,6 @@ from collections.abc import Sequence
 
 from faceloom.curation.manifest.folders.contents import FolderContents
 from faceloom.curation.manifest.folders.names import is_hidden
-from faceloom.curation.manifest.listing import ListingConfig
 from faceloom.curation.manifest.survey import ListingCache
 from faceloom.storage.archives.names import is_archive
 from faceloom.storage.file_kinds import HEAD_BYTES, VIDEO_HEADER_PATTERN
@@ -49,22 +48,16 @@ def read_head(path: str, count: int = HEAD_BYTES) -> bytes:
     return read_range(location(path), 0, count) if can_be_read else b""
 
 
-def find_unsuffixed_videos(
-    listing_cache: ListingCache, contents: FolderContents, listing: ListingConfig
-) -> dict[str, list[str]]:
+def find_unsuffixed_videos(listing_cache: ListingCache, contents: FolderContents) -> dict[str, list[str]]:
     """Return, by folder, the names of the files that start like a video although their names do not say so.
 
-    Files without a suffix are checked, and with ``listing.as_shown`` also those with a generic one. Of very many files
-    with similar names, only a sample is read. If all or none of the sample are videos, that is assumed for the rest.
+    Files without a suffix, or with a generic one, are checked. Of very many files with similar names, only a sample is
+    read. If all or none of the sample are videos, that is assumed for the rest.
     """
     # Names count as similar if they have the same length, and either all or none of them look like a hash.
     files_by_name_shape: defaultdict[tuple[int, bool], list[tuple[str, str]]] = defaultdict(list)
     for folder, folder_files in contents.places.items():
-        ambiguous_names = (
-            filter(has_ambiguous_suffix, folder_files.names)
-            if listing.as_shown
-            else (name for name in folder_files.names if "." not in name)
-        )
+        ambiguous_names = filter(has_ambiguous_suffix, folder_files.names)
         names = {name for name in ambiguous_names if not folder_files.is_hidden and not is_archive(name)}
         for name in sorted(names):
             if not _is_first_part(listing_cache, folder, name, names):

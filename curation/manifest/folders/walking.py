@@ -1,8 +1,7 @@
-"""Walk a folder or an archive, and find the kinds of footage that the listing settings ask for.
+"""Walk a folder or an archive, and find the footage in it.
 
-Files with a video's suffix need no setting. Other *shapes* of footage need ``listing.all_shapes``: archives, HLS
-playlists and videos without a suffix. Numbered frames need ``listing.frames_fps``. With ``listing.as_shown``, hidden
-files are left out, Parquet files of videos count as archives, and folders with a video's suffix are entered.
+Besides files with a video's suffix, these are the contents of archives and of Parquet files of videos, HLS playlists,
+and videos without a suffix. Numbered frames need ``listing.frames_fps``. Hidden files are left out.
 
 In paths, ``talks.zip!`` is the root of an archive. A file's *key* is its path relative to the root of the walk, in
 which that archive appears as the folder ``talks/``.
@@ -23,9 +22,8 @@ from faceloom.curation.manifest.folders.hidden import drop_hidden
 from faceloom.curation.manifest.folders.names import UNLISTED_REASON, is_companion, is_hidden, is_system_folder
 from faceloom.curation.manifest.folders.unpacked import drop_unpacked
 from faceloom.curation.manifest.folders.unsuffixed import find_unsuffixed_videos
-from faceloom.curation.manifest.listing import ALL_SHAPES_ADVICE, ListingConfig
+from faceloom.curation.manifest.listing import ListingConfig
 from faceloom.curation.manifest.survey import ListingCache
-from faceloom.host.messages.plural import pluralize
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.shards.format.photos import is_photo
 from faceloom.storage.archives.names import get_archive_stem, is_archive, split_member_path
@@ -50,116 +48,81 @@ def walk_footage(
 
     Args:
         listing_cache: Provides the listings, and says whether photos are sources.
-        root: An absolute path or a URL. It may be, or lie in, an archive, which implies ``listing.all_shapes``.
-        listing: Says which kinds of footage to read.
+        root: An absolute path or a URL. It may be, or lie in, an archive.
+        listing: Says whether numbered frames are read.
         skip: Says by name which folders not to enter. It is also applied to the stems of archives.
 
     Raises:
         OSError: If remote storage fails, or if a playlist cannot be read.
     """
     root = root.rstrip("/")
-    if (
-        cache_key := (root, listing.all_shapes, listing.frames_fps, listing.as_shown, listing_cache.photos, skip)
-    ) in listing_cache.contents:
+    if (cache_key := (root, listing.frames_fps, listing_cache.photos, skip)) in listing_cache.contents:
         return listing_cache.contents[cache_key]
 
     contents = FolderContents(root)
     # This is None outside an archive, and its member is empty if `root` is the root of an archive.
     archive_and_member = split_member_path(root)
     if archive_and_member and not archive_and_member[1]:
-        _add_archive(listing_cache, contents, archive_and_member[0], "", skip, listing)
+        _add_archive(listing_cache, contents, archive_and_member[0], "", skip)
     elif is_url(root):
-        _add_listed_folders(listing_cache, contents, root, "", skip, listing)
+        _add_listed_folders(listing_cache, contents, root, "", skip)
     else:
-        contents.places = dict(iter_with_progress(_walk_local(contents, skip, listing), None, "folder"))
+        contents.places = dict(iter_with_progress(_walk_local(contents, skip), None, "folder"))
 
-    # Replace the archives with their contents, if they are wanted.
+    # Replace the archives with their contents.
     archives = find_archives(contents)
-    if listing.as_shown:
-        drop_hidden(contents, photos=listing_cache.photos)
-        archives += find_parquets(listing_cache, contents)
-    if all_shapes := listing.all_shapes or archive_and_member is not None:
-        archives = [path for path in archives if not skip(get_archive_stem(path.rpartition("/")[2]))]
-        listing_cache.open_archives(archives)
-        opened_archives = set(archives)
-        for folder, folder_files in contents.places.items():
-            folder_files.remove(
-                {name for name in folder_files.names if is_archive(name) or f"{folder}/{name}" in opened_archives}
-            )
-        for archive in archives:
-            folder, _, name = archive.rpartition("/")
-            _add_archive(
-                listing_cache,
-                contents,
-                archive,
-                f"{contents.places[folder].prefix}{get_archive_stem(name)}/",
-                skip,
-                listing,
-            )
+    drop_hidden(contents, photos=listing_cache.photos)
+    archives += find_parquets(listing_cache, contents)
+    archives = [path for path in archives if not skip(get_archive_stem(path.rpartition("/")[2]))]
+    listing_cache.open_archives(archives)
+    opened_archives = set(archives)
+    for folder, folder_files in contents.places.items():
+        folder_files.remove(
+            {name for name in folder_files.names if is_archive(name) or f"{folder}/{name}" in opened_archives}
+        )
+    for archive in archives:
+        folder, _, name = archive.rpartition("/")
+        prefix = f"{contents.places[folder].prefix}{get_archive_stem(name)}/"
+        _add_archive(listing_cache, contents, archive, prefix, skip)
 
-        # The archives may have brought hidden files of their own.
-        if archives and listing.as_shown:
-            drop_hidden(contents, photos=listing_cache.photos)
+    # The archives may have brought hidden files of their own.
+    if archives:
+        drop_hidden(contents, photos=listing_cache.photos)
 
     # Find playlists, frame sequences and photos. Each step removes the files that it uses, so the order matters.
-    num_playlists = 0
     if any(
         is_playlist(name) or is_photo(name) for folder_files in contents.places.values() for name in folder_files.names
     ):
         from faceloom.curation.manifest.folders import composites, photos
 
-        num_playlists = composites.count_playlists(contents)
-        if all_shapes:
-            composites.add_playlists(listing_cache, contents)
+        composites.add_playlists(listing_cache, contents)
 
         # Numbered images that do not form a video are reported only if they cannot become photos in the next step.
         if listing.frames_fps is not None:
             composites.add_frame_sequences(contents, listing.frames_fps, names_refused=not listing_cache.photos)
         photos.add_photos(listing_cache, contents)
-        if listing.as_shown:
-            photos.drop_animated(listing_cache, contents)
+        photos.drop_animated(listing_cache, contents)
         if listing.frames_fps is None:
             composites.report_unread_frames(contents)
 
-    # Add the videos without a suffix, or tell the user which shapes of footage were not read.
-    unsuffixed_videos = find_unsuffixed_videos(listing_cache, contents, listing)
-    if all_shapes:
-        for folder, names in unsuffixed_videos.items():
-            folder_files = contents.places[folder]
-            folder_files.sources |= {name: folder_files.prefix + name for name in names}
-            folder_files.remove(folder_files.sources)
-        # List a video only once if it lies both in an archive and unpacked beside it.
-        if archives:
-            drop_unpacked(listing_cache, contents)
-    elif archives or num_playlists or unsuffixed_videos:
-        listing_cache.may_hold_more = True
-        counts = (
-            (len(archives), "archive", "archives"),
-            (num_playlists, "playlist", "playlists"),
-            (
-                sum(map(len, unsuffixed_videos.values())),
-                "video without a file extension",
-                "videos without a file extension",
-            ),
-        )
-        contents.notes.append(
-            f"not read: {', '.join(pluralize(*count_and_nouns) for count_and_nouns in counts if count_and_nouns[0])}; "
-            f"{ALL_SHAPES_ADVICE}"
-        )
+    for folder, names in find_unsuffixed_videos(listing_cache, contents).items():
+        folder_files = contents.places[folder]
+        folder_files.sources |= {name: folder_files.prefix + name for name in names}
+        folder_files.remove(folder_files.sources)
+
+    # List a video only once if it lies both in an archive and unpacked beside it.
+    if archives:
+        drop_unpacked(listing_cache, contents)
     listing_cache.contents[cache_key] = contents
     return contents
 
 
-def _add_archive(
-    listing_cache: ListingCache, contents: FolderContents, archive: str, prefix: str, skip: Skip, listing: ListingConfig
-) -> None:
+def _add_archive(listing_cache: ListingCache, contents: FolderContents, archive: str, prefix: str, skip: Skip) -> None:
     """Add an archive's folders to ``contents`` under the key prefix ``prefix``, and report its unreadable members."""
     # ``top`` is ``talks.zip!/talks`` if that folder holds everything visible, and otherwise ``talks.zip!``.
-    top = find_archive_root(listing_cache, archive, listing)
-    _add_listed_folders(listing_cache, contents, top, prefix, skip, listing)
-    for folder, names in (
-        listing_cache.walk(f"{archive}!", listing) if listing.as_shown and top != f"{archive}!" else ()
-    ):
+    top = find_archive_root(listing_cache, archive)
+    _add_listed_folders(listing_cache, contents, top, prefix, skip)
+    for folder, names in listing_cache.walk(f"{archive}!") if top != f"{archive}!" else ():
         relative_folder = f"{folder}/".removeprefix(f"{archive}!/")
         # Hidden files may lie beside the archive's top folder. Add them, so that they are reported as left out.
         if names and (not relative_folder or relative_folder.startswith(".")):
@@ -172,13 +135,13 @@ def _add_archive(
 
 
 def _add_listed_folders(
-    listing_cache: ListingCache, contents: FolderContents, top: str, prefix: str, skip: Skip, listing: ListingConfig
+    listing_cache: ListingCache, contents: FolderContents, top: str, prefix: str, skip: Skip
 ) -> None:
     """Add the remote or archived folder ``top`` and its subfolders to ``contents``, under the key prefix ``prefix``.
 
     System folders are reported as left out, and skipped folders are omitted silently.
     """
-    for folder, names in listing_cache.walk(top, listing):
+    for folder, names in listing_cache.walk(top):
         parts = folder[len(top) :].split("/")[1:]
         if any(map(is_system_folder, parts[:-1])) or any(map(skip, parts)):
             continue
@@ -188,13 +151,12 @@ def _add_listed_folders(
             contents.places[folder] = FolderFiles(prefix + "/".join([*parts, ""]), names)
 
 
-def _walk_local(contents: FolderContents, skip: Skip, listing: ListingConfig) -> Iterator[tuple[str, FolderFiles]]:
+def _walk_local(contents: FolderContents, skip: Skip) -> Iterator[tuple[str, FolderFiles]]:
     """Yield ``(path, files)`` for each local folder at or below ``contents.root`` that has files, visiting each folder
     once.
 
-    Linked folders come last, so that a folder is listed under its own path if possible. With ``listing.as_shown``,
-    hidden folders come after those, because a link may make one visible. System folders and unreadable folders are
-    reported in ``contents``.
+    Linked folders come last, so that a folder is listed under its own path if possible. Hidden folders come after those,
+    because a link may make one visible. System folders and unreadable folders are reported in ``contents``.
     """
     visited_inodes: set[tuple[int, int]] = set()
     pending_prefixes = [""]
@@ -213,11 +175,11 @@ def _walk_local(contents: FolderContents, skip: Skip, listing: ListingConfig) ->
             with os.scandir(Path(folder)) as scanned_entries:
                 entries = sorted(scanned_entries, key=lambda entry: entry.name)
             for entry in entries:
-                if not _is_folder(entry, listing):
+                if not _is_folder(entry):
                     folder_files.names.append(entry.name)
                 elif is_system_folder(entry.name):
                     contents.leave_out(f"{folder}{entry.name}/", _SYSTEM_FOLDER_REASON)
-                elif listing.as_shown and is_hidden(entry.name):
+                elif is_hidden(entry.name):
                     hidden_prefixes.append(f"{folder_files.prefix}{entry.name}/")
                 elif not skip(entry.name):
                     (linked_prefixes if entry.is_symlink() else pending_prefixes).append(
@@ -229,11 +191,9 @@ def _walk_local(contents: FolderContents, skip: Skip, listing: ListingConfig) ->
             yield folder[:-1], folder_files
 
 
-def _is_folder(entry: os.DirEntry[str], listing: ListingConfig) -> bool:
-    """Return whether a directory entry is a folder to enter. One with a video's name counts only with
-    ``listing.as_shown``.
-    """
+def _is_folder(entry: os.DirEntry[str]) -> bool:
+    """Return whether a directory entry is a folder to enter. It may have a video's name."""
     if not is_video(entry.name):
         return entry.is_dir()
     # A broken link counts as a file here, and fails later under its own name.
-    return listing.as_shown and (os.path.isdir(entry) if entry.is_symlink() else entry.is_dir())  # noqa: PTH112
+    return os.path.isdir(entry) if entry.is_symlink() else entry.is_dir()  # noqa: PTH112

@@ -15,7 +15,7 @@ from faceloom.curation.manifest.entries import Entry
 from faceloom.curation.manifest.folders.archives import is_read_as_folder
 from faceloom.curation.manifest.folders.unsuffixed import has_ambiguous_suffix, has_video_content
 from faceloom.curation.manifest.listing import PHOTOS_ADVICE, PLAIN_LISTING, ListingConfig
-from faceloom.curation.manifest.survey import get_listing_cache, use_listing_cache
+from faceloom.curation.manifest.survey import use_listing_cache
 from faceloom.errors import UserError
 from faceloom.exports.record import RECORD, ExportRecord
 from faceloom.ingest.corpora.folder import entries_of_tree
@@ -62,13 +62,13 @@ def list_footage(
         raise UserError(f"{footage} does not exist; pass a video, a folder of videos, a list of videos or a manifest")
 
     # Choose the adapter. A file that is neither an archive, a photo nor a video is taken for a table.
-    if not footage.is_file() or is_read_as_folder(footage, listing):
+    if not footage.is_file() or is_read_as_folder(footage):
         kind = _FOLDER_KIND
     elif is_photo(footage.name):
         if not photos:
             raise UserError(f"{footage}: {PHOTOS_ADVICE}")
         kind = _VIDEO_KIND
-    elif not is_clip_list(footage, listing):
+    elif not is_clip_list(footage):
         kind = _VIDEO_KIND
     elif is_given_manifest(footage, columns):
         if is_remote(footage):
@@ -86,22 +86,14 @@ def list_footage(
 
     with use_listing_cache() as listing_cache:
         listing_cache.photos = photos and kind is _FOLDER_KIND
-        report = ingest(
-            kind,
-            footage,
-            manifest,
-            columns=columns,
-            all_shapes=listing.all_shapes,
-            frames_fps=listing.frames_fps,
-            as_shown=listing.as_shown,
-        )
+        report = ingest(kind, footage, manifest, columns=columns, frames_fps=listing.frames_fps)
     return list(report.warning_lines())
 
 
-def is_clip_list(footage: Path, listing: ListingConfig | None = None) -> bool:
+def is_clip_list(footage: Path) -> bool:
     """Return whether ``footage`` is a table of clips or a manifest, rather than a folder or a media file."""
     is_media = any(is_kind(footage.name) for is_kind in (is_photo, is_video, is_playlist))
-    is_media = is_media or is_read_as_folder(footage, listing or get_listing_cache().listing)
+    is_media = is_media or is_read_as_folder(footage)
     return not is_media and footage.is_file() and not _is_unsuffixed_video(footage)
 
 

@@ -38,8 +38,8 @@ from faceloom.builder.request import BuildRequest
 from faceloom.builder.sources.combining import CorpusManifest
 from faceloom.builder.sources.listing import is_clip_list
 from faceloom.curation.manifest.clips import Clip, Manifest, open_manifest
+from faceloom.curation.manifest.former_names import find_taken_down
 from faceloom.curation.manifest.survey import MISSING_SIZE, get_listing_cache
-from faceloom.curation.manifest.unboxed import find_taken_down
 from faceloom.curation.pipeline.contents import SourceChecksumReader
 from faceloom.curation.planning.revisions import (
     RevisionIndex,

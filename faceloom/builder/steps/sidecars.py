@@ -13,7 +13,6 @@ import json
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from functools import partial
 from itertools import filterfalse
 from pathlib import Path
 
@@ -57,7 +56,6 @@ _DISABLED_REASON = (
 )
 _READY_MANIFEST_REASON = "a manifest is used unchanged; fill in its licence column, or pass the folder instead"
 _SECOND_FILE_REASON = "its video has a second file of this kind; keep only one"
-_CAPTION_FOLDER_REASON = "this build does not read captions from a separate folder; add --set listing.all_shapes=true"
 _CAPTION_ELSEWHERE_REASON = "its video has another caption, which takes precedence; keep only one"
 _UNREAD_JSON_REASON = "it was not searched for a caption, because another file or your table takes precedence"
 _OUTRANKED_TABLE_NOTE = "its captions are ignored for videos that have a text file, which takes precedence"
@@ -107,9 +105,7 @@ class SidecarFiles:
         """The known public corpora in the footage's folder. The build reads them as plain videos."""
         reads_details = config.downloads and not is_manifest
         self._download_cache = SidecarReadCache(dataset, "details", self._folders, read_download_info, join)
-        self._texts = SidecarReadCache(
-            dataset, "captions", self._folders, partial(read_caption, by_form=config.by_form), join
-        )
+        self._texts = SidecarReadCache(dataset, "captions", self._folders, read_caption, join)
         """The cache of what the caption files contain."""
         self._download_sources = np.empty(0, np.uint64)
         """The hash of the source for each answer in ``_download_cache``."""
@@ -140,9 +136,7 @@ class SidecarFiles:
             None if config.metadata else _DISABLED_REASON.format("beside.metadata")
         )
         keyed_finder = KeyedCaptionFinder(self._folders)
-        tables = MetadataCaptions(
-            self._folders, self._unused, self._iter_video_paths, footage_path, metadata_refusal, by_form=config.by_form
-        )
+        tables = MetadataCaptions(self._folders, self._unused, self._iter_video_paths, footage_path, metadata_refusal)
         auxiliary_videos: list[str] = []
 
         def find_caption(video: str, is_labelled: bool) -> tuple[str | None, str | None]:
@@ -157,13 +151,10 @@ class SidecarFiles:
             Returns:
                 The ``path`` and ``text`` of :data:`CAPTION_FILES_SCHEMA`.
             """
-            # Collect the files with the video's name, and append the text files from folders of captions. Those are
-            # read only with `listing.all_shapes`.
+            # Collect the files with the video's name, and append the text files from folders of captions.
             sidecars = {kind: self._folders.find_sidecars(video, kind) for kind in refusal_by_kind}
             for path in filterfalse(is_json, sibling_captions.get(video, ())):
-                if not listing.all_shapes and not sidecars[CAPTION]:
-                    self._unused.mark_refused(path, _CAPTION_FOLDER_REASON)
-                elif path not in sidecars[CAPTION]:
+                if path not in sidecars[CAPTION]:
                     sidecars[CAPTION].append(path)
             # The footage itself may be a .txt list of clips, which is no caption.
             sidecars[CAPTION] = [path for path in sidecars[CAPTION] if path != footage_path]

@@ -31,6 +31,7 @@ from numpy.typing import NDArray
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.nulls import null_unless, null_where
 from faceloom.curation.manifest.clips import SCHEMA, Manifest, with_ids, write_batches
+from faceloom.curation.manifest.former_names import respell_paths
 from faceloom.curation.manifest.survey import UNKNOWN
 from faceloom.curation.pipeline.aliases import find_aliases
 from faceloom.curation.pipeline.contents import SourceChecksumReader
@@ -75,7 +76,7 @@ def restore_known_names(
         last_listing: The dataset's ``sources.parquet``.
     """
     last_seen = look_up_sources(last_listing, curated["source"])
-    curated = with_columns(curated, path=get_latest_paths(curated, last_seen), stamp=last_seen["stamp"])
+    curated = with_columns(curated, path=respell_paths(get_latest_paths(curated, last_seen)), stamp=last_seen["stamp"])
     # A source with a takedown never releases its name. The footage stays out by that name, even from another download.
     can_release_name = (
         to_bool_mask(curated["checksum"].is_valid())

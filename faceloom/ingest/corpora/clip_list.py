@@ -137,9 +137,7 @@ class _ClipRowConverter:
         self._listing_cache = get_listing_cache()
         self._absent_clips = list[Clip]()
         """The clips with missing files that are not in the listing cache yet."""
-        self._captions = CaptionColumns(
-            layout, layout.sample, wanted=self._listing_cache.captions, by_form=self._listing_cache.by_form
-        )
+        self._captions = CaptionColumns(layout, layout.sample, wanted=self._listing_cache.captions)
 
     def convert_rows(self, rows: Iterable[Row], table_name: str) -> Iterator[Entry]:
         """Yield the clips of each row, and finally the notices about captions.

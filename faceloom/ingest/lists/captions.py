@@ -23,19 +23,15 @@ class CaptionColumns:
         preview: Some rows of the list.
         wanted: Whether captions in other columns are used. Otherwise they are only reported, unless ``--column`` names
             them.
-        by_form: The setting ``beside.by_form``: whether the form of a text is used to judge if it is a caption.
     """
 
-    def __init__(self, layout: ColumnLayout, preview: ColumnPreview, *, wanted: bool, by_form: bool) -> None:
+    def __init__(self, layout: ColumnLayout, preview: ColumnPreview, *, wanted: bool) -> None:
         # `layout.given` holds the meanings from --column.
         explicit_headings = [heading for heading, meaning in layout.given.items() if meaning == "caption"]
         headings = dict.fromkeys(
             heading for row in preview.rows for heading in row.cells if heading not in layout.given
         )
-        chosen_headings, other_headings = choose_headings(
-            [*headings], [row.cells for row in preview.rows], by_form=by_form
-        )
-        self._by_form = by_form
+        chosen_headings, other_headings = choose_headings([*headings], [row.cells for row in preview.rows])
         self._headings = explicit_headings or chosen_headings
         """The columns from which captions are taken, best first."""
         self._other_headings = [] if explicit_headings else other_headings
@@ -67,13 +63,9 @@ class CaptionColumns:
             labels = labels | {caption_key: stripped_cell if any(split_cell(cell)) else None}
 
         # Take the captions of the best column that has any. If the row's cell has one per span, take only this clip's.
-        if not (texts := find_captions(row.cells, self._headings, by_form=self._by_form)):
+        if not (texts := find_captions(row.cells, self._headings)):
             return labels
-        if (
-            num_spans > 1
-            and len(span_captions := split_cell(whole_row.cells.get(self._headings[0]), by_form=self._by_form))
-            == num_spans
-        ):
+        if num_spans > 1 and len(span_captions := split_cell(whole_row.cells.get(self._headings[0]))) == num_spans:
             texts = [span_captions[span_index]]
         self._has_several |= len(texts) > 1
 

@@ -1,12 +1,10 @@
 """Find a file that is not where a row of a clip list (a user's table of clips) says it is.
 
-The file may be stored in another Unicode form, or its path may start one folder above the list. If archives are read,
-the folders and archives around the list are also searched by file name. There, a file's *key* is its path relative to
+The file may be stored in another Unicode form, or its path may start one folder above the list. The folders and
+archives around the list are also searched by file name. There, a file's *key* is its path relative to
 the searched folder, with the archive ``talks.zip`` written as the folder ``talks/``.
 
-A *source* is a video, or something that is read as one, such as a folder of frames. The settings ``listing.*`` say what
-is read: ``all_shapes`` includes archives, ``frames_fps`` includes folders of frames, and ``as_shown`` also switches on
-the matching of Unicode forms.
+A *source* is a video, or something that is read as one, such as a folder of frames.
 """
 
 import os
@@ -24,10 +22,10 @@ from faceloom.curation.manifest.folders.archives import unpack_path
 from faceloom.curation.manifest.folders.contents import FolderContents
 from faceloom.curation.manifest.folders.names import normalise_nfc
 from faceloom.curation.manifest.folders.walking import walk_footage
-from faceloom.curation.manifest.listing import ALL_SHAPES_ADVICE, FRAMES_FPS_ADVICE
+from faceloom.curation.manifest.listing import FRAMES_FPS_ADVICE
 from faceloom.curation.manifest.survey import MISSING_SIZE, FolderListing, get_listing_cache
 from faceloom.ingest.tree import absolute
-from faceloom.storage.archives.names import is_archive, split_member_path
+from faceloom.storage.archives.names import split_member_path
 from faceloom.storage.file_kinds import is_video
 from faceloom.storage.location import location
 from faceloom.storage.urls import is_url
@@ -110,8 +108,6 @@ class MisplacedFileFinder:
         self._folder = absolute(folder)
         self._given = f"{str(folder).rstrip('/')}/"
         """The list's folder as it was passed, with a trailing slash."""
-        self._searches_by_name = self._survey.listing.all_shapes or split_member_path(str(folder)) is not None
-        """Whether missing files are searched for by name, which is done if archives are read."""
         self._lacks_files = False
         """Whether any file was neither in its place nor taken from the parent folder."""
         self._has_folders = False
@@ -139,20 +135,15 @@ class MisplacedFileFinder:
             ValueError: If a search by name finds several files.
         """
         path_text = str(path)
-        may_differ_in_unicode = (
-            self._survey.listing.as_shown
-            and not path_text.isascii()
-            and (self._searches_by_name or "://" not in path_text)
-        )
-        if may_differ_in_unicode and self._survey.stamp(path_text)[0] == MISSING_SIZE:
+        if not path_text.isascii() and self._survey.stamp(path_text)[0] == MISSING_SIZE:
             stored_path = self._survey.match_stored_unicode(path_text)
             if self._survey.stamp(stored_path)[0] >= 0:
                 path_text = stored_path
                 path = location(stored_path)
 
-        # Return a file that is in its place. A remote one is checked only if there is a search by name to fall back on.
+        # Return a file that is in its place.
         if is_remote := is_url(path_text):
-            if not self._searches_by_name or self._survey.stamp(path_text)[0] != MISSING_SIZE:
+            if self._survey.stamp(path_text)[0] != MISSING_SIZE:
                 return path_text
         elif self._survey.stamp(path_text)[0] >= 0:
             if is_video(path_text) or not path.is_dir():
@@ -168,7 +159,7 @@ class MisplacedFileFinder:
 
         # The file is not in its place. Search for it by name, and then try the path from the parent folder.
         written_path = path_text.removeprefix(self._given)
-        found_path = self._search(path_text) if self._searches_by_name else None
+        found_path = self._search(path_text)
         if not found_path and (path_from_parent := self._find_from_parent(path_text)):
             # If other videos lie where the row says, its own was deleted, and the one in the parent folder is a
             # different video.
@@ -182,7 +173,6 @@ class MisplacedFileFinder:
             )
 
         self._lacks_files = True
-        self._survey.may_hold_more = True  # Tell the command that `listing.all_shapes` might find more footage.
         if found_path:
             self._found_by_name_example = self._found_by_name_example or f"{written_path} is {found_path}"
             self._note_ambiguous_path(path_text, found_path)
@@ -193,7 +183,7 @@ class MisplacedFileFinder:
 
     def explain_absence(self) -> str:
         """Return the reason why :meth:`find` returned None, worded to follow the path in a message."""
-        if self._searches_by_name and self._survey.problems:
+        if self._survey.problems:
             return (
                 f"was not found in any folder or archive below {self._contents.root}; if you download more, run this "
                 "again"
@@ -210,12 +200,8 @@ class MisplacedFileFinder:
             yield Notice(f"{doubt}; if the paths are relative to the folder above, move the list there")
         if self._has_folders and not self._survey.listing.frames_fps:
             yield Notice(f"some rows refer to folders; {FRAMES_FPS_ADVICE}")
-        if self._lacks_files and self._searches_by_name:
+        if self._lacks_files:
             yield from self._contents.left_out
-        elif self._lacks_files and any(
-            map(is_archive, (self._survey.list_folder(self._given[:-1]) or FolderListing()).names)
-        ):
-            yield Notice(f"not read: the archives next to the list; {ALL_SHAPES_ADVICE}")
 
     def _find_from_parent(self, path: str) -> str | None:
         """Return the file that a row names if its relative path starts in the parent folder, or None if there is none."""

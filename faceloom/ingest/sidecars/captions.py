@@ -312,12 +312,11 @@ def _match_sources_to_files(files: pa.Table, source_tables: Sequence[pa.Table]) 
     return pa.table(list(columns), names=["source", "path", "seconds", "answer"])
 
 
-def read_caption(path: str, video_s: float, *, by_form: bool = True) -> tuple[str | None, str | None]:
+def read_caption(path: str, video_s: float) -> tuple[str | None, str | None]:
     """Read and check the caption in a text or JSON file.
 
     Args:
         video_s: The duration of the video. A long video allows fewer words.
-        by_form: The setting ``beside.by_form``, which rejects dataset annotations and strips terminal colour codes.
 
     Returns:
         ``(caption, note)`` with the caption on one line and an optional note for the user, or ``(None, reason)``. The
@@ -330,17 +329,15 @@ def read_caption(path: str, video_s: float, *, by_form: bool = True) -> tuple[st
     if (data := read_small_file(path, max_kib << 10)) is None:
         return None, f"it is larger than {max_kib} KiB, which is too long for a caption; shorten it"
     try:
-        text, note = (
-            _extract_json_caption(decode_text(data), by_form=by_form) if is_json(path) else (decode_text(data), None)
-        )
+        text, note = _extract_json_caption(decode_text(data)) if is_json(path) else (decode_text(data), None)
     except (json.JSONDecodeError, RecursionError):
         return None, "it is not valid JSON; fix it"
     except ValueError as error:
         return None, str(error)
     if text is None:
         return None, note
-    text = strip_placeholders(strip_terminal_codes(text) if by_form else text)
-    if reason := find_caption_problem(text, video_s, by_form=by_form):
+    text = strip_placeholders(strip_terminal_codes(text))
+    if reason := find_caption_problem(text, video_s):
         return None, reason
     line = to_single_line(text)
     return line, MAYBE_TRANSCRIPT_NOTE if is_likely_transcript(line) else note
@@ -351,7 +348,7 @@ def is_json(path: str) -> bool:
     return path[-5:].lower() == ".json"
 
 
-def _extract_json_caption(text: str, *, by_form: bool) -> tuple[str | None, str | None]:
+def _extract_json_caption(text: str) -> tuple[str | None, str | None]:
     """Return ``(caption, note)`` from the text of a JSON file, or ``(None, reason)``. The note or reason may be None."""
     document = json.loads(text)
 
@@ -361,7 +358,7 @@ def _extract_json_caption(text: str, *, by_form: bool) -> tuple[str | None, str 
         (document,) = document
     cells = {"text": document} if isinstance(document, str) else document if isinstance(document, dict) else {}
     cells = flatten_nested_cells(cells)
-    caption_keys, alternative_keys = choose_headings([*cells], [cells], by_form=by_form)
+    caption_keys, alternative_keys = choose_headings([*cells], [cells])
     if timed_keys := [key for key in caption_keys if _is_timed(cells[key])]:
         caption_keys = [key for key in caption_keys if key not in timed_keys]
         if not find_captions(cells, caption_keys):
@@ -372,7 +369,7 @@ def _extract_json_caption(text: str, *, by_form: bool) -> tuple[str | None, str 
         if alternative_keys
         else None
     )
-    if texts := find_captions(cells, caption_keys, by_form=by_form):
+    if texts := find_captions(cells, caption_keys):
         return texts[0], SEVERAL_CAPTIONS_NOTE if texts[1:] else note
     # video2dataset's file has already supplied the download address, so its lack of a caption is not reported.
     if "url" in cells and "status" in cells:

@@ -4,7 +4,6 @@ Each folder is listed once, and no video is opened. A sidecar's *kind* is ``.txt
 subtitles in any format.
 
 ``ARCHIVE!`` is the path of an archive's top folder. A *companion* is a ``._NAME`` file, in which macOS stores metadata.
-The setting ``listing.all_shapes`` turns on further forms of footage, and here the metadata of video2dataset.
 """
 
 import re
@@ -76,7 +75,7 @@ class FootageFolders:
 
         They are kept in lists because millions of entries in ``_sidecars_by_stem`` would take gigabytes.
         """
-        if not (is_file := footage.is_file()) or is_read_as_folder(footage, listing):
+        if not (is_file := footage.is_file()) or is_read_as_folder(footage):
             contents = walk_footage(self.survey, f"{absolute(footage)}{'!' * is_file}", listing)
             self.root = contents.root
             self.corpora = find_corpora(contents.places)
@@ -155,7 +154,7 @@ class FootageFolders:
 
         # video2dataset's .json stands in for a missing .info.json.
         info_json_names = {name for name in regular_names if name.endswith(INFO_JSON_SUFFIX)}
-        for name in filter(_VIDEO2DATASET_JSON_PATTERN.fullmatch, other_names if self.listing.all_shapes else ()):
+        for name in filter(_VIDEO2DATASET_JSON_PATTERN.fullmatch, other_names):
             if (stem := name.removesuffix(".json")) + INFO_JSON_SUFFIX not in info_json_names:
                 sidecars_by_stem.setdefault((stem, INFO_JSON_SUFFIX), [name])
 

@@ -65,7 +65,6 @@ class MetadataCaptions:
         list_videos: Returns the paths of the listed videos.
         footage_path: The path that the user passed as the footage. If it is a table, it is skipped.
         refusal: If set, no table is opened, and each is refused with this reason.
-        by_form: The setting ``beside.by_form``, which makes the checks of captions depend on their form.
 
     Attributes:
         captions: The caption of each video that has one, by the video's path.
@@ -81,13 +80,10 @@ class MetadataCaptions:
         list_videos: Callable[[], Iterable[str]],
         footage_path: str,
         refusal: str | None,
-        *,
-        by_form: bool,
     ) -> None:
         self._folders = folders
         self._unused = unused
         self._list_videos = list_videos
-        self._by_form = by_form
         self._get_file_finder = cache(lambda folder: MisplacedFileFinder(location(folder)))
         self.captions: dict[str, TableCaption] = {}
         self.is_partial = False
@@ -114,7 +110,7 @@ class MetadataCaptions:
                 # table.
                 if paired_file := find_paired_file(local_copy):
                     unused.mark_used(f"{posixpath.dirname(path)}/{paired_file.name}")
-                self._read_table(path, CaptionTable(local_copy, given=False, by_form=by_form))
+                self._read_table(path, CaptionTable(local_copy, given=False))
             except (UserError, OSError) as error:
                 # If the two lists differ in length and name videos of this footage, the captions could go to the wrong
                 # videos. That stops the build, whereas any other error only skips the table.
@@ -189,7 +185,7 @@ class MetadataCaptions:
         best_scores = dict[str, int]()
         num_unmatched = 0
         for row in table.rows if table.captions else ():
-            if texts := find_captions(row.cells, table.captions, by_form=self._by_form):
+            if texts := find_captions(row.cells, table.captions):
                 video, score = self._match_row(path, dict(table.list_names(row)))
                 if not video or score < best_scores.setdefault(video, score):
                     num_unmatched += 1

@@ -67,14 +67,12 @@ def _iter_caption_folders(
 ) -> Iterator[tuple[str, list[str]]]:
     """Yield each folder that may hold captions, with its file names.
 
-    These are the folders within the footage whose paths have a caption word. With ``listing.all_shapes``, the folders
-    and archives of captions next to the footage, or next to the folders of a list's videos, are walked too.
+    These are the folders within the footage whose paths have a caption word. The folders and archives of captions
+    next to the footage, or next to the folders of a list's videos, are walked too.
     """
     survey = folders.survey
     root = folders.root
     yield from (entry for entry in folders.others.items() if _CAPTION_WORD_PATTERN.search(entry[0], len(root or "")))
-    if not folders.listing.all_shapes:
-        return
 
     # Find the deepest path component with a video word, and note the rest of its name: "train" for "train_videos".
     variants_by_parent: defaultdict[str, set[str]] = defaultdict(set)

@@ -1,4 +1,4 @@
-"""Implement ``people.strict``: split each cluster of similar faces into parts that are surely one person each.
+"""Split each cluster of similar faces into parts that are surely one person each.
 
 A *lane* is one face tracked through one shot. A *piece* is a set of a cluster's lanes that must stay together, because
 they share a source or a name, or were one person before. Pieces are merged only if their *clear* (unambiguous) lanes

@@ -35,8 +35,9 @@ from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.decisions.places import list_committed_parts
 from faceloom.shards.format.tracks import TAKEN_DOWN_RULE, is_span_covered
 from faceloom.shards.side_tables.analysis import list_analysed_parts
-from faceloom.shards.side_tables.people import SCHEMA, has_strict_people, make_lane_keys, read_people
+from faceloom.shards.side_tables.people import SCHEMA, get_former_lanes, make_lane_keys, read_people
 from faceloom.shards.side_tables.receipts import KeptOut, key_of
+from faceloom.shards.side_tables.reviewed_people import SPLIT_OFF_COLUMN, is_reviewed
 from faceloom.shards.side_tables.worse_copies import get_base_checksum
 from faceloom.storage.whole_files import parquet_sources
 from faceloom.takedown.erasure.lanes import StoredLane, group_lanes_by_clip
@@ -134,7 +135,7 @@ def recognise_people(
         # The receipts have lanes but no marks, so they come from a released version.
         is_stand_in = _find_stand_in_lanes(tables, is_theirs, taken_down_tracks, earlier_keys)
         is_doubtful |= was_doubtful | _expand_to_same_value(people["person"], is_stand_in)
-    is_doubtful |= _mask_linked_by_may_be(roots, people, is_named)
+    is_doubtful |= _mask_linked_by_may_be(people, is_named)
 
     # Follow the doubts into other builds. A lane that only matches a mark leaves none itself, or the doubt would creep
     # from shot to shot.
@@ -152,12 +153,11 @@ def _concat_views(views: Sequence[pa.Table]) -> pa.Table:
     return pa.concat_tables(view.select(SCHEMA.names).cast(SCHEMA) for view in views)
 
 
-def _mask_linked_by_may_be(roots: Sequence[Path], people: pa.Table, is_named: _Mask) -> _Mask:
+def _mask_linked_by_may_be(people: pa.Table, is_named: _Mask) -> _Mask:
     """Return a mask of the lanes that list a requested person in ``may_be``.
 
-    If any dataset clusters people strictly, the mask also has the lanes of everybody who is in the ``may_be`` of all
-    lanes of a requested person. With the setting ``people.strict``, only a sure match joins the faces of two sources, so
-    one person may have many ids.
+    The mask also has the lanes of everybody who is in the ``may_be`` of all lanes of a requested person. Only a sure
+    match joins the faces of two sources, so one person may have many ids.
 
     Args:
         people: The lanes of all datasets.
@@ -167,9 +167,7 @@ def _mask_linked_by_may_be(roots: Sequence[Path], people: pa.Table, is_named: _M
     is_named_person = _mask_among(pc.list_flatten(may_be_lists), people["person"].filter(is_named).unique())
     is_linked = np.zeros(len(people), bool)
     is_linked[pc.list_parent_indices(may_be_lists).to_numpy()[is_named_person]] = True
-    if is_named.any() and any(has_strict_people(DatasetRecord.load(root).config) for root in roots):
-        is_linked |= _mask_among(people["person"], _find_common_may_be(people.filter(is_named)))
-    return is_linked
+    return is_linked | _mask_among(people["person"], _find_common_may_be(people.filter(is_named)))
 
 
 def _split_by_dataset(
@@ -302,11 +300,24 @@ def _read_people_views(root: Path) -> list[pa.Table]:
 
 
 def _mask_person_lanes(people: pa.Table, name: str, earlier_keys: KeptOut) -> _Mask:
-    """Return a mask of the lanes of the person who has this id, or this name in any corpus."""
+    """Return a mask of the lanes of the person who has or had this id, or has this name in any corpus."""
     # Ignore former names once the person has been taken down. Somebody who was wrongly clustered with them must not be
     # mistaken for them.
     person_ids = find_people_by_name(people, name, formerly=key_of("person", name) not in earlier_keys.keys)
-    return _mask_among(people["person"], pa.array(person_ids, pa.string()))
+    is_theirs = _mask_among(people["person"], pa.array(person_ids, pa.string()))
+
+    # Add the lanes that a later clustering has taken from the id, unless a reviewer has split them off since. A request
+    # by name also spares those that have another name now.
+    former_lanes = get_former_lanes(people) or {}
+    lane_ids = [lane_id for person_id in {name, *person_ids} for lane_id in former_lanes.get(person_id, ())]
+    was_theirs = _mask_among(people["lane_id"], pa.array(lane_ids, pa.string()))
+    if is_reviewed(people):
+        was_theirs &= ~np.asarray(people[SPLIT_OFF_COLUMN], bool)
+    if name not in former_lanes:
+        was_theirs &= np.asarray(people["person_name"].is_null(), bool) | _expand_to_same_value(
+            people["person_name"], is_theirs
+        )
+    return is_theirs | was_theirs
 
 
 def _mask_among(values: pa.ChunkedArray, wanted_values: pa.Array) -> _Mask:

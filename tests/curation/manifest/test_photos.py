@@ -2,13 +2,12 @@
 
 import pytest
 
-from faceloom.curation.manifest.listing import ListingConfig
+from faceloom.curation.manifest.listing import PLAIN_LISTING
 from faceloom.errors import UserError
 from faceloom.storage.location import location
 from tests.curation.manifest.test_shapes import FRAMES, Listed, write
 from tests.s3 import BUCKET
 
-NO_RATE = ListingConfig(all_shapes=True)
 VIDEOS = ["Talk [abcdefghijk].mp4", "IMG_7.MOV", "1.mp4"]
 PHOTOS = ["IMG_7.HEIC", "1.jpg", "x/b.Avif", *(f"DCIM/IMG_{number:04}.JPG" for number in range(20))]
 THUMBNAILS = ["Talk [abcdefghijk].jpg", "1.webp", "1-poster.jpg", "1.mp4.png", "list.jpg", "THMBNL/C0001T01.JPG"]
@@ -40,7 +39,7 @@ def test_numbered_images_are_photos_if_they_differ_or_have_captions(tmp_path, en
     differing = {f"a/{number:03}.jpg": "x" * (100 + number * 37 % 50) for number in range(20)}
     alike = {f"b/{number:03}.jpg": f"{number:03}" for number in range(20)}
     captions = {name.replace("jpg", ending): "a man" for name in alike}
-    listed = Listed(write(tmp_path / "in", differing | alike | captions | FRAMES), tmp_path, NO_RATE, photos=True)
+    listed = Listed(write(tmp_path / "in", differing | alike | captions | FRAMES), tmp_path, PLAIN_LISTING, photos=True)
     assert listed.rows.keys() == {*differing, *alike}
     assert "take/0001.png and 14 more: these look like the numbered frames of a video" in listed.told
 
@@ -48,7 +47,9 @@ def test_numbered_images_are_photos_if_they_differ_or_have_captions(tmp_path, en
 def test_uncompressed_images_of_one_size_are_frames_only_if_they_are_many(tmp_path):
     scans = {f"{kind}/{number:03}.{kind}": f"{kind}{number:03}" for kind in ("TIF", "bmp") for number in range(20)}
     film = {f"film/{number:03}.tif": f"{number:03}" for number in range(251)}
-    assert Listed(write(tmp_path / "in", scans | film), tmp_path, NO_RATE, photos=True).rows.keys() == scans.keys()
+    assert (
+        Listed(write(tmp_path / "in", scans | film), tmp_path, PLAIN_LISTING, photos=True).rows.keys() == scans.keys()
+    )
 
 
 def test_an_archive_beside_its_unpacked_photos_gives_them_once(tmp_path):

@@ -25,7 +25,7 @@ from faceloom.storage.location import location
 from tests.s3 import BUCKET, error
 from tests.videos import add_video
 
-ALL = ListingConfig(all_shapes=True, frames_fps=25)
+ALL = ListingConfig(frames_fps=25)
 MP4 = b"\0\0\0\x18ftypisom"
 PLAYLIST = "#EXTM3U\n#EXT-X-TARGETDURATION:2\n#EXTINF:2,\n0.ts\n#EXTINF:2,\n1.ts\n#EXT-X-ENDLIST\n"
 FRAMES = {f"take/{number:04}.png": "png" for number in range(16)}
@@ -170,21 +170,17 @@ def test_video2dataset_gives_licences_and_addresses(listed):
     assert "00000004.json: only .json files from video2dataset" in found.told
 
 
-def test_a_begun_build_lists_as_before_and_says_how_to_get_more(listed):
+def test_frames_are_read_only_with_a_rate(listed):
     with pytest.raises(UserError, match=r"--set listing\.frames_fps=25"):
         listed(FRAMES, listing=PLAIN_LISTING)
-    files = {"p.zip": {"a.mp4": ""}, "bare": MP4, "t.m3u8": PLAYLIST, "0.ts": "0", "captions/0.txt": "a man"}
-    found = listed(files, listing=PLAIN_LISTING)
-    assert ([*found.rows], found.captions) == (["0.ts"], {})
-    assert "1 archive, 1 playlist, 1 video without a file extension; add --set listing.all_shapes=true" in found.told
 
 
-def test_ingest_opens_archives_if_asked_or_if_there_is_nothing_else(tmp_path, run):
+def test_ingest_opens_archives(tmp_path, run):
     take, out = "01-01-01-01-01-01-01.mp4", tmp_path / "m.parquet"
     root = write(tmp_path / "in", {"Video_Speech_Actor_01.zip": {f"Actor_01/{take}": "a"}, "l.csv": f"video\n{take}\n"})
     assert [ingest(*each, out).clips for each in ((FOLDER, root), (RAVDESS, root), (LIST, root / "l.csv"))] == [1, 1, 1]
     write(root, {"b.mp4": "b", **FRAMES})
-    assert ingest(FOLDER, root, out).clips == 1
+    assert ingest(FOLDER, root, out).clips == 2
     assert "3 videos" in run("ingest", "folder", "--root", root, "--out", out, "--all-shapes", "--frames-fps", "25")[1]
 
 

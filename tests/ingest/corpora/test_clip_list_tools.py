@@ -9,7 +9,6 @@ from openpyxl import Workbook
 
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.manifest.entries import LeftOut, Notice
-from faceloom.curation.manifest.listing import ListingConfig
 from faceloom.curation.manifest.survey import use_listing_cache
 from faceloom.errors import UserError
 from faceloom.ingest.corpora.clip_list import entries
@@ -41,8 +40,7 @@ def read(path, rows=None, columns=()):
         getattr(pd.DataFrame(rows), f"to_{path.suffix[1:]}")(path)
     elif rows is not None:
         path.write_text(json.dumps(rows) if path.suffix == ".json" else "\n".join(map(json.dumps, rows)))
-    with use_listing_cache() as survey:
-        survey.listing = ListingConfig(all_shapes=True)
+    with use_listing_cache():
         found = list(entries(path, columns))
     clips = [each for each in found if isinstance(each, Clip)]
     said = [each.text for each in found if isinstance(each, Notice)]

@@ -1,0 +1,185 @@
+"""Recognise footage that a dataset, or the receipt of a takedown, knows under the name that an earlier release gave it.
+
+A *source* is one video, and its *key* is usually its path relative to the footage's folder. Clip ids and the *receipts*
+that keep removed footage out of a dataset both depend on the key. Earlier releases listed some footage differently:
+
+- They garbled the names in a zip that are not UTF-8.
+- They listed each segment of an HLS playlist as a video.
+- They listed a hidden folder under its own path, and not under a link to it.
+- They did not open the archives in a folder, so users unpacked them.
+
+A checksum cannot replace these names, because older ledgers and receipts have none, and a playlist has another one than
+its segments.
+"""
+
+import os
+import posixpath
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from functools import cache
+from logging import getLogger
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from numpy.typing import NDArray
+
+from faceloom.curation.manifest.clips import Clip, Manifest
+from faceloom.curation.manifest.folders.archives import find_archive_root, unpack_path
+from faceloom.curation.manifest.folders.names import is_hidden, normalise_nfc
+from faceloom.curation.manifest.survey import MISSING_SIZE, get_listing_cache, use_listing_cache
+from faceloom.curation.manifest.unboxed import is_clip_taken_down
+from faceloom.shards.side_tables.receipts import KeptOut
+from faceloom.storage.archives.names import get_archive_stem, split_member_path
+from faceloom.storage.file_kinds import is_video
+from faceloom.storage.location import location
+from faceloom.storage.urls import is_url
+from faceloom.video.playlists.names import is_playlist
+
+logger = getLogger(__name__)
+
+_RENAMED_PATH_PATTERN = r"(?i)!/.*[^\x00-\x7f]|\.m3u8?$"
+"""Matches the paths for which :func:`_list_former_clips` may find anything."""
+
+
+def find_taken_down(manifest: Manifest, is_requested: NDArray[np.bool_], taken_down: KeptOut) -> NDArray[np.bool_]:
+    """Return a mask of the manifest's clips that a takedown covers, under their present name or a former one.
+
+    A clip is covered entirely if anything was taken down from it under a former name. The receipt says which part that
+    was only for that name, and for the analysis of that time.
+
+    Args:
+        is_requested: A mask of the clips to check, starting at the first row. The result has the same length, and is
+            False for the others.
+    """
+    is_taken_down = np.zeros(len(is_requested), bool)
+    if not taken_down:
+        return is_taken_down
+    resolve_folder = cache(os.path.realpath)
+    has_checksums = taken_down.knows("size")
+
+    def is_covered(clip: Clip) -> bool:
+        if is_clip_taken_down(clip, taken_down):
+            return True
+        former_clips = _list_former_clips(clip)
+        if not is_url(clip.path):
+            former_clips += _iter_hidden_clip(clip, resolve_folder(posixpath.dirname(clip.path)))
+        elif not has_checksums:
+            # An unpacked file with this name may have been another video, so only a receipt that has no better evidence
+            # is matched in this way.
+            former_clips += _iter_unpacked_clip(clip)
+        return any(
+            is_clip_taken_down(former_clip, taken_down) or taken_down.may_show(vars(former_clip))
+            for former_clip in former_clips
+        )
+
+    with use_listing_cache():
+        is_taken_down[is_requested] = [is_covered(clip) for clip in manifest.iter_chosen_clips(is_requested)]
+    return is_taken_down
+
+
+def find_curated_under_former_name(
+    manifest: Manifest, is_requested: NDArray[np.bool_], fragments: Iterable[pa.Table]
+) -> list[str]:
+    """Return the ids of the manifest's clips whose footage the ledger already holds under a former name.
+
+    Args:
+        is_requested: A mask of the clips to check, starting at the first row.
+        fragments: Parts of the ledger, with the columns ``dataset`` and ``source_key``. They are read only if a clip
+            has a former name.
+    """
+    is_candidate = is_requested.copy()
+    for rows, batch in manifest.iter_row_batches(len(is_requested), ["path"]) if is_requested.any() else ():
+        is_candidate[rows] &= np.asarray(pc.match_substring_regex(batch["path"], _RENAMED_PATH_PATTERN), bool)
+    if not is_candidate.any():
+        return []
+    with use_listing_cache():
+        candidates = [
+            (clip, {(clip.dataset, former_clip.source_key) for former_clip in _list_former_clips(clip)})
+            for clip in manifest.iter_chosen_clips(is_candidate)
+        ]
+    keys = pa.array({key for _, names in candidates for _, key in names}, pa.string())
+    curated_names = {
+        (row["dataset"], row["source_key"])
+        for fragment in (fragments if len(keys) else ())
+        for row in fragment.filter(pc.is_in(fragment["source_key"], keys)).to_pylist()
+    }
+
+    clip_ids = []
+    for clip, names in candidates:
+        if not curated_names.isdisjoint(names):
+            clip_ids.append(clip.clip_id)
+            if not names <= curated_names:
+                logger.warning(
+                    "%s is skipped, because the dataset has some of its segments as separate videos; to use all of it, "
+                    "build into a new --out",
+                    clip.source_key,
+                )
+    return clip_ids
+
+
+def respell_paths(paths: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Replace each garbled path with the correct one, for the zips that the current listing cache has opened."""
+    if not (former_paths := get_listing_cache().former_paths):
+        return paths
+    indices = pc.index_in(paths, pa.array(former_paths.values(), paths.type))
+    return pc.coalesce(pa.array(former_paths.keys(), paths.type).take(indices), paths)
+
+
+def _list_former_clips(clip: Clip) -> list[Clip]:
+    """Return the clips as which earlier releases listed a member of a zip, or a playlist. Most clips have none."""
+    if archive_and_member := split_member_path(clip.path):
+        return [] if archive_and_member[1].isascii() else [*_iter_garbled_clip(clip, archive_and_member[0])]
+    return [*_iter_segment_clips(clip)] if is_playlist(clip.path) else []
+
+
+def _iter_garbled_clip(clip: Clip, archive: str) -> Iterator[Clip]:
+    """Yield a member of a zip under its garbled name, if it had one and its key is made from its path."""
+    listing_cache = get_listing_cache()
+    listing_cache.open_archives([archive])
+    if not (former_path := listing_cache.former_paths.get(clip.path)):
+        return
+
+    # A key omits the archive's top folder if that has the archive's name, which a garbled folder does not.
+    top = f"{find_archive_root(listing_cache, archive)}/"
+    name = normalise_nfc(clip.path.removeprefix(top))
+    former_name = normalise_nfc(former_path.removeprefix(top).removeprefix(f"{archive}!/"))
+    if clip.source_key.endswith(name):
+        yield replace(clip, path=former_path, source_key=clip.source_key.removesuffix(name) + former_name)
+
+
+def _iter_segment_clips(clip: Clip) -> Iterator[Clip]:
+    """Yield a clip for each file of a playlist that has a video's suffix. An unusable playlist has none."""
+    from faceloom.video.playlists.finding import CompositeSource, find_playlists
+
+    listing_cache = get_listing_cache()
+    folder, _, name = clip.path.rpartition("/")
+    if listing_cache.stamp(clip.path)[0] == MISSING_SIZE:
+        return
+    for source in find_playlists(
+        location(f"{folder}/"), [name], lambda key: listing_cache.stamp(f"{folder}/{key}")[0] != MISSING_SIZE
+    ):
+        for file in filter(is_video, (*source.files, *source.unused)) if isinstance(source, CompositeSource) else ():
+            key = posixpath.normpath(posixpath.join(posixpath.dirname(clip.source_key), normalise_nfc(file)))
+            yield replace(clip, path=f"{folder}/{file}", source_key=key, t0_s=0.0, t1_s=None)
+
+
+def _iter_hidden_clip(clip: Clip, real_folder: str) -> Iterator[Clip]:
+    """Yield a local clip under the hidden folder to which its own folder is a link, if that lies within the footage."""
+    if "/." in real_folder and (path := normalise_nfc(clip.path)).endswith(f"/{clip.source_key}"):
+        real_root = os.path.realpath(path.removesuffix(clip.source_key))
+        real_path = f"{real_folder}/{posixpath.basename(clip.path)}"
+        key = normalise_nfc(real_path.removeprefix(f"{real_root}/"))
+        if real_path.startswith(f"{real_root}/") and is_hidden(key) and key != clip.source_key:
+            yield replace(clip, path=real_path, source_key=key)
+
+
+def _iter_unpacked_clip(clip: Clip) -> Iterator[Clip]:
+    """Yield a member of an archive under the name that it has if the archive is unpacked into its own parent folder."""
+    if archive_and_member := split_member_path(clip.path):
+        archive, member = archive_and_member
+        name = clip.path.removeprefix(f"{find_archive_root(get_listing_cache(), archive)}/")
+        listed_name = normalise_nfc(f"{get_archive_stem(posixpath.basename(archive))}/{name}")
+        key = clip.source_key.removesuffix(listed_name) + normalise_nfc(member)
+        if clip.source_key.endswith(listed_name) and key != clip.source_key:
+            yield replace(clip, path=unpack_path(clip.path), source_key=key)

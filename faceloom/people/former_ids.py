@@ -1,0 +1,112 @@
+"""Keep people recognisable whose ids come from an earlier release, which clustered faces less strictly.
+
+A *lane* is one face tracked through one shot. When such a dataset grows or is reused, lanes may leave the id under
+which the user knows them. The metadata of ``people.parquet`` then lists them under that *former id*, so that a takedown
+of it still removes them, and so that they keep its name. A person whom a reviewer has dropped or named is not split.
+"""
+
+from collections import defaultdict
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.arrow.changed_columns import with_columns
+from faceloom.curation.stored_settings import has_former_algorithms
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.decisions import list_active_decisions, read_decisions
+from faceloom.shards.decisions.places import FaceSpanIndex
+from faceloom.shards.decisions.verdicts import people_of
+from faceloom.shards.side_tables.people import get_former_lanes, with_former_lanes
+from faceloom.shards.side_tables.reviewed_people import SPLIT_OFF_COLUMN, revert_review
+
+FORMER_IDS_COLUMN = "former_ids"
+"""The column of the inherited rows that has the result of :func:`list_ids_to_remember`."""
+_ID_LISTS = pa.list_(pa.string())
+_MAX_NAMED_IDS = 10
+
+
+def has_former_ids(root: Path, people: pa.Table) -> bool:
+    """Return whether the ids in the table ``people`` of a dataset may go back to an earlier release."""
+    return bool(len(people)) and (
+        get_former_lanes(people) is not None or has_former_algorithms(DatasetRecord.load(root).config)
+    )
+
+
+def list_ids_to_remember(people: pa.Table, *, has_former: bool) -> pa.Array:
+    """Return each lane's former ids followed by its present one, or nulls if the table has no ids to remember.
+
+    Args:
+        has_former: The result of :func:`has_former_ids`.
+    """
+    if not has_former:
+        return pa.nulls(len(people), _ID_LISTS)
+    former_ids = defaultdict(list)
+    for former_id, lane_ids in (get_former_lanes(people) or {}).items():
+        for lane_id in lane_ids:
+            former_ids[lane_id].append(former_id)
+    lanes = zip(people["lane_id"].to_pylist(), revert_review(people)["person"].to_pylist(), strict=True)
+    return pa.array([[*former_ids.get(lane_id, ()), person] for lane_id, person in lanes], _ID_LISTS)
+
+
+def mask_dropped_people(root: Path, people: pa.Table) -> pa.ChunkedArray:
+    """Return a mask of the lanes of the people whom a reviewer has dropped.
+
+    A drop names only a few lanes, so after a split it would apply to just one of the parts.
+    """
+    drops = [
+        decision
+        for decision in list_active_decisions(read_decisions(root))
+        if (decision.action, decision.of) == ("drop", "person")
+    ]
+    index = FaceSpanIndex(people)
+    dropped_ids = [person for drop in drops for person in people_of(drop, index, people)]
+    return pc.is_in(people["person"], pa.array(dropped_ids, pa.string()))
+
+
+def remember_former_ids(people: pa.Table, earlier: pa.Table) -> pa.Table:
+    """Return a newly clustered table with the lanes that have left an id in its metadata, and with their names restored.
+
+    Args:
+        earlier: The rows from which the ids were inherited, with :data:`FORMER_IDS_COLUMN`.
+    """
+    if earlier[FORMER_IDS_COLUMN].null_count == len(earlier):
+        return people
+
+    # A lane that a reviewer has split off is known to show somebody else.
+    earlier = earlier.filter(pc.invert(earlier[SPLIT_OFF_COLUMN]))
+    id_lists = earlier[FORMER_IDS_COLUMN].take(pc.index_in(people["lane_id"], earlier["lane_id"])).combine_chunks()
+    moves = people.select(["lane_id", "person"]).take(pc.list_parent_indices(id_lists))
+    moves = moves.append_column("former", pc.list_flatten(id_lists)).filter(pc.field("former") != pc.field("person"))
+    lanes_by_id: defaultdict[str, set[str]] = defaultdict(set)
+    for move in moves.to_pylist():
+        lanes_by_id[move["former"]].add(move["lane_id"])
+
+    # Somebody without a name of their own gets that of the id which their lanes have left.
+    moves = moves.append_column("name", people["person_name"].take(pc.index_in(moves["former"], people["person"])))
+    moves = moves.filter(moves["name"].is_valid())
+    former_names = moves["name"].take(pc.index_in(people["person"], moves["person"]))
+    named_people = with_columns(people, person_name=pc.coalesce(people["person_name"], former_names))
+    return with_former_lanes(named_people.replace_schema_metadata(people.schema.metadata), lanes_by_id)
+
+
+def describe_changed_ids(people: pa.Table, previous: pa.Table) -> str | None:
+    """Return a note on the ids that have lost lanes since the table ``previous``, or None if there are none."""
+    known_lanes = get_former_lanes(previous) or {}
+    changes = {
+        former_id: lane_ids
+        for former_id, lane_ids in (get_former_lanes(people) or {}).items()
+        if not set(lane_ids) <= set(known_lanes.get(former_id, ()))
+    }
+    if not changes:
+        return None
+    descriptions = []
+    for former_id in sorted(changes)[:_MAX_NAMED_IDS]:
+        has_left = pc.is_in(people["lane_id"], pa.array(changes[former_id], pa.string()))
+        present_ids = people["person"].filter(pc.or_(has_left, pc.equal(people["person"], former_id))).unique()
+        descriptions.append(f"{former_id} is now {' + '.join(sorted(present_ids.to_pylist()))}")
+    total_text = f", … {len(changes):,} in all" if len(changes) > _MAX_NAMED_IDS else ""
+    return (
+        f"the ids of some people have changed: {', '.join(descriptions)}{total_text}; a takedown of a former id still "
+        "removes everything that it stood for"
+    )

@@ -1,0 +1,107 @@
+"""Footage that an earlier release listed under another name is neither curated again nor let back in after a takedown."""
+
+import pytest
+
+from faceloom.curation.additions import additions
+from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
+from faceloom.ingest.corpora.table import FOLDER
+from faceloom.ingest.run import ingest
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.side_tables.receipts import Receipt, key_of, write_receipt
+from tests.builder.test_sources import ABC, studio, video  # noqa: F401
+from tests.curation.manifest.test_shapes import PLAYLIST, write
+from tests.ingest.test_published import pack_in
+
+# Each case has files, the keys and paths under which an earlier release listed them, and today's key.
+CASES = {
+    "garbled": (
+        lambda: {"p.zip": pack_in("cp932", {"p/会議.mp4": video("z")})},
+        {"p/ë∩ïc.mp4": "p.zip!/p/ë∩ïc.mp4"},
+        "p/会議.mp4",
+    ),
+    "garbled top folder": (
+        lambda: {"表情.zip": pack_in("cp932", {"表情/ソロ.mp4": video("z")})},
+        {"表情/ò/Åε/â/âì.mp4": "表情.zip!/ò/Åε/â/âì.mp4"},
+        "表情/ソロ.mp4",
+    ),
+    "segments": (
+        lambda: {"h/t.m3u8": PLAYLIST, "h/0.ts": video("0"), "h/1.ts": video("1")},
+        {"h/0.ts": "h/0.ts", "h/1.ts": "h/1.ts"},
+        "h/t.m3u8",
+    ),
+    "hidden": (lambda: {".old/z.mp4": video("z")}, {".old/z.mp4": ".old/z.mp4"}, None),
+}
+
+
+@pytest.fixture(autouse=True)
+def _own_indexes(tmp_path, monkeypatch):
+    monkeypatch.setenv("TMPDIR", str(tmp_path))
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+
+
+def begin(studio, paths_by_key):  # noqa: F811
+    """Build from the listing of an earlier release."""
+    paths_by_key = {key: key for key in ABC} | paths_by_key
+    clips = [Clip("talks", key, f"{studio.footage}/{path}") for key, path in paths_by_key.items()]
+    write_manifest(clips, manifest := studio.footage.with_name("old.parquet"))
+    assert studio.build(manifest) == [*paths_by_key]
+
+
+def add_receipt(dataset, *keys):
+    """The oldest receipts have names, but neither paths nor checksums."""
+    fields = {"when": "2026-01-01T00:00:00Z", "reason": "", "request": "0" * 16, "clips": 1, "samples": 1, "files": ()}
+    write_receipt(dataset, Receipt(keys=keys, **fields))
+
+
+def list_new_to_curate(studio):  # noqa: F811
+    ingest(FOLDER, studio.footage, manifest := studio.footage.with_name("new.parquet"))
+    added = additions(open_manifest(manifest), None, studio.dataset, DatasetRecord.load(studio.dataset).manifest)
+    return [clip.source_key for clip in added.new()]
+
+
+@pytest.mark.parametrize("has_checksums", [True, False])
+@pytest.mark.parametrize("case", CASES)
+def test_curated_footage_stays_and_is_not_curated_again(studio, case, has_checksums):  # noqa: F811
+    files, former, _ = CASES[case]
+    write(studio.footage, files())
+    studio.checksums = has_checksums
+    begin(studio, former)
+    studio.put("d.mp4", "d")
+    assert list_new_to_curate(studio) == ["d.mp4"]
+    assert (studio.build(), studio.build()) == (["d.mp4"], [])
+    assert studio.rows() == sorted([*ABC, "d.mp4", *former])
+    assert "missing" not in studio.output.getvalue()
+
+
+@pytest.mark.parametrize("kind", ["source", "closed", "clip"])
+@pytest.mark.parametrize("case", [case for case in CASES if CASES[case][2]])
+def test_a_receipt_blocks_its_footage_under_todays_name(studio, tmp_path, case, kind):  # noqa: F811
+    files, former, key = CASES[case]
+    begin(studio, {})
+    write(studio.footage, files())
+    assert list_new_to_curate(studio) == [key]
+    former_key = [*former][-1]
+    name = Clip("talks", former_key, "/any").clip_id if kind == "clip" else f"talks/{former_key}"
+    add_receipt(studio.dataset, key_of(kind, name))
+    assert list_new_to_curate(studio) == studio.build() == []
+    assert studio.build(out=tmp_path / "second", reuse=[studio.out]) == ABC
+
+
+@pytest.mark.parametrize("has_checksums", [True, False])
+def test_a_video_that_lost_one_face_is_not_analysed_again(studio, tmp_path, has_checksums):  # noqa: F811
+    """Another analysis may number its faces differently, so it could not tell which one to leave out."""
+    files, former, _ = CASES["garbled"]
+    write(studio.footage, files())
+    studio.checksums = has_checksums
+    begin(studio, former)
+    add_receipt(studio.dataset, *(key_of("closed", f"talks/{key}") for key in former))
+    assert (studio.build(), studio.rows()) == ([], [*ABC, *former])
+    assert studio.build(out=tmp_path / "second", reuse=[studio.out]) == ABC
+
+
+def test_a_receipt_blocks_a_link_to_a_hidden_folder_and_the_archive_of_an_unpacked_file(studio):  # noqa: F811
+    begin(studio, {})
+    write(studio.footage, {".old/y.mp4": video("y"), "p.zip": {"z.mp4": video("z"), "other.mp4": video("o")}})
+    (studio.footage / "shown").symlink_to(".old")
+    add_receipt(studio.dataset, key_of("source", "talks/.old/y.mp4"), key_of("source", "talks/z.mp4"))
+    assert studio.build() == ["p/other.mp4"]

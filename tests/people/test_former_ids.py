@@ -1,0 +1,119 @@
+"""An id that an earlier release gave to a person keeps its meaning when today's clustering splits it."""
+
+import pyarrow as pa
+import pytest
+
+from faceloom.arrow.changed_columns import with_columns
+from faceloom.people.run import find_people
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.decisions import append_decisions, read_decisions
+from faceloom.shards.side_tables.people import get_former_lanes, read_people, write_people
+from faceloom.takedown.findings import Request
+from faceloom.takedown.takedown import find
+from tests.people.test_people import at, found, people, rows_of
+from tests.shards.embedded import Seen, video
+from tests.shards.reviewers import Reviewer
+
+OLD_ID = "pbbbbbb"
+LANES = {"a 0 0", "b 0 0", "c 0 0"}
+NEW = video("new", Seen(at(9)))
+
+
+def videos(distance, person_id=None):
+    return (
+        video("a", Seen(at(0)), person_id=person_id),
+        video("b", Seen(at(0.01))),
+        video("c", Seen(at(distance))),
+        video("stranger", Seen(at(5))),
+    )
+
+
+@pytest.fixture(params=["grow", "reuse"])
+def project(request, tmp_path):
+    return Project(tmp_path, request.param)
+
+
+class Project:
+    """An older dataset in which a, b and c are one person. Today, c is somebody else."""
+
+    def __init__(self, folder, way):
+        self.old, self.way = folder / "old", way
+        self.new = self.old if way == "grow" else folder / "new"
+
+    def begin(self, person_id=None):
+        # A growing dataset keeps an unsure match, so there only a larger distance splits.
+        self.videos = videos(0.6 if self.way == "grow" else 0.44, person_id)
+        found(self.old, *self.videos, is_former=True)
+        table = read_people(self.old)
+        first, _, _, stranger = table.to_pylist()
+        table = with_columns(
+            table,
+            person=[OLD_ID] * 3 + [stranger["person"]],
+            person_name=pa.array([first["person_name"]] * 3 + [None], pa.string()),
+            may_be=pa.array([[]] * 4, pa.list_(pa.string())),
+        )
+        write_people(self.old, table, DatasetRecord.load(self.old).checksum)
+        return Reviewer(self.old)
+
+    def go_on(self):
+        if self.way == "grow":
+            return found(self.old, *self.videos, NEW, is_former=True)
+        found(self.new, *self.videos, NEW, reused=self.old)
+        if decisions := read_decisions(self.old):
+            append_decisions(self.new, decisions)
+            find_people(self.new)
+        return rows_of(self.new)
+
+
+def removed_by(root, who):
+    (plan,) = find([root], Request(persons=(who,))).found
+    return set(plan.rows["source_key"].to_pylist())
+
+
+def test_a_split_is_printed_and_a_takedown_removes_all_parts(project, caplog, tmp_path):
+    project.begin()
+    rows = project.go_on()
+    assert ["a 0 0", "b 0 0"] in people(rows)
+    assert rows["a 0 0"]["person"] == OLD_ID
+    assert f"{OLD_ID} is now" in caplog.text
+    assert rows["c 0 0"]["person"] in caplog.text
+    assert removed_by(project.new, OLD_ID) == {"a", "b", "c"}
+    assert removed_by(project.new, rows["c 0 0"]["person"]) == {"c"}
+
+    # The former id outlasts further growth, and a further --reuse.
+    caplog.clear()
+    found(project.new, *project.videos, NEW, video("more", Seen(at(13))), is_former=project.way == "grow")
+    assert not caplog.text
+    found(tmp_path / "third", *project.videos, reused=project.new)
+    assert removed_by(project.new, OLD_ID) == removed_by(tmp_path / "third", OLD_ID) == {"a", "b", "c"}
+
+
+def test_nothing_remains_of_a_removed_lane(project):
+    project.begin()
+    project.go_on()
+    write_people(project.new, read_people(project.new).slice(0, 2))
+    assert get_former_lanes(read_people(project.new)) == {}
+
+
+def test_a_listed_name_carries_over(project):
+    project.begin("anna")
+    rows = project.go_on()
+    assert {lane for lane, row in rows.items() if row["person_name"] == "set/anna"} == LANES
+    assert removed_by(project.new, "anna") == {"a", "b", "c"}
+
+
+def test_a_reviewers_name_carries_over(project):
+    project.begin().name("a 0 0", "Anna")
+    assert {lane for lane, row in project.go_on().items() if row["person_name"] == "Anna"} == LANES
+
+
+def test_a_drop_carries_over(project):
+    project.begin().drop("a 0 0")
+    project.go_on()
+    assert Reviewer(project.new).dropped() == LANES
+
+
+def test_a_new_dataset_has_no_former_ids(tmp_path):
+    found(tmp_path / "first", *videos(0.44))
+    found(tmp_path / "second", *videos(0.44), NEW, reused=tmp_path / "first")
+    assert get_former_lanes(read_people(tmp_path / "second")) is None
