@@ -2,6 +2,7 @@
 
 import os
 from pathlib import Path
+from types import SimpleNamespace
 
 import fsspec
 import pytest
@@ -100,6 +101,6 @@ def test_a_file_that_changes_meanwhile_gets_no_verdict(tmp_path, monkeypatch, de
             return Draft({}, {})
 
     monkeypatch.setattr(workers, "ClipPipeline", Pipeline)
-    monkeypatch.setattr(workers.LastSourceCache, "probe", lambda *_, **__: None)
+    monkeypatch.setattr(workers.LastSourceCache, "probe", lambda *_, **__: SimpleNamespace(photo=None))
 
     assert [(row.get("error"), row["file_checksum"]) for row in decide(Clip("set", "a", str(file)))] == rows

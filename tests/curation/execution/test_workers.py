@@ -66,7 +66,7 @@ def decide(monkeypatch: pytest.MonkeyPatch) -> Callable[..., FaceWork]:
                 return Draft({}, {"clip_id": chosen.clip.clip_id})
 
         monkeypatch.setattr(workers, "ClipPipeline", Pipeline)
-        monkeypatch.setattr(workers.LastSourceCache, "probe", lambda *_, **__: None)
+        monkeypatch.setattr(workers.LastSourceCache, "probe", lambda *_, **__: SimpleNamespace(photo=None))
         monkeypatch.setattr(workers.LocalSource, "read_checksum", lambda *_: "1:00000000")
         made = object.__new__(FaceWork)
         made._config = CurationConfig.model_validate({"window": {"most": most}})

@@ -7,6 +7,7 @@ import pytest
 
 from faceloom import config as configs
 from faceloom.curation.analysis import combs
+from faceloom.curation.analysis.first_look import FacelessSpanFinder
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
@@ -26,7 +27,7 @@ SETTINGS = [
 
 @pytest.fixture
 def decoded(monkeypatch):
-    """Gets an item for each packet that is decoded, except in H.264."""
+    """Gets an item for each packet that is decoded, except in H.264, and except the few of the first look for faces."""
     packets, decode = [], containers.ResizeSafeDecoder.__call__
 
     def count(self, packet):
@@ -34,6 +35,7 @@ def decoded(monkeypatch):
         return decode(self, packet)
 
     monkeypatch.setattr(containers.ResizeSafeDecoder, "__call__", count)
+    monkeypatch.setattr(FacelessSpanFinder, "find_spans", lambda _: [])
     return packets
 
 

@@ -7,6 +7,7 @@ import pytest
 
 from faceloom import config as configs
 from faceloom.audit.prediction.block import _reselect_clip
+from faceloom.curation.analysis.first_look import FacelessSpanFinder
 from faceloom.curation.analysis.parts import split_into_segments
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.store.tables import PARTS
@@ -42,7 +43,9 @@ def decide_uninspected(clip, tools):
 def decide(tools):
     def decide(clip, config=CONFIG, earlier=None):
         pipeline = ClipPipeline(clip, tools, config, StepClock(), AnalysisStore(clip.clip_id, "bytes", earlier))
-        return pipeline.select_windows(video.probe(clip.path, salvage=True)), pipeline.get_analysis_tables()
+        selection = pipeline.select_windows(video.probe(clip.path, salvage=True))
+        # Faceless spans are sought only while no damage is known, so a second build does not store them.
+        return selection, {name: rows for name, rows in pipeline.get_analysis_tables().items() if name != "skipped"}
 
     return decide
 
@@ -70,6 +73,7 @@ def test_a_whole_file_is_decoded_once_and_judged_as_without_the_search(decide, t
         containers.ResizeSafeDecoder, "__call__", lambda *given: sizes.append(given[1].size) or decode(*given)
     )
     monkeypatch.delattr(video, "decode_chosen")
+    monkeypatch.setattr(FacelessSpanFinder, "find_spans", lambda _: [])  # It decodes a few frames of its own.
     selection, analysis = decide(clip)
     assert selection.stretches == before.stretches == decide(clip, earlier=analysis)[0].stretches
     assert sum(map(bool, sizes)) == FRAMES
