@@ -10,10 +10,13 @@ The camera sits at the origin and looks along -z, with a vertical field of view 
 cameras differ, so distances are nominal. Rely on angles and on the aligned shapes instead.
 """
 
+import json
 import struct
 import zipfile
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -161,6 +164,16 @@ def read_geometry(task_file: AnyPath) -> CanonicalFace:
         return _parse_metadata(metadata)
     except (zipfile.BadZipFile, LookupError, ValueError, TypeError, struct.error) as error:
         raise ValueError(f"{task_file} contains no readable face geometry ({error})") from error
+
+
+@cache
+def load_packaged_face() -> CanonicalFace:
+    """Load the copy of the canonical face that ships with Faceloom, for code that must work without the model bundle."""
+    face = json.loads(Path(__file__).with_name("canonical_face.json").read_bytes())
+
+    # The file has the shortest decimals that identify the bundle's float32 values.
+    vertices, weights = (np.array(face[name], np.float32).astype(np.float64) for name in ("vertices", "weights"))
+    return CanonicalFace(vertices, np.array(face["basis"], np.int64), weights)
 
 
 def _place_on_near_plane(points: Floats, width: int, height: int) -> NDArray[np.float64]:

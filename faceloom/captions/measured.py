@@ -12,6 +12,7 @@ import numpy as np
 from faceloom.captions.claims import classify_framing, find_head_move, is_smile, smooth_by_median
 from faceloom.landmarks.angles import Floats, head_pose_deg
 from faceloom.landmarks.record import dequantise
+from faceloom.landmarks.stored import read_pose
 from faceloom.landmarks.topology import BLINK_BLENDSHAPES, CHIN, INNER_LIP_MIDDLES, OUTER_EYE_CORNERS, SMILE_BLENDSHAPES
 
 FIELDS = ("meta.json", "landmarks.u16.npy", "blendshapes.npy", "pose.npy")
@@ -54,14 +55,14 @@ class FaceMotion(NamedTuple):
     @classmethod
     def from_fields(cls, field: Callable[[str], Any]) -> "FaceMotion":
         """Read the face of a sample, without the frames that pad it. ``field`` returns a decoded field by name."""
-        meta = field("meta.json")
+        fields = {name: field(name) for name in FIELDS}
+        meta = fields["meta.json"]
         num_valid_frames = int(meta["n_valid"])
-        blendshapes, pose = (
-            np.asarray(field(name)[:num_valid_frames], np.float64) for name in ("blendshapes.npy", "pose.npy")
-        )
+        blendshapes = np.asarray(fields["blendshapes.npy"][:num_valid_frames], np.float64)
+        pose = np.asarray(read_pose(fields)[:num_valid_frames], np.float64)
 
         # The landmarks are stored as 16-bit codes for fractions of the source frame's width and height.
-        points = dequantise(field("landmarks.u16.npy")[:num_valid_frames])[..., :2] * meta["source_wh"]
+        points = dequantise(fields["landmarks.u16.npy"][:num_valid_frames])[..., :2] * meta["source_wh"]
         return cls(points, blendshapes, pose, float(meta["fps"]))
 
     def first(self, frames: int) -> "FaceMotion":

@@ -214,8 +214,8 @@ class Dataset:
         - ``audio``: float32 ``[N]``, mono, as long as the video;
         - ``control``: the drawn landmarks, uint8 RGB ``[T, H, W, 3]``;
         - ``face_mask`` and ``lip_mask``: uint8 ``[T, H, W]``, 255 inside;
-        - any other stored field, such as ``reference``, ``pose`` or ``flow``, decoded if it is named without its
-          extension;
+        - ``pose``: float32 ``[T, 4, 4]``, as the camera sees the head, whichever version made the sample;
+        - any other stored field, such as ``reference`` or ``flow``, decoded if it is named without its extension;
         - an array of your own :class:`Layer`, such as ``speech.features``. Samples without it are excluded;
         - any text or number column of :meth:`samples`, such as ``prompt``. Null becomes ``""`` or NaN. An export offers
           the keys of its ``meta.json`` instead.

@@ -8,6 +8,8 @@ for another trainer) has them only if they were stored.
 The two are told apart by their landmarks. A dataset stores them quantised, and normalised to the frame of the original
 footage, so they must be mapped into the sample's crop. An export stores float32 landmarks, which are returned as they
 are.
+
+The decoded ``pose`` has one convention for all samples. Those of older versions are fitted again from their landmarks.
 """
 
 import difflib
@@ -21,6 +23,7 @@ import torch
 
 from faceloom.errors import UserError
 from faceloom.landmarks.record import dequantise, to_crop
+from faceloom.landmarks.stored import read_pose
 from faceloom.reading.collating import DecodedClip, MetaDict
 from faceloom.reading.packages import explain_missing_package
 from faceloom.shards.index import DamageError
@@ -31,6 +34,8 @@ META_FIELD = "meta.json"
 _VIDEO_FIELD = "video.mp4"
 _QUANTISED_LANDMARKS_FIELD = "landmarks.u16.npy"
 """The field in which a dataset stores its landmarks, as uint16."""
+_POSE_INPUTS = (META_FIELD, _QUANTISED_LANDMARKS_FIELD, "landmarks.npy")
+"""The further stored fields that decoding ``pose`` needs. A sample has one of the two kinds of landmarks."""
 _DRAWN_FIELDS = {"control": "landmarks", "face_mask": "face-mask", "lip_mask": "lip-mask"}
 """Maps each field that is drawn from landmarks to the value of ``--control`` that adds it to an export."""
 _MEDIA_EXTENSIONS = (".mp4", ".jpg")
@@ -108,9 +113,10 @@ class SampleDecoder:
         self.is_needed = bool(decoded_sources)
 
         # Decoding quantised landmarks also needs `meta.json`, which holds the crop.
-        self.stored = list(
-            dict.fromkeys([*self._sources.values(), *[META_FIELD] * (_QUANTISED_LANDMARKS_FIELD in decoded_sources)])
-        )
+        further_inputs = [META_FIELD] if _QUANTISED_LANDMARKS_FIELD in decoded_sources else []
+        if "pose.npy" in decoded_sources:
+            further_inputs += [name for name in _POSE_INPUTS if name in stored]
+        self.stored = list(dict.fromkeys([*self._sources.values(), *further_inputs]))
         """The stored fields that must be read for each sample."""
         if any(source.endswith(_MEDIA_EXTENSIONS) for source in decoded_sources):
             with explain_missing_package("decoding"):
@@ -153,6 +159,8 @@ class SampleDecoder:
         if source == _QUANTISED_LANDMARKS_FIELD:
             points = _landmarks_to_pixels(np.asarray(value), sample[META_FIELD])
             return _draw_from_landmarks(field, points) if field in _DRAWN_FIELDS else points
+        if field == "pose" and META_FIELD in sample:
+            return read_pose(sample)
         if field == "blendshapes":  # A dataset stores them as float16.
             return np.asarray(value).astype(np.float32)
         return value.decode() if source.endswith(".txt") else value

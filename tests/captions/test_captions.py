@@ -54,7 +54,7 @@ def face(*, lips_hz=0.0, turn_deg=(0, 0, 0), blendshapes=(), height=0.4):
         "landmarks.u16.npy": quantise(points),
         "pose.npy": pose,
         "blendshapes.npy": values,
-        "meta.json": meta | {"fps": 12.0, "n_valid": FRAMES},
+        "meta.json": meta | {"fps": 12.0, "n_valid": FRAMES, "pose_convention": "as_seen"},
     }
 
 

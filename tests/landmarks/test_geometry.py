@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from scipy.spatial.transform import Rotation
 
-from faceloom.landmarks.geometry import metric_landmarks, read_geometry, reproject
+from faceloom.landmarks.geometry import load_packaged_face, metric_landmarks, read_geometry, reproject
 from faceloom.landmarks.record import dequantise, from_region, quantise
 from tests.landmarks.conftest import Detections, Landmarker
 from tests.landmarks.synthetic import CANONICAL, HEAD, photograph
@@ -90,6 +90,11 @@ def test_the_canonical_face_has_the_size_of_a_face(task_file: Path):
     canonical = read_geometry(task_file)
     np.testing.assert_allclose(np.ptp(canonical.vertices, axis=0), [15.5, 17.7, 10.0], atol=0.1)
     assert canonical.basis.shape == canonical.weights.shape == (33,)
+
+
+def test_the_packaged_face_equals_the_models(task_file: Path):
+    for name, values in vars(read_geometry(task_file)).items():
+        np.testing.assert_array_equal(getattr(load_packaged_face(), name), values, strict=True)
 
 
 def length_delimited(number: int, payload: bytes) -> bytes:

@@ -73,17 +73,20 @@ def test_every_reader_of_a_mix_gives_different_videos_different_keys(months, tmp
     mix = faceloom.open(months)
     ids = mix.samples("clip_id")[0].to_pylist()
     keys = [*ids[:2], f"{ids[0]}@1", f"{ids[1]}@1", ids[4]]
-    assert [sample["__key__"] for sample in mix.torch("pose")] == keys
+    assert [sample["__key__"] for sample in mix.torch("blendshapes")] == keys
     assert [sample["__key__"] for sample in mix.webdataset([])] == keys
     assert [mix[row]["__key__"] for row in range(5)] == keys
     assert mix[keys[2]]["__dataset__"] == 1
-    for field in ("pose", "pose.npy"):
+    for field in ("blendshapes", "blendshapes.npy"):
         with mix.loader([field], 1, prefetch_mib=0) as loader:
             assert sorted(batch["__key__"][0] for batch in islice(loader, 5)) == sorted(keys)
 
     # The same file in another build is the same sample.
     again = built(tmp_path / "again", make_video("1.mp4", ANN, "1:a"))
-    assert [sample["__key__"] for sample in faceloom.open([months[0], again]).torch("pose")] == [*ids[:2], ids[0]]
+    assert [sample["__key__"] for sample in faceloom.open([months[0], again]).torch("blendshapes")] == [
+        *ids[:2],
+        ids[0],
+    ]
 
 
 def test_a_mix_refuses_face_tokens_of_two_models_with_one_name(tmp_path, monkeypatch):
@@ -98,7 +101,7 @@ def test_a_mix_refuses_face_tokens_of_two_models_with_one_name(tmp_path, monkeyp
     for read in (mix.torch, mix.webdataset, lambda fields: mix.loader(fields, 1)):
         with pytest.raises(UserError, match="encoder is aaaaaaaaaaaa in the first, and bbbbbbbbbbbb in the second"):
             read(["face_tokens.npy"])
-    assert len(mix.torch("pose")) == 2
+    assert len(mix.torch("blendshapes")) == 2
 
     # Tokens that were added later take the place of the dataset's own.
     root = roots["other"]

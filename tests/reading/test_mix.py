@@ -129,7 +129,7 @@ def test_a_video_in_both_comes_once_after_the_search_for_copies(tmp_path, worse)
     assert len(mix) == 3
     relate(roots)
     wanted = [CAMERA[0][0].clip.clip_id, OTHER[0][0].clip.clip_id]
-    assert ids(mix) == keys(mix.torch("pose")) == keys(mix.webdataset([])) == wanted
+    assert ids(mix) == keys(mix.torch("blendshapes")) == keys(mix.webdataset([])) == wanted
     assert ids(mix, where="source_key <> 'camera.mp4'") == wanted[1:]
     assert "another dataset" in mix.samples("left_out", scope="stored")[0][1].as_py()
     relate([namesake := built(tmp_path / "c", with_checksum(CAMERA, "2:2"))])

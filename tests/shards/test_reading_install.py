@@ -52,6 +52,7 @@ assert "1 dropped in review" in talks._repr_html_()
 with talks.loader(["meta.json"], 1) as loader:
     assert next(loader)["meta.json"][0]["caption"] == "a man in a car"
 assert talks.torch(["landmarks"])[0]["landmarks"].shape == (49, 478, 3)
+assert talks.torch(["pose"])[0]["pose"].shape == (49, 4, 4)
 calls = {"av": talks.torch, "duckdb": lambda: talks.samples(where="true"), "webdataset": talks.webdataset}
 for package, call in calls.items():
     try:

@@ -14,6 +14,7 @@ import pyarrow as pa
 
 from faceloom.captions.measured import FaceMotion
 from faceloom.curation.analysis.store.cache import read_cell
+from faceloom.landmarks.stored import has_pose_as_seen, refit_rotations
 from faceloom.shards.side_tables.analysis import AnalysisError, BlockAnalysis, ClipTables
 
 _TIME_TOLERANCE_S = 0.001
@@ -57,6 +58,8 @@ def find_motion(fields: Mapping[str, Any], seconds: float, fetch_analysis: Calla
             points = track["points"][is_in_span][..., :2]
             if np.abs(points[0] - first_points_px / source_size).mean() < _MAX_LANDMARK_OFFSET:
                 blendshapes, pose = (track[name][is_in_span].astype(np.float64) for name in ("blendshapes", "pose"))
+                if not has_pose_as_seen(meta):
+                    pose = refit_rotations(pose, track["points"][is_in_span], meta["source_wh"]).astype(np.float64)
                 return FaceMotion(points * source_size, blendshapes, pose, sample_motion.fps)
     return sample_motion
 

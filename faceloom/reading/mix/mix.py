@@ -22,7 +22,6 @@ from faceloom.reading.dataset import Dataset, NothingFound
 from faceloom.reading.export import ExportDataset
 from faceloom.reading.mix.copies import find_cross_dataset_copies
 from faceloom.reading.mix.keys import DATASET_INDEX_KEY, DATASET_STATES_KEY, ID_COLUMNS, MixKeys, parse_key
-from faceloom.reading.mix.poses import warn_of_mixed_poses
 from faceloom.reading.mix.selection import MixedSelection
 from faceloom.reading.notebook import NotebookSample, render_html_table
 from faceloom.reading.packages import explain_missing_package
@@ -166,7 +165,6 @@ class DatasetMix(Dataset):
                 "webdataset() yields each sample once, and does not support weights; use loader(), or torch() with "
                 "its sampler"
             )
-        warn_of_mixed_poses(self.datasets, fields)
         selections = self._map_datasets(lambda dataset: dataset.select_samples(fields, where, scope))
         return MixedSelection(
             {index: selection for index, selection in enumerate(selections) if selection is not None}, self._read_keys()
@@ -188,8 +186,6 @@ class DatasetMix(Dataset):
         """
         with explain_missing_package("torch()"):
             from faceloom.reading.mix.clips import MixedClipDataset
-
-        warn_of_mixed_poses(self.datasets, fields)
 
         def open_clips(dataset: Dataset, dataset_state: Mapping[str, Any] | None = None) -> "ClipDataset":
             return dataset.open_clips(fields, where, scope, audio_rate, cache, dataset_state)
