@@ -112,8 +112,7 @@ def choose_samples(
 
         # Estimate the number of samples to take, as the budget over a sample's mean cost.
         num_expected = max(1, int(total_limit.left[0]) * len(candidate_traits) // int(total_limit.cost.sum()))
-        # In a dataset that does not measure the strength of expressions, activity replaces that category. The same
-        # options thus choose the same samples as in versions without that measurement.
+        # If some samples lack the strength of their expression, activity replaces that category, as all have it.
         skipped_category = "expression" if "activity" in candidate_traits.categories else None
 
         # Tracks count as one more category, which spreads the choice over shots.

@@ -90,6 +90,7 @@ class RunningComposition:
         self._scratch = scratch
         self.measures, self._notes = find_language_measures(root, record)
         self._categories: list[str] = []
+        self._lacks_strength = False
         self._samples = 0
         self._seconds = 0.0
 
@@ -108,7 +109,8 @@ class RunningComposition:
         self._scratch.append("samples", pa.table({**people, "seconds": samples.seconds}))
         for name, category in samples.categories.items():
             self._scratch.append(f"by_{name}", sum_by_category(category, {"seconds": samples.seconds}))
-        self._categories = [*samples.categories]
+        self._lacks_strength |= samples.lacks_strength
+        self._categories = [name for name in samples.categories if name != "activity" or self._lacks_strength]
         self._samples += len(samples.seconds)
         self._seconds += float(samples.seconds.sum())
         return samples

@@ -112,7 +112,7 @@ class SampleTraits:
     Attributes:
         seconds: The duration.
         categories: The columns ``person``, ``source``, ``pose``, ``expression``, ``framing`` and ``language``. If the
-            dataset does not measure the strength of expressions, there is also ``activity``, which says how much they
+            strength of some sample's expression is unknown, there is also ``activity``, which says how much expressions
             change. Samples that may show one person have the same ``person``.
         known: The grounds on which the person was assigned, such as :data:`PERSON_NAMED`.
         track: Identifies one person in one shot, or in one clip if shots were not told apart.
@@ -162,6 +162,8 @@ class LedgerSamples:
         source: The source as ``DATASET/SOURCE_KEY``. An identical file counts as the earlier one.
         name: The person's name as ``DATASET/NAME``, or else that of a person whom the sample may show, or null.
         named: Whether ``name`` is stated for the sample itself, and not only as a possibility.
+        lacks_strength: Whether any of the rows has no ``expression_strength``. Only then is ``activity`` a category of
+            the dataset.
     """
 
     rows: pa.Table
@@ -171,6 +173,7 @@ class LedgerSamples:
     track: pa.ChunkedArray
     name: pa.ChunkedArray
     named: pa.ChunkedArray
+    lacks_strength: bool
 
 
 def read_traits(root: Path, record: DatasetRecord) -> SampleTraits:
@@ -216,10 +219,13 @@ def compute_traits(root: Path, record: DatasetRecord, fragments: Iterable[pa.Tab
     )
     samples = extract_ledger_samples(fragments, receipts.kept_out(root), record.config, languages)
     person, known, notes = _assign_people(root, samples)
+    categories = {"person": CategoricalColumn.from_values(person), **samples.categories}
+    if not samples.lacks_strength:
+        del categories["activity"]
     return SampleTraits(
         clip_id=samples.rows["clip_id"].combine_chunks(),
         seconds=samples.seconds,
-        categories={"person": CategoricalColumn.from_values(person), **samples.categories},
+        categories=categories,
         known=known,
         track=CategoricalColumn.from_values(samples.track),
         clear_px=np.asarray(samples.rows["picture_clear_px"].to_numpy(), np.float64),
@@ -258,11 +264,7 @@ def extract_ledger_samples(
             "source": CategoricalColumn.from_values(source),
             "pose": _classify_pose(numbers["yaw_p95_deg"], numbers["pitch_median_deg"]),
             "expression": _bin_values(numbers["expression_strength"], *_EXPRESSION_BINS),
-            **(
-                {}
-                if _has_strength(config)
-                else {"activity": _bin_values(numbers["expression_activity"], *_ACTIVITY_BINS)}
-            ),
+            "activity": _bin_values(numbers["expression_activity"], *_ACTIVITY_BINS),
             "framing": _bin_values(_compute_face_fraction(numbers, config), *_FRAMING_BINS),
             "language": CategoricalColumn.from_values(language),
         },
@@ -270,6 +272,7 @@ def extract_ledger_samples(
         track=pc.coalesce(rows["track"], rows["of_clip"], rows["clip_id"]),
         name=pc.coalesce(stated_name, possible_name),
         named=stated_name.is_valid(),
+        lacks_strength=bool(np.isnan(numbers["expression_strength"]).any()),
     )
 
 
@@ -415,15 +418,6 @@ def _assign_people(root: Path, samples: LedgerSamples) -> tuple[pa.ChunkedArray,
         pa.chunked_array([known.names.take(pa.array(grounds))]), group_or_source, " "
     )
     return pc.coalesce(name, placeholder_name), known, notes
-
-
-def _has_strength(config: Mapping[str, Any]) -> bool:
-    """Return whether a dataset with this recorded configuration measures ``expression_strength``."""
-    min_strength = config.get("motion", {}).get("min_expression_strength")
-
-    # ``history.fixes`` is 0 for the behaviour of version 0.5.0, and higher for that of later releases, which always
-    # measure it.
-    return bool(config.get("history", {}).get("fixes")) or min_strength is not None
 
 
 def _classify_pose(yaw: _Floats, pitch: _Floats) -> CategoricalColumn:

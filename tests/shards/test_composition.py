@@ -19,6 +19,8 @@ from faceloom.managing.repack import repack
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.ledger_columns import STRETCHES_TYPE
 from faceloom.shards.query.choosing import choose_samples
+from faceloom.shards.query.running_composition import RunningComposition
+from faceloom.shards.query.scratch_sql import open_scratch_database
 from faceloom.shards.query.selection import parse_sample_quota
 from faceloom.shards.query.traits import compute_traits, read_traits
 from faceloom.shards.side_tables.relations import RELATIONS_NAME
@@ -122,14 +124,34 @@ def test_pose_and_expression_come_from_statistics_and_may_be_unknown(tmp_path):
     assert values(found, "expression") == ["unknown"] * 5
 
 
-@pytest.mark.parametrize("config", [{"history": {"fixes": 1}}, {"motion": {"min_expression_strength": 0.0}}])
-def test_a_held_expression_is_strong_and_take_looks_for_it(tmp_path, config):
-    strengths = [0.65, 1.0, None, *[0.64] * 20]
+def test_a_held_expression_is_strong_and_take_looks_for_it(tmp_path):
+    strengths = [0.65, 1.0, *[0.64] * 20]
     rows = [{"expression_strength": each, "expression_activity": 0.04} for each in strengths]
-    found = traits(tmp_path, rows, **config)
-    assert values(found, "expression")[:4] == ["medium", "strong", "unknown", "weak"]
+    found = traits(tmp_path, rows)
+    assert values(found, "expression")[:3] == ["medium", "strong", "weak"]
     assert "activity" not in found.categories
-    assert chosen(found, take="4samples") > {"0", "1", "2"}
+    assert chosen(found, take="3samples") > {"0", "1"}
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_in_a_grown_dataset_only_the_older_samples_have_an_unknown_expression(tmp_path, order):
+    def block(name, activities, **columns):
+        shared = {"outcome": "kept", "dataset": "set", "source_key": "a", **columns}
+        rows = [{"clip_id": f"{name}{n}", "expression_activity": each} | shared for n, each in enumerate(activities)]
+        return pa.Table.from_pylist(rows)
+
+    blocks = [block("old", [0.09, *[0.04] * 9]), block("new", [0.06, *[0.04] * 9], expression_strength=1.0)][::order]
+    record = DatasetRecord.model_construct(config={})
+    found = compute_traits(tmp_path, record, blocks)
+    assert values(found, "expression")[::order] == ["unknown"] * 10 + ["strong"] * 10
+    assert chosen(found, take="3samples") > {"old0", "new0"}
+
+    with open_scratch_database() as scratch:
+        running = RunningComposition(tmp_path, record, scratch)
+        for rows in blocks:
+            running.add(rows, {})
+        activities = running.finish(5)["categories"]["activity"]["values"]
+    assert {value["name"]: value["samples"] for value in activities} == {"calm": 18, "moderate": 1, "lively": 1}
 
 
 def test_without_strength_take_chooses_what_the_release_46e7f854_chose(tmp_path):
