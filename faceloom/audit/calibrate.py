@@ -11,26 +11,30 @@ only those that passed, which would bias the distribution. In a repacked dataset
 The *manifest* is the list of input clips, and a *further window* is an additional sample from one of them. A *repacked*
 dataset is a copy of some samples of another. A *stretch* is a time span of a clip with one outcome. The *noise* of a
 statistic is how much it moves on a motionless face.
+
+An older dataset may have grown by rows of a later version, which have a value in the column ``made_by``. The older rows
+may measure head angles differently, so their angles are then left out.
 """
 
 import difflib
-from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import numpy as np
+import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.audit.marks.learning import describe_mark_caveats, propose_limits_from_marks
-from faceloom.audit.marks.marked import merge_spot_check_marks, read_marks
+from faceloom.audit.marks.marked import ReviewMark, merge_spot_check_marks, read_marks
 from faceloom.audit.thresholds.limits import Limit, Values, limits_under
 from faceloom.audit.thresholds.proposals import LEAST_CORRECTED, against_noise
 from faceloom.audit.thresholds.reviews import Review, RuleScore, score
 from faceloom.audit.what_if import rows_of_manifest
 from faceloom.config import set_leaf
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.rules.statistics import Statistic, statistics_under
+from faceloom.curation.rules.statistics import STATISTICS, Statistic, statistics_under
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
@@ -38,12 +42,17 @@ from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN
 from faceloom.storage.location import AnyPath, location
 
 PERCENTILES = (1, 5, 10, 25, 50, 75, 90, 95, 99)
 """The percentiles that are reported for each statistic."""
 _MIN_RELIABLE_CLIPS = 100
 """With fewer clips than this, a note warns that the outer percentiles are single values."""
+_HEAD_ANGLES = frozenset(
+    {"pose_p95", "motion_score", *(name for name, statistic in STATISTICS.items() if statistic.unit.startswith("deg"))}
+)
+"""The statistics that are computed from head angles."""
 _FAILURE_CAUSE = "a failure"
 _STALE_CAUSE = "changed settings"
 _NO_VARIATION_MESSAGE = "these statistics have no active thresholds, or do not vary between videos"
@@ -144,7 +153,9 @@ def calibrate(
 
     # Compute the distributions.
     statistics = [statistic for statistic in known_statistics.values() if not names or statistic.name in names]
-    rows = ClipTable(dataset).read(["of_clip", "outcome", "rule", *(statistic.name for statistic in statistics)])
+    rows = ClipTable(dataset).read(
+        ["of_clip", "outcome", "rule", MADE_BY_COLUMN, *(statistic.name for statistic in statistics)]
+    )
     is_counted = np.ones(len(rows), bool) if record.repacked else rows_of_manifest(rows)
     ledger = rows.filter(pa.array(is_counted))
     if not len(ledger):
@@ -155,12 +166,22 @@ def calibrate(
     all_row_columns = {
         statistic.name: np.asarray(rows[statistic.name].to_numpy(), np.float64) for statistic in statistics
     }
+    measured_columns = {name: column[is_counted] for name, column in all_row_columns.items()}
+    is_older = _mask_older_rows(rows)
+    angle_names = _HEAD_ANGLES & all_row_columns.keys() if is_older.any() else frozenset()
+    all_row_columns |= {name: np.where(is_older, np.nan, all_row_columns[name]) for name in angle_names}
     columns = {name: column[is_counted] for name, column in all_row_columns.items()}
     limits = list(limits_under(config))
     calibrated = tuple(
         _calibrate_statistic(statistic, columns[statistic.name], limits, quantile) for statistic in statistics
     )
-    notes = [*_iter_coverage_notes(ledger, record, calibrated, columns)]
+    notes = [*_iter_coverage_notes(ledger, record, calibrated, measured_columns)]
+    if angle_names:
+        notes.append(
+            f"statistics of head angles leave out {pluralize(int(is_older[is_counted].sum()), 'video')} of "
+            f"{len(ledger)}, from an older version that may have measured angles differently; to use all videos, "
+            "build into a new folder with --reuse"
+        )
     if quantile is not None:
         cuts = _collect_cuts(calibrated)
         reasons = dict.fromkeys(cuts, _QUANTILE_REASON)
@@ -172,7 +193,9 @@ def calibrate(
     is_kept = pc.equal(rows["outcome"], "kept").to_numpy()
     marks, missing_notes = read_marks(dataset, config, [labels] if labels else [], "--labels", decisions, columns)
     mark_proposals, proposal_notes = propose_limits_from_marks(
-        marks, limits, {name: column[is_kept] for name, column in all_row_columns.items()}
+        [mark if mark.made_by else _omit_statistics(mark, angle_names, limits) for mark in marks],
+        limits,
+        {name: column[is_kept] for name, column in all_row_columns.items()},
     )
     notes += [*missing_notes, *describe_mark_caveats(marks, decisions, int(is_kept.sum())), *proposal_notes]
 
@@ -201,6 +224,23 @@ def calibrate(
         nothing=_REVIEWS_AGREE_MESSAGE if reviewed else _NO_REVIEWS_MESSAGE,
         unnamed=sum(mark.table is not None and mark.lacks_rule for mark in marks),
     )
+
+
+def _mask_older_rows(rows: pa.Table) -> npt.NDArray[np.bool_]:
+    """Return a mask of the rows that an older version made. It is all false unless there are newer rows too."""
+    if MADE_BY_COLUMN not in rows.column_names or rows[MADE_BY_COLUMN].null_count == len(rows):
+        return np.zeros(len(rows), bool)
+    return np.asarray(rows[MADE_BY_COLUMN].is_null().to_numpy(), bool)
+
+
+def _omit_statistics(mark: ReviewMark, names: Collection[str], limits: Sequence[Limit]) -> ReviewMark:
+    """Return the mark without its values of the named statistics."""
+    if mark.row is not None:
+        return replace(mark, row={name: value for name, value in mark.row.items() if name not in names})
+
+    # A rejected stretch has only the value that its rule measured.
+    is_omitted = any(limit.rule == mark.rule and limit.statistic in names for limit in limits)
+    return replace(mark, value=None) if is_omitted else mark
 
 
 def _calibrate_statistic(

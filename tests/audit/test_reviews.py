@@ -1,18 +1,25 @@
 import csv
+from dataclasses import replace
 from pathlib import Path
 
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 
 from faceloom.audit.calibrate import calibrate
 from faceloom.audit.thresholds.calibrate_display import calibration_lines
 from faceloom.audit.thresholds.reviews import read_reviews
+from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.ledger import Decision
+from faceloom.curation.ledger import Decision, write_fragment
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.errors import UserError
+from faceloom.shards.dataset import ledger_path
+from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, append_decisions
 from faceloom.text.cells import guarded
-from tests.audit.test_calibrate import clip, write
+from tests.audit.test_calibrate import clip, record_with, write
+from tests.curation.datasets import record_of
 from tests.curation.ledgers import decided
 from tests.curation.rules.test_table import GOOD
 
@@ -106,6 +113,40 @@ def test_reviews_score_the_rules_and_move_a_limit_no_further_than_they_ask(tmp_p
     content = calibrate(tmp_path / "set", labels=reviewed(tmp_path / "c.csv", decisions, {}))
     assert not content.cuts
     assert "nothing to propose: no other threshold agrees better" in "\n".join(calibration_lines(content))
+
+
+@pytest.mark.parametrize("has_stretches", [False, True])
+@pytest.mark.parametrize("made_by", [(None, "0.8.0"), (None, None), ("0.8.0", "0.8.0")])
+def test_head_angles_of_an_older_version_are_not_pooled_with_newer_ones(tmp_path, made_by, has_stretches):
+    yaws = [46.1, 46.5, 47.3, 10.0, 20.0]
+    decisions = [decided(n, until="window", yaw_p95_deg=yaw) for n, yaw in enumerate(yaws)]
+    if has_stretches:
+        decisions[:3] = [
+            replace(decision, stretches=[Stretch(0, 0.0, 4.0, "rejected", "yaw", yaw, 45.0)])
+            for decision, yaw in zip(decisions[:3], yaws, strict=False)
+        ]
+    root = tmp_path / "set"
+    for part, (block, version) in enumerate(zip((decisions[:3], decisions[3:]), made_by, strict=True)):
+        write_fragment(root, part, block, "run")
+        if version:
+            rows = pq.read_table(ledger_path(root, part))
+            pq.write_table(rows.append_column("made_by", pa.repeat(version, len(rows))), ledger_path(root, part))
+    record_of(5, 2, config=record_with(5).config).save(root)
+
+    if has_stretches:
+        places = [FaceSpan(dataset="set", source=f"{n}.mp4", t0_s=0.0, t1_s=4.0) for n in range(3)]
+        append_decisions(root, [ReviewDecision(action="keep", of="stretch", places=(place,)) for place in places])
+        found = calibrate(root)
+    else:
+        found = calibrate(root, labels=reviewed(tmp_path / "a.csv", decisions, {0: "", 1: "", 2: ""}))
+    rows = {row.statistic.name: row for row in found.statistics}
+    is_mixed = len(set(made_by)) > 1
+    assert rows["yaw_p95_deg"].percentiles[50] == (15 if is_mixed else 46.1)
+    assert {rows[name].clips for name in ("head_range_deg", "pose_p95", "speed_p95_deg_s")} == {2 if is_mixed else 5}
+    assert rows["face_height_px"].clips == 5
+    assert found.cuts == ({} if is_mixed else {"motion.max_yaw_deg": 47.3})
+    assert any("head angles leave out 3 videos of 5" in note for note in found.notes) == is_mixed
+    assert not any("are missing" in note for note in found.notes)
 
 
 def test_a_lower_limit_moves_down_but_not_into_the_noise(tmp_path: Path) -> None:

@@ -27,7 +27,7 @@ from faceloom.shards.contents.clips import ClipTable, concat_ledger_rows
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, FaceSpan, ReviewDecision, list_active_decisions
 from faceloom.shards.decisions.places import FaceSpanIndex, get_face_span
 from faceloom.shards.decisions.spot_checks import list_spot_check_items
-from faceloom.shards.format.ledger_columns import STRETCHES_TYPE
+from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN, STRETCHES_TYPE
 from faceloom.shards.format.tracks import get_track_ids
 
 _LEDGER_COLUMNS = (
@@ -41,6 +41,7 @@ _LEDGER_COLUMNS = (
     "outcome",
     "rule",
     "stretches",
+    MADE_BY_COLUMN,
 )
 _MIN_OVERLAP_FRACTION = 0.5
 """A place that is matched by time must cover more than this fraction of the subject's duration."""
@@ -57,6 +58,7 @@ class ReviewMark:
         rule: The rule that rejected the footage according to the ledger, if any.
         row: The ledger row, or None for a rejected stretch, which has no row of its own.
         value: For a rejected stretch, the value that its rule measured. No other statistic is stored for it.
+        made_by: The version that added the footage to an older dataset, or None if it is from the dataset's first one.
     """
 
     review: Review
@@ -66,6 +68,7 @@ class ReviewMark:
     rule: str | None
     row: Mapping[str, Any] | None
     value: float | None = None
+    made_by: str | None = None
 
     @property
     def lacks_rule(self) -> bool:
@@ -288,9 +291,11 @@ class _MarkSubjects:
         (row,) = self.rows.slice(self._row_indices[subject], 1).to_pylist()
         place = get_face_span(self._table.slice(self.get_shown_subject(subject), 1).to_pylist()[0], row["clip_id"])
         if subject < len(self.rows):
-            return ReviewMark(review, table, place, row["outcome"], row["rule"], row)
+            return ReviewMark(review, table, place, row["outcome"], row["rule"], row, made_by=row.get(MADE_BY_COLUMN))
         stretch = self._stretches[subject].as_py()
-        return ReviewMark(review, table, place, "rejected", stretch["rule"], None, stretch["value"])
+        return ReviewMark(
+            review, table, place, "rejected", stretch["rule"], None, stretch["value"], row.get(MADE_BY_COLUMN)
+        )
 
     def sort_subjects(self, subjects: Iterable[int]) -> list[int]:
         """Return the subjects in the order of the ledger, with each row before its stretches."""
