@@ -2,16 +2,12 @@
 
 import json
 import shutil
-from dataclasses import astuple
-from itertools import chain
 from pathlib import Path
-from unittest.mock import patch
 
 import pyarrow.parquet as pq
 import pytest
 import torch
 
-from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.shards.side_tables.receipts import read_receipts
 from tests.archives import unpack
 from tests.audit.test_batches import contents
@@ -20,7 +16,6 @@ from tests.stored_data.make_lineage import (
     HALFWAY,
     LAST,
     SCREENED,
-    ask_what_if,
     count_boxes,
     follow_takedown,
     read_lineage,
@@ -81,13 +76,22 @@ def test_its_run_resumes_with_its_split_and_ends_with_the_same_weights(run, answ
     torch.testing.assert_close(resumed, released, rtol=1e-3, atol=1e-4)  # a step moves a weight by about 1e-3
 
 
-def test_its_analysis_gives_the_same_verdicts_without_the_footage(answers, task_file):
-    for name in answers["verdicts"]:
-        Path(name).unlink()
+def test_what_if_answers_from_its_ledger_and_says_so(run, task_file):
+    code, told, error = run("what-if", DATASET, "--set", "motion.max_yaw_deg=1", "--json")
 
-    assert select_again(DATASET) == answers["selected"]
-    assert ask_what_if(DATASET) == answers["what-if"]
-    assert answers["what-if"]["overlays.watermarks=false"] == [["new", "watermark.mp4", 0]]
+    assert code == 0, error
+    answer = json.loads(told)
+    assert answer["moved_clips"]
+    assert "selection" not in answer
+    assert "ledger" in error
+
+    code, _, error = run("what-if", DATASET, "--frames", "33")
+    assert code != 0
+    assert "--reuse" in error
+
+
+def test_no_verdict_is_taken_from_its_former_analysis(answers, task_file):
+    assert select_again(DATASET)["open_s"] > answers["selected"]["open_s"]
 
 
 def test_explain_names_the_search_that_found_its_watermark(run):
@@ -104,23 +108,6 @@ def test_explain_names_the_search_that_found_its_watermark(run):
 def test_the_audit_page_names_that_search_too():
     (card,) = (card for card in contents(DATASET)["by_rule"]["cards"] if card["name"] == "overlay")
     assert card["settings"] == ["overlays.watermarks=false"]
-
-
-def test_its_silhouettes_are_found_under_their_keys(task_file):
-    """If they were not, ``what-if`` would take those of the whole frame, and say nothing."""
-    found, get = [], AnalysisStore.get
-
-    def get_and_note(store, table, *arguments):
-        result = get(store, table, *arguments)
-        if table.name == "silhouettes":
-            found.extend([*astuple(each.box), each.t0_s, each.t1_s] for each in result.sure)
-        return result
-
-    with patch.object(AnalysisStore, "get", get_and_note):
-        select_again(DATASET)
-
-    stored = pq.read_table(DATASET / "analysis/silhouettes")["sure"].to_pylist()
-    assert [*chain(*found)] == [*chain(*stored)] != []
 
 
 @pytest.mark.e2e

@@ -7,8 +7,7 @@ from pathlib import Path
 import pytest
 
 import faceloom
-from faceloom.audit.prediction.block import ReselectionQuery
-from faceloom.audit.prediction.dataset import reselect_dataset
+from faceloom.audit.prediction.dataset import can_reselect
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.clips.precuts import StoredPrecut
@@ -67,13 +66,8 @@ def test_it_is_intact_and_its_command_changes_no_data(run):
     assert list_exported() == exported
 
 
-def test_its_packed_analysis_gives_the_same_samples_without_the_footage(task_file):
-    for name in LISTED:
-        Path(name).unlink()
-    config = recorded_config(DatasetRecord.load(DATASET).config)
-    (outlook,) = reselect_dataset(DATASET, [ReselectionQuery(config)]).outlooks
-    assert outlook.samples_before == outlook.samples_after == 2
-    assert (outlook.fates["new"], outlook.unsure, outlook.open_s) == (0, 0, 0)
+def test_no_prediction_uses_its_former_analysis():
+    assert not can_reselect(DATASET, recorded_config(DatasetRecord.load(DATASET).config))
 
 
 def test_its_inventory_notices_lost_decisions():

@@ -340,7 +340,8 @@ def test_people_behind_are_sought_only_for_a_face_in_the_same_panel(task_file, t
 
     frames = join(talk[:45], talk[60:105], 2)
     assert np.isnan(list_shares(frames)).tolist() == [True, True]
-    assert np.isnan(list_shares(talk[:45])).tolist() == [False]
+    with patch("faceloom.curation.analysis.followed.FollowedClip.is_alone", new=False):
+        assert np.isnan(list_shares(frames)).tolist() == [False, False]
 
 
 def test_a_body_in_another_panel_does_not_merge_with_the_speakers(select, tools, talk, monkeypatch):
