@@ -260,9 +260,8 @@ class SegmentReader:
 
             camera_region_key = ["own picture", 2] if others is not None and config.overlays.find else []
             walls_key = ["no walls"] if others is not None else []
-            return self.store.get(
-                PANELS_TABLE, [frames_key, face, others, content, *camera_region_key, *walls_key], find
-            )
+            place = [frames_key, face, others, content, *camera_region_key]
+            return self.store.get(PANELS_TABLE, [*place, *walls_key], find, former_inputs=place)
 
         frames_key = hash_inputs([times_s, self._size])
 
@@ -275,7 +274,8 @@ class SegmentReader:
         if wants_silhouettes:
             size_limits = character.min_face_window_share, character.second_face_area, character.second_face_frame_share
             inputs += [size_limits, [*map(sha256_of, silhouette_weights(config))]]
-        return self.store.get(CENSUS_TABLE, inputs, scan, is_usable), locate_panel
+        former_inputs = [*inputs[:2], config.census.model_dump(mode="json", exclude={"fps", "rest"}), *inputs[3:]]
+        return self.store.get(CENSUS_TABLE, inputs, scan, is_usable, former_inputs), locate_panel
 
     def detect_conversion_errors(self, census_frames: CensusFrames, panel: Region | None = None) -> dict[str, float]:
         """Return the statistics that say whether a shot lies on its side or has red and blue swapped.

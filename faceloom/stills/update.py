@@ -35,7 +35,6 @@ from faceloom.arrow.id_index import is_among
 from faceloom.captions.prompts.stills import caption_stills
 from faceloom.curation.blame import is_defect
 from faceloom.curation.pipeline.judged import SourceFinder
-from faceloom.curation.stored_settings import has_former_algorithms
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.defects import identify_installation
 from faceloom.host.messages.plural import pluralize
@@ -284,11 +283,6 @@ class _StillsUpdate:
         # Count only the lanes of chosen people that are neither replaced nor dropped.
         table = table.filter(is_among(table["lane_id"], planner.lane_ids))
         lines = [*describe_stills(self._dataset, table, chosen_rows, planner.served), *notes]
-        if has_former_algorithms(DatasetRecord.load(self._dataset).config):
-            lines.append(
-                "note: videos that an earlier version analysed may give no new stills; build into a new folder with "
-                "--reuse to update their analysis"
-            )
 
         # ``served`` people get stills. The ``unserved`` ones, who have the fewest lanes, get none because of the limit.
         if planner.unserved:

@@ -13,8 +13,12 @@ import faceloom
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
+from faceloom.curation.stored_settings import recorded_config
+from faceloom.landmarks.geometry import read_geometry
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
 from faceloom.shards.index import read_index
+from faceloom.shards.side_tables.people import read_people
+from faceloom.stills.frames import StillCandidateFinder
 from tests import fetched
 from tests.archives import unpack
 from tests.histories import studio
@@ -108,6 +112,14 @@ def test_what_if_names_the_clip_that_a_stricter_limit_loses(run):
     answer = done(run("what-if", DATASET, "--set", f"motion.max_yaw_deg={(less[0] + more[0]) / 2}", "--json"))
 
     assert [clip["clip_id"] for clip in json.loads(answer)["moved_clips"]] == [more[1]]
+
+
+@pytest.mark.parametrize("release", ["c807b59b", "ab7da1a0", "01ec0c92"], indirect=True)
+def test_its_analysis_still_gives_candidates_for_stills(task_file):
+    finder = StillCandidateFinder(
+        DATASET, recorded_config(DatasetRecord.load(DATASET).config), read_geometry(task_file)
+    )
+    assert len(list(finder.find(read_people(DATASET).to_pylist()))) > 1
 
 
 def test_a_person_is_taken_down_from_dataset_and_export(run):

@@ -110,6 +110,7 @@ class AnalysisStore:
         inputs: object,
         compute: Callable[[], T],
         usable: Callable[[T], bool] = lambda _: True,
+        former_inputs: object = None,
     ) -> T:
         """Return the cached result for ``inputs``, or compute it. Either way, record it for saving.
 
@@ -117,12 +118,16 @@ class AnalysisStore:
             inputs: Everything that the result depends on besides the source, in a form that :func:`hash_inputs` accepts.
             compute: Computes the result. Its errors are passed on.
             usable: Says whether a cached result may be used. If not, it is computed again.
+            former_inputs: The inputs by which an earlier release stored its own result. That serves only without
+                footage, so that a dataset's analysis can be read as it was made. With footage, it is computed again.
 
         Raises:
             NotAnalysed: If caching is on and the result must be computed, but there is no footage.
         """
         if self.source is None:
             return self.record_result(table, inputs, compute())
+        if former_inputs is not None and not self.footage:
+            self.adopt(table, inputs, former_inputs)
         key = self._compute_key(table, inputs, self._is_compact)
         row = self._recorded_rows.get(table.name, {}).get(key)
         if row is None:
