@@ -152,12 +152,6 @@ class RunConfig(Section):
     measure: MeasurePoolConfig = MeasurePoolConfig()
 
 
-class _HistoryConfig(Section):
-    """The number that all fixes of a release share."""
-
-    fixes: ClassVar[int] = 2  # RETIRED
-
-
 class CurationConfig(Section):
     """The settings that ``faceloom curate`` reads from ``--config`` and ``--set``."""
 
@@ -188,7 +182,6 @@ class CurationConfig(Section):
     listing: ListingConfig = ListingConfig()
     beside: BesideConfig = BesideConfig()
     weights: WeightsConfig = Field(WeightsConfig(), exclude_if=lambda weights: weights == WeightsConfig())
-    history: ClassVar[_HistoryConfig] = _HistoryConfig()  # RETIRED
     sample_video: SampleVideoConfig = SampleVideoConfig()
     flow: FlowConfig = FlowConfig()
     face: FaceConfig = FaceConfig()
@@ -207,15 +200,6 @@ class CurationConfig(Section):
         """Whether each shot is filled with windows. Otherwise only the best windows of a clip's main character are taken."""
         # `character.each` follows every person in the picture, and then chooses windows as `window.tile` does.
         return self.window.tile or self.character.each
-
-    @property
-    def has_expression_strength(self) -> bool:
-        """Whether the statistic ``expression_strength`` is measured and stored.
-
-        A dataset that was begun without it continues without it, so that it gets the same bytes as before.
-        """
-        # `history.fixes` is 0 for the behaviour of version 0.5.0, and higher for that of later releases.
-        return bool(self.history.fixes) or self.motion.min_expression_strength is not None
 
     @property
     def min_take_frames(self) -> int | None:

@@ -940,7 +940,7 @@ def compute_fingerprints(config: CurationConfig) -> dict[str, str]:
     tree = store_config(config)
     other_sections = ("landmarks", "flow", "face", "copies", "listing", DECLARATIONS)
     selection_settings = {name: section for name, section in tree.items() if name not in other_sections}
-    del selection_settings["analysis"]["defer_others"]  # It never changed a sample.
+    del selection_settings["analysis"]["defer_others"]  # This retired key was never part of the fingerprint.
 
     # Collect the hashes of the models in use. `NETWORKS` has the face recognition models that the user supplies, and a
     # built-in measure is on if it has a `wanted_by`.
