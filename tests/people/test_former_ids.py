@@ -1,6 +1,7 @@
 """An id that an earlier release gave to a person keeps its meaning when today's clustering splits it."""
 
 import pyarrow as pa
+import pyarrow.compute as pc
 import pytest
 
 from faceloom.arrow.changed_columns import with_columns
@@ -44,7 +45,7 @@ class Project:
         # A growing dataset keeps an unsure match, so there only a larger distance splits.
         self.videos = videos(0.6 if self.way == "grow" else 0.44, person_id)
         found(self.old, *self.videos, is_former=True)
-        table = read_people(self.old)
+        table = read_people(self.old).sort_by("source_key")
         first, _, _, stranger = table.to_pylist()
         table = with_columns(
             table,
@@ -91,7 +92,7 @@ def test_a_split_is_printed_and_a_takedown_removes_all_parts(project, caplog, tm
 def test_nothing_remains_of_a_removed_lane(project):
     project.begin()
     project.go_on()
-    write_people(project.new, read_people(project.new).slice(0, 2))
+    write_people(project.new, read_people(project.new).filter(pc.field("source_key") != "c"))
     assert get_former_lanes(read_people(project.new)) == {}
 
 

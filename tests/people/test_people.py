@@ -100,12 +100,13 @@ def test_a_picture_on_a_screen_does_not_split_its_person(tmp_path):
 
 
 @pytest.mark.parametrize("poor", [{"frames": 1}, {"face_height_px": 20}, {"turn_deg": 70}])
-def test_poor_faces_join_a_person_but_do_not_bridge_two(tmp_path, poor):
+def test_poor_faces_may_be_a_person_but_do_not_bridge_two(tmp_path, poor):
     both = [*singles("a", 0), *singles("b", 0.5)]
     assert len(people(found(tmp_path / "good", *both, *singles("v", 0.24, 0.25, 0.26)))) == 1
     rows = found(tmp_path / "poor", *both, *singles("v", 0.25, -0.1, **poor))
-    assert people(rows) == [["a0 0 0", "v1 0 0"], ["b0 0 0"], ["v0 0 0"]]
-    assert set(rows["v0 0 0"]["may_be"]) == {rows["a0 0 0"]["person"], rows["b0 0 0"]["person"]}
+    assert people(rows) == [["a0 0 0"], ["b0 0 0"], ["v0 0 0"], ["v1 0 0"]]
+    assert rows["a0 0 0"]["person"] in rows["v1 0 0"]["may_be"]
+    assert set(rows["v0 0 0"]["may_be"]) >= {rows["a0 0 0"]["person"], rows["b0 0 0"]["person"]}
     assert not rows["v1 0 0"]["sure"]
 
 
@@ -115,7 +116,7 @@ def test_people_near_the_limit_may_be_each_other(tmp_path, apart):
     assert [rows[name]["may_be"] for name in ("a0 0 0", "b0 0 0")] == [
         [rows[name]["person"]] for name in ("b0 0 0", "a0 0 0")
     ]
-    assert [name for name, row in rows.items() if row["sure"]] == ["c0 0 0"]
+    assert not rows["c0 0 0"]["may_be"]
 
 
 def test_a_name_spreads_and_joins_and_two_names_stay_apart(tmp_path):
@@ -144,7 +145,9 @@ def test_a_name_spreads_and_joins_and_two_names_stay_apart(tmp_path):
 
 def test_poor_faces_with_two_names_do_not_join_one_person(tmp_path):
     named = [video(name, Seen(at(x), frames=1), person_id=name) for name, x in (("anna", 0.1), ("ben", 0.2))]
-    assert people(found(tmp_path, *singles("v", 0), *named)) == [["anna 0 0", "v0 0 0"], ["ben 0 0"]]
+    rows = found(tmp_path, *singles("v", 0), *named)
+    assert people(rows) == [["anna 0 0"], ["ben 0 0"], ["v0 0 0"]]
+    assert rows["v0 0 0"]["person"] in rows["anna 0 0"]["may_be"]
 
 
 def test_ids_stay_when_people_grow_merge_and_split(tmp_path):
@@ -245,8 +248,9 @@ def test_the_command_says_how_to_get_people(tmp_path, run):
 
 def test_a_lane_with_a_missed_cut_may_be_its_other_person(tmp_path):
     rows = found(tmp_path, video("mixed", Seen(at(0), stranger=list(at(1.1)))), *singles("v", 0.1, 1))
-    assert people(rows) == [["mixed 0 0", "v0 0 0"], ["v1 0 0"]]
-    assert (rows["mixed 0 0"]["sure"], rows["mixed 0 0"]["may_be"]) == (False, [rows["v1 0 0"]["person"]])
+    assert people(rows) == [["mixed 0 0"], ["v0 0 0"], ["v1 0 0"]]
+    assert not rows["mixed 0 0"]["sure"]
+    assert set(rows["mixed 0 0"]["may_be"]) == {rows["v0 0 0"]["person"], rows["v1 0 0"]["person"]}
 
 
 def test_a_lookalike_who_is_taken_for_a_poster_stays_another_person(tmp_path):
