@@ -197,7 +197,8 @@ def test_a_face_that_was_too_small_to_follow_is_open_and_then_followed_from_the_
 def test_a_compact_analysis_is_smaller_and_the_same_from_footage_from_itself_and_from_an_exact_one(
     clip, tools, first, tmp_path, monkeypatch
 ):
-    unpacked, _ = decide(clip, tools, settings(), exact=True)
+    with patch("faceloom.curation.analysis.segment_reader.POSE_TAGS", {}):  # Exact analyses predate these tags.
+        unpacked, _ = decide(clip, tools, settings(), exact=True)
     exact_tables = stored(unpacked, clip, tmp_path / "unpacked")
     compact = stored(first, clip, tmp_path)
     assert compact["tracks"].nbytes < exact_tables["tracks"].nbytes / 3
@@ -252,7 +253,7 @@ def test_a_hopeless_shot_is_searched_for_overlays_only_for_stills(clip, tools, e
         "faceloom.curation.analysis.segment_reader.SegmentReader.detect_overlays", lambda *given: searched.append(given)
     )
     from_store_alone(clip, tools, settings(*ENLARGED, f"people.short_shots={stills}"), earlier)
-    assert len(searched) == stills
+    assert len(searched) == 2 * stills  # once in the panel of each man
 
 
 @pytest.mark.parametrize("limit_deg", [1, 5, 10, 15, 20, 30])
