@@ -90,11 +90,8 @@ def test_new_lanes_join_people_by_the_rules_of_a_whole_sorting(tmp_path, monkeyp
     monkeypatch.setattr(run, "_MIN_KNOWN_LANES", 1)
     monkeypatch.setattr(run, "_MAX_NEW_FRACTION", 2)
     grown = found(tmp_path / "grown", *first, *later)
-    # The one difference: a known lane stays with its person, who has moved away from it.
-    trio = ["blurred1 0 0", "clear0 0 0", "new3 0 0"]
-    assert trio in people(grown)
-    assert trio[1:] in people(whole)
-    assert {name for name in whole if whole[name] != grown[name]} <= set(trio)
+    assert ["clear0 0 0", "new3 0 0"] in people(grown)
+    assert people(grown) == people(whole)
 
 
 def test_adding_lanes_finds_the_true_people_with_a_task_for_each_tree(monkeypatch):

@@ -3,6 +3,7 @@
 import json
 import secrets
 
+import pyarrow as pa
 import pytest
 
 from faceloom.errors import UserError
@@ -12,6 +13,8 @@ from faceloom.review import cards
 from faceloom.review.actions import DecisionRequest, apply_decision_request
 from faceloom.review.listing import ListingQuery, find_matching_rows
 from faceloom.review.state import ReviewState
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.side_tables.people import SCHEMA, read_people, write_people
 from faceloom.shards.verify import verify
 from faceloom.takedown.findings import Request
 from faceloom.takedown.takedown import find
@@ -46,7 +49,9 @@ def show_doubtful(root, view):
 
 def test_the_plan_of_an_older_build_shows_the_unsure_track(tmp_path, run):
     people, tracks = make(root := tmp_path / "set", 0, 0.01, 0.445)
-    assert len(set(people)) == 1
+    rows = read_people(root).to_pylist()
+    rows = [row | {"person": people[0], "sure": row["track"] != tracks[2], "may_be": []} for row in rows]
+    write_people(root, pa.Table.from_pylist(rows, SCHEMA), DatasetRecord.load(root).checksum)
     told = run("takedown", root, "--person", people[0], "--plan")[1]
     assert f"{tracks[2]}: v2, 0:00.0 to 0:06.0, left (unsure)" in told
     (answer,) = json.loads(run("takedown", root, "--person", people[0], "--plan", "--json")[1])
@@ -86,7 +91,7 @@ def test_the_export_of_the_build_sets_a_doubtful_track_aside(tmp_path, run):
 
 
 def test_review_offers_an_unsure_pair_and_a_takedown_follows_the_answer(tmp_path):
-    people, tracks = make(root := tmp_path / "set", 0, 0.44, 3, strict=True)
+    people, tracks = make(root := tmp_path / "set", 0, 0.44, 3)
     assert len(set(people)) == 3
     assert show_doubtful(root, "people") == set(people[:2])
     assert [card["id"] for card in cards.make_faces_card(ReviewState(root, None), people[0], 0)["similar"]] == [
