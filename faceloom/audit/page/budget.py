@@ -13,7 +13,6 @@ import numpy as np
 
 from faceloom.audit.sources import ReaderProcessPool
 from faceloom.host.machine import cores
-from faceloom.video.containers import find_video_stream, packets_of
 from faceloom.video.probe import Probe
 from faceloom.video.seeking import SAME_INSTANT_S
 
@@ -169,13 +168,6 @@ def _list_candidates(
 
 
 def _find_key_frame_times(probed: Probe) -> np.ndarray:
-    """Return the timestamps of a video's key frames in seconds. The file is read if the probe has no list of its packets."""
-    if probed.packets is not None:
-        return np.asarray(probed.packets.times_s[probed.packets.keys])
-    with probed.open() as container:
-        stream = find_video_stream(container)
-        assert stream is not None
-        ticks = [
-            packet.pts for packet in packets_of(container, stream) if packet.is_keyframe and packet.pts is not None
-        ]
-        return np.array(ticks, np.float64) * float(stream.time_base or 0)
+    """Return the timestamps of a curated video's key frames in seconds."""
+    assert probed.packets is not None
+    return np.asarray(probed.packets.times_s[probed.packets.keys])
