@@ -174,9 +174,8 @@ def report_catches(folder: Path) -> None:
 
 
 def report_rejections(dataset: Path) -> None:
-    """Print the spans of a build that each check would reject, with the head geometry of a new build."""
-    recorded = DatasetRecord.load(dataset).config
-    config = recorded_config({**recorded, "history": settings.load(CurationConfig, "build").history.model_dump()})
+    """Print the spans of a build that each check would reject."""
+    config = recorded_config(DatasetRecord.load(dataset).config)
     counts = Counter[str]()
     for part in list_analysed_parts(dataset):
         analysis = BlockAnalysis(dataset, part)

@@ -14,8 +14,10 @@ from dataclasses import replace
 from itertools import chain
 from pathlib import Path
 
+import pyarrow.compute as pc
+
 from faceloom.curation.config import CurationConfig, with_measures
-from faceloom.curation.ledger import read_fragments, write_fragment, write_telemetry
+from faceloom.curation.ledger import write_fragment, write_telemetry
 from faceloom.curation.manifest.clips import Clip, Manifest, open_manifest, write_manifest
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
 from faceloom.curation.planning.model_files import fetch_large_models, weights
@@ -39,7 +41,8 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.host.messages.terminal import escape_unprintable
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.progress import Progress
-from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, LaterRun, ledger_path
+from faceloom.shards.contents.clips import ClipTable
+from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord, LaterRun
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.writer import write_layer
 from faceloom.shards.layers import layer_command, layer_ledger_path, layer_names
@@ -219,8 +222,8 @@ def _rebuild_and_swap(
 
 def _list_lost_samples(root: Path, blocks: Mapping[int, DamagedBlock]) -> list[str]:
     """Return the ids of the known samples of damaged blocks that are no samples after the repair."""
-    fragments = read_fragments([ledger_path(root, part) for part in blocks], ["clip_id", "outcome"])
-    kept_ids = {row["clip_id"] for rows in fragments for row in rows.to_pylist() if row["outcome"] == "kept"}
+    rows = ClipTable(root).read(["clip_id", "outcome"])
+    kept_ids = set(rows.filter(pc.equal(rows["outcome"], "kept"))["clip_id"].to_pylist())
     former_ids = {
         clip_id
         for block in blocks.values()

@@ -11,9 +11,9 @@ import pytest
 from faceloom.audit.page.gallery import SampleGallery
 from faceloom.audit.page.page import write_page
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.preflight import _dump_declarations
 from faceloom.curation.rules.outcome import Kept
 from faceloom.curation.rules.table import RULES
+from faceloom.curation.stored_settings import store_config
 from faceloom.shards.contents.clips import PART_COLUMN, ROW_COLUMN
 from tests import videos
 from tests.audit.page.test_page import HOSTILE, YAW, settle
@@ -149,7 +149,7 @@ def test_without_the_source_there_are_still_pictures_of_what_was_kept(visit, tmp
 
 def test_with_nothing_kept_the_reasons_remain_and_a_rule_of_ones_own_is_among_them(visit, tmp_path):
     own = added(Level())
-    config = {"measures": own.model_dump(mode="json")["measures"], **_dump_declarations(own)}
+    config = {key: store_config(own)[key] for key in ("measures", "declarations")}
     told = [(0, 0, 2, "yaw"), (0, 2, 9, "level_high")]
     visit.open(written(tmp_path, Clip("set", "a.mp4", "/nowhere/a.mp4"), told, **config))
     found = visit.page.locator
