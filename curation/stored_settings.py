@@ -157,14 +157,14 @@ def _list_sections_with_retired_keys(tree: Mapping[str, Any]) -> list[str]:
 
 def _drop_retired(tree: Mapping[str, Any]) -> dict[str, Any]:
     """Return a deep copy of a tree without its retired keys."""
-    tree = copy.deepcopy(dict(tree))
+    stripped = copy.deepcopy(dict(tree))
     for section in _list_sections_with_retired_keys(tree):
-        settings = tree
+        settings = stripped
         for name in section.split("."):
             settings = settings.get(name, {})
         for key in _RETIRED[section]:
             settings.pop(key, None)
-    return tree
+    return stripped
 
 
 def recorded_config(tree: Mapping[str, Any]) -> CurationConfig:

@@ -222,7 +222,7 @@ def _rebuild_and_swap(
 
 def _list_lost_samples(root: Path, blocks: Mapping[int, DamagedBlock]) -> list[str]:
     """Return the ids of the known samples of damaged blocks that are no samples after the repair."""
-    rows = ClipTable(root).read(["clip_id", "outcome"])
+    rows = ClipTable(root).read(["outcome"])
     kept_ids = set(rows.filter(pc.equal(rows["outcome"], "kept"))["clip_id"].to_pylist())
     former_ids = {
         clip_id

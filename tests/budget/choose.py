@@ -53,7 +53,7 @@ ALWAYS = (
     "tests/stored_data/test_extended.py::",
     # Data stays readable.
     "tests/stored_data/test_builds.py::test_a_finished_build_is_intact",
-    "tests/stored_data/test_builds.py::test_an_unfinished_build_ends_as_the_release_ended_it[70fac04]",
+    "tests/stored_data/test_builds.py::test_an_unfinished_build_keeps_its_block_and_finishes[70fac04]",
     "tests/stored_data/test_revised.py::test_it_is_read_as",
     "tests/stored_data/test_derived.py::test_it_is_read_as",
     *(f"tests/stored_data/test_lineage.py::test_{name}" for name in ("it_is_read_as", "its_")),
