@@ -84,6 +84,6 @@ def refit_rotations(pose: Floats, points: Floats, size: Sequence[int]) -> NDArra
     points_px = points[:, canonical.basis] * np.array([width, -height, -width], np.float64)
     has_face = points_px.any(axis=(1, 2))
     refitted = pose.astype(np.float32)
-    _, rotations, _ = fit(canonical, points_px[has_face])
+    _, rotations, _ = fit(canonical, points_px[has_face].astype(np.float64))
     refitted[has_face, :3, :3] = rotations
     return refitted

@@ -342,4 +342,4 @@ def _compute_duration_s(segments: Sequence[SourceSegment]) -> float:
     """Return the duration of the clip that consists of ``segments``."""
     if len(segments) == 1:
         return segments[0].statistics["duration_s"]
-    return max(segment.end_s for segment in segments) - min(segment.sampling.times_s[0] for segment in segments)
+    return float(max(segment.end_s for segment in segments) - min(segment.sampling.times_s[0] for segment in segments))
