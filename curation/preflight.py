@@ -82,9 +82,11 @@ from faceloom.curation.rules.table import RULES, rules_under
 from faceloom.curation.stored_settings import (
     DECLARATIONS,
     as_begun,
+    drop_unhashed,
     has_former_algorithms,
     migrate,
     read_weight_versions,
+    store_as_former_curate,
     store_config,
 )
 from faceloom.errors import UserError
@@ -112,7 +114,7 @@ from faceloom.shards.side_tables import captions, relations
 from faceloom.shards.side_tables.receipts import KeptOut, kept_out
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.urls import is_remote
-from faceloom.storage.whole_files import make_folder, parquet_sources, write_atomic
+from faceloom.storage.whole_files import make_folder, parquet_source, parquet_sources, write_atomic
 from faceloom.video.playlists.names import is_composite
 from faceloom.weights.models import file_sha256, sha256_of, to_fetch, user_path
 
@@ -335,13 +337,14 @@ def prepare_plan(
         _refuse_other_run(update_to_present_algorithms(old_record, config, fingerprints), record, out)
 
     # A dataset that has blocks of other algorithms goes on describing the run that began it.
+    first_record = old_record or _recover_first_record(out, config, record)
     is_later_run = (
-        old_record is not None
-        and has_former_algorithms(old_record.config)
+        first_record is not None
+        and has_former_algorithms(first_record.config)
         and (is_complete or list_committed_parts(out))
     )
-    if old_record is not None and is_later_run:
-        record = _adopt_first_run(record, old_record)
+    if first_record is not None and is_later_run:
+        record = _adopt_first_run(record, first_record)
 
     # Find the clips that are new to the dataset, and divide them into blocks.
     if earlier and _can_reuse_additions(earlier, pieces, old_record):
@@ -471,12 +474,37 @@ def update_to_present_algorithms(
     latest = record.latest_run
     expected = dict(latest.fingerprints)
     if has_former_algorithms(latest.config) and fingerprints != expected:
-        # The group `video` covers all filters, so the caller compares settings and measures instead. The group
-        # `landmarks` can be computed as it was, which shows whether its models are the same.
-        expected["video"] = fingerprints["video"]
-        if expected["landmarks"] == _fingerprint_landmarks(config, latest.config["census"]):
-            expected["landmarks"] = fingerprints["landmarks"]
+        # If the former fingerprints can be computed again, the models are the same. Former searches for overlays had
+        # other models of ours, so the group `video` must match only where it covers a file of the user's.
+        former = compute_fingerprints(config, latest.config)
+        has_user_model = NETWORKS.keys() & {config.identity_check.model, config.people.find and config.people.model}
+        for group in ("video", "landmarks"):
+            if former[group] == expected[group] or (group == "video" and not has_user_model):
+                expected[group] = fingerprints[group]
     return record.model_copy(update={"config": {**record.config, **migrate(latest.config)}, "fingerprints": expected})
+
+
+def _recover_first_record(out: Path, config: CurationConfig, record: DatasetRecord) -> DatasetRecord | None:
+    """Return ``record`` as plain ``curate`` of an earlier release wrote it, if that made the blocks in ``out``.
+
+    This is for a dataset that has lost its record. The blocks that this version has added become its later run.
+    """
+    parts = list_committed_parts(out)
+    if not parts or _read_run_fingerprint(ledger_path(out, parts[0])) == record.config_fingerprint:
+        return None
+    tree = store_as_former_curate(record.config)
+    fingerprints = compute_fingerprints(config, tree)
+    former_fingerprint = fingerprint(config=_drop_listing_section(tree), fields=fingerprints)
+    run_by_part = {part: _read_run_fingerprint(ledger_path(out, part)) for part in parts}
+    if former_fingerprint not in run_by_part.values():
+        return None
+
+    later_blocks = tuple(part for part, run in run_by_part.items() if run == record.config_fingerprint)
+    later_run = describe_run(config, record.fingerprints, all_statistics=tree["run"]["all_statistics"])
+    runs = (later_run.model_copy(update={"blocks": later_blocks}),) if later_blocks else ()
+    return record.model_copy(
+        update={"config": tree, "config_fingerprint": former_fingerprint, "fingerprints": fingerprints, "runs": runs}
+    )
 
 
 def _adopt_first_run(record: DatasetRecord, old_record: DatasetRecord) -> DatasetRecord:
@@ -934,13 +962,17 @@ def inside_noise(config: MotionConfig) -> list[str]:
     return notes
 
 
-def compute_fingerprints(config: CurationConfig) -> dict[str, str]:
-    """Return one hash per group of sample fields, covering the code revision, settings and weights that determine it."""
+def compute_fingerprints(config: CurationConfig, tree: Mapping[str, Any] | None = None) -> dict[str, str]:
+    """Return one hash per group of sample fields, covering the code revision, settings and weights that determine it.
+
+    Args:
+        tree: The same settings as an earlier release has recorded them, in order to get that release's fingerprints.
+    """
+    tree = store_config(config) if tree is None else tree
+
     # Sections are excluded by name, so that a newly added section enters the fingerprint by default.
-    tree = store_config(config)
-    other_sections = ("landmarks", "flow", "face", "copies", "listing", DECLARATIONS)
-    selection_settings = {name: section for name, section in tree.items() if name not in other_sections}
-    del selection_settings["analysis"]["defer_others"]  # This retired key was never part of the fingerprint.
+    other_sections = ("landmarks", "flow", "face", "run", "copies", "listing", DECLARATIONS)
+    selection_settings = drop_unhashed({name: section for name, section in tree.items() if name not in other_sections})
 
     # Collect the hashes of the models in use. `NETWORKS` has the face recognition models that the user supplies, and a
     # built-in measure is on if it has a `wanted_by`.
@@ -970,22 +1002,17 @@ def compute_fingerprints(config: CurationConfig) -> dict[str, str]:
             **{key: tree[key] for key in tree.keys() & {DECLARATIONS}},
             **runtime_settings,
         ),
-        "landmarks": _fingerprint_landmarks(config, tree["census"]),
+        "landmarks": fingerprint(
+            version=revisions.LANDMARKS,
+            census=selection_settings["census"],
+            face_landmarker=landmarker_hash,
+            smirk=load_smirk("landmarks.backend").fingerprint if config.landmarks.backend == "smirk" else None,
+            **runtime_settings,
+        ),
         **flow_fingerprint(config.flow),
         "face": fingerprint(version=revisions.FACE, template="facexlib-512", face_landmarker=landmarker_hash),
         **tokens_fingerprint(config.face),
     }
-
-
-def _fingerprint_landmarks(config: CurationConfig, stored_census: Mapping[str, Any]) -> str:
-    """Return the fingerprint of the landmarks, given the section ``census`` as a record stores it."""
-    return fingerprint(
-        version=revisions.LANDMARKS,
-        census=stored_census,
-        face_landmarker=sha256_of("face_landmarker"),
-        smirk=load_smirk("landmarks.backend").fingerprint if config.landmarks.backend == "smirk" else None,
-        **config.landmarks.model_dump(mode="json", include={"runtime"}),
-    )
 
 
 def flow_fingerprint(config: FlowConfig) -> dict[str, str]:
@@ -1201,6 +1228,26 @@ def _refuse_other_run(old_record: DatasetRecord, new_record: DatasetRecord, out:
         )
 
 
+def _read_run_fingerprint(fragment: Path, source: Path | BinaryIO | None = None) -> str:
+    """Return the configuration fingerprint of the run that wrote a ledger fragment.
+
+    Args:
+        source: The file or stream from which the fragment is read, if it is already open.
+
+    Raises:
+        UserError: If the fragment is unreadable.
+    """
+    try:
+        metadata = pq.read_schema(source or parquet_source(fragment)).metadata or {}
+    except (pa.ArrowException, OSError) as error:
+        reason = str(error).splitlines()[0]
+        raise UserError(
+            f"{fragment} cannot be read ({reason}); delete it and run the same command, which processes its videos "
+            "again"
+        ) from None
+    return str(metadata.get(b"run", b"").decode())
+
+
 def _refuse_foreign_fragment(fragment: Path, source: Path | BinaryIO, record: DatasetRecord) -> None:
     """Raise :class:`UserError` if a ledger fragment is unreadable, or was written with another configuration.
 
@@ -1209,15 +1256,7 @@ def _refuse_foreign_fragment(fragment: Path, source: Path | BinaryIO, record: Da
         source: The file or stream from which it is read.
         record: The record of the planned run.
     """
-    try:
-        metadata = pq.read_schema(source).metadata or {}
-    except (pa.ArrowException, OSError) as error:
-        reason = str(error).splitlines()[0]
-        raise UserError(
-            f"{fragment} cannot be read ({reason}); delete it and run the same command, which processes its videos "
-            "again"
-        ) from None
-    run_fingerprint = metadata.get(b"run", b"").decode()
+    run_fingerprint = _read_run_fingerprint(fragment, source)
     if run_fingerprint not in (record.config_fingerprint, *(run.config_fingerprint for run in record.runs)):
         raise UserError(
             f"{fragment} was written by a run with another configuration ({run_fingerprint[:12]}, this run has "

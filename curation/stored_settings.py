@@ -136,6 +136,24 @@ def migrate(tree: Mapping[str, Any]) -> dict[str, Any]:
     return dict(tree) | store_config(recorded_config(tree))
 
 
+def store_as_former_curate(tree: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a tree of today as plain ``curate`` stored it up to 0.7.0, where every retired switch was off."""
+    defaults = CurationConfig().model_dump(mode="json")
+    optional_sections = ("analysis", "history", "edits", "overlays", "listing", "beside")
+    return {
+        name: section
+        for name, section in _drop_retired(tree).items()
+        if name not in optional_sections or section != defaults.get(name, {})
+    }
+
+
+def drop_unhashed(tree: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a tree without the one retired key that the fingerprint of the samples has never covered."""
+    if "analysis" not in tree:
+        return dict(tree)
+    return {**tree, "analysis": {key: value for key, value in tree["analysis"].items() if key != "defer_others"}}
+
+
 def has_former_algorithms(tree: Mapping[str, Any]) -> bool:
     """Return whether the blocks with this tree were made by other algorithms than today's."""
     stored_values = leaves(tree)

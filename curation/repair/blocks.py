@@ -117,10 +117,15 @@ class DamagedBlock:
         lacking_sources = {row["source_key"] for row, size in rows_with_sizes if self._has_file_changed(row, size)}
 
         kept_ids = {row["clip_id"] for row in rows if row["outcome"] == "kept"}
-        # Other library versions may select other frames for the samples. That is not a loss, as long as all the footage
+        # Other algorithms or libraries may select other frames. That is not a loss, as long as all the footage
         # was available.
         if len(kept_ids) < self.samples or self.remains.sampled - self.replaced - kept_ids:
-            lacking_sources |= {row["source_key"] for row in rows if row["outcome"] == "failed"}
+            # A video that is known to have given no sample may have failed before too.
+            lacking_sources |= {
+                row["source_key"]
+                for row in rows
+                if row["outcome"] == "failed" and (old_sample_ids is None or row["clip_id"] in self.remains.sampled)
+            }
             absent_ids = self.remains.sources.keys() - self.replaced - {row["clip_id"] for row in rows}
             lacking_sources |= {self.remains.sources[clip_id] for clip_id in absent_ids}
             if len(self.clips) + len(self.replaced & self.remains.sources.keys()) < self.rows:

@@ -11,7 +11,7 @@ DESCRIPTIONS = {
     "duplicate": "1 if an earlier video in the manifest is byte-identical",
     "photo": "1 if the file is a photo with a face; otherwise not measured",
     "audio_only": "1 if the file has audio but no video (needs voice.find)",
-    "damaged": "1 if frames are missing or cannot be decoded exactly (needs video.salvage)",
+    "damaged": "1 if frames are missing or cannot be decoded exactly",
     "width_px": "display width of the video",
     "height_px": "display height of the video",
     "source_fps": "median frame rate of the video",

@@ -45,7 +45,7 @@ from faceloom.shards.decisions.left_out import REPLACED_REASON
 from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.format.finding import find_dataset
 from faceloom.shards.format.inventory import open_if_exists
-from faceloom.shards.format.ledger_columns import CUT_COLUMN
+from faceloom.shards.format.ledger_columns import CUT_COLUMN, MADE_BY_COLUMN
 from faceloom.shards.format.source_identity import format_sources, list_possible_keys, match_source_name
 from faceloom.shards.format.ustar import BLOCK, padding
 from faceloom.shards.layers import layer_names
@@ -160,6 +160,8 @@ def _build_story(dataset: Path, clip_name: str) -> Story:
     replaced_ids = set(read_replaced(dataset).ids.to_pylist())
     row, part = _find_single_row(finder, dataset, clip_name, replaced_ids)
     config = recorded_config(record.config)
+    later_run = next((run for run in record.runs if run.version == row.get(MADE_BY_COLUMN)), None)
+    run = later_run or record
 
     statistics = {
         name: row[name] for name in statistics_under(config) if row.get(name) is not None and not isnan(row[name])
@@ -186,8 +188,8 @@ def _build_story(dataset: Path, clip_name: str) -> Story:
             window for window in clip_rows.select(_WINDOW_COLUMNS).to_pylist() if window["clip_id"] != row["clip_id"]
         ),
         made_by={
-            "config": record.config_fingerprint,
-            "fields": dict(record.fingerprints),
+            "config": run.config_fingerprint,
+            "fields": dict(run.fingerprints),
             "manifest": record.manifest.sha256,
             **{name: record.config[name] for name in ("repacked_from", "redecided_from") if name in record.config},
         },

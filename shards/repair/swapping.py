@@ -12,7 +12,7 @@ curation.
 """
 
 import hashlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 
 import pyarrow as pa
@@ -38,7 +38,7 @@ from faceloom.shards.layers import LayerRecord
 from faceloom.shards.repair.damage import has_intact_fragment
 from faceloom.shards.repair.gaps import find_gaps, prepare_layer_with_gaps
 from faceloom.shards.side_tables.analysis import remove_analysis
-from faceloom.shards.side_tables.captions import StoredCaptions, captions_file
+from faceloom.shards.side_tables.captions import USER_SOURCES, StoredCaptions, captions_file
 from faceloom.shards.side_tables.measures import find_measure, read_measure_values, read_measures, remove_measure_rows
 from faceloom.shards.side_tables.worse_copies import drop_copy_rows, read_copies, write_copies
 from faceloom.storage.replacing import NEXT_FOLDER
@@ -97,7 +97,13 @@ def swap_blocks(
         parts_with_new_tar = [
             part for part in outcomes_by_changed_part if shards[part].sha256 != record.shards[part].sha256
         ]
-        gaps = [gap for part in parts_with_new_tar if (gap := find_gaps(root, record, shards[part]))]
+        # A sample of other algorithms may have its old id, but show another window or crop.
+        remade_parts = set(parts_with_new_tar if later_run else ()).difference(*(run.blocks for run in record.runs))
+        gaps = [
+            gap
+            for part in parts_with_new_tar
+            if part not in remade_parts and (gap := find_gaps(root, record, shards[part]))
+        ]
         layers, rewritten_layer_parts = _prepare_layers(root, record, parts_with_new_tar, gaps)
         new_record = _make_successor_record(
             root, record, new_record, outcomes_by_changed_part, [*gaps, *rewritten_layer_parts], later_run
@@ -109,8 +115,8 @@ def swap_blocks(
             layer.model_copy(update={"base": new_record.checksum} if layer.base == record.checksum else {}).save(
                 prepared
             )
-        _prepare_tables(root, outcomes_by_changed_part)
-        _prepare_measures(root, record, new_record, outcomes_by_changed_part)
+        _prepare_tables(root, outcomes_by_changed_part, remade_parts)
+        _prepare_measures(root, record, new_record, outcomes_by_changed_part, remade_parts)
         remove_volumes(root, outcomes_by_changed_part)
     for part in outcomes_by_changed_part:
         remove_analysis(root, part)
@@ -225,11 +231,12 @@ def _make_successor_record(
     return new_record
 
 
-def _prepare_tables(root: Path, outcomes_by_part: Mapping[int, pa.Table]) -> None:
+def _prepare_tables(root: Path, outcomes_by_part: Mapping[int, pa.Table], remade_parts: Collection[int]) -> None:
     """Write the captions and near-duplicates into ``next/``, without the samples that the changed blocks have lost.
 
     Args:
         outcomes_by_part: The new ledger rows of each changed block.
+        remade_parts: The blocks whose samples other algorithms have chosen. Only the user's own captions stay there.
     """
     prepared = root / NEXT_FOLDER
     copies = read_copies(root)
@@ -239,6 +246,8 @@ def _prepare_tables(root: Path, outcomes_by_part: Mapping[int, pa.Table]) -> Non
     ):
         sample_ids = rows["clip_id"].filter(pc.equal(rows["outcome"], "kept"))
         if captions is not None:
+            if part in remade_parts:
+                captions = captions.filter(pc.field("caption_from").isin(USER_SOURCES))
             write_table(prepared / captions_file(part), captions.filter(pc.is_in(captions["clip_id"], sample_ids)))
 
         copy_ids = copies.filter(pc.field("part") == part)["clip_id"]
@@ -252,7 +261,11 @@ def _prepare_tables(root: Path, outcomes_by_part: Mapping[int, pa.Table]) -> Non
 
 
 def _prepare_measures(
-    root: Path, old_record: DatasetRecord, new_record: DatasetRecord, outcomes_by_part: Mapping[int, pa.Table]
+    root: Path,
+    old_record: DatasetRecord,
+    new_record: DatasetRecord,
+    outcomes_by_part: Mapping[int, pa.Table],
+    remade_parts: Collection[int],
 ) -> None:
     """Write the added columns into ``next/``, without the clips that the changed blocks have lost.
 
@@ -261,13 +274,18 @@ def _prepare_measures(
 
     Args:
         outcomes_by_part: The new ledger rows of each changed block.
+        remade_parts: The blocks whose samples other algorithms have chosen. They lose all values of measures.
     """
     if not (measures := read_measures(root)):
         return
     prepared = root / NEXT_FOLDER
     clip_ids = {clip_id for rows in outcomes_by_part.values() for clip_id in rows["clip_id"].to_pylist()}
-    sample_ids = set().union(*map(_collect_sample_ids, outcomes_by_part.values()))
-    may_have_new_rows = any(_may_have_new_rows(root, old_record, part, rows) for part, rows in outcomes_by_part.items())
+    sample_ids = set().union(
+        *(_collect_sample_ids(rows) for part, rows in outcomes_by_part.items() if part not in remade_parts)
+    )
+    may_have_new_rows = bool(remade_parts) or any(
+        _may_have_new_rows(root, old_record, part, rows) for part, rows in outcomes_by_part.items()
+    )
     for measure in measures:
         is_table = measure.declaration is None
         stored_ids = set(read_measure_values(root, measure, list(outcomes_by_part))["clip_id"].to_pylist())

@@ -37,6 +37,8 @@ CAPTIONS_ADVICE = (
 """The text that precedes that subcommand in the error message about lost captions."""
 FROM_FILE = "file"
 """The source of a caption that was read from a text file beside its video."""
+USER_SOURCES = ("label", FROM_FILE, "table")
+"""The sources of the captions that a user has supplied, which were not made from a sample's frames."""
 SCHEMA = pa.schema(
     [
         pa.field("clip_id", pa.string(), nullable=False),

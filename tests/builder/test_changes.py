@@ -188,5 +188,5 @@ def test_a_refused_change_gets_a_short_command_with_all_settings_of_the_build(tm
     overrides = words[words.index("--set") + 1 :: 2]
     assert (words[4], len(overrides), "quick" in words) == (str(tmp_path / "old-3"), settings, bool(config))
     built = recorded(BuildRecipe(config=config, overrides=overrides))
-    device = {"flow": {"device"}}
-    assert built.model_dump(exclude=device) == wanted.model_dump(exclude=device)
+    by_hardware = {"flow": {"device", "quick"}}
+    assert built.model_dump(exclude=by_hardware) == wanted.model_dump(exclude=by_hardware)

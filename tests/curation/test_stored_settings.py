@@ -8,6 +8,10 @@ import pytest
 
 from faceloom.config import leaves, load
 from faceloom.curation.config import CurationConfig
+from faceloom.curation.ledger import Decision, write_fragment
+from faceloom.curation.manifest.clips import Clip, write_manifest
+from faceloom.curation.preflight import prepare
+from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.stored_settings import has_former_algorithms, migrate, recorded_config, store_config
 from faceloom.errors import UserError
 
@@ -48,3 +52,15 @@ def test_plain_curate_has_the_present_algorithms():
 def test_a_retired_setting_is_unknown(setting):
     with pytest.raises(UserError, match="no such key"):
         load(CurationConfig, "build", [setting])
+
+
+def test_a_lost_record_of_plain_curate_is_written_again_as_0_7_0_wrote_it(tmp_path):
+    released = "6d4f5a75871a150bf2747e9e846ca2243d6543d3dad56e1cba28265a5c43c9a7"  # what 0.7.0 wrote for these settings
+    config = load(CurationConfig, None, ["flow.model=none", "face.encoder=none"])
+    clip = Clip("test", "a", __file__)
+    write_manifest([clip], tmp_path / "clips.parquet")
+    write_fragment(tmp_path / "dataset", 0, [Decision(clip, Rejected("no_face", 0, 1))], released)
+
+    plan = prepare(config, tmp_path / "clips.parquet", tmp_path / "dataset")
+
+    assert (plan.record.config_fingerprint, plan.done, plan.later_run) == (released, {0}, None)

@@ -17,6 +17,7 @@ from faceloom.curation.stored_settings import recorded_config
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
 from faceloom.shards.index import read_index
+from faceloom.shards.side_tables.measures import find_measure, read_measure_values
 from faceloom.shards.side_tables.people import read_people
 from faceloom.stills.frames import StillCandidateFinder
 from tests import fetched
@@ -242,6 +243,24 @@ def test_a_repair_names_the_samples_that_it_no_longer_keeps(run, monkeypatch):
     assert f"did not keep 1 sample of the damaged blocks: {lost}" in done(run(*BUILD, "--out", FINISHED))
 
     assert "every file is intact" in done(run("verify", DATASET))
+
+
+@pytest.mark.parametrize("release", ["01ec0c92"], indirect=True)
+@pytest.mark.usefixtures("_here")
+def test_a_repair_drops_the_measured_values_of_the_samples_that_it_makes_again(run):
+    class Length(faceloom.Measure):
+        statistics = {"frames": ("frames", "the window's length")}
+
+        def __call__(self, window):
+            return {"frames": window.length}
+
+    faceloom.measure(DATASET, [Length], quiet=True)
+    tar_path(DATASET, 1).unlink()
+
+    done(run(*BUILD, "--out", FINISHED))
+
+    values = read_measure_values(DATASET, find_measure(DATASET, "length"), [0, 1])
+    assert values["clip_id"].to_pylist() == [rows(DATASET)["first.mp4"]["clip_id"]]
 
 
 @pytest.mark.usefixtures("_here")

@@ -40,6 +40,7 @@ from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, Revision
 from faceloom.shards.decisions.cuts import Row, SourcePieceIndex, list_cuts, read_cuts
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, ReviewDecision, read_decisions
 from faceloom.shards.decisions.replaced import ReplacedRows
+from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN
 from faceloom.shards.layers import layer_command, layer_names
 from faceloom.shards.side_tables.measures import read_measures
 from faceloom.shards.side_tables.sources import MovedSources
@@ -134,7 +135,9 @@ def make_cuts(dataset: Path, request: BuildRequest) -> list[str]:
 
 def _read_pieces(dataset: Path, ids: Collection[str], parts: Iterable[int]) -> list[Row]:
     """Read the ledger rows of the pieces ``ids`` from the blocks ``parts``, with the current paths of their files."""
-    rows_by_id = ClipTable(dataset, sorted(set(parts))).find(ids, names := dict.fromkeys([*_CLIP_FIELDS, *COLUMNS]))
+    rows_by_id = ClipTable(dataset, sorted(set(parts))).find(
+        ids, names := dict.fromkeys([*_CLIP_FIELDS, *COLUMNS, MADE_BY_COLUMN])
+    )
 
     # A row with ``of_clip`` is a further sample of a piece, not the piece itself. ``names`` supplies None for missing
     # columns.
@@ -192,7 +195,13 @@ def _curate_pieces(dataset: Path, rows: list[Row], revision: Revision | None, re
 
     # The blocks of this run follow those of the earlier manifests.
     new_blocks = range(len(plan.record.manifest.earlier), plan.record.manifest.blocks)
-    return _describe_lacking(dataset, request) + [
+    notes = _describe_lacking(dataset, request)
+    if plan.later_run is not None and not all(row.get(MADE_BY_COLUMN) for row in rows):
+        notes.append(
+            f"note: the other samples of the {pluralize(len(rows), 'segment')} with your cuts were chosen again too, "
+            f"with the filters of version {plan.later_run.version}, so some may differ or be gone"
+        )
+    return notes + [
         f"note: {row['source_key']} failed while your cuts were applied ({row['message']}); run `build` with "
         "--retry-failed"
         for _, table in ClipTable(dataset, new_blocks).iter_blocks(["source_key", "outcome", "message"])
