@@ -248,13 +248,13 @@ def test_a_repair_names_the_samples_that_it_no_longer_keeps(run, monkeypatch):
 @pytest.mark.parametrize("release", ["01ec0c92"], indirect=True)
 @pytest.mark.usefixtures("_here")
 def test_a_repair_drops_the_measured_values_of_the_samples_that_it_makes_again(run):
-    class Length(faceloom.Measure):
-        statistics = {"frames": ("frames", "the window's length")}
-
-        def __call__(self, window):
-            return {"frames": window.length}
-
-    faceloom.measure(DATASET, [Length], quiet=True)
+    Path("length.py").write_text(
+        "from faceloom import Measure\n"
+        "class Length(Measure):\n"
+        "    statistics = {'frames': ('frames', 'the length of the window')}\n"
+        "    def __call__(self, window): return {'frames': window.length}\n"
+    )
+    done(run("measure", DATASET, "--measure", "length.py:Length"))
     tar_path(DATASET, 1).unlink()
 
     done(run(*BUILD, "--out", FINISHED))

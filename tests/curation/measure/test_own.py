@@ -319,3 +319,14 @@ def test_settings_lists_those_of_a_measure(run):
         0,
         "measures.brightness.min_luma=9.0  # Darkest face that is kept, from 0 to 255.",
     )
+
+
+def test_the_classes_that_a_script_uses_stay_in_the_modules_that_its_hash_names():
+    """``hash_script_measure`` hashes these names, so moving a class would outdate the stored values of users' scripts."""
+    import faceloom
+
+    assert [each.__module__ for each in (faceloom.Limit, faceloom.Measure, faceloom.Window)] == [
+        "faceloom.curation.measure.base",
+        "faceloom.curation.measure.base",
+        "faceloom.curation.measure.view",
+    ]
