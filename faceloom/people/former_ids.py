@@ -2,10 +2,12 @@
 
 A *lane* is one face tracked through one shot. When such a dataset grows or is reused, lanes may leave the id under
 which the user knows them. The metadata of ``people.parquet`` then lists them under that *former id*, so that a takedown
-of it still removes them, and so that they keep its name. A person whom a reviewer has dropped or named is not split.
+of it still removes them. A person who consists of such lanes keeps the id's name, and is chosen with it. A person whom a
+reviewer has dropped or named is not split.
 """
 
 from collections import defaultdict
+from collections.abc import Collection
 from pathlib import Path
 
 import pyarrow as pa
@@ -18,7 +20,7 @@ from faceloom.shards.decisions.decisions import list_active_decisions, read_deci
 from faceloom.shards.decisions.places import FaceSpanIndex
 from faceloom.shards.decisions.verdicts import people_of
 from faceloom.shards.side_tables.people import get_former_lanes, with_former_lanes
-from faceloom.shards.side_tables.reviewed_people import SPLIT_OFF_COLUMN, revert_review
+from faceloom.shards.side_tables.reviewed_people import SPLIT_OFF_COLUMN, is_reviewed, revert_review
 
 FORMER_IDS_COLUMN = "former_ids"
 """The column of the inherited rows that has the result of :func:`list_ids_to_remember`."""
@@ -82,12 +84,39 @@ def remember_former_ids(people: pa.Table, earlier: pa.Table) -> pa.Table:
     for move in moves.to_pylist():
         lanes_by_id[move["former"]].add(move["lane_id"])
 
-    # Somebody without a name of their own gets that of the id which their lanes have left.
+    # Somebody without a name of their own gets that of the id which all their lanes have left. Any other lane may show
+    # a stranger, whom a takedown of the name must not remove.
     moves = moves.append_column("name", people["person_name"].take(pc.index_in(moves["former"], people["person"])))
-    moves = moves.filter(moves["name"].is_valid())
-    former_names = moves["name"].take(pc.index_in(people["person"], moves["person"]))
+    heirs = _filter_whole_people(people, moves.filter(moves["name"].is_valid()), "name").sort_by("name")
+    former_names = heirs["name"].take(pc.index_in(people["person"], heirs["person"]))
     named_people = with_columns(people, person_name=pc.coalesce(people["person_name"], former_names))
     return with_former_lanes(named_people.replace_schema_metadata(people.schema.metadata), lanes_by_id)
+
+
+def find_former_parts(people: pa.Table, former_ids: Collection[str]) -> tuple[set[str], set[str]]:
+    """Return the ids of the people who have lanes that have left some ids. Lanes that a reviewer has split off do not count.
+
+    Returns:
+        The people who consist of such lanes, and those who also have other lanes.
+    """
+    former_lanes = get_former_lanes(people) or {}
+    lane_ids = [lane_id for former_id in former_ids for lane_id in former_lanes.get(former_id, ())]
+    if not lane_ids:
+        return set(), set()
+    has_left = pc.is_in(people["lane_id"], pa.array(lane_ids, pa.string()))
+    if is_reviewed(people):
+        has_left = pc.and_not(has_left, people[SPLIT_OFF_COLUMN])
+    moves = people.select(["lane_id", "person"]).filter(has_left)
+    whole_ids = set(_filter_whole_people(people, moves)["person"].to_pylist())
+    return whole_ids, set(moves["person"].to_pylist()) - whole_ids
+
+
+def _filter_whole_people(people: pa.Table, moves: pa.Table, *columns: str) -> pa.Table:
+    """Group some lanes by ``person`` and further columns, and return the groups that have all lanes of their person."""
+    groups = moves.group_by(["person", *columns]).aggregate([("lane_id", "count_distinct")])
+    totals = pc.value_counts(people["person"])
+    num_lanes = totals.field("counts").take(pc.index_in(groups["person"], totals.field("values")))
+    return groups.filter(pc.equal(groups["lane_id_count_distinct"], num_lanes))
 
 
 def describe_changed_ids(people: pa.Table, previous: pa.Table) -> str | None:

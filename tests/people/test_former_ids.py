@@ -11,6 +11,7 @@ from faceloom.shards.decisions.decisions import append_decisions, read_decisions
 from faceloom.shards.side_tables.people import get_former_lanes, read_people, write_people
 from faceloom.takedown.findings import Request
 from faceloom.takedown.takedown import find
+from tests.builder.test_person import choose, chosen
 from tests.people.test_people import at, found, people, rows_of
 from tests.shards.embedded import Seen, video
 from tests.shards.reviewers import Reviewer
@@ -38,18 +39,21 @@ class Project:
     """An older dataset in which a, b and c are one person. Today, c is somebody else."""
 
     def __init__(self, folder, way):
-        self.old, self.way = folder / "old", way
-        self.new = self.old if way == "grow" else folder / "new"
+        self.old, self.way = folder / "old/dataset", way
+        self.new = self.old if way == "grow" else folder / "new/dataset"
 
-    def begin(self, person_id=None):
+    def begin(self, person_id=None, *, stranger_is_c=False):
         # A growing dataset keeps an unsure match, so there only a larger distance splits.
-        self.videos = videos(0.6 if self.way == "grow" else 0.44, person_id)
+        self.distance = 0.6 if self.way == "grow" else 0.44
+        self.videos = videos(self.distance, person_id)
+        if stranger_is_c:
+            self.videos = (*self.videos[:3], video("stranger", Seen(at(self.distance + 0.01))))
         found(self.old, *self.videos, is_former=True)
         table = read_people(self.old).sort_by("source_key")
-        first, _, _, stranger = table.to_pylist()
+        first = table.to_pylist()[0]
         table = with_columns(
             table,
-            person=[OLD_ID] * 3 + [stranger["person"]],
+            person=[OLD_ID] * 3 + ["pcccccc"],
             person_name=pa.array([first["person_name"]] * 3 + [None], pa.string()),
             may_be=pa.array([[]] * 4, pa.list_(pa.string())),
         )
@@ -101,6 +105,29 @@ def test_a_listed_name_carries_over(project):
     rows = project.go_on()
     assert {lane for lane, row in rows.items() if row["person_name"] == "set/anna"} == LANES
     assert removed_by(project.new, "anna") == {"a", "b", "c"}
+
+
+def test_a_lane_that_joins_somebody_else_brings_neither_its_name_nor_the_choice(project):
+    project.begin("anna", stranger_is_c=True)
+    rows = project.go_on()
+    assert ["c 0 0", "stranger 0 0"] in people(rows)
+    assert rows["stranger 0 0"]["person_name"] is None
+    assert removed_by(project.new, "anna") == {"a", "b", "c"}
+    assert f"add --person {rows['c 0 0']['person']}" in choose(project.new.parent, ids=[OLD_ID])
+    assert chosen(project.new.parent) == ["a", "b"]
+
+
+@pytest.mark.parametrize("who", [{"ids": [OLD_ID]}, {"names": ["set/anna"]}], ids=["id", "name"])
+def test_a_choice_covers_all_parts_also_when_they_grow(project, who):
+    project.begin("anna")
+    project.go_on()
+    choose(project.new.parent, **who)
+    assert chosen(project.new.parent) == ["a", "b", "c"]
+
+    more = video("more", Seen(at(project.distance + 0.01)))
+    found(project.new, *project.videos, NEW, more, is_former=project.way == "grow")
+    choose(project.new.parent, **who)
+    assert chosen(project.new.parent) == ["a", "b", "c", "more"]
 
 
 def test_a_reviewers_name_carries_over(project):

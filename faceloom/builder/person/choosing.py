@@ -29,6 +29,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize
+from faceloom.people.former_ids import find_former_parts
 from faceloom.people.names import ALL_PEOPLE, find_people_by_name
 from faceloom.people.photos import EmbeddedPhoto
 from faceloom.people.writing import lease_people_table
@@ -173,9 +174,37 @@ class _PersonSearch:
         """Return the ids of the people with an id or name. If there are none, raise :class:`UserError` with
         ``failure_reason``.
         """
-        if ids := find_people_by_name(self.people, id_or_name):
+        ids = find_people_by_name(self.people, id_or_name)
+        if ids := sorted({*ids, *self._find_former_parts(id_or_name, ids)}):
             return ids
         raise UserError(f"--person {id_or_name}: {failure_reason}; pass a photo, or {self._listing}")
+
+    def _find_former_parts(self, id_or_name: str, ids: Collection[str]) -> set[str]:
+        """Return the people into whom an id of an earlier release was split, and add notes on the doubtful ones.
+
+        Args:
+            ids: The people who have the id or name now.
+        """
+        whole_ids, mixed_ids = find_former_parts(self.people, {id_or_name, *ids})
+        if not (part_ids := (whole_ids | mixed_ids).difference(ids)):
+            return set()
+        lanes = self.people.filter(pc.is_in(self.people["person"], pa.array([*ids, *part_ids], pa.string())))
+        rows = lanes.group_by(["person", "person_name", "chosen"]).aggregate([]).to_pylist()
+
+        # A name does not choose somebody who has another name now.
+        if id_or_name not in self.wanted.ids:
+            part_ids -= {row["person"] for row in rows if row["person_name"]}
+
+        # A part with other lanes may be a stranger. But if it is already chosen together with the id, as after it has
+        # gained new footage, repeating the command must not remove it from the export.
+        chosen_ids = {row["person"] for row in rows if row["chosen"]} if has_person_choice(self.people) else set()
+        accepted_ids = part_ids & (whole_ids | chosen_ids if chosen_ids.issuperset(ids) else whole_ids)
+        self.notes.extend(
+            f"note: {person} has some footage that belonged to {id_or_name}, but was excluded; if it is the same "
+            f"person, add --person {person}"
+            for person in sorted(part_ids - accepted_ids - set(self.wanted.ids))
+        )
+        return accepted_ids
 
     def _find_by_photos(
         self, matcher: "PhotoMatcher", photo_path: Path, photos: Sequence[EmbeddedPhoto], named_ids: Collection[str]

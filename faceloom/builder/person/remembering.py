@@ -23,7 +23,7 @@ from faceloom.shards.side_tables.people import PEOPLE_NAME
 
 _MEMO_NAME = "choice"
 """The name of the cache file in the dataset's catalogue (its folder of cached tables)."""
-_REVISION = 1
+_REVISION = 2
 """Increase this when the way of choosing or the wording of the report changes."""
 
 

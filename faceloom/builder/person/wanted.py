@@ -26,7 +26,7 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.people.names import ALL_PEOPLE, normalise_person_name
 from faceloom.people.photos import EmbeddedPhoto, list_photo_files, needs_download, read_photos
 from faceloom.shards.decisions.decisions import list_active_decisions, read_decisions
-from faceloom.shards.side_tables.people import read_people
+from faceloom.shards.side_tables.people import get_former_lanes, read_people
 from faceloom.shards.side_tables.reviewed_people import revert_review
 
 _SKIP_DISTANCE_FACTOR = 1.1
@@ -257,6 +257,7 @@ def _iter_known_ids(dataset: Path, reused: Sequence[Path]) -> Iterator[str]:
         # Include the ids from before the review, because an id that was merged away still finds its person.
         for people_table in (people, revert_review(people)):
             yield from people_table["person"].unique().to_pylist()
+        yield from get_former_lanes(people) or ()
 
 
 def _iter_reviewer_names(dataset: Path, reused: Sequence[Path]) -> Iterator[str]:
