@@ -285,7 +285,7 @@ def prepare_plan(
     models_to_fetch = to_fetch(weights(config))
 
     # Combine what takedowns keep out of this dataset with what it inherits. A `KeptOut` is false if it is empty.
-    taken_down = KeptOut(kept_out(out).keys.union(inherited.keys if inherited else ()))
+    taken_down = KeptOut.join(filter(None, [kept_out(out), inherited]))
     _check_writable(out)
 
     # Derive the manifest that is actually processed: revised clips get new ids, and long clips are split.

@@ -56,7 +56,7 @@ def find_taken_down(manifest: Manifest, is_requested: NDArray[np.bool_], taken_d
     if not taken_down:
         return is_taken_down
     resolve_folder = cache(os.path.realpath)
-    has_checksums = taken_down.knows("size")
+    without_checksums = KeptOut(taken_down.keys_without_checksums)
 
     def is_covered(clip: Clip) -> bool:
         if is_clip_taken_down(clip, taken_down):
@@ -64,14 +64,11 @@ def find_taken_down(manifest: Manifest, is_requested: NDArray[np.bool_], taken_d
         former_clips = _list_former_clips(clip)
         if not is_url(clip.path):
             former_clips += _iter_hidden_clip(clip, resolve_folder(posixpath.dirname(clip.path)))
-        elif not has_checksums:
-            # An unpacked file with this name may have been another video, so only a receipt that has no better evidence
-            # is matched in this way.
-            former_clips += _iter_unpacked_clip(clip)
-        return any(
-            is_clip_taken_down(former_clip, taken_down) or taken_down.may_show(vars(former_clip))
-            for former_clip in former_clips
-        )
+        # An unpacked file with this name may have been another video, so only a receipt that has no better evidence is
+        # matched in this way.
+        elif without_checksums and _is_any_covered(_iter_unpacked_clip(clip), without_checksums):
+            return True
+        return _is_any_covered(former_clips, taken_down)
 
     with use_listing_cache():
         is_taken_down[is_requested] = [is_covered(clip) for clip in manifest.iter_chosen_clips(is_requested)]
@@ -98,11 +95,14 @@ def find_curated_under_former_name(
             (clip, {(clip.dataset, former_clip.source_key) for former_clip in _list_former_clips(clip)})
             for clip in manifest.iter_chosen_clips(is_candidate)
         ]
-    keys = pa.array({key for _, names in candidates for _, key in names}, pa.string())
+
+    # Arrow's `is_in` would hash all former names again for each fragment.
+    former_names = {name for _, names in candidates for name in names}
     curated_names = {
-        (row["dataset"], row["source_key"])
-        for fragment in (fragments if len(keys) else ())
-        for row in fragment.filter(pc.is_in(fragment["source_key"], keys)).to_pylist()
+        name
+        for fragment in (fragments if former_names else ())
+        for name in zip(fragment["dataset"].to_pylist(), fragment["source_key"].to_pylist(), strict=True)
+        if name in former_names
     }
 
     clip_ids = []
@@ -124,6 +124,11 @@ def respell_paths(paths: pa.ChunkedArray) -> pa.ChunkedArray:
         return paths
     indices = pc.index_in(paths, pa.array(former_paths.values(), paths.type))
     return pc.coalesce(pa.array(former_paths.keys(), paths.type).take(indices), paths)
+
+
+def _is_any_covered(former_clips: Iterable[Clip], taken_down: KeptOut) -> bool:
+    """Return whether anything was taken down from one of these clips."""
+    return any(is_clip_taken_down(clip, taken_down) or taken_down.may_show(vars(clip)) for clip in former_clips)
 
 
 def _list_former_clips(clip: Clip) -> list[Clip]:

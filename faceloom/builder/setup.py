@@ -250,7 +250,7 @@ class BuildSetup:
             max_files_read, request.dataset if stores else None, self.join_running_cluster
         )
         # With --plan, the receipts of the reused builds are not copied to the dataset, so pass their keys explicitly.
-        inherited_takedowns = KeptOut(frozenset().union(*(build.read_takedowns().keys for build in self.earlier)))
+        inherited_takedowns = KeptOut.join(build.read_takedowns() for build in self.earlier)
 
         # `sources.revision` names the clips that must be processed again. `sources.continues` says that the footage
         # belongs to this dataset, even if none of its clips is there yet.

@@ -166,11 +166,23 @@ class KeptOut:
     """The keys of everything that takedowns keep out of a dataset. It is false if there are no keys."""
 
     keys: frozenset[str]
+    keys_without_checksums: frozenset[str] = frozenset()
+    """Those of the keys whose receipt cannot recognise any video by its bytes."""
 
     @classmethod
     def of(cls, receipts: Iterable[Receipt]) -> "KeptOut":
         """Collect the keys of ``receipts``."""
-        return cls(frozenset(key for receipt in receipts for key in receipt.keys))
+        parts = (cls(frozenset(receipt.keys)) for receipt in receipts)
+        return cls.join(part if part.knows("size") else cls(part.keys, part.keys) for part in parts)
+
+    @classmethod
+    def join(cls, parts: Iterable["KeptOut"]) -> "KeptOut":
+        """Return everything that any of ``parts`` keeps out."""
+        parts = list(parts)
+        return cls(
+            frozenset().union(*(part.keys for part in parts)),
+            frozenset().union(*(part.keys_without_checksums for part in parts)),
+        )
 
     def __bool__(self) -> bool:
         return bool(self.keys)

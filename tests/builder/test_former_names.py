@@ -1,13 +1,17 @@
 """Footage that an earlier release listed under another name is neither curated again nor let back in after a takedown."""
 
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
 import pytest
 
 from faceloom.curation.additions import additions
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
+from faceloom.curation.manifest.former_names import find_curated_under_former_name
 from faceloom.ingest.corpora.table import FOLDER
 from faceloom.ingest.run import ingest
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.side_tables.receipts import Receipt, key_of, write_receipt
+from faceloom.shards.side_tables.receipts import Receipt, key_of, make_content_keys, write_receipt
 from tests.builder.test_sources import ABC, studio, video  # noqa: F401
 from tests.curation.manifest.test_shapes import PLAYLIST, write
 from tests.ingest.test_published import pack_in
@@ -47,9 +51,16 @@ def begin(studio, paths_by_key):  # noqa: F811
     assert studio.build(manifest) == [*paths_by_key]
 
 
-def add_receipt(dataset, *keys):
+def add_receipt(dataset, *keys, year=2026):
     """The oldest receipts have names, but neither paths nor checksums."""
-    fields = {"when": "2026-01-01T00:00:00Z", "reason": "", "request": "0" * 16, "clips": 1, "samples": 1, "files": ()}
+    fields = {
+        "when": f"{year}-01-01T00:00:00Z",
+        "reason": "",
+        "request": "0" * 16,
+        "clips": 1,
+        "samples": 1,
+        "files": (),
+    }
     write_receipt(dataset, Receipt(keys=keys, **fields))
 
 
@@ -105,3 +116,25 @@ def test_a_receipt_blocks_a_link_to_a_hidden_folder_and_the_archive_of_an_unpack
     (studio.footage / "shown").symlink_to(".old")
     add_receipt(studio.dataset, key_of("source", "talks/.old/y.mp4"), key_of("source", "talks/z.mp4"))
     assert studio.build() == ["p/other.mp4"]
+
+
+def test_only_receipts_without_checksums_block_an_archive_by_name(studio, tmp_path):  # noqa: F811
+    begin(studio, {})
+    write(studio.footage, {"p.zip": {"z.mp4": video("z"), "other.mp4": video("o")}})
+    add_receipt(studio.dataset, key_of("source", "talks/z.mp4"))
+    add_receipt(studio.dataset, key_of("source", "talks/other.mp4"), *make_content_keys("1:00000000"), year=2027)
+    assert list_new_to_curate(studio) == studio.build() == ["p/other.mp4"]
+    assert studio.build(out=tmp_path / "second", reuse=[studio.out]) == [*ABC, "p/other.mp4"]
+
+
+def test_former_names_are_not_hashed_again_for_each_block(studio, tmp_path, monkeypatch):  # noqa: F811
+    write(studio.footage, CASES["segments"][0]())
+    clip = Clip("talks", "h/t.m3u8", f"{studio.footage}/h/t.m3u8")
+    write_manifest([clip], path := tmp_path / "list.parquet")
+    manifest = open_manifest(path)
+    fragments = [pa.table({"dataset": ["talks"], "source_key": [f"h/{index}.ts"]}) for index in range(20)]
+    lookups = []
+    is_in = pc.is_in
+    monkeypatch.setattr(pc, "is_in", lambda *args, **options: lookups.append(args) or is_in(*args, **options))
+    assert find_curated_under_former_name(manifest, np.ones(1, bool), fragments) == [clip.clip_id]
+    assert len(lookups) < len(fragments)
