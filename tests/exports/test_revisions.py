@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from faceloom.exports.outcomes import store_record
 from faceloom.exports.record import EXPORT_REVISION, read_record
 from tests import fetched
 from tests.archives import unpack
@@ -57,3 +58,22 @@ def test_edits_are_kept(update):
 
     assert (OUT / "README.md").read_text() == "My notes"
     assert any("# My setting" in path.read_text() for path in OUT.glob("dataset.toml*"))
+
+
+@pytest.mark.usefixtures("update", "task_file")
+def test_edited_bucket_lists_stay(run):
+    dataset = Path("finished/dataset")
+    out = Path("buckets")
+    export(dataset, out, "musubi", "9,17", size="128x128", framing="auto")
+    store_record(out, read_record(out).model_copy(update={"complete": True, "revision": 1}))
+    bucket_list = min(out.glob("musubi_*.jsonl"))
+    bucket_list.write_text(bucket_list.read_text().replace('"caption": "', '"caption": "My style, '))
+    shutil.copy(bucket_list, out / "musubi_64x64.jsonl")
+    lists = files(out, "*.jsonl")
+
+    options = ["--for", "musubi", "--frames", "9,17", "--size", "128x128", "--framing", "auto"]
+    done(run("export-clips", dataset, *options, "--out", out))
+
+    assert read_record(out).revision == EXPORT_REVISION
+    assert files(out, "*.jsonl") == lists
+    assert not list(out.glob("*.edited-*"))

@@ -76,7 +76,8 @@ def write_all_lists(
         out: The export's folder.
         lengths: The frame counts that the export's clips may have.
         clips_unchanged: Whether the clips are the same as when ``dataset.toml`` was last written.
-        keep_listing: Leave the list ``target.listing`` as it is, with any edits by the user.
+        keep_listing: Leave the lists of clips as they are, with any edits by the user. A per-bucket list is then
+            written only if it is missing.
 
     Returns:
         The path of the backup of an edited ``dataset.toml`` that had to be replaced, as a list with at most one entry.
@@ -140,9 +141,11 @@ def write_all_lists(
 
         # Write only the per-bucket lists that dataset.toml refers to.
         used_list_names = [name for name in list_buffers if f'/{name}"' in config_files[DATASET_TOML]]
+        kept_names = {path.name for path in find_lists(out, target)} if keep_listing else set()
         for name in used_list_names:
-            list_buffers[name].seek(0)
-            write_atomic(out / name, partial(shutil.copyfileobj, list_buffers[name]))
+            if name not in kept_names:
+                list_buffers[name].seek(0)
+                write_atomic(out / name, partial(shutil.copyfileobj, list_buffers[name]))
 
     backups = []
     for name, text in config_files.items():
@@ -150,7 +153,8 @@ def write_all_lists(
             write_unless_edited(out / name, text)
         else:
             backups = write_dataset_toml(out, text, clips_unchanged)
-    if bucket_lists:  # Remove unused lists. The last clip of a bucket may have been taken down or dropped.
+    # Remove unused lists. The last clip of a bucket may have been taken down or dropped.
+    if bucket_lists and not keep_listing:
         remove_files([path for path in find_files(out, bucket_lists.pattern) if path.name not in used_list_names])
 
     # The configurations contain the export's path, so they come with a script that corrects it after a move.

@@ -183,9 +183,6 @@ class _UpdateWriter:
 
     def _update_configurations(self) -> None:
         """Write the unedited configurations of a complete export again, although its clips have not changed."""
-        # A single list of clips stays as it is, but per-bucket lists are written together with `dataset.toml`.
-        if self._target.trainer.bucket_lists:
-            self._followed.copies += back_up_edited_lists(self._out, self._target, self._changes.parts)
         self._write_lists(unchanged=is_legacy_dataset_toml(self._out), keep_listing=True)
 
     def _pack_shards(self) -> None:
@@ -241,7 +238,7 @@ class _UpdateWriter:
 
         Args:
             unchanged: Whether the clips are the same as when ``dataset.toml`` was last written.
-            keep_listing: Leave the trainer's list of clips as it is, with any edits by the user.
+            keep_listing: Leave the trainer's lists of clips as they are, with any edits by the user.
         """
         clips = list_clips(self._out, self._changes.parts)
         self._followed.copies += write_all_lists(
