@@ -168,16 +168,21 @@ class MomentFinder:
         if rule.told.curve not in POSE_CURVES:
             return None
 
-        # A sample without these tags stores its poses in another convention, so fit them to its landmarks.
+        # A sample without these tags stores its poses in another convention, and its value may come from them or from
+        # poses that were fitted in its crop. Try both, and take those that come closer to the recorded value.
+        poses = [pose]
         if not POSE_TAGS.items() <= meta.items():
             with suppress(UserError):  # The landmarker's model file may be missing.
                 width, height = meta["source_wh"]
-                pose = fit_as_seen(points, width, height, load_canonical_face()).pose
-        curve = _compute_pose_curve(rule, pose, meta["fps"])
-        window_value = float(np.nanpercentile(curve, _POSE_PERCENTILES.get(rule.name, 95)))
+                poses.append(fit_as_seen(points, width, height, load_canonical_face()).pose)
+        curves = np.array([_compute_pose_curve(rule, candidate_pose, meta["fps"]) for candidate_pose in poses])
+        window_values = np.nanpercentile(curves, _POSE_PERCENTILES.get(rule.name, 95), axis=1)
+        best = _find_nearest(window_values, value)
 
         # Shift the curve, so that its percentile equals the recorded value exactly.
-        return _make_value_moment(rule, np.arange(len(points)), curve + value - window_value, value)
+        return _make_value_moment(
+            rule, np.arange(len(points)), curves[best] + value - float(window_values[best]), value
+        )
 
     def search_analysis(self, rule: Rule, stretch: Row, row: Row) -> LocatedMoment | None:
         """Find the frames that illustrate a stretch's value in the stored analysis, or return None if that is not
