@@ -125,11 +125,12 @@ def test_the_sheet_of_a_person_who_comes_late_has_the_times_of_the_source(man, t
     frames[:24] = frames[24]
     frames[:24, 10:130, 30:150] = frames[-20:, 10:130, 30:150] = 90  # no face at first and at last, in the same shot
     clip = Clip("set", "a.mp4", str(videos.write(tmp_path / "a.mp4", frames, rate=12)), single_shot=True)
+    # His face is only a little too small. With a much higher limit, the clip would be skipped without a census.
     config = CurationConfig.model_validate(
-        {"occlusion": {"hands": False}, "window": {"min_frames": 12}, "character": {"each": True, "min_face_px": 100}}
+        {"occlusion": {"hands": False}, "window": {"min_frames": 12}, "character": {"each": True, "min_face_px": 64}}
     )
     monkeypatch.setattr(rejected_sheet, "_tools", (tools, config))
-    row = vars(clip) | {"rule": "face_too_small", "threshold": 100.0, "stretches": [{}]}
+    row = vars(clip) | {"rule": "face_too_small", "threshold": 64.0, "stretches": [{}]}
     (found,) = rejected_sheet._collect_evidence(
         rejected_sheet._RejectedSheetRequest(row, CuratedSource(clip), [None], [])
     )

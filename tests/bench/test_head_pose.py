@@ -28,7 +28,7 @@ def test_the_error_of_roll_is_that_of_the_label(man, task_file, tmp_path, monkey
             scipy.io.savemat(folder / f"{name}.mat", label)
         output = run(monkeypatch, capsys, folder)
         assert "1 of 2 faces were found" in output
-        (row,) = (line for line in output.splitlines() if "new | side" in line)
+        (row,) = (line for line in output.splitlines() if "| side |" in line)
         errors_deg.append(float(row.split(" | ")[-1].rstrip("°")))
     assert errors_deg[1] - errors_deg[0] == pytest.approx(20, abs=3)
 

@@ -27,7 +27,8 @@ from tests.curation.analysis.test_stored_analysis import stored, told
 FPS, FRAMES = 12, 36
 SETTINGS = ("character.each=true", "window.frames=33", "window.min_frames=25", "occlusion.hands=false")
 PEOPLE = ("people.find=true", "run.store_analysis=true")
-TOO_SMALL = "character.min_face_px=500"
+TOO_SMALL = "character.min_face_px=62"
+"""Just above both faces. With a much higher limit, the film would be skipped without a census."""
 
 
 def settings(*more):
@@ -99,7 +100,10 @@ def test_lanes_that_a_rule_ends_have_the_same_rows_and_cost_no_decoding(clip, to
     ended = decide(clip, tools, settings(TOO_SMALL))
     assert "tracks" not in ended.get_analysis_tables()
     assert ended.get_analysis_tables()["embeddings"] == first.get_analysis_tables()["embeddings"]
-    assert len(passes) == 1
+    looks, whole = (list(indices) for _, indices, *_ in passes)
+    assert (looks, whole) == (list(range(0, 2 * FRAMES, FPS)), list(range(2 * FRAMES)))
+    decide(clip, tools, settings(TOO_SMALL, "people.find=false"))
+    assert [list(indices) for _, indices, *_ in passes[2:]] == [looks, whole]
 
 
 def test_a_hopeless_shot_keeps_its_people_for_a_takedown_and_its_frames_for_stills(clip, tools, first):

@@ -67,7 +67,8 @@ def test_where_no_crop_can_the_ledger_says_so_and_a_limit_rejects(beside_a_back,
 
 
 def test_an_export_that_frames_anew_leaves_him_out_too(beside_a_back, tmp_path):
-    config = configs.load(CurationConfig, "demo", [*EACH, "character.silhouettes=true", "quality.max_frozen_share=1"])
+    allow_repeats = ["quality.max_frozen_share=1", "video.max_repeated_share=1"]  # 12 pictures per second
+    config = configs.load(CurationConfig, "demo", [*EACH, "character.silhouettes=true", *allow_repeats])
     dataset, _ = curated(tmp_path, beside_a_back[np.arange(125) * 2 // 5], config)
     (row,), _ = export(dataset, tmp_path / "out", "folder", 40, size="256x192")
     assert json.loads((tmp_path / f"out/clips/{row['clip_id']}.json").read_text())["crop_xywh"][0] >= BACK_X1

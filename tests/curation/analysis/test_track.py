@@ -11,7 +11,8 @@ from faceloom.curation.character.main_person import Cast, CharacterConfig, find_
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.frames.spans import stretches
 from faceloom.curation.selection.window import WindowConfig, candidate_windows
-from faceloom.landmarks.geometry import CanonicalFace, metric_landmarks, read_geometry
+from faceloom.landmarks.geometry import CanonicalFace, read_geometry
+from faceloom.landmarks.head_pose import fit_as_seen
 from faceloom.landmarks.landmarker import Box, Face
 
 
@@ -41,7 +42,7 @@ def test_one_man_is_one_track(man: np.ndarray, finder: FaceFinder, canonical: Ca
     assert (record.width, record.height) == (176, 144)
     assert record.points.shape == (30, 478, 3)
     assert np.isfinite(record.points).all()
-    metric = metric_landmarks(record.points, 176, 144, canonical).points
+    metric = fit_as_seen(record.points, 176, 144, canonical, only=range(468)).points
     np.testing.assert_array_equal(track.rigid, metric[:, canonical.basis])
     # Around the face that the whole-frame detector sees, frame by frame.
     for frame, points in zip(man[:60:10], record.points[::5], strict=True):

@@ -193,18 +193,14 @@ def test_tokens_become_words_with_their_punctuation(folder, language, words):
     assert [text for text, *_ in whisper._words(whisper._tokenizer.encode("".join(words)).ids, language)] == words
 
 
-def test_only_a_new_build_keeps_signs_with_the_word_before(folder):
+def test_new_and_continued_builds_keep_signs_with_the_word_before(folder):
     recipe = BuildRecipe(overrides=[f"measures.transcript.model={folder}"])
     stored = {"transcript": {"model": str(folder), "language": None}}
     begun = recipe.make_config(begun={"measures": stored})
     assert begun.measures == stored
-    for config, last in (
-        (recipe.make_config(), " vous ?"),
-        (begun, " vous"),
-        (recover_recipe(folder, begun).make_config(), " vous"),
-    ):
+    for config in (recipe.make_config(), begun, recover_recipe(folder, begun).make_config()):
         whisper = Transcription(**config.measures["transcript"]).load("cpu").whisper
-        assert whisper._words(whisper._tokenizer.encode(" Et vous ?").ids, "fr")[-1][0] == last
+        assert whisper._words(whisper._tokenizer.encode(" Et vous ?").ids, "fr")[-1][0] == " vous ?"
 
 
 def test_a_loop_is_cut_to_one_round_but_people_may_repeat_themselves():

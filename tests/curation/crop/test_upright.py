@@ -5,9 +5,11 @@ import pytest
 
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.export_crop import CropSubject
+from faceloom.curation.crop.neighbours import choose_sample_crop
 from faceloom.curation.crop.surroundings import Surroundings
 from faceloom.curation.selection.sizing import choose_subject_crop
 
+CONFIG = CurationConfig()
 NOBODY = Surroundings({"poster": [], "mirror": []}, large=[])
 
 
@@ -19,17 +21,21 @@ def film_face(size, face_px, moves_px):
     return CropSubject(boxes, face_px, (0, 0, *size))
 
 
-def crop(subject, fixes):
-    config = CurationConfig.model_validate({"history": {"fixes": fixes}})
-    return choose_subject_crop("clip", subject, NOBODY, config.export, config)
+def crop(subject):
+    return choose_subject_crop("clip", subject, NOBODY, CONFIG.export, CONFIG)
+
+
+def crop_whole_head(subject):
+    """The crop before its bars are narrowed."""
+    return choose_sample_crop(subject, "clip", CONFIG.crop, CONFIG.character.min_face_window_share, balanced=True)
 
 
 @pytest.mark.parametrize("size", [(2200, 3208), (2150, 3208), (550, 802), (1080, 1920), (1080, 2340), (406, 720)])
 @pytest.mark.parametrize(("face", "moves"), [(0.8, 0.0), (0.75, 0.1), (0.7, 0.4), (1.0, 0.15)])
 def test_a_moving_face_stays_whole_within_half_bars(size, face, moves):
     subject = film_face(size, face * size[0], moves * size[0])
-    assert crop(subject, fixes=0).pad_share > 0.5
-    new = crop(subject, fixes=1)
+    assert crop_whole_head(subject).pad_share > 0.5
+    new = crop(subject)
     assert (new.w / new.h, new.shown) == (1.5, (0, size[0]))
     assert 0.49 < 1 - size[0] / new.w <= 0.5
     assert 0 <= new.y < subject.boxes[:, 1].min()
@@ -43,4 +49,4 @@ def test_a_moving_face_stays_whole_within_half_bars(size, face, moves):
 )
 def test_other_crops_stay(size, face_px, moves_px):
     subject = film_face(size, face_px, moves_px)
-    assert crop(subject, fixes=1) == crop(subject, fixes=0)
+    assert crop(subject) == crop_whole_head(subject)
