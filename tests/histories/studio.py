@@ -203,7 +203,7 @@ def measure_here(patch):
 
 
 def _measure(runner):
-    plan = runner.plan
+    plan = runner._plan
     worker = _Measurer(str(plan.dataset), plan.own, StorageConfig(), 2**20)
     for part, samples in iter_stored_samples(plan.dataset, plan.base, plan.left):
         runner.write(part, [worker.measure(each)[0] for each in samples], [])
