@@ -140,7 +140,7 @@ def test_progress_speaks_of_flow_only_if_there_is_some(tmp_path: Path, model: st
 def test_the_driver_writes_an_only_block_and_leaves_an_error_to_a_task(monkeypatch, error) -> None:
     runner: Any = object.__new__(Runner)
     runner._writes_here, runner.watch, runner._attempted, runner._captioning = True, Mock(), set(), None
-    runner.output = "root", CurationConfig(), "run", None
+    runner.output = "root", CurationConfig(), "run", None, None
     monkeypatch.setattr("ray.put", lambda value: value)
     monkeypatch.setattr("faceloom.curation.run.write_block_files", Mock(side_effect=error, return_value="here"))
     monkeypatch.setattr("faceloom.curation.run.write_block", Mock(remote=lambda *given: {"fresh": given[-2]}))

@@ -199,9 +199,20 @@ def test_a_box_chooses_the_person_who_keeps_the_name(decide, split_screen, box):
     assert draft.meta["person_id"] == "bob"
 
 
-def test_a_box_without_a_face_and_a_second_person_who_is_not_wanted_have_their_rules(decide, split_screen):
+def test_a_box_without_a_face_and_a_second_person_who_is_not_wanted_have_their_rules(
+    decide, split_screen, man, tmp_path
+):
     assert decide(split_screen, box=(0, 0, 20, 20))[0][0].outcome.rule == "no_face"
-    assert decide(split_screen, "character.each=false", "window.tile=true")[0][0].outcome.rule == "second_face"
+    one_person = "character.each=false", "window.tile=true"
+    talk = talking(man, 6)
+    # The twin is flipped and blended in, so that there is no seam, and he is late, so that he is no mirror image.
+    left = np.pad(talk[:51], ((0, 0), (0, 0), (0, 134), (0, 0)), mode="edge")
+    right = np.pad(talk[-51:, :, ::-1], ((0, 0), (0, 0), (134, 0), (0, 0)), mode="edge")
+    weight = np.interp(np.arange(308), [134, 174], [0, 1])[:, None]
+    side_by_side = write(tmp_path, (left * (1 - weight) + right * weight).astype(np.uint8))
+    assert decide(side_by_side, *one_person)[0][0].outcome.rule == "second_face"
+    ((_, draft),) = decide(split_screen, *one_person)  # Somebody in another panel is no second person.
+    assert "panel_xywh" in draft.meta
 
 
 def test_the_ledger_says_so_if_no_crop_leaves_the_neighbour_out(decide, split_screen, monkeypatch):

@@ -29,7 +29,7 @@ SETTINGS = {
     "character": {"each": True, "min_face_px": 30},
     "crop": {"max_upscale": 3, "min_headroom": 0},
     "export": {"framing": "auto", "sizes": [(320, 192), (192, 320)]},
-    "motion": {"min_head_range_deg": 0.01, "max_roll_deg": 35},
+    "motion": {"min_mouth_aspect_range": 1e-4, "max_roll_deg": 35},
     "occlusion": {"hands": False},
     "measures": {"company": {}},
 }

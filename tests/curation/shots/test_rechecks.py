@@ -174,8 +174,9 @@ def test_the_model_can_be_fitted_again(talk):
 @pytest.mark.parametrize("jolt_px", [0, 4])
 def test_stored_steps_are_the_fresh_ones_also_of_a_frozen_picture(talk, jolt_px):
     store, fresh = AnalysisStore("a", "source"), watch([talk[0]] * 8 + [move(talk[0], jolt_px)] * 8).steps
-    store.record_result(STEPS, [], fresh)
+    rounded = store.record_result(STEPS, [], fresh)
     (stored,) = iter_stored_results(store.to_tables(), STEPS)
     assert len(fresh.suspects) == bool(jolt_px)
     for name, values in vars(fresh).items():
-        np.testing.assert_array_equal(getattr(stored, name), values, strict=True)
+        np.testing.assert_array_equal(getattr(stored, name), getattr(rounded, name), strict=True)
+        np.testing.assert_allclose(getattr(stored, name), values, rtol=0, atol=1 / 64 * (name == "maps"), strict=True)
