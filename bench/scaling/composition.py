@@ -72,9 +72,8 @@ def write(root: Path, ledger: pa.Table, rows: int = 2000) -> Path:
     for part, start in enumerate(starts):
         pq.write_table(ledger.slice(start, rows), ledger_path(root, part))
     manifest = ManifestSummary(sha256="", clips=len(ledger), blocks=len(starts), block_clips=rows)
-    config = {"history": {"fixes": 1}}
     DatasetRecord(
-        complete=True, config=config, config_fingerprint="", fingerprints={}, licences=(), manifest=manifest
+        complete=True, config={}, config_fingerprint="", fingerprints={}, licences=(), manifest=manifest
     ).save(root)
     return root
 

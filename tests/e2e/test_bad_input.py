@@ -27,7 +27,6 @@ UNICODE = "späti 日本/Ünïcode 50% a:b 'q'.mp4"
 BAD = {
     "zero bytes.mp4": ("EmptyFileError", "download it again"),
     "cut, table at end.mp4": ("TruncatedVideoError", "download it again"),
-    "cut, table first.mp4": ("TruncatedVideoError", "download it again"),
     "text.mp4": ("TruncatedVideoError", "download it again"),
     "sound only.mp4": ("NoVideoStreamError", "remove it from the manifest"),
     "page.mp4": ("NotFootageError", "is a web page"),
@@ -120,7 +119,8 @@ def _row(run: Run, name: str) -> dict[str, Any]:
 
 def test_every_source_has_exactly_one_row(run: Run) -> None:
     names = [row["source_key"] for row in run.rows]
-    expected = {GOOD, COPY, UNICODE, "one frame.mp4", *BAD, *UNUSUAL, *(["forbidden.mp4"] if os.geteuid() else [])}
+    expected = {GOOD, COPY, UNICODE, "one frame.mp4", "cut, table first.mp4", *BAD, *UNUSUAL}
+    expected |= {"forbidden.mp4"} if os.geteuid() else set()
     assert sorted(names) == sorted(expected)
     assert f"{len(names)} videos, 1 of them" in run.listed
 
@@ -139,6 +139,11 @@ def test_a_forbidden_file_fails_by_a_message_with_its_name_and_a_remedy(run: Run
     row = _row(run, "forbidden.mp4")
     assert (row["outcome"], row["error"]) == ("failed", "NotAFileError")
     assert "fix its permissions" in row["message"]
+
+
+def test_a_cut_off_file_is_opened_and_rejected_for_its_damage(run: Run) -> None:
+    row = _row(run, "cut, table first.mp4")
+    assert (row["outcome"], row["rule"], row["damaged"]) == ("rejected", "damaged", 1)
 
 
 def test_one_frame_is_too_short(run: Run) -> None:
