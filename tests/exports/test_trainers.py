@@ -86,12 +86,14 @@ def test_a_recipe_states_its_memory_follows_the_export_and_saves_on_the_way(trai
         ("diffusion-pipe", "train_high.toml", "max_t = 1.0\nshift = 12\n"),
     ],
 )
-def test_only_a_new_export_keeps_all_loras_and_reaches_the_highest_noise(trainer, file, line, tmp_path, monkeypatch):
+def test_an_export_of_any_revision_keeps_all_loras_and_reaches_the_highest_noise(
+    trainer, file, line, tmp_path, monkeypatch
+):
     write_readme(tmp_path, trainer, 250)
     assert line in (tmp_path / file).read_text()
     monkeypatch.setitem(TARGETS, trainer, ExportRecord(dataset="", trainer=trainer, frames=81, caption="").target)
     write_readme(tmp_path, trainer, 250)
-    assert line not in (tmp_path / file).read_text()
+    assert line in (tmp_path / file).read_text()
 
 
 @pytest.mark.parametrize(
