@@ -86,7 +86,7 @@ def test_what_macos_and_a_nas_put_beside_the_files_is_left_out_and_named(tmp_pat
     listing = list_folder(tmp_path)
     assert listing.keys == ["a.mov", "b/#recycle.mp4"]
     assert set(listing.left_out) == {"._a.mov", "b/._c.MP4", *(f"{folder}/" for folder in folders)}
-    assert listing.ignored == {"": 1, ".txt": 1}
+    assert listing.ignored == {".txt": 1}
 
 
 def test_dataset_is_named_like_the_folder(tmp_path, put, monkeypatch):
@@ -122,7 +122,7 @@ def test_what_only_looks_like_a_video_is_listed_too(tmp_path, put):
         "dangling.mp4",
         "empty too.mp4",
         "empty.mp4",
-        "folder.mp4",
+        "folder.mp4/inside.mp4",
         "good.mp4",
         "pipe.mp4",
     ]
@@ -210,18 +210,18 @@ def test_every_video_is_one_clip_or_left_out_and_every_other_file_is_counted(tmp
             path.write_bytes(b"")
     videos, others = set(), 0
     for path in root.rglob("*"):
-        above = [part for part in path.relative_to(root).parents if part.suffix.lower() in VIDEO_SUFFIXES]
-        if above:
-            continue  # inside of a folder that calls itself a video
+        if path.is_dir() or any(part.startswith(".") for part in path.relative_to(root).parts):
+            continue
         if path.suffix.lower() in VIDEO_SUFFIXES:
             videos.add(path)
-        elif path.is_file():
+        else:
             others += 1
     listing = list_folder(root)
     of_clips = {clip.path for clip in listing.clips}
     shown = {os.fsencode(path.relative_to(root)).decode("utf-8", "backslashreplace"): str(path) for path in videos}
-    assert of_clips | {shown[name] for name in listing.left_out} == {str(path) for path in videos}
-    assert len(of_clips) + len(listing.left_out) == len(videos)
+    left_out = [name for name in listing.left_out if not any(part.startswith(".") for part in name.split("/"))]
+    assert of_clips | {shown[name] for name in left_out} == {str(path) for path in videos}
+    assert len(of_clips) + len(left_out) == len(videos)
     assert sum(listing.ignored.values()) == others
 
 
