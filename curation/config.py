@@ -171,7 +171,7 @@ class CurationConfig(Section):
     identity_check: IdentityCheckConfig = IdentityCheckConfig()
     quality: QualityConfig = QualityConfig()
     copies: CopiesConfig = Field(CopiesConfig(), exclude_if=lambda copies: copies == CopiesConfig())
-    people: PeopleConfig = Field(PeopleConfig(), exclude_if=lambda people: people == PeopleConfig())
+    people: PeopleConfig = PeopleConfig()
     window: WindowConfig = WindowConfig()
     motion: MotionConfig = MotionConfig()
     landmarks: LandmarksConfig = LandmarksConfig()

@@ -139,7 +139,7 @@ def migrate(tree: Mapping[str, Any]) -> dict[str, Any]:
 def store_as_former_curate(tree: Mapping[str, Any]) -> dict[str, Any]:
     """Return a tree of today as plain ``curate`` stored it up to 0.7.0, where every retired switch was off."""
     defaults = CurationConfig().model_dump(mode="json")
-    optional_sections = ("analysis", "history", "edits", "overlays", "listing", "beside")
+    optional_sections = ("analysis", "history", "edits", "overlays", "listing", "beside", "people")
     return {
         name: section
         for name, section in _drop_retired(tree).items()
@@ -166,11 +166,11 @@ def has_former_algorithms(tree: Mapping[str, Any]) -> bool:
 
 
 def _list_sections_with_retired_keys(tree: Mapping[str, Any]) -> list[str]:
-    """Return the sections of :data:`_RETIRED` that apply to a tree. Two features have their keys only if they are used."""
+    """Return the sections of :data:`_RETIRED` that apply to a tree. A measure's do so only if it is used."""
     # A declaration has hashes of code only if the measure is a user's own.
     transcript = tree.get(DECLARATIONS, {}).get("transcript")
-    is_used = {"people": "people" in tree, "measures.transcript": bool(transcript) and not transcript.get("code")}
-    return [section for section in _RETIRED if is_used.get(section, True)]
+    has_transcript = bool(transcript) and not transcript.get("code")
+    return [section for section in _RETIRED if has_transcript or section != "measures.transcript"]
 
 
 def _drop_retired(tree: Mapping[str, Any]) -> dict[str, Any]:

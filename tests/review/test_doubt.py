@@ -27,8 +27,8 @@ def test_the_clip_nearest_to_a_limit_is_the_most_doubtful_whatever_the_unit():
 
 
 def test_a_value_that_reads_like_its_limit_is_not_said_twice():
-    doubts = LimitProximity.from_statistics({"upscale": np.array([1, 1, 1.332])}, 3, CurationConfig())
-    assert doubts.describe_sample(2)[1] == "upscale is at its threshold, 1.33"
+    doubts = LimitProximity.from_statistics({"yaw_p95_deg": np.array([5, 5, 44.999])}, 3, CurationConfig())
+    assert doubts.describe_sample(2)[1] == "yaw_p95_deg is at its threshold, 45"
 
 
 def test_an_enlargement_that_the_search_for_a_crop_chose_is_no_doubt():
