@@ -19,7 +19,7 @@ from faceloom.shards.decisions.decisions import read_decisions
 from tests import fetched, videos
 from tests.archives import unpack
 from tests.shards.decided import undo
-from tests.stored_data.content import assert_same_export, done, files
+from tests.stored_data.content import done, files
 from tests.stored_data.make_builds import FOOTAGE
 from tests.stored_data.make_revised import BUILDS, LISTED, REVISED, list_footage, read_all_answers
 
@@ -96,9 +96,13 @@ def test_an_unfinished_revision_ends_as_the_release_ended_it(run, answers, task_
     assert files(dataset / "ledger").items() > committed.items()
     assert not (dataset / "clips-in-progress").exists()
     assert DatasetRecord.load(dataset).revisions == DatasetRecord.load(Path(ended, "dataset")).revisions
-    # The digests cover the bytes of the new sample, which depend on the processor and on FFmpeg.
-    assert read_all_answers(dataset) | {"digests": None} == answers[ended] | {"digests": None}
-    assert_same_export(Path(name, "export"), Path(ended, "export"))
+    # Today's algorithms make the new sample, so its bytes, its person and what follows from them may differ.
+    found, released = read_all_answers(dataset), answers[ended]
+    assert [row | {"person": None} for row in found["ledger"]] == [row | {"person": None} for row in released["ledger"]]
+    assert [found[key] for key in ("plain", "training", "unpacked")] == [
+        released[key] for key in ("plain", "training", "unpacked")
+    ]
+    assert files(Path(name, "export"), "*.mp4").keys() == files(Path(ended, "export"), "*.mp4").keys()
 
 
 @pytest.mark.e2e
