@@ -45,6 +45,6 @@ def test_an_unfinished_build_ends_with_the_releases_fields_and_settings(run, tas
     assert record.fingerprints == released.fingerprints
     assert {"video.mp4", "flow.npy", "face.jpg", "reference.jpg"} <= sample(BEGUN, "base").keys()
     assert sample(BEGUN, "base").keys() == sample(FINISHED, "base").keys()
-    assert [later.blocks for later in record.runs] == [(1,)]
+    assert [later.blocks for later in record.runs] == [(1, 2)]
     decided = ["clip_id", "outcome", "rule"]
     assert read_ledger(BEGUN, decided) == read_ledger(FINISHED, decided)
