@@ -12,9 +12,9 @@ from faceloom.config import Section
 from faceloom.curation.config import CurationConfig, other_than_default
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.motion.statistics import MotionConfig
-from faceloom.curation.preflight import prepare
+from faceloom.curation.preflight import compute_fingerprints, prepare
 from faceloom.curation.rules.effects import changes
-from faceloom.curation.stored_settings import as_begun
+from faceloom.curation.stored_settings import as_begun, store_as_former_curate
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.training.config import EncodeConfig, TrainConfig
@@ -38,7 +38,12 @@ SINCE = {
     "video": "4d29ce85432e15091c02d50e9c6e3f6c55bfbacf40dd01f2a9a23f534962fdad",
     "dataset": "b87afcb10791db92bea0221ebf41d46311c80a055ae89f93d3d270753e944d48",
 }
-"""Those of today's defaults that differ. Datasets of version 0.1.0 go on with its own defaults."""
+"""Those of the defaults of 0.7.0 that differ. Datasets of version 0.1.0 go on with its own defaults."""
+PRESENT = {
+    "video": "b09075405cfe54b1800e22ca487ccfd41e59734dac7eb15935b18739c759a640",
+    "dataset": "30457d8362378bc69c3d5a083794785d877227394e1637237965d00950728c75",
+}
+"""Those of the same defaults with today's algorithms."""
 
 ORPHANED = """what was begun with the default settings would be refused now.
 For a new setting, see "A new setting" in faceloom/revisions.py.
@@ -54,19 +59,27 @@ def curation(config, folder):
     return prepare(config, manifest, folder).record
 
 
+def fingerprint_as_released(config, folder):
+    """The fingerprints that plain ``curate`` gave these settings up to 0.7.0, by which its datasets are recognised."""
+    tree = store_as_former_curate(curation(config, folder).config)
+    fields = compute_fingerprints(config, tree)
+    return {**fields, "dataset": fingerprint(config=tree, fields=fields)}
+
+
 def test_default_settings_have_the_fingerprints_of_the_releases_before(tmp_path, monkeypatch):
     monkeypatch.setattr("faceloom.__version__", "99.0")
     # Such a run keeps its blocks, which had always 256 clips.
     today = CurationConfig.model_validate({"run": {"block_clips": 256}})
     dataset = curation(today, tmp_path)
-    assert {"video": dataset.fingerprints["video"], "dataset": dataset.config_fingerprint} == SINCE, ORPHANED
-    dataset = curation(as_begun(today, {}), tmp_path)
+    assert {"video": dataset.fingerprints["video"], "dataset": dataset.config_fingerprint} == PRESENT, ORPHANED
+    former = fingerprint_as_released(today, tmp_path)
+    assert {name: former[name] for name in SINCE} == SINCE, ORPHANED
+    first = fingerprint_as_released(as_begun(today, {}), tmp_path)
     record_of(0).save(tmp_path)
     stage = {"name": "motion", "steps": 1, "lr": 1e-5, "trainable": [".*"]}
     animation = config.load(AnimateConfig, None, ["portrait.keep_look=false"])  # which a begun batch keeps
     found = {
-        **dataset.fingerprints,
-        "dataset": dataset.config_fingerprint,
+        **first,
         "latents": prepare_layer(EncodeConfig(), tmp_path).record.fingerprint,
         "training": fingerprint(**TrainConfig.model_validate({"stages": [stage]}).deciding),
         "animation": fingerprint(**plan_batch(tmp_path / "none", animation, [], tmp_path / "out").run),

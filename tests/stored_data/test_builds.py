@@ -202,8 +202,8 @@ def test_added_footage_gets_the_present_algorithms_and_the_old_samples_stay(run,
     assert "nothing to curate" in done(run(*BUILD, "--out", FINISHED))
     assert DatasetRecord.load(DATASET) == record
 
-    done(run("shards", "repack", DATASET, "--out", "repack", "--shuffle", "1"))
-    assert sorted(faceloom.open("repack").samples(["made_by"], scope="stored")["made_by"].to_pylist()) == sorted(
+    done(run("shards", "repack", DATASET, "--out", "mixed", "--shuffle", "1"))
+    assert sorted(faceloom.open("mixed").samples(["made_by"], scope="stored")["made_by"].to_pylist()) == sorted(
         [first, first, last]
     )
 
