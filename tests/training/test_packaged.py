@@ -3,7 +3,7 @@
 from faceloom.animation.checkpoint import RELEASE
 from faceloom.config import differences, load, values
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.stored_settings import as_begun, kept_defaults
+from faceloom.curation.stored_settings import as_begun, kept_defaults, store_as_former_curate
 from faceloom.fingerprint import fingerprint
 from faceloom.training.config import EncodeConfig, TrainConfig
 from faceloom.training.encoding.plan import as_begun as layer_as_begun
@@ -40,8 +40,9 @@ def test_what_the_first_release_began_with_it_goes_on() -> None:
     assert "landmarks.backend=mediapipe" in kept_defaults(given, curation)
     encoding = layer_as_begun(load(EncodeConfig, "skyreels_a1"), {"layout": "contiguous49"})
     training = load(TrainConfig, "skyreels_a1", ["data.layout=contiguous49"])  # a run reads it from the layer
+    tree = curation.model_dump(mode="json", exclude={"run": True, "storage": {"kept_mib"}})
     found = {
-        "curate": fingerprint(config=curation.model_dump(mode="json", exclude={"run": True, "storage": {"kept_mib"}})),
+        "curate": fingerprint(config=store_as_former_curate(tree)),
         "encode": fingerprint(**encoding.deciding),
         "train": fingerprint(**training.deciding),
     }
