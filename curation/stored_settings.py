@@ -1,7 +1,6 @@
 """Convert between today's curation settings and those that a dataset's record stores.
 
-This is the only module that knows the settings of earlier releases. A stored *tree* is the nested mapping in
-``DatasetRecord.config``. It differs from a :class:`CurationConfig` in two ways:
+A stored *tree* is the nested mapping in ``DatasetRecord.config``. It differs from a :class:`CurationConfig` in two ways:
 
 - A key that is missing has the default of the release that wrote the record, which may not be today's.
 - It has *retired* keys, which once chose between a former algorithm and the present one. They are still written, as
