@@ -196,12 +196,6 @@ class CurationConfig(Section):
     _own: tuple[DeclaredMeasure, ...] = PrivateAttr(())
 
     @property
-    def fills_shots(self) -> bool:
-        """Whether each shot is filled with windows. Otherwise only the best windows of a clip's main character are taken."""
-        # `character.each` follows every person in the picture, and then chooses windows as `window.tile` does.
-        return self.window.tile or self.character.each
-
-    @property
     def min_take_frames(self) -> int | None:
         """The setting ``window.min_take_frames``, or None if it is unset or has no effect."""
         # `export.seconds` asks for clips of a fixed duration for another trainer. These do not get the lower minimum.

@@ -110,10 +110,6 @@ class Decision:
     cpu_s: dict[str, float] = field(default_factory=dict)
     of_clip: str | None = None
     window: int = 0
-    leap_marks: list[float] | None = None
-    """The result of :func:`faceloom.curation.character.leap_marks.leap_marks`, if the face was tracked. It describes
-    jumps between frames, at which other thresholds might end a shot.
-    """
     signature: Signature | None = None
     """A fingerprint of the footage for finding duplicates, if the clip passed. It is stored outside the ledger, see
     :mod:`faceloom.shards.side_tables.signatures`.
@@ -178,7 +174,7 @@ def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:
         TRIED_CUTS_COLUMN: json.dumps(decision.tried_cuts) if decision.tried_cuts else None,
         "shard_sample": shard_sample,
         **decision.statistics,
-        "leap_marks": decision.leap_marks,
+        "leap_marks": None,  # Only ledgers of earlier releases have values.
         "text_boxes": decision.text_boxes,
         "track": decision.track,
         "lane": decision.lane,

@@ -88,6 +88,7 @@ from faceloom.curation.stored_settings import (
     read_weight_versions,
     store_as_former_curate,
     store_config,
+    store_run,
 )
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
@@ -141,7 +142,6 @@ class CurationPlan:
     Attributes:
         out: The dataset folder.
         limit: The number of clips at the start of the manifest that are used, or None for all.
-        all_statistics: Whether all statistics are measured even after a clip has failed a filter.
         record: The record that describes the dataset during this run.
         done: The numbers of the committed blocks.
     """
@@ -150,7 +150,6 @@ class CurationPlan:
     manifest: Manifest
     out: Path
     limit: int | None
-    all_statistics: bool
     record: DatasetRecord
     done: frozenset[int]
     to_fetch: tuple[str, ...]
@@ -218,9 +217,7 @@ class CurationPlan:
         return [block for block in range(len(self.record.manifest.earlier)) if block not in self.done]
 
 
-def prepare(
-    config: CurationConfig, manifest_path: AnyPath, out: AnyPath, limit: int | None = None, all_statistics: bool = False
-) -> CurationPlan:
+def prepare(config: CurationConfig, manifest_path: AnyPath, out: AnyPath, limit: int | None = None) -> CurationPlan:
     """Check the manifest, the models and the output folder, and plan a run that continues what the folder holds.
 
     This downloads no models.
@@ -228,7 +225,6 @@ def prepare(
     Args:
         out: The dataset folder. It is created if necessary.
         limit: The number of clips at the start of the manifest to use, or None for all.
-        all_statistics: Measure all statistics even after a clip has failed a filter.
 
     Raises:
         UserError: If the manifest is unusable, a model file is wrong or must be supplied by the user, or the output
@@ -236,7 +232,7 @@ def prepare(
     """
     manifest_path = location(manifest_path)
     out = location(out)
-    return prepare_plan(config, manifest_path, out, limit, all_statistics)
+    return prepare_plan(config, manifest_path, out, limit)
 
 
 def prepare_plan(
@@ -244,7 +240,6 @@ def prepare_plan(
     manifest_path: Path,
     out: Path,
     limit: int | None = None,
-    all_statistics: bool = False,
     *,
     earlier: CurationPlan | None = None,
     reading: LengthReadOptions | None = None,
@@ -323,7 +318,7 @@ def prepare_plan(
         if not missing_model_messages
         else dict(old_record.latest_run.fingerprints if old_record else {})
     )
-    run = describe_run(config, fingerprints, all_statistics=all_statistics)
+    run = describe_run(config, fingerprints)
     record = DatasetRecord(
         complete=False,
         config=run.config,
@@ -391,7 +386,6 @@ def prepare_plan(
         manifest,
         out,
         clip_limit,
-        all_statistics,
         record,
         committed_blocks,
         tuple(models_to_fetch),
@@ -408,7 +402,6 @@ def prepare_plan(
             manifest_path,
             out,
             limit,
-            all_statistics,
             reading=reading,
             inherited=inherited,
             revision=revision,
@@ -451,9 +444,9 @@ def _check_models(
     return missing_model_messages
 
 
-def describe_run(config: CurationConfig, fingerprints: Mapping[str, str], *, all_statistics: bool) -> LaterRun:
+def describe_run(config: CurationConfig, fingerprints: Mapping[str, str]) -> LaterRun:
     """Return what a record stores about a run of this version with ``config``, without its blocks."""
-    tree = store_config(config) | {"run": {"block_clips": config.run.block_clips, "all_statistics": all_statistics}}
+    tree = store_config(config) | {"run": store_run(config.run.block_clips)}
     return LaterRun(
         version=__version__,
         config=tree,
@@ -500,7 +493,7 @@ def _recover_first_record(out: Path, config: CurationConfig, record: DatasetReco
         return None
 
     later_blocks = tuple(part for part, run in run_by_part.items() if run == record.config_fingerprint)
-    later_run = describe_run(config, record.fingerprints, all_statistics=tree["run"]["all_statistics"])
+    later_run = describe_run(config, record.fingerprints)
     runs = (later_run.model_copy(update={"blocks": later_blocks}),) if later_blocks else ()
     return record.model_copy(
         update={"config": tree, "config_fingerprint": former_fingerprint, "fingerprints": fingerprints, "runs": runs}
@@ -1043,15 +1036,10 @@ def tokens_fingerprint(config: FaceConfig) -> dict[str, str]:
 def check_people(config: CurationConfig, *, needs_model: bool = True) -> None:
     """Raise :class:`UserError` if ``people.find``, which groups the faces by identity, is on but cannot work.
 
-    It needs the faces of every shot to be tracked (``window.tile`` or ``character.each``), and with ``needs_model``
-    also the file of a user-supplied recognition model.
+    With ``needs_model``, it needs the file of a user-supplied recognition model.
     """
     if not config.people.find:
         return
-    if not config.fills_shots:
-        raise UserError(
-            "people.find needs the face tracks of each shot; add --set character.each=true, or --set people.find=false"
-        )
     if needs_model and (network := NETWORKS.get(config.people.model)):
         user_path(network.file, PEOPLE_KEY)
 

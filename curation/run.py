@@ -234,7 +234,6 @@ class Runner:
         encoder_fingerprint = self.plan.record.fingerprints.get("face_tokens")
         is_reusing = self.earlier is not None
         num_pools = 1 + needs_flow_pool(config)
-        all_statistics = self.plan.all_statistics
 
         precutter_ref = self._precutter and ray.put(self._precutter)
 
@@ -246,7 +245,6 @@ class Runner:
                 FaceWorker,
                 size_face_pool(config),
                 config_ref,
-                all_statistics,
                 earlier_ref,
                 mailbox,
                 precutter_ref,

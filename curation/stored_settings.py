@@ -49,6 +49,7 @@ _RETIRED: Mapping[str, Mapping[str, object]] = {
     "people": {"strict": True},
     "quality": {"grading": True, "judge_exports": True},
     "video": {"salvage": True},
+    "window": {"avoid_extremes": True, "stride": 25, "tile": True},
 }
 """The retired keys of each section, with the values that stand for today's algorithms."""
 
@@ -65,7 +66,6 @@ _FORMER_DEFAULTS: Mapping[str, Any] = {
     "occlusion.hands": False,
     "occlusion.max_turn_deg": 180.0,
     "shots.min_light_ratio": 0.0,
-    "window.avoid_extremes": False,
     "window.min_take_frames": None,  # of skyreels_a1
 }
 """The defaults that earlier releases had for today's settings. A tree that lacks one of these keys implies its value."""
@@ -85,6 +85,11 @@ def store_config(config: CurationConfig) -> dict[str, Any]:
         for key, value in _RETIRED[section].items():
             set_leaf(tree, f"{section}.{key}", value)
     return tree
+
+
+def store_run(block_clips: int) -> dict[str, Any]:
+    """Return the section ``run`` of a stored tree, with its retired key."""
+    return {"block_clips": block_clips, "all_statistics": False}
 
 
 def store_section(name: str, section: Section, exclude: set[str] | None = None) -> dict[str, Any]:
@@ -132,7 +137,8 @@ def read_measure_settings(stored: Mapping[str, Any]) -> dict[str, Any]:
 
 def migrate(tree: Mapping[str, Any]) -> dict[str, Any]:
     """Return the tree that today's algorithms would store for the same thresholds and models."""
-    return dict(tree) | store_config(recorded_config(tree))
+    run = {"run": store_run(tree["run"]["block_clips"])} if "run" in tree else {}
+    return dict(tree) | store_config(recorded_config(tree)) | run
 
 
 def store_as_former_curate(tree: Mapping[str, Any]) -> dict[str, Any]:
@@ -143,7 +149,7 @@ def store_as_former_curate(tree: Mapping[str, Any]) -> dict[str, Any]:
         name: section
         for name, section in _drop_retired(tree).items()
         if name not in optional_sections or section != defaults.get(name, {})
-    }
+    } | {"window": {key: value for key, value in tree["window"].items() if key != "tile"}}
 
 
 def drop_unhashed(tree: Mapping[str, Any]) -> dict[str, Any]:
@@ -156,12 +162,20 @@ def drop_unhashed(tree: Mapping[str, Any]) -> dict[str, Any]:
 def has_former_algorithms(tree: Mapping[str, Any]) -> bool:
     """Return whether the blocks with this tree were made by other algorithms than today's."""
     stored_values = leaves(tree)
-    return any(
+    return bool(stored_values.get("run.all_statistics")) or any(
         stored_values.get(f"{section}.{key}") != value
         for section in _list_sections_with_retired_keys(tree)
         if section != "listing"  # No block depends on how its videos were found.
         for key, value in _RETIRED[section].items()
     )
+
+
+def has_only_best_windows(tree: Mapping[str, Any]) -> bool:
+    """Return whether the blocks with this tree have only the best few windows of each video's main person.
+
+    Plain ``curate`` selected these up to 0.7.0. It did not try every second, so its ledger rows have no stretches.
+    """
+    return not (tree.get("window", {}).get("tile") or tree.get("character", {}).get("each"))
 
 
 def _list_sections_with_retired_keys(tree: Mapping[str, Any]) -> list[str]:

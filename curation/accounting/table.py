@@ -33,7 +33,7 @@ from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
 from faceloom.shards.format.ledger_columns import STRETCHES_TYPE, to_display_rules
 
 NOT_CHOSEN_REASON = "not_chosen"
-"""The reason for ``unused`` time in a clip from which only the best windows were taken."""
+"""The reason for ``unused`` time in a clip from which an earlier release took only the best windows."""
 REMOVED_REASON = "removed"
 """The reason for ``unused`` time whose sample is not in this dataset, such as one that a repack has left out."""
 

@@ -48,7 +48,7 @@ _LABELS = {
 _UNUSED_EXPLANATIONS = {
     LEFTOVER_REASON: "the remaining time is too short for another sample",
     LIMIT_REASON: "the footage passes the filters, but window.most or window.per_minute allows no more samples",
-    NOT_CHOSEN_REASON: "only the best windows of this video became samples; set window.tile=true to use all of it",
+    NOT_CHOSEN_REASON: "only the best windows of this video became samples; a new dataset would use all of it",
     REMOVED_REASON: "this dataset was derived from another one, and does not include this sample",
     TAKEN_DOWN_RULE: "this person was removed by a takedown",
     TO_RECOMPUTE_RULE: "the thresholds were changed, so the video must be processed again",

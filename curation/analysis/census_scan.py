@@ -18,12 +18,11 @@ from faceloom.curation.overlays.bars import BarFinder
 from faceloom.curation.overlays.insets import InsetFinder
 from faceloom.landmarks.landmarker import Box, Face, Region
 
-PanelLocator = Callable[[Box, Sequence[Box] | None, Region], tuple[Region, float]]
+PanelLocator = Callable[[Box, Sequence[Box], Region], tuple[Region, float]]
 """A function that locates the panel around a face.
 
 It takes the face's box, the boxes of the other faces that stay in the image, and the image area inside the black bars.
-It returns the panel and the statistic ``inset``, which is the evidence for a picture-in-picture there. If the other
-faces are None, no panel is searched for, and the whole area is returned.
+It returns the panel and the statistic ``inset``, which is the evidence for a picture-in-picture there.
 """
 
 _MIN_CROWD_FRAMES = 2

@@ -45,7 +45,7 @@ class FollowedClip:
         track: The face's landmarks. Its ``record.found`` marks the frames that show the face, and its ``starts`` those
             that do not continue the previous frame, as after a cut; both are bool ``[T]``.
         canonical: The reference face mesh to which poses are fitted.
-        neighbours: The other faces, which crops leave out. None if they are not known.
+        neighbours: The other faces, which crops leave out.
         silhouettes: The bodies of other people, which crops avoid where they can.
         changes: The frame-to-frame changes of every source frame of the part, on a coarse grid of cells. None if no
             setting needs them.
@@ -59,7 +59,7 @@ class FollowedClip:
     clear: np.ndarray
     track: Track
     canonical: CanonicalFace
-    neighbours: Sequence[Neighbour] | None = None
+    neighbours: Sequence[Neighbour] = ()
     silhouettes: Silhouettes | None = None
     changes: FrameChanges | None = None
     overlays: ShotOverlays | None = None

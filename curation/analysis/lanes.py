@@ -356,9 +356,7 @@ class SegmentAnalyser:
         with self.clock.step("census"):
             # Detect all faces. The census stops at a crowd, unless a lane is forced, whose person may be part of that
             # crowd.
-            census_frames, locate_panel = self.footage.run_census(
-                sampling, of_everybody=True, of_crowd=bool(self._insisted)
-            )
+            census_frames, locate_panel = self.footage.run_census(sampling, of_crowd=bool(self._insisted))
 
             # Transparent areas are shown as plain white. Keep the whole frame, so that they are not removed as bars.
             if self.footage.has_transparency:
@@ -525,7 +523,7 @@ class SegmentAnalyser:
         lanes_and_people = list[tuple[AnalysedLane, PersonInShot]]()
         if self._may_give_stills(shot):
             with suppress(NotAnalysed), self.clock.step("census"):
-                census_frames, locate_panel = self.footage.run_census(lane.sampling, of_everybody=True)
+                census_frames, locate_panel = self.footage.run_census(lane.sampling)
                 if census_frames.count_people(config.character) <= config.character.max_people:
                     # Stills later read this result from the store.
                     self.footage.detect_conversion_errors(census_frames)

@@ -183,15 +183,12 @@ class SegmentReader:
         """The logos in the corners of the image, found across the whole part."""
         return self._get_full_pass_result(EMBLEMS_TABLE, self._emblem_finder.find_emblems)
 
-    def run_census(
-        self, sampling: Sampling, *, of_everybody: bool, of_crowd: bool = False
-    ) -> tuple[CensusFrames, PanelLocator]:
+    def run_census(self, sampling: Sampling, *, of_crowd: bool = False) -> tuple[CensusFrames, PanelLocator]:
         """Detect the faces in the census frames of one shot.
 
         Args:
             sampling: The sampled frames of the shot.
-            of_everybody: Stop at a crowd, and also find silhouettes if ``character.silhouettes`` is on.
-            of_crowd: Continue through a crowd even with ``of_everybody``.
+            of_crowd: Continue through a crowd, at which the census otherwise stops.
 
         Returns:
             The detections, and a function that locates the panel around a face.
@@ -199,8 +196,8 @@ class SegmentReader:
         config = self._config
         character = self._config.character
         times_s = census_times(sampling.times_s, sampling.fps, config)
-        max_people = character.max_people if of_everybody and not of_crowd else math.inf
-        wants_silhouettes = of_everybody and character.silhouettes
+        max_people = math.inf if of_crowd else character.max_people
+        wants_silhouettes = character.silhouettes
         inset_finder = InsetFinder()
         self._current_shot = sampling
 
@@ -241,27 +238,22 @@ class SegmentReader:
                 inset_finder.add(frame)
             return inset_finder
 
-        def locate_panel(face: Box, others: Sequence[Box] | None, content: Region) -> tuple[Region, float]:
+        def locate_panel(face: Box, others: Sequence[Box], content: Region) -> tuple[Region, float]:
             """Return the panel around ``face``, and the evidence for an inset there (see :data:`PanelLocator`).
 
             With ``overlays.find``, the panel is narrowed to what the camera filmed, without filler or the surroundings
-            of an inset. If ``others`` is None, the panel is all of ``content``, the area inside the black bars.
+            of an inset.
             """
 
             def find() -> tuple[Region, float]:
-                edges = get_inset_finder()
-                if others is None:
-                    panel = content
-                else:
-                    panel, edges = find_panel_before_wall(edges, face, others, content)
+                panel, edges = find_panel_before_wall(get_inset_finder(), face, others, content)
                 if camera_region_key:
                     panel = find_camera_region(edges, face, panel, content)
                 return panel, edges.support(face, panel)
 
-            camera_region_key = ["own picture", 2] if others is not None and config.overlays.find else []
-            walls_key = ["no walls"] if others is not None else []
+            camera_region_key = ["own picture", 2] if config.overlays.find else []
             place = [frames_key, face, others, content, *camera_region_key]
-            return self.store.get(PANELS_TABLE, [*place, *walls_key], find, former_inputs=place)
+            return self.store.get(PANELS_TABLE, [*place, "no walls"], find, former_inputs=place)
 
         frames_key = hash_inputs([times_s, self._size])
 

@@ -17,7 +17,6 @@ import numpy as np
 from faceloom.curation.analysis.pictures import FrameThumbnails
 from faceloom.curation.character.continuity import VIEW_SHAPE, at_breaks, leaping, movements
 from faceloom.curation.character.faces import FaceFinder
-from faceloom.curation.character.leap_marks import leap_marks
 from faceloom.curation.character.likeness import face_hash
 from faceloom.curation.character.main_person import Cast
 from faceloom.curation.character.recognition import Recogniser
@@ -59,7 +58,6 @@ class Track:
         cuts: The number of cuts.
         dissolves: The number of dissolves.
         leaps: The number of leaps that break the track.
-        leap_marks: The measurements that say under which other ``continuity`` thresholds the shots would end elsewhere.
     """
 
     record: LandmarkRecord
@@ -74,7 +72,6 @@ class Track:
     cuts: int
     dissolves: int
     leaps: int
-    leap_marks: list[float]
     face_change: np.ndarray | None = None
     """How much the area around the face differs from the previous frame, ``[T]``. Infinite if that frame has no face."""
     views: np.ndarray | None = None
@@ -258,7 +255,6 @@ def track_of(seen: Sightings, canonical: CanonicalFace, config: CurationConfig) 
         len(seen.cuts),
         len(runs_of(seen.mixed)),
         int(is_leap.sum()),
-        leap_marks(face_movements, seen.change, seen.views, seen.cuts, starts, config.continuity),
         seen.face_change,
         seen.views,
     )

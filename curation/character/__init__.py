@@ -4,9 +4,8 @@ The input is the *census* of a shot: a few RGB frames, two per second by default
 output says who is in the shot, and in which frames a person is alone and remains the same person. A *character* is a
 person whose face is large enough to count.
 
-A build calls ``find_people_to_track`` in ``curation/analysis/people.py``, which chooses the people who get a *lane*
+Curation calls ``find_people_to_track`` in ``curation/analysis/people.py``, which chooses the people who get a *lane*
 (one face tracked through one shot). It draws on the parts of this package: ``faces.py`` detects faces,
 ``rejoining.py`` links them across frames, and ``bystanders.py`` recognises faces on posters and in mirrors.
-:func:`find_cast` and :func:`contested` decide the outcome only with ``character.each=false``, as in the plain
-``curate`` command.
+:func:`find_cast` and :func:`contested` decide the outcome only with ``character.each=false``.
 """

@@ -37,10 +37,10 @@ class BystanderConfig(Section):
     """Maximum change of expression in a face that counts as a still image, measured as the mean deviation of the
     blendshapes. Noise and compression cause up to 0.021 in a still face. In eight talking heads, the calmest 3 s
     without head movement scored 0.041."""
-    allow_small: bool = Field(False, exclude_if=lambda allowed: not allowed)
+    allow_small: bool = True
     """Whether a still image of a face that is too small to count as a second person only moves the crop, as a real face
-    of that size does, instead of causing a rejection. Requires ``character.each`` or ``window.tile``."""
-    allow_large: bool = Field(False, exclude_if=lambda allowed: not allowed)
+    of that size does, instead of causing a rejection."""
+    allow_large: bool = True
     """Like ``allow_small``, but for a still image of any size. The still image itself never becomes a sample."""
     max_mirror_residual: float = Field(0.015, gt=0)
     """Maximum difference between a second face and the flipped main face for it to count as a reflection. It is the

@@ -9,18 +9,17 @@ too. If any other frame becomes a leap, one of the strongest other frames does t
 frames are stored.
 
 The six values are the head's turn in degrees, the step of the expression relative to its median, that step itself, the
-change of the head's shape in cm, and the sudden and the lasting change of the image relative to nearby frames. The marks
-are stored in the dataset, so that ``what-if`` can try other thresholds without decoding the video.
+change of the head's shape in cm, and the sudden and the lasting change of the image relative to nearby frames. Up to
+0.7.0, plain ``curate`` stored the marks in the ledger, so that ``what-if`` can try other thresholds without decoding
+the video.
 """
-
-from collections.abc import Sequence
 
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.curation.character.continuity import ContinuityConfig, break_ratios, leaping
+from faceloom.curation.character.continuity import ContinuityConfig, leaping
 
 Flags = npt.NDArray[np.bool_]
 
@@ -33,50 +32,13 @@ _FLOORS = (10.0, 3.0, 4.0, 0.25, 1.5, 1.2)
 """The lowest thresholds for which marks are stored, unless the clip's own are lower. Every lively face reaches these."""
 
 
-def leap_marks(
-    moved: np.ndarray,
-    change: np.ndarray,
-    views: np.ndarray,
-    cuts: Sequence[int],
-    ends: np.ndarray,
-    config: ContinuityConfig,
-) -> list[float]:
-    """Return the marks of the frames that decide under which thresholds a clip's shots would end elsewhere.
-
-    Args:
-        moved: The result of :func:`._continuity.movements`, ``[T, 4]``.
-        change: The change of each frame's image from the previous one, ``[T]``.
-        views: The result of :func:`._continuity.view` for each frame, ``[T, 18, 32]``.
-        cuts: The frames of the cuts that are already known.
-        ends: Whether each frame begins a new shot regardless of leaps, bool ``[T]``.
-
-    Returns:
-        A flat list with six values per mark.
-    """
-    floors = _get_floors(config)
-    floor_config = config.model_copy(update=dict(zip(_THRESHOLD_NAMES, floors.tolist(), strict=True)))
-    candidate_frames = np.flatnonzero(leaping(moved, floor_config) & ~ends)
-    marks = np.array(
-        [[*moved[frame], *break_ratios(int(frame), change, views, cuts)] for frame in candidate_frames]
-    ).reshape(-1, len(_THRESHOLD_NAMES))
-
-    # Values up to the floor cannot exceed a supported threshold. A frame without a change of the image can never be a
-    # leap.
-    marks = np.where(marks > floors, marks, 0.0)
-    marks = marks[marks[:, 4:].any(axis=1)]
-
-    # Keep the strongest marks that are no leaps, and the weakest leaps, which are the strongest when negated.
-    is_leap = _is_leap(marks, config)
-    return [*_find_strongest(marks[~is_leap]).ravel().tolist(), *(-_find_strongest(-marks[is_leap])).ravel().tolist()]
-
-
 def shots_differ(column: pa.ChunkedArray, was: ContinuityConfig, now: ContinuityConfig) -> Flags:
     """Return for each clip whether its shots would end elsewhere under new thresholds, as bool ``[N]``.
 
     The result is also True where the stored marks cannot answer the question.
 
     Args:
-        column: The result of :func:`leap_marks` for each clip, or null if it was not computed.
+        column: The marks of each clip, as a flat list with six values per mark, or null if it has none stored.
         was: The thresholds with which the clips were processed.
         now: The new thresholds.
     """
@@ -106,15 +68,3 @@ def _get_thresholds(config: ContinuityConfig) -> np.ndarray:
 def _get_floors(config: ContinuityConfig) -> np.ndarray:
     """Return the six lowest thresholds that the marks of a clip processed with ``config`` support."""
     return np.asarray(np.minimum(_FLOORS, _get_thresholds(config)))
-
-
-def _find_strongest(marks: np.ndarray) -> np.ndarray:
-    """Return the Pareto front of ``marks`` ``[N, 6]``: the marks that no other exceeds in one value and reaches in all.
-
-    Equal marks are returned once.
-    """
-    front = np.empty((0, len(_THRESHOLD_NAMES)))
-    for mark in marks[np.argsort(-marks.sum(axis=1), kind="stable")]:  # a mark cannot dominate an earlier one
-        if not (front >= mark).all(axis=1).any():
-            front = np.concatenate([front, mark[None]])
-    return front

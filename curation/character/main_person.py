@@ -7,7 +7,7 @@ Terms:
 - The *cast* holds the main character's face and all other faces of each census frame.
 - A census frame is *contested* if it shows a second character.
 - A *window* is a few seconds of one face that may become a training sample, and a *lane* is one face tracked through one
-  shot. With ``window.tile``, a lane is filled with as many windows as fit.
+  shot. A lane is filled with as many windows as fit.
 
 Most settings of :class:`CharacterConfig` are read by other modules. ``exclude_if`` leaves a value out of a dataset's
 record of its settings, so that the record matches those of releases that lacked the setting.
@@ -29,29 +29,27 @@ from faceloom.landmarks.topology import CHIN, FOREHEAD
 class CharacterConfig(Section):
     """When footage shows one character, large enough and for long enough."""
 
-    each: bool = Field(False, exclude_if=lambda each: not each)
-    """Whether to track every person in the frame, and give each a crop that excludes the others. Windows are then
-    chosen as with ``window.tile``."""
-    max_people: float = Field(9.0, ge=1, exclude_if=lambda most: most == 9)
+    each: bool = True
+    """Whether to track every person in the frame, and give each a crop that excludes the others. If false, only
+    the main person of each shot is tracked, and footage that shows a second person is rejected."""
+    max_people: float = Field(9.0, ge=1)
     """Maximum number of people in a shot at once, counting only sufficiently large faces. A shot with more counts as a
-    crowd, and is not analysed further. Requires ``each`` or ``window.tile``."""
-    silhouettes: bool = Field(False, exclude_if=lambda wanted: not wanted)
-    """Whether crops also avoid people whose face is not visible, where possible. Requires ``each`` or
-    ``window.tile``."""
-    max_silhouette_share: float | None = Field(None, ge=0, le=1, exclude_if=lambda share: share is None)
+    crowd, and is not analysed further."""
+    silhouettes: bool = True
+    """Whether crops also avoid people whose face is not visible, where possible."""
+    max_silhouette_share: float | None = Field(0.1, ge=0, le=1)
     """Maximum fraction of a crop that the bounding boxes of other people may cover. Requires ``silhouettes``."""
-    max_passer_share: float | None = Field(None, ge=0, le=1, exclude_if=lambda share: share is None)
+    max_passer_share: float | None = Field(0.02, ge=0, le=1)
     """Maximum fraction of a crop that passers-by may cross. If it is set, every frame is searched for them, and crops
-    avoid them where possible. Requires ``each`` or ``window.tile``."""
-    min_face_px: float = 64.0
+    avoid them where possible."""
+    min_face_px: float = 76.0
     """Minimum median height of the face from forehead to chin, in pixels of the source video."""
     min_face_window_share: float = 0.15
     """Minimum height of the face, as a fraction of the smallest crop that ``crop.max_upscale`` allows. A full-body shot
-    passes if the face is large enough in that crop. With ``each`` or ``window.tile``, every crop is tight enough for
+    passes if the face is large enough in that crop. Every crop is tight enough for
     the face to reach this fraction."""
     max_face_frame_share: float = 0.85
-    """Maximum fraction of the frame's height that the face may fill. With ``each`` or ``window.tile``, it is a fraction
-    of the crop's height."""
+    """Maximum fraction of the crop's height that the face may fill."""
     second_face_area: float = 0.15
     """A second face counts as a second person in the shot if its area is at least this fraction of the main face's
     area."""
@@ -59,7 +57,7 @@ class CharacterConfig(Section):
     """A second face also counts as a second person in the shot if its area is at least this fraction of the frame's
     area."""
     max_contested_share: float = 0.05
-    """This has no effect with ``each``, as in a build, where crops exclude other people. Otherwise it is the maximum
+    """This has no effect with ``each``, where crops exclude other people. Otherwise it is the maximum
     fraction of the face detection frames (see ``census.fps``) that may show a second person. If more do, the parts that
     show that person are cut out (filter ``second_face``)."""
     max_contested_run: int = 2

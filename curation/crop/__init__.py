@@ -3,9 +3,8 @@
 The input is the landmarks and frames of a *window*, a range of frames that can become a training sample. The output is
 one fixed crop, and the cropped frames. In this package's names, "window" usually means the crop rectangle instead.
 
-A build calls ``choose_sample_crop`` in ``neighbours.py``. When it exports clips for another trainer, it calls
+Curation calls ``choose_sample_crop`` in ``neighbours.py``. When it exports clips for another trainer, it calls
 ``search_crop`` in ``search.py`` instead, or ``choose_export_crop`` in ``export_crop.py`` unless the framing is
-``auto``. It scales the frames with ``planes.py``. ``window.py`` has the basic geometry, and
-:func:`choose_window_without` for the plain ``curate`` command. ``upright.py`` tightens the crop of a close-up that
-would be mostly black bars.
+``auto``. It scales the frames with ``planes.py``. ``window.py`` has the basic geometry. ``upright.py`` tightens the
+crop of a close-up that would be mostly black bars.
 """

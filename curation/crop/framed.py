@@ -11,7 +11,7 @@ from functools import cached_property
 from faceloom.curation.crop.composition import measure_composition
 from faceloom.curation.crop.export_crop import CropSubject, measure_face_in_crop
 from faceloom.curation.crop.surroundings import Surroundings
-from faceloom.curation.crop.window import CropWindow, outside_share
+from faceloom.curation.crop.window import CropWindow
 
 
 @dataclass(frozen=True)
@@ -21,17 +21,12 @@ class SubjectCrop:
     Attributes:
         subject: The face that the crop must show.
         around: What the crop should leave out.
-        in_crop: Measure the face's size and position within the crop. It is False for a plain crop, which has no export
-            size and whose neighbours are not known. ``outside_share`` is then the fraction of frames in which the face
-            is partly outside the usable part of the source frame, instead of the crop. That must stay so, because a
-            change would alter which clips are kept in datasets that have already been begun.
         composed: Also measure the crop's composition, so that the filters judge it.
     """
 
     crop: CropWindow
     subject: CropSubject
     around: Surroundings
-    in_crop: bool
     composed: bool
 
     @cached_property
@@ -39,13 +34,8 @@ class SubjectCrop:
         """The statistics of the face's size and position, and of what else the crop shows."""
         crop = self.crop
         subject = self.subject
-        face_statistics = (
-            measure_face_in_crop(crop, subject)
-            if self.in_crop
-            else {"outside_share": outside_share(subject.boxes, subject.content)}
-        )
         return (
-            face_statistics
+            measure_face_in_crop(crop, subject)
             | self.around.statistics(crop, subject)
             | (measure_composition(crop, subject.boxes) if self.composed else {})
         )

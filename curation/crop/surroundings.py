@@ -51,7 +51,7 @@ class Surroundings:
     """
 
     aside: Mapping[str, Sequence[Box]]
-    large: Sequence[Box] | None = None
+    large: Sequence[Box] = ()
     small: Sequence[Box] = ()
     bodies: Sequence[Box] | None = None
     overlays: Sequence[Box] | None = None
@@ -68,7 +68,7 @@ class Surroundings:
     ) -> CropWindow:
         """Choose a crop of ``subject`` that leaves out as much of the surroundings as it reasonably can.
 
-        Neighbours are avoided if they are known. Overlays and passers-by are left out if a crop without them still
+        Neighbours are avoided. Overlays and passers-by are left out if a crop without them still
         shows the head and keeps the limits. A sign is left out only if that does not make the crop worse.
 
         Args:
@@ -99,7 +99,7 @@ class Surroundings:
                     crop.pad_share > max(best_crop.pad_share, limits.max_pad_share * is_required)
                     or crop.part_inside(head) < base_crop.part_inside(head) - (_MAX_HEAD_LOSS if is_required else 0.02)
                     or crop.upscale > limits.max_upscale
-                    or any(map(crop.part_inside, [*avoid, *group, *(self.large or ())]))
+                    or any(map(crop.part_inside, [*avoid, *group, *self.large]))
                     or (not is_required and _is_worse(crop, best_crop, subject, limits))
                 ):
                     continue
@@ -109,7 +109,7 @@ class Surroundings:
 
     def statistics(self, crop: CropWindow, subject: CropSubject) -> dict[str, float]:
         """Return the statistics of ``crop``: the face's relative size, the enlargement, the bars, and what else it shows."""
-        heads_by_kind = {**self.aside} if self.large is None else {**self.aside, "other": self.large}
+        heads_by_kind = {**self.aside, "other": self.large}
 
         # The boxes for a search may overlap, so their union is measured. Otherwise their areas are simply added.
         measure_cover = _measure_union_fraction if self.searched else measure_covered_fraction
@@ -145,9 +145,7 @@ class Surroundings:
     def _avoid_neighbours(
         self, subject: CropSubject, choose_for: Callable[[CropSubject], CropWindow], limits: CropConfig
     ) -> CropWindow:
-        """Return the crop from ``choose_for``, keeping neighbours and their bodies out if neighbours were searched for."""
-        if self.large is None:
-            return choose_for(subject)
+        """Return the crop from ``choose_for``, keeping neighbours and their bodies out."""
         return crop_without_neighbours(subject, self.large, self.small, choose_for, limits, self.bodies or ())
 
 

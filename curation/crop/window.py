@@ -7,7 +7,6 @@ y1, whereas a ``Region`` is x, y, width and height.
 """
 
 import hashlib
-from collections.abc import Sequence
 from dataclasses import dataclass
 from math import ceil, floor
 from typing import Literal
@@ -39,20 +38,20 @@ class CropConfig(Section):
     portrait_max_share: float = Field(0.55, gt=0, le=1)
     """Maximum height of the face in ``portrait`` mode, as a fraction of the crop's height. The fraction is drawn
     uniformly between the minimum and the maximum."""
-    max_upscale: float = Field(4 / 3, gt=0)
+    max_upscale: float = Field(1.5, gt=0)
     """Maximum upscaling factor, in output pixels per source pixel. A sample is 480 px high, so the source video must be
     at least 360 px high at a factor of 1.333, and 320 px at 1.5."""
     max_pad_share: float = 0.5
     """Maximum fraction of the output's width that may be padded with black bars."""
-    max_outside_share: float = 0.1
+    max_outside_share: float = 0.04
     """Maximum fraction of frames in which more than 15 % of the face's bounding box may be out of frame."""
-    min_headroom: float = Field(0.1, exclude_if=lambda room: room == 0.1)
+    min_headroom: float = 0.0
     """Minimum space above the forehead, in face heights. Hair takes up about 0.3. It applies to the framing
     ``auto``."""
-    max_off_centre: float = Field(0.27, ge=0, exclude_if=lambda share: share == 0.27)
+    max_off_centre: float = Field(0.27, ge=0)
     """Maximum distance of the face from the centre, as a fraction of the crop's width. It must be met in 90 % of the
     frames, and applies to the framing ``auto``."""
-    max_above_head: float | None = Field(None, gt=0, le=1, exclude_if=lambda share: share is None)
+    max_above_head: float | None = Field(0.28, gt=0, le=1)
     """Maximum fraction of a crop's height that may be above the head, unless the source video allows no such crop.
     Requires the framing ``auto`` and ``export.sizes``."""
 
@@ -233,42 +232,6 @@ def head_boxes(faces: np.ndarray) -> np.ndarray:
     """Expand the bounding boxes of landmarks, ``[T, 4]``, so that they also hold the hair, the ears and the chin."""
     size = faces[:, 2:] - faces[:, :2]
     return np.asarray(faces + np.concatenate([size, size], axis=1) * [-0.25, -0.45, 0.25, 0.20])
-
-
-def choose_window_without(
-    boxes: np.ndarray,
-    face_height_px: float,
-    content: Region,
-    avoid: Sequence[Box],
-    clip_id: str,
-    config: CropConfig,
-) -> CropWindow:
-    """Choose a 3:2 crop around a face that shows none of the boxes in ``avoid``, if that is possible.
-
-    If the crop from :func:`choose_window` shows some of them, the parts of the frame on each side of those boxes are
-    tried, largest first, provided that they contain the face throughout. If none gives a crop that avoids all boxes
-    within the limits on enlargement and bars, the first crop is returned.
-
-    Args:
-        boxes: The bounding boxes of the landmarks in source px, ``[T, 4]``.
-        face_height_px: The face's median height from forehead to chin.
-        content: The part of the frame that may be shown.
-        avoid: Boxes in source px.
-        clip_id: The seed of the random choices.
-    """
-    default_crop = window = choose_window(boxes, face_height_px, content, clip_id, config)
-    visible_boxes = [box for box in avoid if window.part_inside(box) > 0]
-    if not visible_boxes:
-        return default_crop
-    face_extent = Box(*boxes[:, :2].min(axis=0).tolist(), *boxes[:, 2:].max(axis=0).tolist())
-    corners = np.array([[box.x0, box.y0, box.x1, box.y1] for box in visible_boxes])
-    avoided_extent = Box(*corners[:, :2].min(axis=0).tolist(), *corners[:, 2:].max(axis=0).tolist())
-    for region in list_regions_beside(avoided_extent, content, face_extent):
-        window = choose_window(boxes, face_height_px, region, clip_id, config)
-        is_allowed = window.upscale <= config.max_upscale and window.pad_share <= config.max_pad_share
-        if is_allowed and not any(window.part_inside(box) > 0 for box in avoid):
-            return window
-    return default_crop
 
 
 def render_window(frame: np.ndarray, window: CropWindow, quick: bool = False) -> np.ndarray:

@@ -67,7 +67,6 @@ class FaceWork:
     """A face worker, which does everything from opening a clip's file to encoding the videos of its samples.
 
     Args:
-        all_statistics: Measure all statistics even after a clip has failed a filter.
         earlier: An earlier build whose analysis and encoded samples are reused.
         mailbox: The actor through which the measures on GPUs are called, if the run has a measure pool.
         precutter: Cuts the clips of an export (videos for another trainer) while their frames are still in memory.
@@ -93,7 +92,6 @@ class FaceWork:
     def __init__(
         self,
         config: CurationConfig,
-        all_statistics: bool = False,
         earlier: ReusableAnalysis | None = None,
         mailbox: Any = None,
         precutter: "Precutter | None" = None,
@@ -107,7 +105,6 @@ class FaceWork:
 
             torch.set_num_threads(1)  # The thread count may also change the last bits of a model's output.
         self._config = config
-        self._all_statistics = all_statistics
         self._earlier = earlier
         self._precutter = precutter
         bring_to_node(face_weights(config))
@@ -220,12 +217,11 @@ class FaceWork:
                 probed, audio_unused_reason = self._with_audio(clip, probed, clock)
                 store, reuse = self._store_of(clip, probed)
             pipeline = self._create_pipeline(clip, clock, store)
-            selection = pipeline.select_windows(probed, self._all_statistics)
+            selection = pipeline.select_windows(probed)
             outcome: Outcome | None = selection.rejected  # This is None if windows were chosen.
         except Exception as error:
             raise_if_machine_fault(error)
             selection = self._recover_selection(error, pipeline, source, clock)
-            # With --all-statistics, measuring continues after a rule has failed. An error there changes no decision.
             # `source.told` removes secrets and the path of a temporary copy from the message.
             outcome = selection.rejected or _make_failure(clip, clock, error, source.told)
         if change_failure := self._fail_if_changed(clip, clock):
@@ -240,9 +236,7 @@ class FaceWork:
 
         # All decisions share `base_decision`, whose `Kept()` is only a placeholder. Facts about the whole clip go only
         # into the first one. See `Decision` for the fields.
-        base_decision = Decision(
-            clip, Kept(), decoder=pipeline.decoder if pipeline else None, leap_marks=selection.leap_marks
-        )
+        base_decision = Decision(clip, Kept(), decoder=pipeline.decoder if pipeline else None)
         base_decision = replace(base_decision, file_checksum=checksum)
         clip_decision = replace(
             base_decision,

@@ -35,17 +35,17 @@ class MotionConfig(Section):
     min_mouth_aspect_range: float = Field(0.18, gt=0)
     """Minimum motion of the mouth, measured as the range of the inner lips' height divided by their width. Reaching any
     one of the three mouth thresholds is enough."""
-    min_lip_gap_range_cm: float = Field(0.8, gt=0)
+    min_lip_gap_range_cm: float = Field(0.6, gt=0)
     """Minimum motion of the mouth, measured as the range of the gap between the lips, in cm."""
     min_jaw_open_range: float = Field(0.31, gt=0)
     """Minimum motion of the mouth, measured as the range of the blendshape jawOpen."""
     min_expression_activity: float = Field(0.045, gt=0)
     """Minimum change of expression, measured as the mean deviation of all blendshapes over time."""
-    min_expression_strength: float | None = Field(None, ge=0, exclude_if=lambda least: least is None)
+    min_expression_strength: float | None = Field(None, ge=0)
     """Minimum intensity of the expression, whether it changes or is held. It applies in either ``mode``."""
-    max_yaw_deg: float = 45.0
+    max_yaw_deg: float = 60.0
     """Maximum yaw (turning the head to the side), in degrees. 95 % of the frames must be below it."""
-    max_held_yaw_deg: float | None = Field(None, ge=0, exclude_if=lambda held: held is None)
+    max_held_yaw_deg: float | None = Field(40.0, ge=0)
     """Maximum sustained yaw, in degrees. At least 10 % of the frames must be below it."""
     max_pitch_deg: float = 30.0
     """Maximum difference between the head's pitch (nodding) and its median pitch, in degrees. 95 % of the frames must
@@ -212,18 +212,6 @@ def _compute_limit_ratio(yaw: np.ndarray, relative_pitch: np.ndarray, roll: np.n
     """Return for each frame the largest absolute ratio of the three angles (in degrees) to their default limits."""
     ratios = yaw / _DEFAULTS.max_yaw_deg, relative_pitch / _DEFAULTS.max_pitch_deg, roll / _DEFAULTS.max_roll_deg
     return np.asarray(np.abs(ratios).max(axis=0))
-
-
-def beyond_limits(pose: np.ndarray, fps: float, config: MotionConfig) -> np.ndarray:
-    """Return in which frames of one shot the head is turned too far or moves too fast, as bool ``[T]``.
-
-    ``pose`` is ``[T, 4, 4]``, with NaN in frames without a face. A fast step marks the frames on both sides of it.
-    """
-    yaw, pitch, roll = head_pose_deg(pose).T
-    is_too_far = (np.abs(yaw) > config.max_yaw_deg) | (np.abs(roll) > config.max_roll_deg)
-    is_too_far |= np.abs(pitch - median(pitch)) > config.max_pitch_deg
-    is_too_fast = angular_speed_deg_s(pose, fps) > config.max_speed_deg_s
-    return np.asarray(is_too_far | np.append(is_too_fast, False) | np.append(False, is_too_fast))
 
 
 def motion_score(statistics: Mapping[str, float]) -> float:

@@ -25,14 +25,13 @@ from faceloom.landmarks.landmarker import Box
 class OverlayConfig(Section):
     """What an editor has laid over the picture. Crops leave it out; nothing is painted over."""
 
-    find: bool = False
+    find: bool = True
     """Whether to search shots for overlays: on-screen captions, logos, banners, stickers, borders, slides, insets and
-    blurred padding. Crops then avoid them. A trained classifier distinguishes captions from text in the scene. Requires
-    ``character.each`` or ``window.tile``."""
-    probe: bool = Field(False, exclude_if=lambda wanted: not wanted)
+    blurred padding. Crops then avoid them. A trained classifier distinguishes captions from text in the scene."""
+    probe: bool = True
     """Whether to run a final check of each crop for graphics and for the area surrounding an inset. Requires ``find``
     and the measure ``company``, whose model it shares."""
-    watermarks: bool = Field(False, exclude_if=lambda wanted: not wanted)
+    watermarks: bool = True
     """Whether to search faces for watermarks, meaning static translucent text. Requires ``find``."""
     max_share: float = Field(0.0, ge=0, le=1)
     """Maximum fraction of a crop that overlays may cover when no crop can avoid them. Signs and prints on clothing do

@@ -1,8 +1,7 @@
 """Compute how long a face worker may take for a clip, which is known only once the clip's file has been opened.
 
 A *face worker* analyses a clip and cuts its samples. A *window* is a range of frames that can become a sample, and a
-*measure* is a plug-in that scores windows. Depending on the settings, a worker either fills every shot of every tracked
-person with windows (:func:`selects_all_windows`), or picks only the best few windows of the main person.
+*measure* is a plug-in that scores windows.
 """
 
 from dataclasses import replace
@@ -10,7 +9,6 @@ from dataclasses import replace
 from faceloom.curation.analysis.sampling import pixels_in_span
 from faceloom.curation.config import CurationConfig, own_measures
 from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.clip import selects_all_windows
 from faceloom.curation.selection.tiles import MEASURED_STEP
 from faceloom.shards.schema import HEIGHT, WIDTH
 from faceloom.video.probe import MAX_CLIP_HOURS, OversizedVideoError, Probe
@@ -23,13 +21,13 @@ def compute_extra_deadline_s(clip: Clip, probed: Probe, config: CurationConfig) 
     :func:`pixels_in_span` are passed on.
     """
     pixels = pixels_in_span(probed, clip) + _count_skipped_pixels(probed, clip)
-    num_people = 1
-    if selects_all_windows(clip, config):  # Each person is tracked, and all of their frames may become samples.
-        # ``character.each`` tracks everybody, unless the clip's ``box`` singles out one face.
-        num_people = int(config.character.max_people) if config.character.each and clip.box is None else 1
-        pixels += round(num_people * _compute_clip_duration_s(clip, probed) * config.video.fps) * HEIGHT * WIDTH
-        export_frame_pixels = max((width * height for width, height in config.export.sizes), default=0)
-        pixels += round(num_people * _compute_clip_duration_s(clip, probed) * config.export.fps) * export_frame_pixels
+
+    # Each person is tracked, and all of their frames may become samples. ``character.each`` tracks everybody, unless
+    # the clip's ``box`` singles out one face.
+    num_people = int(config.character.max_people) if config.character.each and clip.box is None else 1
+    pixels += round(num_people * _compute_clip_duration_s(clip, probed) * config.video.fps) * HEIGHT * WIDTH
+    export_frame_pixels = max((width * height for width, height in config.export.sizes), default=0)
+    pixels += round(num_people * _compute_clip_duration_s(clip, probed) * config.export.fps) * export_frame_pixels
     return pixels / 1e9 * config.run.face.deadline_s_per_gigapixel + num_people * _estimate_measure_time_s(
         clip, probed, config
     )
@@ -46,9 +44,7 @@ def check_clip_duration(clip: Clip, probed: Probe) -> None:
 
 def _estimate_measure_time_s(clip: Clip, probed: Probe, config: CurationConfig) -> float:
     """Return how long the user's measures may take for one person. In the worst case, they see and reject every window."""
-    # The stride is the number of analysed frames from one measured window to the next.
-    stride = MEASURED_STEP if selects_all_windows(clip, config) else config.window.stride
-    num_windows = 1 + _compute_clip_duration_s(clip, probed) * config.video.fps / stride
+    num_windows = 1 + _compute_clip_duration_s(clip, probed) * config.video.fps / MEASURED_STEP
     if len(config.export.frames) > 1:
         num_windows *= 2  # Where a longer window is rejected, the shortest one is tried too.
 

@@ -30,7 +30,6 @@ from faceloom.curation.cutting.drafts import Draft, Export
 from faceloom.curation.cutting.videos import SampleFieldsLoader, SampleVideoCache
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.view import Shot
-from faceloom.curation.pipeline.best_windows import iter_best_selections
 from faceloom.curation.pipeline.readers import ClipReaders
 from faceloom.curation.pipeline.restarts import select_with_restarts
 from faceloom.curation.pipeline.samples import SampleCutter
@@ -52,22 +51,13 @@ from faceloom.shards.side_tables.analysis import ClipTables
 from faceloom.video.probe import FrameReader, Probe
 
 
-def selects_all_windows(clip: Clip, config: CurationConfig) -> bool:
-    """Return whether every shot of ``clip`` is filled with windows.
-
-    Otherwise, only the best few windows of the main person are selected.
-    """
-    return config.fills_shots or clip.box is not None
-
-
 class ClipPipeline:
     """Selects the usable windows of one input clip, and cuts them into samples.
 
     Call :meth:`select_windows` first, and then :meth:`cut` for each chosen window.
 
     The methods raise :class:`faceloom.video.probe.VideoError`, and pass on the errors of decoders and models.
-    After an error, ``clock.current`` names the step that failed, and :attr:`selection` and :attr:`decoder` hold the
-    results so far.
+    After an error, ``clock.current`` names the step that failed.
 
     Args:
         clip: The manifest entry to process.
@@ -78,7 +68,7 @@ class ClipPipeline:
         store: The cache of analysis results. Whatever it holds is not computed again.
         fields_of: Returns the reusable fields of a sample from an earlier build, given its id.
         cuts: Windows that reviewers have cut by hand. They become samples even if they fail a rule, unless they cannot
-            be cut at all. They are ignored unless :func:`selects_all_windows`.
+            be cut at all.
         export: Adds the exported clip to a draft while its frames are still in memory. The draft may later get a
             different clip id, or be dropped.
     """
@@ -98,7 +88,7 @@ class ClipPipeline:
         self.decoder: str | None = None
         """The name of the decoding library, for the clip's result row. None until the analysis has got far enough."""
         self.on_shots: Callable[[list[list[AnalysedLane]]], None] = lambda _: None
-        """Called with all lanes of each shot if :func:`selects_all_windows`. The selection keeps only some of them."""
+        """Called with all lanes of each shot. The selection keeps only some of them."""
         self._clip = clip
         self._tools = tools if isinstance(tools, FaceTools) else None
         self._canonical = tools.canonical if isinstance(tools, FaceTools) else tools
@@ -119,40 +109,31 @@ class ClipPipeline:
             else create_measure_factory(store, config, loaded_measures)
         )
 
-    def select_windows(self, probed: Probe, all_statistics: bool = False) -> WindowSelection:
+    def select_windows(self, probed: Probe) -> WindowSelection:
         """Analyse the clip, and select the windows that will become samples.
 
         Args:
             probed: The clip's file, with its frame sizes and timestamps.
-            all_statistics: Keep computing statistics after a rule has failed. Ignored if :func:`selects_all_windows`.
         """
         if probed.photo:
             return self._select_photo(probed)
 
-        # The analysis reads every frame only if it searches for jump cuts and fills every shot with windows.
-        reads_every_frame = self._config.edits.find and selects_all_windows(self._clip, self._config)
         splitter = DamageSplitter(self._clip, probed, self._config.video, self._store, self._clock)
         return select_with_restarts(
-            lambda intact, unread: self.select_from_segments(self._begin_attempt(intact, unread), all_statistics),
+            lambda intact, unread: self.select_from_segments(self._begin_attempt(intact, unread)),
             splitter,
             self._look_for_faces(splitter),
             self._store,
             self._config,
             self._clock,
-            reads_every_frame=reads_every_frame,
+            reads_every_frame=self._config.edits.find,  # Only the search for jump cuts needs every frame.
         )
 
-    def select_from_segments(self, segments: Sequence[SourceSegment], all_statistics: bool = False) -> WindowSelection:
-        """Go from a clip's segments to its shots, people, landmarks, windows, crops and samples.
-
-        See :meth:`select_windows` for ``all_statistics``.
-        """
+    def select_from_segments(self, segments: Sequence[SourceSegment]) -> WindowSelection:
+        """Go from a clip's segments to its shots, people, landmarks, windows, crops and samples."""
         # A clip that is too short for a full window may be allowed a lower `window.min_frames`.
         self._config = self._config.fit_to_take(_compute_duration_s(segments))
         self._cutter = self._create_cutter()
-        if not selects_all_windows(self._clip, self._config):
-            return self._select_best_windows(segments, all_statistics)
-
         reviewer_cuts = ReviewerCutApplier(self._reviewer_cuts, self._config)
         create_cut_judge = partial(self._create_judge, all_statistics=True)
         tiled_shots: list[Sequence[TiledLane]] = []
@@ -203,7 +184,7 @@ class ClipPipeline:
         config = self._config
 
         # Stills (``people.short_shots``) can come from a face that is shown too briefly for the sparse search.
-        if not selects_all_windows(self._clip, config) or config.people.short_shots:
+        if config.people.short_shots:
             return None
         if self._tools is None or (segment := splitter.sole_part) is None:
             return None
@@ -255,21 +236,6 @@ class ClipPipeline:
     def _get_tag_statistics(self, probed: Probe) -> dict[str, float]:
         """Return the statistics from the file's metadata, such as a slow-motion tag, if ``video.vet`` is on."""
         return probed.tags if probed.tags and self._config.video.vet else {}
-
-    def _select_best_windows(self, segments: Sequence[SourceSegment], all_statistics: bool) -> WindowSelection:
-        """Select only the best few windows of the main person.
-
-        The first segment supplies the rejection reason if no window is selected, so it should normally be the longest.
-        """
-        analysers = map(self._create_analyser, segments)
-        for selection in iter_best_selections(
-            self._clip, analysers, self._create_judge, self._config, self._clock, all_statistics
-        ):
-            # Save each result, so that the caller can still read it if a later step raises. The census is the first
-            # step that decodes frames.
-            self.selection = selection
-            self.decoder = FrameReader.decoder if selection.lane and selection.lane.census else None
-        return self.selection
 
     def _create_analyser(self, segment: SourceSegment) -> SegmentAnalyser:
         """Create the object that detects and tracks the faces in ``segment``. This may free the previous one's frames."""

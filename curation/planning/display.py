@@ -77,7 +77,6 @@ def plan_rows(plan: CurationPlan, resources: Mapping[str, float], sizes: PoolSiz
         "windows": f"up to {max_windows} per video"
         if (max_windows := plan.config.window.most) < UNLIMITED_WINDOWS
         else "all that pass",
-        "all statistics": "yes" if plan.all_statistics else "no",
         "run": "unknown until the missing models are supplied" if plan.lacking else plan.record.config_fingerprint,
     }
 

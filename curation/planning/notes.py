@@ -8,7 +8,6 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -17,13 +16,10 @@ from faceloom.curation.accounting.words import describe_rejection
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Manifest
 from faceloom.curation.preflight import CurationPlan, stand_in_note
-from faceloom.curation.rules.redecide import StatisticColumns
 from faceloom.curation.stored_settings import kept_defaults
 from faceloom.host.messages.plural import pluralize
 from faceloom.host.messages.terminal import escape_unprintable
-from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.schema import HEIGHT
 from faceloom.shards.side_tables.receipts import PERSON_COLUMNS, KeptOut
 
 _MAX_NAMED_SOURCES = 10
@@ -99,33 +95,3 @@ def why_not_kept(row: Mapping[str, Any]) -> str:
     if row["outcome"] == "failed":
         return str(row["message"]).removeprefix(row["path"]).lstrip(": ").partition(";")[0]
     return describe_rejection(row, config=None)
-
-
-def describe_small_faces(dataset: Path, config: CurationConfig) -> str | None:
-    """Return a note on the samples whose face fills less of the height than ``character.min_face_window_share``.
-
-    That filter judges only the tightest crop, so such samples can pass. The note counts them and suggests a setting.
-    The result is None if there are none.
-    """
-    min_fraction = config.character.min_face_window_share
-    num_samples = 0
-    num_small = 0
-    for batch in ClipTable(dataset).iter_batches(["outcome", "face_crop_share", "face_height_px", "upscale"]):
-        kept_statistics = StatisticColumns(batch.filter(pc.equal(batch["outcome"], "kept")))
-        # `face_crop_share` is the face's height as a fraction of the crop's. Earlier releases stored only the face's
-        # height in the source, and `upscale`, the output pixels per source pixel. A missing value is NaN.
-        face_fractions = kept_statistics["face_height_px"] * kept_statistics["upscale"] / HEIGHT
-        if "face_crop_share" in kept_statistics:
-            face_fractions = np.where(
-                np.isnan(kept_statistics["face_crop_share"]), face_fractions, kept_statistics["face_crop_share"]
-            )
-        num_samples = num_samples + len(face_fractions)
-        num_small = num_small + int((face_fractions < min_fraction - 1e-6).sum())
-    if not num_small:
-        return None
-    setting = "window.tile=true" if config.crop.mode == "portrait" else "crop.mode=portrait"
-    return (
-        f"in {num_small} of {pluralize(num_samples, 'sample')}, the face fills less than {100 * min_fraction:g} % of "
-        "the height, because character.min_face_window_share applies only to the tightest possible crop; to avoid "
-        f"this, curate with --set {setting}, or use faceloom build"
-    )

@@ -82,11 +82,10 @@ def repair_blocks(
     # Apply the defaults with which the dataset was begun, and attach its measures (plug-ins that score samples). The
     # fingerprints identify the weights, settings and code that made the samples.
     fetch_large_models(config := with_measures(as_begun(config, record.config)))
-    all_statistics = record.config["run"]["all_statistics"]
     config = config.model_copy(
         update={"run": config.run.model_copy(update={"block_clips": record.config["run"]["block_clips"]})}
     )
-    run = describe_run(config, compute_fingerprints(config), all_statistics=all_statistics)
+    run = describe_run(config, compute_fingerprints(config))
     later_run = run if has_former_algorithms(record.config) else None
     expected = update_to_present_algorithms(record, config, run.fingerprints)
     if run.fingerprints != expected.fingerprints or (later_run and list_setting_changes(expected.config, run.config)):
@@ -105,9 +104,7 @@ def repair_blocks(
             chain.from_iterable(block.clips for block in blocks.values()), file := current().scratch.file(".parquet")
         )
         intact_parts = frozenset(range(record.manifest.blocks)) - {*parts}
-        plan = CurationPlan(
-            config, open_manifest(file), root, None, all_statistics, record, intact_parts, (), later_run=later_run
-        )
+        plan = CurationPlan(config, open_manifest(file), root, None, record, intact_parts, (), later_run=later_run)
         _RepairRunner(plan, pool_sizes(config.run, connect(address), config), report, blocks).run()
     else:
         with lease_for_writing(root, "curate"):

@@ -292,19 +292,6 @@ EFFECTS: tuple[Effect, ...] = (
         stale=_collect_statistics_from("window", "windows"),
     ),
     Effect(
-        ("window.avoid_extremes",),
-        "measurement",
-        "controls whether windows are also placed between moments of extreme pose",
-        stale=_collect_statistics_from("window"),
-    ),
-    Effect(
-        ("window.stride",),
-        "measurement",
-        "controls which windows exist in spans of more than 49 frames",
-        stale=_collect_statistics_from("window", "windows"),
-        only=statistic("single_run_s") * statistic("analysis_fps") > FRAMES - 1,
-    ),
-    Effect(
         ("export.frames", "export.fps"),
         "measurement",
         "controls how long windows are",
@@ -332,7 +319,7 @@ EFFECTS: tuple[Effect, ...] = (
     Effect(("people",), "sample", "controls whether and how faces are clustered by identity"),
     Effect(("window.longer_s",), "sample", "controls how long exported clips may be"),
     Effect(
-        ("window.tile", "character.each"),
+        ("character.each",),
         "measurement",
         "controls which people and which windows are tested",
         _collect_statistics_from("census"),
@@ -368,7 +355,7 @@ EFFECTS: tuple[Effect, ...] = (
     Effect(
         ("character.min_face_window_share",),
         "measurement",
-        "is a threshold; with window.tile or character.each, it also limits how wide a crop may be",
+        "is a threshold, and also limits how wide a crop may be",
         stale=_CROP_STATISTICS,
         # `other_in_crop` is measured only when all usable footage is taken. Otherwise the sum is NaN, and the
         # comparison does not hold.

@@ -1,12 +1,11 @@
 """Represent arithmetic on statistics and settings as data, so that each rule (filter) is defined only once.
 
-The same definition serves a worker that judges one clip, a re-evaluation of the whole *ledger* (the table of per-clip
-results, with one column per statistic), and the JavaScript of the audit page.
+The same definition serves a worker that judges one clip, and a re-evaluation of the whole *ledger* (the table of
+per-clip results, with one column per statistic).
 
 An expression is a small immutable tree that is written with operators: ``abs(statistic("pitch_median_deg")) / 2``.
 :func:`evaluate` takes either the floats of one clip or the columns of a ledger, and gives bit-identical results for
-both. JavaScript gets the same results from the output of :func:`as_json`, because every operation is an IEEE 754
-operation on doubles.
+both.
 
 NaN means "not measured". Everything that is computed from NaN is NaN, except that ``fmin`` returns its other operand.
 """
@@ -262,30 +261,6 @@ def statistics_in(expression: Expression) -> set[str]:
 def settings_in(expression: Expression) -> set[str]:
     """Return the dotted names of the settings that the expression reads."""
     return {node.path for node in nodes(expression) if isinstance(node, Setting | Choice)}
-
-
-def as_json(expression: Expression) -> Any:
-    """Convert an expression to JSON values. A constant becomes a number, and any other node one of these lists.
-
-    - ``["statistic", name]`` or ``["setting", path]``
-    - ``["+" | "-" | "*" | "/" | "minimum" | "maximum" | "fmin", a, b]`` or ``["abs", a]``
-    - ``["where", low, high, x, y]``, which is x if low < high, else y, and NaN if low or high is NaN
-    - ``["choice", path, {word: x, …}]``
-    """
-    match expression:
-        case Constant(value):
-            return value
-        case Measured(name):
-            return ["statistic", name]
-        case Setting(path):
-            return ["setting", path]
-        case Choice(path, options):
-            return ["choice", path, {word: as_json(option) for word, option in options}]
-        case Where():
-            return ["where", *map(as_json, _get_children(expression))]
-        case Applied(operation, operands):
-            return [operation, *map(as_json, operands)]
-    raise TypeError(f"{expression!r} is not an expression")
 
 
 def _get_children(expression: Expression) -> tuple[Expression, ...]:

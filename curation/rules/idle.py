@@ -3,13 +3,8 @@
 The constants hold prefixes of dotted setting names. A *measure* is an optional plug-in that scores ranges of frames,
 and a *window* is a range of frames that can become a sample.
 
-Two modes explain most of the causes:
-
-- With ``window.tile`` or ``character.each``, as in a build, each shot is filled with windows (``fills_shots``).
-  Otherwise only the best windows of a clip's main person are taken. A clip with a *box*, a rectangle that selects its
-  person, uses the settings of the first mode in either case.
-- The section ``export`` describes clips for another trainer, and ``build --for`` fills it in. With ``export.sizes``,
-  crops have those sizes, and ``crop.mode`` does not choose them.
+The section ``export`` describes clips for another trainer, and ``build --for`` fills it in. With ``export.sizes``, crops
+have those sizes, and ``crop.mode`` does not choose them.
 """
 
 from collections.abc import Iterator
@@ -17,12 +12,6 @@ from collections.abc import Iterator
 from faceloom.config import leaves, values
 from faceloom.curation.config import CurationConfig
 
-_TILING_SETTINGS = (
-    *(f"character.{name}" for name in ("max_people", "silhouettes", "max_passer_share")),
-    *("overlays.", "window.per_minute", "bystanders.allow_", "people."),
-    *("character.max_silhouette_share", "crop.max_above_head", "weights.laid_text", "weights.patches"),
-)
-"""The settings that need ``window.tile`` or ``character.each``, except on clips that come with a face box."""
 _COMPOSITION_SETTINGS = ("crop.min_headroom", "crop.max_off_centre")
 """The limits on the face's position in the crop."""
 _EXPORT_CLIP_SETTINGS = ("export.fps", "export.even_steps", "export.video.")
@@ -79,14 +68,6 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
     measures = config.measures
     is_searched = export.framing == "auto" and bool(export.sizes)
     return {
-        "with window.tile or character.each, as in a build": (
-            config.fills_shots,
-            ("window.stride", "window.avoid_extremes"),
-        ),
-        "without window.tile or character.each, except on manifest entries with a face box": (
-            not config.fills_shots,
-            _TILING_SETTINGS,
-        ),
         "on curation with character.each, which crops other people out; character.each=false rejects such footage": (
             config.character.each,
             "character.max_contested_",
@@ -95,10 +76,6 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
         "unless crop.mode is portrait or mix": (config.crop.mode in ("wide", "release"), "crop.portrait_"),
         "on curation without export.sizes": (not export.sizes, "export.small_size"),
         "without export.framing=auto": (export.framing != "auto", _COMPOSITION_SETTINGS),
-        "on curation without export.sizes, window.tile or character.each, except on manifest entries with a face box": (
-            not (export.sizes or config.fills_shots),
-            ("export.framing", *_COMPOSITION_SETTINGS),
-        ),
         "on curation without export.sizes and export.framing=auto": (not is_searched, "crop.max_above_"),
         "without character.silhouettes": (not config.character.silhouettes, "character.max_silhouette_share"),
         "on clips that are exported for another trainer; try --frames auto": (
@@ -117,7 +94,7 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
             "identity_check.min_similarity",
         ),
         "without edits.find": (not config.edits.find, ("edits.min_", "weights.jumps")),
-        "without overlays.find": (config.fills_shots and not config.overlays.find, "overlays."),
+        "without overlays.find": (not config.overlays.find, "overlays."),
         "without occlusion.hands": (not config.occlusion.hands, ("occlusion.max_hand_share", "occlusion.skim")),
         "without people.find": (not config.people.find, ("people.max_distance", "people.model")),
         "without voice.find": (not config.voice.find, "voice."),

@@ -23,7 +23,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from functools import cache
 from math import isnan
-from typing import Any, get_args
+from typing import get_args
 
 import numpy as np
 
@@ -36,7 +36,6 @@ from faceloom.curation.rules.expressions import (
     Expression,
     Measured,
     Setting,
-    as_json,
     choice,
     constant,
     maximum,
@@ -746,20 +745,3 @@ def first_failure(statistics: Mapping[str, float], config: CurationConfig) -> Re
             if value > threshold if rule.at_most else value < threshold:  # A NaN threshold never fails.
                 return Rejected(rule.name, value, threshold)
     return None
-
-
-def rules_as_json(config: CurationConfig | None = None) -> list[dict[str, Any]]:
-    """Return the rules as JSON values, so that a program in another language can evaluate them.
-
-    :func:`faceloom.curation.rules.expressions.as_json` describes the format of the expressions.
-    """
-    return [
-        {
-            "name": rule.name,
-            "scope": rule.scope,
-            "value": as_json(rule.value),
-            "threshold": as_json(rule.threshold),
-            "at_most": rule.at_most,
-        }
-        for rule in rules_under(config)
-    ]

@@ -20,7 +20,7 @@ from faceloom.curation.analysis.per_frame import Span
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.selection.trial import WindowTrial
-from faceloom.curation.selection.window import candidate_windows, followed
+from faceloom.curation.selection.window import followed
 from faceloom.landmarks.landmarker import Box
 from faceloom.landmarks.record import LandmarkRecord, interpolate_missing
 from faceloom.video.audio.hearing import VoiceSource
@@ -63,16 +63,6 @@ class Candidate:
     passers: Sequence[Box] = ()
     pictures_per_s: float = inf
     hearing: VoiceSource = field(default_factory=VoiceSource)
-
-
-def candidates(clip: FollowedClip, config: CurationConfig) -> list[Candidate]:
-    """Return the candidate windows of every shot of ``clip``. The rules have not been applied to them yet."""
-    is_usable = clip.track.record.found & clip.clear
-    all_candidates = []
-    for shot in clip.shots(config.character.max_gap):
-        windows = candidate_windows(shot, is_usable, config.window, config.character)
-        all_candidates += build_candidates(clip, shot, windows, config)
-    return all_candidates
 
 
 def longer_candidates(clip: FollowedClip, sample: Candidate, config: CurationConfig) -> Iterator[Candidate]:
@@ -122,7 +112,7 @@ def build_candidate(clip: FollowedClip, trial: WindowTrial, config: CurationConf
         trial.crop,
         record,
         trial.statistics(),
-        others=[*(surroundings.large or ())],
+        others=[*surroundings.large],
         overlays=surroundings.overlays or (),
         signs=surroundings.signs,
         passers=surroundings.passers or (),

@@ -7,9 +7,6 @@ With ``export.framing=auto`` and several export sizes, one size is chosen for al
 The export sizes are the ``(width, height)`` pairs in ``export.sizes``, in which clips may be written for other
 trainers. ``export.small_size`` is a fallback for when none of them passes the rules (filters). ``export.with_sizes``
 returns settings that allow only the given sizes, and no fallback.
-
-``clip.neighbours`` holds the other people's faces. It is None if only the main person's best windows are selected, in
-which case a crop avoids only posters and mirrors.
 """
 
 from collections.abc import Sequence
@@ -132,7 +129,7 @@ def _frame_with_sizes(clip: FollowedClip, window: Span, export: ExportConfig, co
 
 def find_people_around(
     census: Census,
-    neighbours: Sequence[Neighbour] | None,
+    neighbours: Sequence[Neighbour],
     silhouettes: Silhouettes | None,
     span_s: tuple[float, float],
     config: CurationConfig,
@@ -140,13 +137,11 @@ def find_people_around(
     """Return the other faces and bodies that the census saw during a time span. Overlays and passers-by are not included.
 
     Args:
-        neighbours: The other people in the shot. If None, only faces on posters and in mirrors are returned.
+        neighbours: The other people in the shot.
         silhouettes: The bodies of other people, or None if they were not searched for.
         span_s: The start and end of the time span.
     """
     bystander_heads: dict[str, list[Box]] = {kind: census.aside_heads(kind, *span_s) for kind in ASIDE}
-    if neighbours is None:
-        return Surroundings(bystander_heads)
 
     # A crop must leave out a ``large`` neighbour, but may show a small one if it cannot be avoided.
     census_times_s = census.cast.times_s
@@ -171,8 +166,6 @@ def find_people_around(
 def _find_surroundings(clip: FollowedClip, span_s: tuple[float, float], config: CurationConfig) -> Surroundings:
     """Return what a crop should leave out during a time span, including overlays and passers-by where they are known."""
     surroundings = find_people_around(clip.census, clip.neighbours, clip.silhouettes, span_s, config)
-    if clip.neighbours is None:
-        return surroundings
 
     # The crop search can handle overlapping boxes, whereas the other methods get them merged.
     get_boxes = _list_boxes_during if surroundings.searched else merge_boxes_during

@@ -144,7 +144,7 @@ def _estimate_crop_statistics(
 
         # The two flags ask for the face to be measured within the crop and, with automatic framing, for the crop's
         # composition to be measured too.
-        return SubjectCrop(crop, subject, surroundings, True, export.framing == "auto").statistics | yaw_statistics
+        return SubjectCrop(crop, subject, surroundings, composed=export.framing == "auto").statistics | yaw_statistics
 
     # If the best crop fails, ``blame_enlargement`` may replace it with one that fails only because it is enlarged too
     # much. That one comes first, so that the reported rule is the one that selection would report.

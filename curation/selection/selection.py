@@ -29,7 +29,7 @@ class ChosenWindow:
         clip: The clip that the sample's ledger row describes.
         window: The window, with all statistics of that row.
         signature: The lane's fingerprint for finding duplicate footage.
-        track: The id of the lane's first sample. It is only set when all usable footage is selected, as in a build.
+        track: The id of the lane's first sample.
         unseen: The names of the measures whose result was only guessed. This never happens when the footage is available.
     """
 
@@ -51,8 +51,6 @@ class WindowSelection:
         lane: The lane from which these statistics come, if any.
         window: The window from which these statistics come, if any.
         chosen: The windows that become samples.
-        leap_marks: The track's record of jumps between frames, from which ``what-if`` tells whether other
-            ``continuity`` settings would change the shots.
         unseen: The time spans for which a measure's result was only guessed.
     """
 
@@ -62,10 +60,9 @@ class WindowSelection:
     window: Candidate | None = None
     chosen: Sequence[ChosenWindow] = ()
     stretches: list[Stretch] | None = None
-    """The outcome of every time span of the clip, or None if only the best windows were selected."""
+    """The outcome of every time span of the clip, or None if the selection did not get that far."""
     several: bool = False
     """Whether the clip may show several people, side by side or in turn."""
-    leap_marks: list[float] | None = None
     unseen: Sequence[UnmeasuredSpan] = ()
     tried_cuts: Mapping[str, str | None] = field(default_factory=dict)
     """For the id of each cut that a reviewer made by hand, the reason why it was refused, or None if it was applied."""

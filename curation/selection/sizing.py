@@ -5,11 +5,8 @@ should leave out, such as other people and overlays. If no regular size passes t
 fallback.
 
 A crop is either for clips that are exported to other trainers, in one of ``export.sizes``, or for a 3:2 training sample
-if no sizes are set. Two fields of the surroundings decide how it is chosen:
-
-- ``searched`` is True with automatic framing and export sizes, provided that the neighbours are known.
-- ``large`` lists the heads of the neighbours that the crop must leave out. It is None if the neighbours are not known,
-  which is the case when only the main person's best windows are selected.
+if no sizes are set. It is chosen by a search if the surroundings are marked as ``searched``, which needs automatic
+framing and export sizes.
 """
 
 import math
@@ -23,7 +20,7 @@ from faceloom.curation.crop.neighbours import choose_sample_crop
 from faceloom.curation.crop.search import search_crop, shows_head
 from faceloom.curation.crop.surroundings import Surroundings
 from faceloom.curation.crop.upright import narrow_bars
-from faceloom.curation.crop.window import CropWindow, choose_window_without
+from faceloom.curation.crop.window import CropWindow
 from faceloom.curation.rules.table import first_failure
 
 _UPSCALE_LIMIT_FACTORS = (1.0, 1.15, 1.35, 2.0)
@@ -51,17 +48,9 @@ def choose_subject_crop(
         if export.sizes:
             return choose_export_crop(subject, export, config.crop.max_upscale, min_face_fraction)
 
-        # This is a training sample. With known neighbours, its crop also respects the minimum size of the face and,
-        # with automatic framing, may shrink to centre the head. Otherwise it is the default crop, moved away from the
-        # boxes to avoid.
-        if surroundings.large is not None:
-            crop = choose_sample_crop(
-                subject, crop_seed, config.crop, min_face_fraction, balanced=export.framing == "auto"
-            )
-        else:
-            crop = choose_window_without(
-                subject.boxes, subject.face_px, subject.content, subject.avoid, crop_seed, config.crop
-            )
+        # This is a training sample. Its crop respects the minimum size of the face and, with automatic framing, may
+        # shrink to centre the head.
+        crop = choose_sample_crop(subject, crop_seed, config.crop, min_face_fraction, balanced=export.framing == "auto")
 
         # ``narrow_bars`` tightens a crop of which more than half would be black side bars.
         return narrow_bars(crop, subject, config.crop)
@@ -82,12 +71,8 @@ def frame_subject(
         crop_seed: Seeds the random choices in the crop of a training sample.
         export: Used in place of ``config.export``, so that the caller can restrict the sizes.
     """
-    # The rules measure the face's position within the crop and, with automatic framing, also judge the composition (the
-    # last argument of ``SubjectCrop``). For the default crop, they measure the position within the source frame, and
-    # ignore the composition.
-    in_crop = surroundings.large is not None or bool(export.sizes)
     crop = choose_subject_crop(crop_seed, subject, surroundings, export, config)
-    framed = SubjectCrop(crop, subject, surroundings, in_crop, in_crop and export.framing == "auto")
+    framed = SubjectCrop(crop, subject, surroundings, composed=export.framing == "auto")
     if export.sizes and export.small_size and first_failure(framed.statistics, config):
         small_framed = replace(
             framed,

@@ -19,7 +19,6 @@ from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.selection.candidates import Candidate, build_candidate, is_alone_in_window
 from faceloom.curation.selection.clip_lengths import compute_export_duration_s, map_window_frames_to_seconds
 from faceloom.curation.selection.judging import WindowJudge
-from faceloom.curation.selection.pauses import count_cut_words
 from faceloom.curation.selection.trial import WindowTrial
 from faceloom.curation.selection.window import followed
 
@@ -356,6 +355,20 @@ def _make_window_rejection(judge: WindowJudge, rule: Rejected, window: Candidate
     # Hundreds of windows may fail. To save memory, they share the track's landmarks instead of keeping their own copies.
     shared_landmarks = judge.clip.track.record.frames(slice(window.start, window.stop))
     return FrameRejection(rule, window.statistics, replace(window, record=shared_landmarks))
+
+
+def count_cut_words(starts_s: np.ndarray, seconds: float, word_spans_s: np.ndarray) -> np.ndarray:
+    """Return how many of a clip's two ends (0, 1 or 2) fall inside a word, for each possible start time.
+
+    Args:
+        starts_s: The start times to try, ``[K]``.
+        seconds: The duration of the clip.
+        word_spans_s: The start and end time of each word, ``[N, 2]``.
+    """
+    clip_ends_s = np.stack([starts_s, starts_s + seconds])[..., None]
+    return np.asarray(
+        ((word_spans_s[:, 0] < clip_ends_s) & (clip_ends_s < word_spans_s[:, 1])).any(axis=-1).sum(axis=0)
+    )
 
 
 def _shift_to_pause(judge: WindowJudge, shot: Span, window: Candidate, max_shift: int) -> Candidate:

@@ -175,7 +175,7 @@ def calibrate(
     calibrated = tuple(
         _calibrate_statistic(statistic, columns[statistic.name], limits, quantile) for statistic in statistics
     )
-    notes = [*_iter_coverage_notes(ledger, record, calibrated, measured_columns)]
+    notes = [*_iter_coverage_notes(ledger, calibrated, measured_columns)]
     if angle_names:
         notes.append(
             f"statistics of head angles leave out {pluralize(int(is_older[is_counted].sum()), 'video')} of "
@@ -280,7 +280,7 @@ def _collect_cuts(calibrated: Sequence[Calibrated]) -> dict[str, float]:
 
 
 def _iter_coverage_notes(
-    ledger: pa.Table, record: DatasetRecord, calibrated: Sequence[Calibrated], columns: Mapping[str, Values]
+    ledger: pa.Table, calibrated: Sequence[Calibrated], columns: Mapping[str, Values]
 ) -> Iterator[str]:
     """Yield notes on statistics that are known for few clips, or that are missing for some clips, with the causes.
 
@@ -303,7 +303,6 @@ def _iter_coverage_notes(
         )
 
     # A clip lacks statistics if a rule rejected it before they were measured, if it failed, or if they became stale.
-    has_all_statistics = bool(record.config.get("run", {}).get("all_statistics"))
     causes = pc.if_else(pc.equal(ledger["outcome"], "failed"), _FAILURE_CAUSE, ledger["rule"])
     causes = pc.if_else(pc.equal(ledger["outcome"], "unknown"), _STALE_CAUSE, causes)
     # Kept clips were measured in full. The statistics that they lack, such as `identity_similarity` by default, were
@@ -320,10 +319,7 @@ def _iter_coverage_notes(
     for scope, cause_counts in cause_counts_by_scope.items():
         causes_text = ", ".join(f"{rule} ({count})" for rule, count in cause_counts.items())
         num_known = num_clips - sum(cause_counts.values())
-        note = (
+        yield (
             f"{scope} statistics are known for {num_known} of {num_clips} videos; "
             f"they are missing for the others because of {causes_text}"
         )
-        if not has_all_statistics and {*cause_counts} - {_FAILURE_CAUSE, _STALE_CAUSE}:
-            note += "; to measure rejected videos in full, curate with --all-statistics"
-        yield note

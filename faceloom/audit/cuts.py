@@ -136,8 +136,7 @@ def add_cut_times(
 
     The times are ``(start, end)`` pairs under the key ``cuts_s``, and ``jump_cuts_s`` repeats those of any jump cuts.
     They come from the stored analysis, so no video is read, and only the blocks with such stretches are opened. A
-    stretch stays unchanged if its analysis cannot be read or shows no cut, or if the dataset has only the best windows
-    of each clip.
+    stretch stays unchanged if its analysis cannot be read or shows no cut.
 
     Args:
         stretches: Stretches in chronological order. A leftover one is explained best if its neighbours are included.
@@ -145,10 +144,7 @@ def add_cut_times(
     """
     stretches = list(stretches)
 
-    # `fills_shots` is False if only the best windows (the frame ranges that become samples) of each clip were taken.
-    wanted_clip_ids = {
-        stretch["clip_id"] for stretch in stretches if stretch["rule"] in REASONS_WITH_CUTS and config.fills_shots
-    }
+    wanted_clip_ids = {stretch["clip_id"] for stretch in stretches if stretch["rule"] in REASONS_WITH_CUTS}
     rows_by_part: defaultdict[int, dict[str, _Row]] = defaultdict(dict)
     for row in clips:
         if row["clip_id"] in wanted_clip_ids:

@@ -461,17 +461,6 @@ def _mark_rows_to_recompute(now: Decisions, other_window: Flags, clip_numbers: n
     )
 
 
-def needed_statistics(statistics: Columns, kept: Flags, config: CurationConfig | None = None) -> list[str]:
-    """Return the statistics that a fully measured clip has. These are the ones that rules read and that no kept row
-    lacks.
-
-    Args:
-        kept: A mask of the kept rows, ``[N]``.
-    """
-    recorded_names = (name for name in statistics_of_rules(config) if name in statistics)
-    return [name for name in recorded_names if not np.isnan(statistics[name][kept]).any()]
-
-
 def _mark_missing_statistics(statistics: Columns, names: Sequence[str], num_rows: int) -> Flags:
     """Return a mask ``[S, N]`` that is True where one of the S named statistics is unknown in one of the N rows."""
     return np.array([np.isnan(statistics[name]) if name in statistics else np.ones(num_rows, bool) for name in names])

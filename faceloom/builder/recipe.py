@@ -149,7 +149,7 @@ class BuildRecipe:
         sound = tree.pop("sound")
 
         user_config = self._load_config(tree, {"sound": {"measure": True}})
-        if not (user_config.run.store_analysis and user_config.fills_shots):
+        if not user_config.run.store_analysis:
             del tree["people"]  # Face embeddings belong to tracked faces, and are kept in the analysis.
         if "max_hand_share" in user_config.occlusion.model_fields_set and user_config.occlusion.max_hand_share < 1:
             del tree["occlusion"]["hands"]  # The user's limit needs the search for hands.

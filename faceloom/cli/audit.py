@@ -83,7 +83,7 @@ def audit_page(
         ),
     ] = None,
 ) -> None:
-    """Write an HTML page that shows why footage was kept or rejected, and what other thresholds would change.
+    """Write an HTML page that shows why footage was kept or rejected.
 
     The page is a single file that works offline. It shows frames of rejected footage if the source videos still exist.
     If the build has an export, kept footage is shown from the exported clips.
@@ -107,13 +107,6 @@ def audit_page(
         f"{out}: {pluralize(page.rows, 'ledger row', grouped=True)}, {pluralize(page.previews, 'preview')}, "
         f"{page.bytes / 1e6:.1f} MB"
     )
-
-    # The page of a large ledger embeds only a random sample of the rows. `packed` is the size of that sample.
-    if page.sampled:
-        typer.echo(
-            f"the page's counts are estimated from {page.packed:,} random rows; for exact counts, run: "
-            f"faceloom what-if {quote_path(dataset)}"
-        )
 
 
 @commands.command(

@@ -68,14 +68,6 @@ def curate(
     sample: PlanSampleOption = None,
     as_json: Annotated[bool, typer.Option("--json", help="With --plan, print JSON instead of text.")] = False,
     limit: LimitOption = None,
-    all_statistics: Annotated[
-        bool,
-        typer.Option(
-            "--all-statistics",
-            help="Compute all statistics, even for videos that have already failed a filter. This is slower, but makes "
-            "`audit` and `what-if` more complete.",
-        ),
-    ] = False,
     fix_sync: Annotated[
         bool,
         typer.Option("--fix-sync", help="Shift the audio of samples in which it is out of sync with the lips."),
@@ -88,13 +80,13 @@ def curate(
 ) -> None:
     """Filter the videos in a manifest, and write the samples as WebDataset shards with checksums.
 
-    This is the central step of `faceloom build`, with different default settings. Most users should run `build` instead.
+    This is the middle step of `faceloom build`, with the same settings. Most users should run `build` instead.
     """
     from faceloom.curation.config import CurationConfig, with_measures
     from faceloom.curation.manifest.clips import open_manifest
     from faceloom.curation.planning.display import outcome_table, plan_rows, plan_table
     from faceloom.curation.planning.model_files import fetch_large_models, weights
-    from faceloom.curation.planning.notes import describe_small_faces, plan_notes
+    from faceloom.curation.planning.notes import plan_notes
     from faceloom.curation.planning.revisions import find_failed_clips, plan_revision
     from faceloom.curation.preflight import advice, pool_sizes, prepare_plan
     from faceloom.curation.repair.run import repair_blocks
@@ -135,9 +127,7 @@ def curate(
 
         # Clips are retried in a *revision*, whose new results replace their old ones. Without any, there is none.
         failed_clips = find_failed_clips(out, open_manifest(manifest), limit) if retry_failed else []
-        curation_plan = prepare_plan(
-            settings, manifest, out, limit, all_statistics, revision=plan_revision(out, clips=failed_clips)
-        )
+        curation_plan = prepare_plan(settings, manifest, out, limit, revision=plan_revision(out, clips=failed_clips))
         for note in plan_notes(curation_plan, settings):
             console.print(f"note: {note}", highlight=False, soft_wrap=True)
         if curation_plan.finished and not plan:
@@ -185,8 +175,6 @@ def curate(
                 Runner(curation_plan, workers_per_pool, report_progress).run()
 
         console.print(outcome_table(ClipTable(out).read(["of_clip", "outcome", "rule", "error"])))
-        if small_faces_note := describe_small_faces(out, curation_plan.config):
-            console.print(f"note: {small_faces_note}", highlight=False, soft_wrap=True)
 
 
 @encode_commands.command("encode", epilog="Example: faceloom encode talks --set codec.codec=pixels")

@@ -54,7 +54,6 @@ curate:
     max_held_yaw_deg: 40         # default none; but the head must not stay turned beyond this angle
     min_lip_gap_range_cm: 0.6    # default 0.8; calm speech counts as motion
   window:
-    tile: true                   # default false; fill each shot with samples instead of taking only the best windows
     most: 100000                 # default 4
   voice:
     find: true                   # default false; find the audio file, track and channel with speech; amplify quiet speech

@@ -203,7 +203,7 @@ class StillCandidateFinder:
         sampling = segment.sampling
         is_in_shot = (census_frames.times_s[0] <= sampling.times_s) & (sampling.times_s <= census_frames.times_s[-1])
         shot = replace(sampling, indices=sampling.indices[is_in_shot], times_s=sampling.times_s[is_in_shot])
-        census_frames, locate_panel = reader.run_census(shot, of_everybody=True)
+        census_frames, locate_panel = reader.run_census(shot)
 
         # Find the lane's person among the people in the shot.
         try:

@@ -10,9 +10,11 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.audit.page.rows import DATASETS_SHOWN
 from faceloom.curation.accounting.table import conform_ledger_columns
 from faceloom.shards.format.photos import drop_photo_stretches
+
+DATASETS_SHOWN = 40
+"""The maximum number of input datasets that the page lists. Beyond that, the last entry combines the remaining ones."""
 
 
 class DatasetTally:

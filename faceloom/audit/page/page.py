@@ -33,14 +33,13 @@ from faceloom.audit.page.previews import Preview, make_sample_preview, make_sour
 from faceloom.audit.page.rules.charts import RebuildCommandFactory, chart_rules
 from faceloom.audit.page.rules.tried import read_tried_changes
 from faceloom.audit.page.shown import DisplayableSamples, ExportLookup
-from faceloom.audit.page.strata import MOST_ROWS
 from faceloom.audit.page.survey import AuditPageRequest, summarise_ledger
 from faceloom.audit.page.timelines.build import build_timelines
 from faceloom.audit.sources import WITHHELD_NOTE
 from faceloom.curation.accounting.account import TimeBreakdown
 from faceloom.curation.accounting.words import label_outcome
 from faceloom.curation.audio.said import WORDS_COLUMN
-from faceloom.curation.config import CurationConfig, other_than_default
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.judged import SourceFinder
 from faceloom.curation.rules.redecide import NO_RULE
@@ -73,11 +72,11 @@ _TITLE = "Faceloom audit"
 is_audit_page = is_page(_TITLE)
 """Returns whether the file at a path is an audit page."""
 _SCRIPTS = (
-    *("unpack.js", "expressions.js", "decide.js", "state.js", "charts.js"),
-    *("summary.js", "funnel.js", "cards.js", "changes.js", "reviews.js", "examples.js", "tables.js"),
-    *("added.js", "composition.js", "people.js", "timeline.js", "timelines.js", "costs.js", "remaining.js"),
-    *("opening.js", "thresholds.js", "rules.js", "page.js"),
+    *("unpack.js", "charts.js", "reviews.js", "examples.js", "tables.js", "added.js", "composition.js", "people.js"),
+    *("timeline.js", "timelines.js", "costs.js", "opening.js", "rules.js", "page.js"),
 )
+MOST_ROWS = 40_000
+"""The page embeds the added columns of at most this many samples."""
 _MAX_TEXT_LENGTH = 400
 """The number of characters that an example shows of each text column."""
 _CLIP_FIELDS = [clip_field.name for clip_field in fields(Clip)]
@@ -89,16 +88,11 @@ class Written:
 
     Attributes:
         rows: The number of rows in the ledger.
-        packed: The number of rows to which the page can re-apply the rules. Failed rows are never among them. It is 0
-            for the page of a build, which only counts the rows.
-        sampled: Whether the packed rows are only a random sample of the rows that have not failed.
         previews: The number of examples that have a video.
         bytes: The size of the file.
     """
 
     rows: int
-    packed: int
-    sampled: bool
     previews: int
     bytes: int
     account: TimeBreakdown | None = field(default=None, compare=False, repr=False)
@@ -123,7 +117,7 @@ def write_page(
 
     Args:
         say: Receives progress messages.
-        most_rows: If the ledger has more rows than this, the page embeds a random sample of them.
+        most_rows: If there are more samples than this, the page embeds the added columns of a random subset.
         review: The minimum number of example clips to show, if there are that many.
         frames_of: Clip ids, source keys or ``dataset/key``. The timelines then have a thumbnail for each of their
             stretches, and for no others.
@@ -176,13 +170,7 @@ def write_page(
         examples = _build_examples(
             field_reader, export, outcomes.examples, source_names, withheld_rows, [*own_texts(config)], say, budget
         )
-
-        # A dataset whose shots were filled with samples, as by `build`, gets a chart per rule instead of sliders.
-        rule_charts = None
-        if config.fills_shots:
-            rule_charts = chart_rules(
-                field_reader, config, spent.account, spent.tallies, source_names, budget, second_cuts
-            )
+        rule_charts = chart_rules(field_reader, config, spent.account, spent.tallies, source_names, budget, second_cuts)
 
     # The order matters: `is_page_of` looks for the first two keys, and `rules/tried.py` expects "tried" to be last.
     contents: dict[str, Any] = {
@@ -203,7 +191,6 @@ def write_page(
         "clips": record.manifest.clips - ReplacedRows(dataset, record).count_clips(),
         "fingerprint": record.config_fingerprint,
         "rules": rule_texts(config),
-        "config": other_than_default(config),
         **outcomes.contents,
         **makeup,
         "time": time_contents,
@@ -224,12 +211,8 @@ def write_page(
             f"cannot write {out}: {error.strerror}; free some space, fix the permissions or choose another --out"
         ) from None
 
-    # The packed rows end with those of the examples and the gallery, which are not part of the random sample.
-    num_packed = contents["packed"]["rows"] - len(outcomes.examples) - len(outcomes.gallery)
     return Written(
         rows=outcomes.rows,
-        packed=num_packed,
-        sampled=not rule_charts and num_packed < outcomes.rows - outcomes.failed,
         previews=sum(bool(example["video"]) for example in contents["examples"]),
         bytes=len(page),
         account=spent.account,

@@ -10,8 +10,6 @@ time was spent. In one process they share the two passes. For a large dataset on
 Other terms:
 
 - A *stretch* is a time span of one tracked face with one outcome.
-- A *build* (``config.fills_shots``) fills every shot with samples, and its page has a chart of seconds for each rule.
-  Plain ``curate`` takes only a clip's best windows, and its page has histograms of the rows, with sliders.
 - A *measure* is a plug-in that has added columns to the samples.
 - A *takedown* removes somebody's footage, and leaves a *receipt* that keeps it out of the dataset and off the page.
 """
@@ -27,7 +25,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.audit.page.added import AddedColumns, collect_added_values
-from faceloom.audit.page.contents import ChartBuilder, FailureTally, LicenceTally
+from faceloom.audit.page.contents import FailureTally, LicenceTally
 from faceloom.audit.page.datasets import DatasetTally
 from faceloom.audit.page.examples import Example
 from faceloom.audit.page.fields import SampleFieldReader
@@ -42,17 +40,13 @@ from faceloom.curation.accounting.sources import SOURCE_KEY_COLUMNS, SOURCE_NUMB
 from faceloom.curation.accounting.table import source_names
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.redecide import (
-    FAILED,
     KEPT,
-    statistic_columns,
 )
-from faceloom.curation.rules.statistics import statistics_under
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.runtime.tasks import is_connected, map_tasks
 from faceloom.shards.contents.clips import ROW_COLUMN, ClipTable
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.format.ledger_columns import CUT_COLUMN
 from faceloom.shards.format.source_identity import NAME_COLUMNS, SourceNames
 from faceloom.shards.query.running_composition import RunningComposition
 from faceloom.shards.query.scratch_sql import ScratchDatabase, open_scratch_database
@@ -73,7 +67,7 @@ class AuditPageRequest:
 
     Attributes:
         config: The configuration that the dataset was made with.
-        most_rows: The approximate number of ledger rows that may be embedded in the page.
+        most_rows: The maximum number of samples whose added columns are embedded in the page.
         review: The minimum number of example clips.
         named: The clip ids or source keys whose stretches should all get a thumbnail.
         shown: Determines which samples may be shown. It receives the batches of the first pass.
@@ -94,16 +88,14 @@ class OutcomeSummary:
 
     Attributes:
         rows: The number of ledger rows.
-        failed: The number of rows whose clip failed with an error.
         exported: The number of samples that are exported and not dropped.
-        contents: The page's JSON data for charts, controls, embedded rows, failures, licences and added columns.
+        contents: The page's JSON data for counts, failures, licences and added columns.
         examples: Each example with its ledger row, which includes ``PART_COLUMN``.
         gallery: The ledger rows of the samples in the gallery at the top of the page.
         source_names: Gives the name by which the whole page calls a source.
     """
 
     rows: int
-    failed: int
     exported: int
     contents: dict[str, Any]
     examples: list[tuple[Example, dict[str, Any]]]
@@ -125,7 +117,7 @@ class Spent:
     sources: TimelineSourceSampler
     incomplete: npt.NDArray[np.int64]
     tallies: dict[str, RuleTimeTally]
-    """The kept and lost time by rule name. It is empty unless every shot was filled with windows, as in a build."""
+    """The kept and lost time by rule name."""
     datasets: list[dict[str, Any]]
     """The page's JSON data for the table of input datasets."""
 
@@ -256,7 +248,7 @@ def _read_time(request: AuditPageRequest, clip_table: ClipTable) -> Spent:
 
 
 class _DecisionSurvey:
-    """Collects the histograms of the statistics, the examples, the failures, the licences and the added columns.
+    """Collects the counts of the outcomes, the examples, the failures, the licences and the added columns.
 
     Pass every batch to :meth:`survey`, call :meth:`choose`, and then pass every batch to :meth:`count`.
 
@@ -269,13 +261,11 @@ class _DecisionSurvey:
         self._request = request
         self._scratch = scratch
         self._kept_out = receipts.kept_out(request.dataset)
-        self._charts = None if request.config.fills_shots else ChartBuilder(request.config)
         self._failures = FailureTally()
         self._licences = LicenceTally()
         self._row_sampler = PageRowSampler(request.config)
         self._added_columns = AddedColumns(request.dataset, request.record, scratch)
-        self._outcomes: npt.NDArray[np.int8] = np.zeros(0, np.int8)
-        self.first_columns = [*_FIRST_PASS_COLUMNS, CUT_COLUMN, *statistics_under(request.config)]
+        self.first_columns = [*_FIRST_PASS_COLUMNS]
         self.measures = self._added_columns.measures
 
     def survey(self, batch: pa.Table) -> None:
@@ -285,10 +275,7 @@ class _DecisionSurvey:
         # Check the loaded receipts first, because `refuse_put_back` would read them again for every batch.
         if self._kept_out.rows(batch).any():
             receipts.refuse_put_back(request.dataset, batch)
-        columns = statistic_columns(batch, request.config)
-        self._row_sampler.survey(batch, columns)
-        if self._charts:
-            self._charts.survey(columns, len(batch))
+        self._row_sampler.survey(batch)
         self._added_columns.survey(batch, collect_added_values(request.dataset, self.measures, batch))
         self._failures.add(batch)
         self._licences.add(batch)
@@ -304,18 +291,14 @@ class _DecisionSurvey:
                 f"the ledger of {request.dataset} has no rows yet; run the same `build` or `curate` command until it "
                 "finishes a block"
             )
-        self._outcomes = row_sampler.choose(request.most_rows, request.review, request.shown.get_row_mask())
+        outcomes = row_sampler.choose(request.review, request.shown.get_row_mask())
         self._added_columns.choose(
-            self._outcomes == KEPT, [example.row for example in row_sampler.examples], request.most_rows
+            outcomes == KEPT, [example.row for example in row_sampler.examples], request.most_rows
         )
 
     def count(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> None:
         """Process a batch in the second pass. ``values`` is the result of :func:`collect_added_values` for it."""
-        first_row = batch[ROW_COLUMN][0].as_py()
         self._row_sampler.collect_chosen_rows(batch)
-        is_kept = self._outcomes[first_row : first_row + len(batch)] == KEPT
-        if self._charts:
-            self._charts.count(statistic_columns(batch, self._request.config), is_kept)
         self._added_columns.count(batch, values)
 
     def finish(self) -> OutcomeSummary:
@@ -324,17 +307,14 @@ class _DecisionSurvey:
         row_sampler.gallery.look_up_people(self._request.dataset)
         source_names = self._find_source_names() if row_sampler.num_datasets > 1 else SourceNames()
         contents = {
-            **(self._charts.as_json() if self._charts else {"charts": [], "controls": []}),
-            **row_sampler.as_json(source_names),
+            **row_sampler.as_json(),
             "failures": self._failures.as_json(source_names),
             "licences": self._licences.as_json(),
             "added": self._added_columns.as_json(),
         }
         examples = [(example, row_sampler.shown[example.row]) for example in row_sampler.examples]
-        num_failed = int(np.sum(self._outcomes == FAILED))
         return OutcomeSummary(
             row_sampler.total,
-            num_failed,
             self._request.shown.num_exported,
             contents,
             examples,
@@ -376,7 +356,7 @@ class _MakeupSurvey:
 
 
 class _TimeSurvey:
-    """Collects the time per outcome, the data for the charts of a build's rules, and the sources that get a timeline.
+    """Collects the time per outcome, the data for the charts of the rules, and the sources that get a timeline.
 
     Attributes:
         first_columns: The ledger columns that :meth:`survey` needs.
@@ -386,22 +366,15 @@ class _TimeSurvey:
     def __init__(self, request: AuditPageRequest) -> None:
         self._asked = request
         self._source_survey = SourceSurvey()
-        self._rule_tallies = (
-            RuleTallyBuilder(request.config, request.shown.dropped) if request.config.fills_shots else None
-        )
-        rule_columns = (
-            ["outcome", "rule", "value", "threshold", "stretches", *self._rule_tallies.columns]
-            if self._rule_tallies
-            else []
-        )
+        self._rule_tallies = RuleTallyBuilder(request.config, request.shown.dropped)
+        rule_columns = ["outcome", "rule", "value", "threshold", "stretches", *self._rule_tallies.columns]
         self.first_columns = [*SOURCE_KEY_COLUMNS, *rule_columns]
         self.columns = list(dict.fromkeys([*TimelineSourceSampler.COLUMNS, *rule_columns]))
 
     def survey(self, batch: pa.Table) -> None:
         """Record the sources and the range of each rule's values in a batch, in the first pass."""
         self._source_survey.add(batch)
-        if self._rule_tallies:
-            self._rule_tallies.survey(batch)
+        self._rule_tallies.survey(batch)
 
     def count(self, batches: Iterable[pa.Table]) -> Spent:
         """Consume all batches of the second pass, and return how the footage's time was spent."""
@@ -411,8 +384,7 @@ class _TimeSurvey:
         incomplete_rows = [np.zeros(0, np.int64)]
         datasets = DatasetTally()
         narrow_batches = (_select_present_columns(batch, self.columns) for batch in batches)
-        if rule_tallies:
-            rule_tallies.choose()
+        rule_tallies.choose()
 
         def iter_counted_stretches() -> Iterator[pa.Table]:
             """Yield tables with the stretches of whole sources, after passing each to the other collectors."""
@@ -430,8 +402,7 @@ class _TimeSurvey:
                     incomplete_sources = source_names(stretch_table.filter(is_removed)).dictionary
                     is_withheld = np.asarray(pc.is_in(source_names(source_rows), incomplete_sources))
                     incomplete_rows.append(source_rows[ROW_COLUMN].to_numpy()[is_withheld])
-                if rule_tallies:
-                    rule_tallies.count(source_rows, stretch_table, is_withheld)
+                rule_tallies.count(source_rows, stretch_table, is_withheld)
                 yield stretch_table
 
         breakdown = compute_time_breakdown(iter_counted_stretches())
@@ -439,7 +410,7 @@ class _TimeSurvey:
             breakdown,
             source_sampler,
             np.concatenate(incomplete_rows),
-            rule_tallies.tallies if rule_tallies else {},
+            rule_tallies.tallies,
             datasets.as_json(),
         )
 

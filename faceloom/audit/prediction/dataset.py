@@ -17,9 +17,8 @@ from pathlib import Path
 from faceloom.audit.prediction.block import ReselectionBlock, ReselectionQuery, reselect_block
 from faceloom.audit.prediction.drawing import pick_random_clips, sum_clip_seconds
 from faceloom.audit.prediction.outlook import PredictedSample, ReselectionTotals
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import committed
-from faceloom.curation.stored_settings import has_former_algorithms
+from faceloom.curation.stored_settings import has_former_algorithms, has_only_best_windows
 from faceloom.errors import UserError
 from faceloom.host import machine
 from faceloom.host.messages.progress_hook import iter_with_progress
@@ -52,11 +51,13 @@ class ReselectionResult:
     """The factor that turns the totals into estimates for the whole dataset. It is 1 if they are exact."""
 
 
-def can_reselect(dataset: Path, recorded_config: CurationConfig) -> bool:
+def can_reselect(dataset: Path) -> bool:
     """Return whether a dataset has a stored analysis that is not outdated, and was built by trying every second rather
     than only the best windows.
     """
-    return recorded_config.fills_shots and bool(list_analysed_parts(dataset)) and not has_outdated_analysis(dataset)
+    if has_only_best_windows(DatasetRecord.load(dataset).config):
+        return False
+    return bool(list_analysed_parts(dataset)) and not has_outdated_analysis(dataset)
 
 
 def has_outdated_analysis(dataset: Path) -> bool:

@@ -14,7 +14,7 @@ from faceloom.audit.prediction.what_if_time import KeptTimeAccumulator, KeptTime
 from faceloom.audit.what_if import WhatIf, WhatIfEvaluator, iter_ledger_batches
 from faceloom.curation.accounting.sources import SOURCE_KEY_COLUMNS
 from faceloom.curation.config import reconfigured
-from faceloom.curation.stored_settings import recorded_config
+from faceloom.curation.stored_settings import has_only_best_windows, recorded_config
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord
 
@@ -61,7 +61,8 @@ def make_what_if_report(
     Raises:
         UserError: If the dataset or the configuration is missing or invalid, or if ``out`` cannot be written.
     """
-    old_config = recorded_config(DatasetRecord.load(dataset).config)
+    record = DatasetRecord.load(dataset)
+    old_config = recorded_config(record.config)
     config = reconfigured(old_config, source, overrides)
     clip_table = ClipTable(dataset)
 
@@ -69,8 +70,7 @@ def make_what_if_report(
     # measured. `values=False` drops each row's value and threshold from the final result.
     evaluator = WhatIfEvaluator(old_config, config, iter_ledger_batches(clip_table, old_config), values=False)
 
-    # `fills_shots` says that every second was tried, rather than only the best windows (frame ranges) of each clip.
-    kept_time = KeptTimeAccumulator(old_config, config) if old_config.fills_shots else None
+    kept_time = None if has_only_best_windows(record.config) else KeptTimeAccumulator(old_config, config)
     first_moves: list[Move] = []
     first_datasets: dict[str, str] = {}
     dataset_names: set[str] = set()

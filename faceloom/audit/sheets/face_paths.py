@@ -91,7 +91,7 @@ def read_face_paths(dataset: Path, config: CurationConfig, clips: Iterable[_Row]
         clips: The clips' ledger rows, each with its ``part``, the number of the block that holds it.
     """
     rows_by_part: defaultdict[int, dict[str, _Row]] = defaultdict(dict)
-    for row in clips if config.fills_shots else ():  # Other datasets have no boxes in their stretches.
+    for row in clips:
         rows_by_part[row["part"]][row["clip_id"]] = row
 
     paths_by_clip = {}

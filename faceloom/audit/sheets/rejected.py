@@ -299,7 +299,7 @@ def _reprocess_clip(request: _RejectedSheetRequest, probed: Probe) -> Iterator[S
 
     for stretch in request.stretches:
         row = stretch or request.row
-        if row["rule"] == SHORT_SHOT_RULE and (cuts := _find_cuts_to_show(shots, selection.lane, stretch, request.row)):
+        if row["rule"] == SHORT_SHOT_RULE and (cuts := _find_cuts_to_show(shots, stretch, request.row)):
             yield _draw_cut_frames(cuts, pipeline)
             continue
 
@@ -324,22 +324,22 @@ def _reprocess_clip(request: _RejectedSheetRequest, probed: Probe) -> Iterator[S
             rule_evidence = cover_evidence or trace_windows(rule, row, lane, span, request.measured, config)
 
         # A lane may begin anywhere in its clip, so count from the start of the source, as the row's stretches do.
-        time_origin_s = lane.part.probed.pts_s[0] if request.row.get("stretches") else lane.sampling.times_s[0]
+        time_origin_s = lane.part.probed.pts_s[0]
         yield _draw_evidence(rule.name, rule_evidence, trace, reader, float(time_origin_s))
 
 
-def _find_cuts_to_show(
-    shots: Sequence[Sequence[AnalysedLane]], lane: AnalysedLane | None, stretch: Row | None, row: Row
-) -> list[ShotBoundary]:
+def _find_cuts_to_show(shots: Sequence[Sequence[AnalysedLane]], stretch: Row | None, row: Row) -> list[ShotBoundary]:
     """Return the cuts in ``stretch``, or, if that is None, in all stretches of ``row`` that were rejected for short
     shots.
 
     Args:
-        shots: The lanes of each shot. It is empty if only the best windows were selected, as by ``faceloom curate``.
-        lane: The lane of the row's statistics. If there are no shots, all its cuts are returned.
+        shots: The lanes of each shot.
+        row: The clip's ledger row. If it is from an earlier release and has no stretches, all cuts are returned.
     """
-    if not shots and lane:
-        return find_cuts([[lane]], [{"lane": lane.number, "t0_s": 0.0, "t1_s": np.inf}])
+    if not (stretch or row.get("stretches")):
+        return find_cuts(
+            shots, [{"lane": lane.number, "t0_s": 0.0, "t1_s": np.inf} for lanes in shots for lane in lanes]
+        )
     short_shot_stretches = [
         row_stretch for row_stretch in row.get("stretches") or () if row_stretch["rule"] == SHORT_SHOT_RULE
     ]

@@ -136,9 +136,7 @@ def budget(plan: CurationPlan, count: int, decide: Callable[[CurationPlan], obje
         with tempfile.TemporaryDirectory(prefix="faceloom-sample-") as folder:
             manifest = Path(folder) / "sample.parquet"
             write_manifest(sampled_clips, manifest)
-            trial_plan = prepare(
-                plan.config.model_copy(update={"run": run_config}), manifest, trial_folder, None, plan.all_statistics
-            )
+            trial_plan = prepare(plan.config.model_copy(update={"run": run_config}), manifest, trial_folder, None)
             decide(trial_plan)
         costs = np.array(ask(trial_folder, _CLIP_COSTS_SQL).rows, np.float64)
         analysis_bytes = _count_analysis_bytes(trial_folder, len(sampled_clips))

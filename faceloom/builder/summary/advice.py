@@ -127,7 +127,7 @@ def suggest_changes(
         config: The build's settings.
         note: Receives each suggested change, for the audit page.
     """
-    if not can_reselect(request.dataset, config) or (config.export.seconds and request.target is None):
+    if not can_reselect(request.dataset) or (config.export.seconds and request.target is None):
         return
     try:
         lines = list(_suggest_best_changes(request, config, result, 1, note))

@@ -76,7 +76,7 @@ def predict_rebuild(
     record = DatasetRecord.load(dataset)
     old_config = recorded_config(record.config)
     changes_export = any((asked.target, asked.frames, asked.size, asked.framing))
-    if not can_reselect(dataset, old_config):
+    if not can_reselect(dataset):
         if changes_export or samples is not None:
             if has_outdated_analysis(dataset):
                 raise UserError(
@@ -94,17 +94,15 @@ def predict_rebuild(
     config, command = _plan_rebuild(dataset, old_config, asked)
 
     # The analysis is stored per *piece*, a part of a long clip, so it applies only if clips are split into the same
-    # pieces. A ``piece_frames`` of 0 sets no exact length. Shots must also be filled with windows, as opposed to taking
-    # only a clip's best windows.
+    # pieces. A ``piece_frames`` of 0 sets no exact length.
     has_same_pieces = config.video.piece_s == old_config.video.piece_s and config.video.piece_frames in (
         0,
         old_config.video.piece_frames,
     )
-    if not (has_same_pieces and config.fills_shots):
+    if not has_same_pieces:
         if changes_export or samples is not None:
             raise UserError(
-                "the stored analysis cannot predict the result if videos are split into other segments "
-                "(video.piece_s), or if only the best windows of each video are kept (window.tile=false)"
+                "the stored analysis cannot predict the result if videos are split into other segments (video.piece_s)"
             )
         return None
     return SecondCut(report_selection(dataset, config, hours * 3600, limit, samples), command)
@@ -124,7 +122,7 @@ def advise_check(dataset: Path, part: int, clip_id: str, overrides: Sequence[str
     old_config = recorded_config(record.config)
     arguments = [word for override in overrides for word in ("--set", override)]
     with suppress(UserError):  # `what-if` reports such a problem itself, and `explain` must not fail over its advice.
-        if can_reselect(dataset, old_config):
+        if can_reselect(dataset):
             config, command = _plan_rebuild(dataset, old_config, BuildRecipe(overrides=overrides))
             rows = ClipFinder(dataset, record, SCHEMA).find_rows([clip_id], "clip_id")
             block = ReselectionBlock(part, rows, part in list_analysed_parts(dataset))

@@ -34,24 +34,8 @@ function digitsFor(a, b) {
   return digits;
 }
 
-// Rounds an estimate to the digits that are certain, given its error.
-function rounded(number, { error, exact }) {
-  const unit = exact ? 1 : 10 ** Math.max(0, Math.floor(Math.log10(Math.max(error, 1))));
-  return Math.round(number / unit) * unit;
-}
-
-function counted(found) {
-  return `${found.exact ? "" : "≈ "}${whole.format(rounded(found.count, found))}`;
-}
-
 function noun(number, one) {
   return number === 1 ? one : `${one}s`;
-}
-
-function errorOf({ error, exact }) {
-  if (exact || error < 0.5) return "";
-  const unit = 10 ** Math.max(0, Math.floor(Math.log10(error)) - 1);
-  return `± ${whole.format(Math.ceil(error / unit) * unit)}`;
 }
 
 // A term with an explanation, which is shown while the term is hovered or focused.

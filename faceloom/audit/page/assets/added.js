@@ -29,7 +29,7 @@ async function addedSection(added, examples) {
   examples.cards.forEach((card, i) => {
     const known = added.columns.filter((column) => column.examples[i] !== null);
     if (!known.length) return;
-    card.then.before(h("dl", { class: "added-values" }, known.flatMap(({ name, kind, examples: values }) =>
+    card.id.after(h("dl", { class: "added-values" }, known.flatMap(({ name, kind, examples: values }) =>
       [h("dt", {}, name), h("dd", {}, h("bdi", {}, kind === "number" ? formatted(values[i]) : String(values[i])))])));
   });
   return h("section", { class: "added" }, h("h2", {}, "Added columns"),
@@ -55,7 +55,7 @@ class RangeCard {
   constructor(column, changed) {
     this.column = column;
     this.range = { low: column.low, high: column.high };
-    const limits = ["low", "high"].map((end) => ({ at_most: end === "high", threshold: ["setting", end] }));
+    const limits = ["low", "high"].map((end) => ({ at_most: end === "high", end }));
     this.chart = new Chart({ title: column.name, unit: column.unit, histogram: column.histogram, limits });
     const { low, high } = this.chart;
     const step = column.histogram.whole ? 1 : column.histogram.step / 10;

@@ -1,10 +1,8 @@
-// Histograms: kept clips above the axis, others below it. Lines show the limits of rules, and move with their settings.
+// Histograms: kept clips above the axis, others below it. Lines show the ends of the chosen range.
 
 class Chart {
-  // If the setting `own` is given, its limits stand out.
-  constructor(data, own = null) {
+  constructor(data) {
     this.data = data;
-    this.own = data.limits.map(({ threshold }) => own === null || settingsIn(threshold).has(own));
     this.histogram = data.histogram;
     this.lines = [];
     this.element = this.histogram ? this.#drawn() : h("p", { class: "nothing" }, "This value has not been measured yet.");
@@ -19,8 +17,8 @@ class Chart {
     const single = one && bins === 1;
     const tallest = Math.sqrt(Math.max(...kept, ...others, 1));
     const bar = (counts, sign) => counts.map((n, i) => (n ? `M${i + 0.06} 50v${(sign * 46 * Math.sqrt(n)) / tallest}h0.88V50z` : "")).join("");
-    this.refused = this.data.limits.map((_, k) => svg("rect", { class: this.own[k] ? "refused" : "refused foreign", y: 0, height: 100 }));
-    this.lines = this.data.limits.map((_, k) => svg("line", { class: this.own[k] ? "limit" : "limit foreign", y1: 0, y2: 100 }));
+    this.refused = this.data.limits.map(() => svg("rect", { class: "refused", y: 0, height: 100 }));
+    this.lines = this.data.limits.map(() => svg("line", { class: "limit", y1: 0, y2: 100 }));
     const picture = svg("svg", { viewBox: `0 0 ${bins} 100`, preserveAspectRatio: "none", "aria-hidden": "true" },
       ...this.refused,
       svg("path", { class: "kept", d: bar(kept, -1) }),
@@ -57,10 +55,10 @@ class Chart {
       `${this.data.unit}, half of them below about ${formatted(this.low + (middle + 1) * step)}`;
   }
 
-  // Moves every line to its limit under these settings, and returns the limits.
-  move(settings) {
-    const limits = this.data.limits.map((limit) => valueOf(limit.threshold, new Map(), settings, 0));
-    if (!this.histogram) return limits;
+  // Moves every line to its end of `range`, or hides it if that end is open.
+  move(range) {
+    const limits = this.data.limits.map(({ end }) => range[end]);
+    if (!this.histogram) return;
     const bins = this.histogram.kept.length;
     limits.forEach((limit, k) => {
       const known = Number.isFinite(limit);
@@ -76,6 +74,5 @@ class Chart {
       this.refused[k].setAttribute("x", atMost ? x : 0);
       this.refused[k].setAttribute("width", atMost ? bins - x : x);
     });
-    return limits;
   }
 }

@@ -1,27 +1,14 @@
-// What each cause and each rule cost in the ledger. No slider changes it, so whatever is sorted by it stays in place.
+// What each cause cost in the ledger.
 
 const RULE_COLOURS = 9;
 
-class Costs {
-  constructor(contents, decider) {
-    this.rules = contents.rules;
-    this.decider = decider;
-    let rules = 0, unused = 0;
-    const colour = ({ outcome }) => outcome === "rejected" ? `rule${Math.min(rules++, RULE_COLOURS)}`
-      : outcome === "unused" ? `unused${Math.min(unused++, 1)}` : { kept: "spent", failed: "failed", unknown: "undecided" }[outcome];
-    // Kept time comes first, and then the costliest.
-    this.causes = contents.time.spent.map((cost) =>
-      ({ ...cost, colour: colour(cost), name: cost.outcome === "failed" ? `failed: ${cost.because}` : cost.label }));
-  }
-
-  // The cost of the rules at these positions. They are `free` if they rejected neither a stretch nor a row.
-  ofRules(positions) {
-    const names = positions.map((i) => this.rules[i].name);
-    const causes = this.causes.filter(({ outcome, because }) => outcome === "rejected" && names.includes(because));
-    const sum = (measure) => causes.reduce((total, cause) => total + cause[measure], 0);
-    const rows = this.decider.countNow((now) => positions.includes(now), () => true);
-    return { causes, seconds: sum("seconds"), personSeconds: sum("person_seconds"), rows, free: !causes.length && !rows };
-  }
+// The causes with their colours and names. Kept time comes first, and then the costliest.
+function listCauses(contents) {
+  let rules = 0, unused = 0;
+  const colour = ({ outcome }) => outcome === "rejected" ? `rule${Math.min(rules++, RULE_COLOURS)}`
+    : outcome === "unused" ? `unused${Math.min(unused++, 1)}` : { kept: "spent", failed: "failed", unknown: "undecided" }[outcome];
+  return contents.time.spent.map((cost) =>
+    ({ ...cost, colour: colour(cost), name: cost.outcome === "failed" ? `failed: ${cost.because}` : cost.label }));
 }
 
 function swatch(cause) {

@@ -1,7 +1,6 @@
 // Example clips: kept ones, then rejected ones by rule.
 class Examples {
-  constructor(contents, decider, meanings, reviews) {
-    this.decider = decider;
+  constructor(contents, reviews) {
     this.paused = matchMedia("(prefers-reduced-motion: reduce)").matches;
     this.cards = contents.examples.map((example, i) => this.#card(example, contents.rules, reviews, i));
     this.button = h("button", { type: "button", hidden: !this.cards.some(({ video }) => video), onclick: () => this.#pauseAll(!this.paused) });
@@ -12,7 +11,7 @@ class Examples {
       h("p", { class: "intro" }, `Kept footage is shown as ${contents.exported ? "exported clips, with their prompts" : "stored samples"}. For each filter, the page shows the rejected video that is nearest to the threshold, and some random ones.`),
       this.cards.length ? reviews.element : null,
       h("div", { class: "groups" }, [...groups].map(([rule, cards]) => h("section", {},
-        rule < 0 ? h("h3", { class: "kept" }, "kept") : h("h3", {}, `${contents.rules[rule].label} `, term(contents.rules[rule].name, [contents.rules[rule].asks, ...contents.rules[rule].reads.map(meanings)])),
+        rule < 0 ? h("h3", { class: "kept" }, "kept") : h("h3", {}, `${contents.rules[rule].label} `, term(contents.rules[rule].name, contents.rules[rule].asks)),
         h("div", { class: "row" }, cards.map(({ element }) => element))))));
     this.#pauseAll(this.paused);
     const watcher = new IntersectionObserver((entries) => entries.forEach(({ target, isIntersecting }) => {
@@ -33,7 +32,7 @@ class Examples {
       card.button = h("button", { type: "button", class: "preview", onclick: () => { card.paused = !card.paused; this.#play(card); } }, card.video);
       picture = card.button;
     }
-    card.then = h("p", { class: "then" });
+    card.id = h("p", { class: "id" }, h("code", {}, example.clip));
     const why = example.rule < 0 ? null : h("p", { class: "why" }, `${formatted(example.value)}, required ${rules[example.rule].at_most ? "≤" : "≥"} ${formatted(example.threshold)}`);
     card.name = example.source;
     card.element = h("figure", { class: "example" }, picture,
@@ -42,7 +41,7 @@ class Examples {
         example.caption ? h("p", { class: "caption" }, h("bdi", {}, example.caption)) : null,
         example.texts?.length ? h("dl", { class: "added-values texts" }, example.texts.flatMap(([name, text]) =>
           [h("dt", {}, name), h("dd", {}, h("bdi", {}, text))])) : null,
-        h("p", { class: "id" }, h("code", {}, example.clip)), card.then,
+        card.id,
         example.video && example.note ? h("p", { class: "note" }, example.note) : null));
     card.element.append(reviews.controls(i, card.element));
     return card;
@@ -68,16 +67,5 @@ class Examples {
       card.video.preload = "auto";
       card.video.pause();
     }
-  }
-
-  update(rules) {
-    const { KEPT, WOULD_PASS, UNKNOWN } = this.decider.outcomes;
-    this.cards.forEach((card, k) => {
-      const then = this.decider.then[this.decider.firstExample + k];
-      const kept = this.decider.examplesKept[k];
-      const text = kept && then < KEPT ? `would be rejected: ${rules[then].label}` : !kept && then === WOULD_PASS ? "would pass" : !kept && then === UNKNOWN ? "unknown" : "";
-      card.then.textContent = text;
-      card.element.classList.toggle("moves", text !== "");
-    });
   }
 }

@@ -2,7 +2,7 @@
 
 const REASONS_PICTURED = 5, REASONS_LISTED = 6;
 
-// A link within the page. It is a button, because the page's address holds the settings.
+// A link within the page.
 function link(text, onclick, name = null) {
   return h("button", { type: "button", class: "link", onclick, "aria-label": name }, text);
 }
@@ -17,6 +17,11 @@ function goTo(section) {
 
 function howMany(number, one) {
   return `${whole.format(number)} ${noun(number, one)}`;
+}
+
+// The number of manifest entries that have been processed.
+function countEntries({ outcomes }) {
+  return Object.values(outcomes).reduce((sum, count) => sum + count, 0);
 }
 
 // What one entry of the manifest is called. It is set when the page starts.
@@ -41,7 +46,7 @@ function nameTag(source) {
 }
 
 function heading(contents) {
-  const sections = { ...(contents.people?.people ? { People: ".people" } : {}), Timelines: ".time", [contents.by_rule ? "Filters" : "Thresholds"]: ".what-if",
+  const sections = { ...(contents.people?.people ? { People: ".people" } : {}), Timelines: ".time", Filters: ".what-if",
     ...(contents.examples.length ? { Examples: ".examples" } : {}) };
   return h("header", { class: "top" },
     h("h1", {}, contents.title),
@@ -56,12 +61,8 @@ function eachPerson({ seconds, full_seconds: each }, total) {
 }
 
 class Opening {
-  constructor(contents, decider, costs, { timelines, thresholds, remaining }) {
-    Object.assign(this, { contents, time: contents.time, decider, causes: costs.causes, timelines, thresholds, remaining });
-    this.samples = decider.countNow((now) => now === decider.outcomes.KEPT, () => true);
-    this.after = h("p", { class: "after" });
-    this.tryOthers = link(contents.by_rule ? "See each filter and its threshold" : "Try other thresholds", () => goTo(".what-if"));
-    this.after.append(this.tryOthers);
+  constructor(contents, causes, timelines, rules) {
+    Object.assign(this, { contents, time: contents.time, samples: contents.samples, causes, timelines, rules });
     this.total = h("div", { class: "total", "aria-hidden": "true" });
     this.counting = h("p", { class: "unit" });
     this.reasons = h("div");
@@ -80,11 +81,10 @@ class Opening {
   }
 
   #warnings() {
-    const { complete, clips, otherwise } = this.contents;
+    const { complete, clips } = this.contents;
     return [
-      !complete && `The run is not finished: ${whole.format(this.decider.countNow(() => true))} of ${whole.format(clips)} manifest entries have been processed so far.`,
+      !complete && `The run is not finished: ${whole.format(countEntries(this.contents))} of ${whole.format(clips)} manifest entries have been processed so far.`,
       this.time.photos && `The footage includes ${howMany(this.time.photos, "photo")}. This page covers only video, so a photo adds no time, and counts as rejected even if it became a still. To see the stills, use faceloom review.`,
-      otherwise && `This version's filters disagree with the stored outcome of ${howMany(otherwise, "row")}. “before” shows the stored outcomes, and “after” those of this version.`,
     ].filter(Boolean);
   }
 
@@ -96,9 +96,7 @@ class Opening {
   }
 
   #figures() {
-    const { time, decider } = this, { KEPT, UNKNOWN, FAILED } = decider.outcomes;
-    const all = decider.countNow(() => true);
-    const [kept, unknown, failed] = [KEPT, UNKNOWN, FAILED].map((outcome) => decider.countNow((now) => now === outcome));
+    const { time } = this, { kept, unknown, failed } = this.contents.outcomes, all = countEntries(this.contents);
     const part = (clips, word) => h("span", { title: percent.format(clips / all) }, `${whole.format(clips)} ${word}`);
     const figure = (kind, number, word, ...more) =>
       h("p", { class: `figure ${kind}` }, h("strong", {}, number), " ", h("span", { class: "word" }, word), h("small", {}, more));
@@ -116,15 +114,15 @@ class Opening {
         failed ? link(part(failed, "failed"), () => goTo(".failures")) : "0 failed", unknown ? [", ", part(unknown, "to be processed again")] : null),
       this.contents.training.map((text) => h("p", { class: "facts training" }, `${text}.`)),
       review && this.samples ? h("p", { class: "all", title: review }, "To play all samples: ", h("code", {}, review)) : null,
-      this.after);
+      h("p", { class: "after" }, link("See each filter and its threshold", () => goTo(".what-if"))));
   }
 
   #gallery() {
     const { gallery, exported, dropped } = this.contents;
-    this.pictures = gallery.map(({ source, sample, prompt, picture, note }) => h("li", { title: `${source}, sample ${sample}${prompt ? `\n${prompt}` : ""}` },
+    const pictures = gallery.map(({ source, sample, prompt, picture, note }) => h("li", { title: `${source}, sample ${sample}${prompt ? `\n${prompt}` : ""}` },
       picture ? h("img", { src: `data:image/jpeg;base64,${picture}`, alt: "A frame of a kept sample" }) : h("p", { class: "gone" }, `No image: ${note}`),
-      nameTag(source), h("span", { class: "then" })));
-    const list = h("ul", { class: gallery.length > 3 ? "gallery many" : "gallery" }, this.pictures);
+      nameTag(source)));
+    const list = h("ul", { class: gallery.length > 3 ? "gallery many" : "gallery" }, pictures);
     list.style.setProperty("--across", gallery.length > 8 ? 5 : Math.min(gallery.length, 4));
     const shown = gallery.some(({ picture }) => picture);
     const [all, kind, how] = exported ? [exported, "exported clip", "as the trainer reads it"] : [this.samples - dropped, "sample", "cropped as in the shards"];
@@ -170,11 +168,11 @@ class Opening {
   // The card of a cause, with its example `stretch`. It has room for a frame only if some card is `pictured`.
   #reason(cause, stretch, [time, share, people], pictured) {
     const { outcome, because, label, example } = cause;
-    const card = outcome === "rejected" && this.thresholds.cardOf(because);
+    const card = outcome === "rejected" && this.rules.cardOf(because);
     const [failure] = outcome === "failed" ? this.contents.failures.find(({ error }) => error === because)?.told ?? [] : [];
     const [source, why] = failure ? [failure.source, failure.message ?? because] : [example?.source, stretch?.why];
     const show = `Show ${howMany(cause.sources, "video")}`;
-    const reach = this.contents.by_rule ? "See the filter" : "Adjust";
+    const reach = "See the filter";
     const framed = stretch && stretch.picture !== null;
     const picture = framed
       ? h("div", { class: "screen", onclick: () => this.#where(cause) }, frameOf(stretch, this.time.pictures), nameTag(example.source))
@@ -196,18 +194,5 @@ class Opening {
     this.timelines.search.value = "";
     await this.timelines.choose(cause);
     goTo(".time");
-  }
-
-  update(changed) {
-    const { decider } = this, { KEPT } = decider.outcomes;
-    this.pictures.forEach((picture, k) => {
-      const then = decider.then[decider.firstPicture + k];
-      picture.classList.toggle("moves", then !== KEPT);
-      picture.lastChild.textContent = then === KEPT ? "" : then < KEPT ? `would be rejected: ${this.contents.rules[then].label}` : "unknown";
-    });
-    if (!changed) return this.after.replaceChildren(this.tryOthers);
-    this.after.replaceChildren(
-      h("strong", {}, `With the new thresholds, of ${this.remaining.tell()}`),
-      " The other figures here do not change with the sliders.");
   }
 }

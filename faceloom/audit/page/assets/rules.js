@@ -1,4 +1,4 @@
-// The rules of a build: a card for each that cost footage, and one table of the others.
+// The rules: a card for each that cost footage, and one table of the others.
 
 function withUnit(value, unit, digits = 3) {
   return `${formatted(unit === "%" ? 100 * value : value, digits)}${!unit || /^[°×]/.test(unit) ? "" : "\u00a0"}${unit}`;
@@ -87,7 +87,7 @@ class RuleCards {
       this.#others());
   }
 
-  // As that of `Thresholds`.
+  // An object whose `reach` goes to the card of the rule with this name, or undefined if it has none.
   cardOf(name) {
     const card = this.cards.get(name);
     return card && { reach() { card.scrollIntoView({ block: "center" }); card.focus({ preventScroll: true }); } };

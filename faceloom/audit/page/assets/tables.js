@@ -1,4 +1,4 @@
-// Tables of failures, licences and datasets, and the statistics that no setting limits.
+// Tables of failures, licences and datasets.
 
 function failuresSection(contents) {
   if (!contents.failures.length) return h("section", { class: "failures" }, h("h2", {}, "Failures"), h("p", { class: "nothing" }, "No video failed."));
@@ -18,32 +18,14 @@ function licencesSection(contents) {
     table([{ text: "licence" }, ...headings.map((text) => ({ text, number: true }))], rows, { label: "Licences" }));
 }
 
-class Datasets {
-  constructor(contents, decider) {
-    this.decider = decider;
-    this.rows = [];
-    const total = contents.time.seconds;
-    const rows = contents.by_dataset.map(({ name, others, seconds, lost, clips }) => {
-      const all = Object.values(clips).reduce((sum, each) => sum + each, 0), then = h("span", {}, "–");
-      // Of very many datasets, the page decides the smaller ones only together.
-      const at = contents.datasets.indexOf(name);
-      if (at >= 0) this.rows.push({ chosen: (stratum) => stratum.dataset === at && !stratum.further, then });
-      return [name ?? howMany(others, "other dataset"), ...[lost, seconds - lost, seconds].map((each) => amount(each, total)), seconds ? percent.format(1 - lost / seconds) : "–",
-        ...[all, clips.rejected, clips.failed, clips.kept].map((n) => whole.format(n ?? 0)), ...(contents.by_rule ? [] : [then])];
-    });
-    const headings = ["time not kept", "time kept", "footage", "fraction kept", `${entryNoun}s`, "rejected", "failed", ...(contents.by_rule ? ["with samples"] : ["kept before", "kept after"])];
-    this.element = h("section", { class: "datasets" }, h("h2", {}, "Datasets"),
-      table([{ text: "dataset" }, ...headings.map((text) => ({ text, number: true }))], rows, { label: "Datasets" }));
-  }
-
-  update() {
-    const { KEPT } = this.decider.outcomes;
-    for (const { chosen, then } of this.rows) then.textContent = counted(this.decider.count(() => true, (outcome) => outcome === KEPT, chosen));
-  }
-}
-
-function statisticsSection(contents, charts) {
-  return h("section", { class: "statistics" }, h("h2", {}, "Other statistics"),
-    h("div", { class: "cards" }, charts.map((chart) => h("article", { class: "card" },
-      h("p", { class: "statistic" }, term(chart.data.title, chart.data.meaning), h("span", { class: "unit" }, chart.data.unit), h("span", { class: "limits" }, chart.data.scope)), chart.element))));
+function datasetsSection(contents) {
+  const total = contents.time.seconds;
+  const rows = contents.by_dataset.map(({ name, others, seconds, lost, clips }) => {
+    const all = Object.values(clips).reduce((sum, each) => sum + each, 0);
+    return [name ?? howMany(others, "other dataset"), ...[lost, seconds - lost, seconds].map((each) => amount(each, total)), seconds ? percent.format(1 - lost / seconds) : "–",
+      ...[all, clips.rejected, clips.failed, clips.kept].map((n) => whole.format(n ?? 0))];
+  });
+  const headings = ["time not kept", "time kept", "footage", "fraction kept", `${entryNoun}s`, "rejected", "failed", "with samples"];
+  return h("section", { class: "datasets" }, h("h2", {}, "Datasets"),
+    table([{ text: "dataset" }, ...headings.map((text) => ({ text, number: true }))], rows, { label: "Datasets" }));
 }

@@ -35,7 +35,6 @@ from faceloom.audit.page.stills import (
     choose_frame_times,
     read_thumbnails,
 )
-from faceloom.audit.page.strata import MOST_ROWS
 from faceloom.audit.page.timelines.packing import TIMELINES_PER_CHUNK, TimelineSource, pack_timelines
 from faceloom.audit.sheets.face_paths import match_face_path, read_face_paths
 from faceloom.audit.sources import WITHHELD_NOTE, explain_unreadable
@@ -319,12 +318,9 @@ def build_timelines(
         _add_cut_times_to_sources(dataset, config, videos, table, ledger)
     packed = pack_timelines(videos, names.replace_keys(table), breakdown, config, dropped_ids)
 
-    # With "kept", the page computes how much footage remains under other thresholds. That needs the stretches of every
-    # source, and sliders, which the page of a build (`fills_shots`) does not have.
     return {
         **_describe_totals(breakdown, packed.examples, config),
         "listed": pack_json(packed.listed),
-        "kept": _pack_kept_stretches(table) if len(videos) == breakdown.sources and not config.fills_shots else None,
         "chunk": TIMELINES_PER_CHUNK,
         "chunks": packed.chunks,
         "pictures": encoded_pictures,
@@ -491,18 +487,6 @@ def _describe_totals(
     for cause, row in enumerate(totals["spent"]):
         row |= {"label": label_outcome(row["outcome"], row["because"], config), "example": examples.get(cause)}
     return totals
-
-
-def _pack_kept_stretches(table: pa.Table) -> str | None:
-    """Pack the source number, start, end and sample id of the kept stretches, as four lists.
-
-    Returns None if there are more than :data:`MOST_ROWS`, because the page could not have the ledger rows of them all.
-    """
-    kept_stretches = table.filter(pc.equal(table["outcome"], "kept"))
-    if len(kept_stretches) > MOST_ROWS:
-        return None
-    times_s = (kept_stretches[name].to_numpy().round(3).tolist() for name in ("t0_s", "t1_s"))
-    return pack_json([source_numbers(kept_stretches).tolist(), *times_s, kept_stretches["sample"].to_pylist()])
 
 
 def flag_removed_samples(table: pa.Table, ledger: pa.Table) -> Flags:
