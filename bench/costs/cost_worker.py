@@ -54,7 +54,7 @@ def answer(config: CurationConfig, tools: FaceTools, path: str, dtype: str | Non
     pipeline = ClipPipeline(Clip("bench", Path(path).name, path), tools, config, clock)
     with clock.step("probe"):
         probed = probe(path)
-    selection = pipeline.select_windows(probed, all_statistics=True)
+    selection = pipeline.select_windows(probed)
     if dtype is None or not selection.chosen:
         verdict = selection.rejected.rule if selection.rejected else "kept"
         return {"cpu_s": clock.cpu_s, "verdict": verdict, "samples": len(selection.chosen)}

@@ -1,23 +1,19 @@
-"""The audit page of a large ledger: time to write it, its size, and how fast Chromium opens and updates it.
+"""The audit page of a large ledger: time to write it, its size, and how fast Chromium opens it.
 
     python -m bench.audit [--rows 10000 40000 1000000] [--stretches 30]
 
 Ledgers are synthetic and seeded, in fragments of 4096 rows; a million rows are 50 000 different ones, 20 times each.
-Their random statistics do not compress, which is the worst case for the size. There are no previews; each would add about
+There are no previews; each would add about
 15 kB. Each row is a source with a timeline, of `--stretches` stretches if that is given. There are no frames; each would
 add about 15 kB too.
 
-- decided in the page: the rows in the file; above 40 000, a sample.
 - written: `faceloom audit` without its start-up.
 - opened: from navigation until the page shows its counts and timelines; also as CPU time of the page's process.
-- decided again: from a change of a setting to the end of the frame that shows it. There are 12 changes: of a plain
-  threshold, of one of the five that `motion` reads, and of one that makes statistics stale.
 """
 
 import argparse
 import os
 import platform
-import statistics
 import tempfile
 import time
 from pathlib import Path
@@ -29,17 +25,6 @@ from faceloom.audit.page.page import write_page
 from tests.browser import READY, Visit, chromium, visiting
 from tests.curation.large_ledgers import made_up_ledger, with_stretches, write_ledger
 
-_MOVES = 12
-# From a setting's change to the end of the frame that shows it.
-_MOVE = """async ([path, value]) => {
-  const field = document.getElementById(path.replace('.', '-'));
-  const start = performance.now();
-  field.value = value;
-  field.dispatchEvent(new Event('input', { bubbles: true }));
-  await new Promise(done => requestAnimationFrame(() => setTimeout(done)));
-  return performance.now() - start;
-}"""
-
 
 def main() -> None:
     """Print one row a size of ledger."""
@@ -49,13 +34,10 @@ def main() -> None:
     asked = parser.parse_args()
     table = Table(
         "rows",
-        "decided in the page",
         "written in s",
         "MB",
         "opened in s",
         "in CPU s",
-        "decided again in ms: median",
-        "most",
     )
     for column in table.columns:
         column.justify = "right"
@@ -82,24 +64,12 @@ def _measure(folder: Path, rows: int, stretches: int, visit: Visit) -> tuple[str
     visit.page.wait_for_selector(READY)
     opened_s = time.perf_counter() - start
     metrics = {each["name"]: each["value"] for each in session.send("Performance.getMetrics")["metrics"]}
-    moves_ms = []
-    for move in range(_MOVES):
-        # A threshold, one that a rule with five of them reads, and one that makes statistics stale.
-        path, value = [
-            ("motion.max_yaw_deg", 20 + move),
-            ("motion.min_head_range_deg", 5 + move),
-            ("crop.max_upscale", 1.1 + move / 100),
-        ][move % 3]
-        moves_ms.append(visit.page.evaluate(_MOVE, [path, str(value)]))
     return (
         f"{rows:,}",
-        f"{written.packed:,}",
         f"{wrote_s:.1f}",
         f"{written.bytes / 1e6:.1f}",
         f"{opened_s:.2f}",
         f"{metrics['ProcessTime']:.2f}",
-        f"{statistics.median(moves_ms):.0f}",
-        f"{max(moves_ms):.0f}",
     )
 
 

@@ -40,7 +40,7 @@ from tests.curation.large_ledgers import (
 )
 
 _DIFFERENT_ROWS = 65_536
-_EVERY_SECOND = {"window": {"tile": True}, "character": {"each": True}}
+_EVERY_SECOND = {"character": {"each": True}}
 # Linux counts the memory of the process that started a command towards the command's peak, so a small one starts it.
 _MEASURE = """import resource, subprocess, sys
 code = subprocess.run(sys.argv[1:], stdout=subprocess.DEVNULL).returncode

@@ -95,7 +95,7 @@ def _write(build: Path, samples: int, fragment_rows: int) -> None:
             if (left := left - pc.sum(pc.equal(fragment["outcome"], "kept")).as_py()) <= 0:
                 return
 
-    dataset, export = write_fragments(build / "dataset", enough(), {"window": {"tile": True}}), build / "export"
+    dataset, export = write_fragments(build / "dataset", enough(), {"character": {"each": True}}), build / "export"
     add_people(dataset, 1000)
     (export / "videos").mkdir(parents=True)
     frames = [cv2.resize(frame, (832, 480)) for frame in fetched.frames("demo/woman.mp4")[:81]]

@@ -59,7 +59,7 @@ from tests.curation.large_ledgers import as_built
 from tests.review.serving import served
 from tests.s3 import BUCKET, Request, s3_endpoint
 
-_CONFIG = {"window": {"tile": True}}
+_CONFIG = {"character": {"each": True}}
 _DROPS, _PERSON_SAMPLES = 1000, 300
 
 

@@ -29,7 +29,7 @@ from faceloom.shards.side_tables.measures import read_measure_values, read_measu
 from tests.curation.large_ledgers import add_columns, add_people, add_relations, as_built, in_fragments, write_fragments
 from tests.curation.ledgers import CONFIG, decided, table_of
 
-EVERY_SECOND = {"window": {"tile": True}}
+EVERY_SECOND = {"character": {"each": True}}
 YAW = "--set=motion.max_yaw_deg=25"
 LEDGER = as_built(600, clips_per_source=4)
 
@@ -141,10 +141,10 @@ def test_fragments_of_an_earlier_version_have_null_in_later_columns(tmp_path, mo
         what_if(read_ledger(root), CONFIG, changed),
     )
     assert np.array_equal(found.affected[0].rows, expected.affected[0].rows)
-    page = contents(root)
-    (drawn,) = (chart["histogram"] for chart in page["charts"] if chart["title"] == "sharpness")
-    assert sum(drawn["kept"] + drawn["others"]) == len(second) - second["sharpness"].null_count
-    assert "sharpness" in set(page["packed"]["statistics"]) - set(page["packed"]["needed"])
+    rows = read_ledger(root, ["outcome", "sharpness"]).to_pylist()
+    measured = [row["sharpness"] for row in rows[len(first) :] if row["outcome"] == "kept"]
+    (card,) = (card for card in contents(root)["by_rule"]["cards"] if card["name"] == "blurred")
+    assert card["nearest"][0][0]["value"] == pytest.approx(min(measured), abs=1e-3)
 
 
 @pytest.mark.parametrize("far_apart", [False, True])
@@ -164,14 +164,8 @@ def test_the_page_has_what_the_whole_ledger_gives(far_apart, tmp_path, monkeypat
     assert listed[: len(named)] == named
     assert 1 < len(listed) < page["time"]["sources"]
 
-    (drawn,) = (chart["histogram"] for chart in page["charts"] if chart["title"] == "yaw_p95_deg")
-    edges = [-np.inf, *(drawn["low"] + drawn["step"] * np.arange(1, len(drawn["kept"]))), np.inf]
-    assert drawn["kept"] == np.histogram([r["yaw_p95_deg"] for r in rows if r["clip_id"] in kept], edges)[0].tolist()
-    by_id, packed = {row["clip_id"]: row for row in rows}, page["packed"]
-    columns = np.frombuffer(unpacked(packed["columns"]), np.uint8).reshape(-1, 8, packed["rows"])
-    yaws = columns[packed["statistics"].index("yaw_p95_deg")].T.copy().view("<f8").ravel()
-    ids = json.loads(unpacked(packed["texts"]))["clips"]
-    np.testing.assert_array_equal(yaws, np.array([by_id[clip]["yaw_p95_deg"] for clip in ids], float))
+    assert page["samples"] == len(kept)
+    assert Counter(page["outcomes"]) == Counter(row["outcome"] for row in rows if row["of_clip"] is None)
 
     assert {each["licence"]: each["clips"] for each in page["licences"]} == Counter(row["licence"] for row in rows)
     failed = Counter(row["error"] for row in rows if row["outcome"] == "failed")

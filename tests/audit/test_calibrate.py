@@ -1,7 +1,6 @@
 import json
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 import duckdb
 import numpy as np
@@ -28,14 +27,14 @@ from tests.curation.rules.test_table import GOOD
 EARLY = ("probe", "census")
 
 
-def record_with(clips: int, **run: Any) -> DatasetRecord:
-    config = CurationConfig().model_dump(mode="json", exclude={"run"}) | {"run": {"block_clips": 256, **run}}
+def record_with(clips: int) -> DatasetRecord:
+    config = CurationConfig().model_dump(mode="json", exclude={"run"}) | {"run": {"block_clips": 256}}
     return record_of(clips, config=config)
 
 
-def write(root: Path, decisions: Sequence[Decision], **run: Any) -> Path:
+def write(root: Path, decisions: Sequence[Decision]) -> Path:
     write_fragment(root, 0, decisions, "run")
-    record_with(sum(decision.of_clip is None for decision in decisions), **run).save(root)
+    record_with(sum(decision.of_clip is None for decision in decisions)).save(root)
     return root
 
 
@@ -159,17 +158,9 @@ def notes_of(root: Path) -> str:
 def test_what_ended_clips_before_they_were_measured_is_told(corpus: Path) -> None:
     notes = notes_of(corpus)
     assert "window statistics are known for 206 of 300 videos" in notes
-    assert "second_face (60), a failure (34); to measure rejected videos in full, curate with --all-statistics" in notes
+    assert "second_face (60), a failure (34)" in notes
     assert "census statistics are known for 266 of 300 videos" in notes
     assert "fewer than 100" not in notes
-
-
-def test_a_run_with_all_statistics_has_no_more_to_measure(tmp_path: Path) -> None:
-    decisions = [Decision(clip(n), Kept(), {**GOOD, "yaw_p95_deg": float(n)}) for n in range(120)]
-    blank = Decision(clip(500), Rejected("no_face", 0.0, 2.7), {"duration_s": 9.0})
-    write(tmp_path, [*decisions, blank], all_statistics=True)
-    assert "no_face (1)" in notes_of(tmp_path)
-    assert "--all-statistics" not in notes_of(tmp_path)
 
 
 def test_few_clips_are_warned_of(tmp_path: Path) -> None:

@@ -12,6 +12,7 @@ from faceloom.audit.sheets import rejected as rejected_sheet
 from faceloom.audit.sheets.evidence import Evidence, Trace, evidence
 from faceloom.audit.sheets.kept import inspect
 from faceloom.audit.sheets.rejected import most_telling
+from faceloom.config import load
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
 from faceloom.curation.config import CurationConfig
@@ -35,13 +36,18 @@ def tools(task_file: Path) -> FaceTools:
 def traced(
     man: np.ndarray, tools: FaceTools, tmp_path_factory: pytest.TempPathFactory
 ) -> tuple[Trace, dict[str, float]]:
-    """A clip of 4 s in which the picture freezes for the last one, examined to the end."""
+    """A clip of 4 s in which the picture freezes for the last one, judged as one window."""
     frames = man[:96:2].copy()
     frames[36:] = frames[36]
     path = tmp_path_factory.mktemp("clip") / "a.mp4"
     path.write_bytes(encode_sample(frames, 12.0, None, SampleVideoConfig(crf=12)))
-    pipeline = ClipPipeline(Clip("set", "a.mp4", str(path)), tools, CONFIG, StepClock())
-    selection = pipeline.select_windows(probe(str(path)), all_statistics=True)
+    whole_clip = load(
+        CurationConfig,
+        None,
+        ["character.min_face_px=20", "crop.max_upscale=6", "window.min_frames=48", "edits.find=false"],
+    )
+    pipeline = ClipPipeline(Clip("set", "a.mp4", str(path), single_shot=True), tools, whole_clip, StepClock())
+    selection = pipeline.select_windows(probe(str(path)))
     lane = selection.lane
     trace = Trace(pipeline.get_reader(lane.part.probed), lane.sampling, lane.census, lane.followed, selection.window)
     return trace, dict(selection.statistics)

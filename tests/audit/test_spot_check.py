@@ -44,7 +44,7 @@ def read_card(root):
 
 def measure_coverage(root, clips, draws):
     """For several shares of bad sources: how often the printed interval holds the share of fit clips."""
-    write_fragments(root, in_fragments(as_built(2000, clips_per_source=6), 2000), {"window": {"tile": True}})
+    write_fragments(root, in_fragments(as_built(2000, clips_per_source=6), 2000), {"character": {"each": True}})
     kept = pq.read_table(root / "ledger", columns=["clip_id", "source_key"], filters=[("outcome", "=", "kept")])
     source, rng = np.unique(kept["source_key"], return_inverse=True)[1], np.random.default_rng(0)
     worlds = [rng.random(len(kept)) < np.where(source < bad * source.max(), 0.1, 0.99) for bad in (0.02, 0.1, 0.5)]

@@ -164,17 +164,17 @@ def test_what_a_setting_makes_stale_is_no_longer_known(
 
 def test_other_limits_on_leaps_touch_only_clips_with_a_frame_between_old_and_new_limit() -> None:
     turn = [27.0, 0.0, 0.0, 0.0, 4.0, 0.0]  # by 27 degrees, where the picture changes four times as much as around it
-    rows = [replace(decided(n), leap_marks=marks) for n, marks in enumerate([[], turn, None])]
-    rows.append(decided(3, until="census", face_height_px=60.0))
+    table = table_of([*map(decided, range(3)), decided(3, until="census", face_height_px=60.0)])
+    before = table.drop_columns("leap_marks")
+    table = before.append_column("leap_marks", pa.array([[], turn, None, None], pa.list_(pa.float64())))
 
     def now(*settings: tuple[str, Any]) -> list[int]:
-        return what_if(table_of(rows), CONFIG, with_settings(*settings)).now.outcome.tolist()
+        return what_if(table, CONFIG, with_settings(*settings)).now.outcome.tolist()
 
     kept, rejected, unknown = 0, 1, 3
     assert now(("continuity.max_turn_deg", 26)) == [kept, kept, unknown, rejected]
     assert now(("continuity.max_turn_deg", 28)) == [kept, unknown, unknown, rejected]
     assert now(("continuity.max_turn_deg", 28), ("motion.max_yaw_deg", 0.001)) == [rejected, unknown, unknown, rejected]
-    before = table_of(rows).drop_columns("leap_marks")
     assert what_if(before, CONFIG, with_settings(("continuity.max_turn_deg", 26))).now.outcome.tolist()[:3] == [3, 3, 3]
 
 

@@ -63,7 +63,7 @@ def distance(picture, frame):
 
 def test_stills_and_loops_are_those_of_the_export_and_prompts_stay_text(built, run, visit):
     request, (first, second, _) = built
-    assert run("audit", request.dataset, "--out", request.audit)[0] == 0
+    assert run("audit", request.dataset, "--review", 1, "--out", request.audit)[0] == 0
     page, ids = contents(request), [first.clip_id, second.clip_id]
     assert [each["sample"] for each in page["gallery"]] == [each["clip"] for each in page["examples"]] == ids
     _, frames = decoded(request.export / f"videos/{first.clip_id}.mp4")
@@ -130,7 +130,7 @@ def test_a_dropped_sample_is_counted_and_not_shown_as_kept(tmp_path, visit, run)
     clip = Clip("set", "a.mp4", "/nowhere/a.mp4")
     page = written(tmp_path, clip, TOLD)
     drop(tmp_path / "set", clip, t0_s=0.0, t1_s=4.0, face=(0.1, 0.2, 0.3, 0.6))
-    assert run("audit", tmp_path / "set", "--out", page)[0] == 0
+    assert run("audit", tmp_path / "set", "--review", 1, "--out", page)[0] == 0
     visit.open(page)
     found = visit.page.locator
     assert brightness(found(".gallery img")) == pytest.approx([100, 150], abs=2)

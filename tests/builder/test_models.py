@@ -55,7 +55,7 @@ def test_a_trainer_gets_what_its_build_needs_and_no_more(fetch):
 
 @pytest.mark.parametrize(
     "settings",
-    [["people.find=false"], ["run.store_analysis=false"], ["character.each=false", "window.tile=false"]],
+    [["people.find=false"], ["run.store_analysis=false"]],
     ids=" ".join,
 )
 def test_a_build_that_cannot_keep_embeddings_looks_for_no_people_and_needs_no_network_for_them(settings):

@@ -10,7 +10,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from faceloom.audit.page.limits import limits
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.rules.expressions import evaluate, statistics_in
@@ -24,6 +23,7 @@ from faceloom.shards.side_tables.measures import MeasureColumn, MeasureRecord, w
 from faceloom.shards.side_tables.people import PEOPLE_NAME
 from faceloom.shards.side_tables.people import SCHEMA as PEOPLE_SCHEMA
 from faceloom.storage.whole_files import make_folder
+from tests.curation.rule_limits import limits
 
 STAGES: tuple[Scope, ...] = ("probe", "census", "track", "window", "flow")
 _FAILED_SHARE = 0.02

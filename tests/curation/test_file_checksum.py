@@ -24,7 +24,7 @@ DIGITS, OF_DIGITS = b"123456789", "9:e3069283"  # the check value of CRC-32C
 @pytest.fixture
 def decide():
     work = object.__new__(workers.FaceWork)
-    work._config, work._all_statistics, work._tools = CurationConfig(), False, None
+    work._config, work._tools = CurationConfig(), None
     return lambda clip: [ledger.row(decision, None) for decision, _ in work.decide(clip)]
 
 

@@ -7,9 +7,7 @@ from typing import Any
 
 import pytest
 
-from faceloom.curation.ledger import read_ledger
-from faceloom.curation.manifest.clips import write_manifest
-from tests.e2e.command import BARE, curate, faceloom
+from tests.e2e.command import faceloom
 
 pytestmark = pytest.mark.e2e
 
@@ -37,13 +35,3 @@ def test_a_threshold_between_two_clips_keeps_one_of_them(undisturbed: Path, tmp_
     story = asked("explain", new, turning["source_key"])
     assert (story["outcome"]["rule"], story["outcome"]["threshold"]) == ("yaw", limit)
     assert story["made_by"]["redecided_from"]
-
-
-def test_curate_counts_the_small_faces_in_its_samples(footage, tmp_path):
-    """The man's face is 56 px high, in a picture of 144 px."""
-    write_manifest([footage["talking_man.mp4"]], manifest := tmp_path / "manifest.parquet")
-    strict = [*BARE, "--set", "character.min_face_window_share=0.5", "--set", "crop.max_upscale=6"]
-    told = curate(manifest, tmp_path / "wide", *strict, "--set", "crop.mode=wide").stdout
-    assert "in 1 of 1 sample, the face fills less than 50 % of the height" in told
-    (row,) = read_ledger(tmp_path / "wide").to_pylist()
-    assert row["face_crop_share"] == pytest.approx(56 * row["upscale"] / 480, abs=0.02)

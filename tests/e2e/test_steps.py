@@ -29,7 +29,7 @@ threading.settrace(note)
 """
 
 
-def test_a_build_calls_each_linked_step_and_nothing_of_plain_curate(tmp_path, monkeypatch):
+def test_a_build_calls_each_linked_step(tmp_path, monkeypatch):
     page = (ROOT / "docs/architecture.md").read_text("utf-8")
     steps = re.findall(r"^\| \d\. .*?`(\w+)` in \[\S+\]\(\.\./(\S+)\)", page, re.MULTILINE)
     assert len(steps) == 7
@@ -49,4 +49,3 @@ def test_a_build_calls_each_linked_step_and_nothing_of_plain_curate(tmp_path, mo
 
     calls = set(log.read_text().splitlines())
     assert {f"{file} {function}" for function, file in steps} - calls == set()
-    assert {call.split()[1] for call in calls if call.startswith("curation/best_windows/")} == {"<module>"}

@@ -174,7 +174,7 @@ class Talk(Measure):
         return np.array([[-1, 0.45], [0.55, 5.5], [5.6, 9]])
 
 
-@pytest.mark.parametrize("settings", [[], ["character.each=false", "window.tile=false"]], ids=["tiles", "best"])
+@pytest.mark.parametrize("settings", [[], ["character.each=false"]], ids=["everybody", "alone"])
 def test_a_window_moves_so_that_its_clip_begins_and_ends_in_pauses(upright, tmp_path, settings):
     request = BuildRequest(tmp_path, tmp_path / "out", "musubi", "demo", [*CHEAP, *settings], size="128x224")
     _, meta = curated(tmp_path, upright, with_measures(request.recipe.make_config(), [Talk]))

@@ -265,7 +265,7 @@ def test_a_remote_dataset_is_joined_asked_and_taken_down_from(plain, scores, s3,
 
 
 def test_the_page_counts_what_its_command_keeps(scored, tmp_path, visit, run, monkeypatch):
-    write_page(scored, tmp_path / "audit.html")
+    write_page(scored, tmp_path / "audit.html", review=1)
     visit.open(tmp_path / "audit.html")
     page = visit.page
     monkeypatch.chdir(tmp_path)

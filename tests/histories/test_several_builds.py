@@ -165,10 +165,11 @@ def test_builds_with_different_triggers_are_joined_only_with_a_choice(studio, tm
 
 
 def test_arguments_without_an_effect_get_a_note(studio, capsys):
-    build(studio, settings={"window.stride": 7, "flow.scale": 0.5}, quiet=False)
+    build(studio, settings={"character.max_contested_run": 7, "flow.scale": 0.5}, quiet=False)
     notes = [line.split()[1] for line in capsys.readouterr().err.splitlines() if "no effect" in line]
-    assert notes == ["window.stride", "flow.scale"]
-    code, told = studio.run("what-if", "--set", "window.stride=4", "--set=window.stride=5", "--hours=2", "--hours", 1)
+    assert notes == ["character.max_contested_run", "flow.scale"]
+    idle = "character.max_contested_run"
+    code, told = studio.run("what-if", "--set", f"{idle}=4", f"--set={idle}=5", "--hours=2", "--hours", 1)
     notes = [line.removeprefix("note: ") for line in told.splitlines() if "no effect" in line or "2 times" in line]
-    assert [" ".join(note.split()[:2]) for note in notes] == ["--hours was", "--set window.stride", "window.stride has"]
+    assert [" ".join(note.split()[:2]) for note in notes] == ["--hours was", f"--set {idle}", f"{idle} has"]
     assert code == 0

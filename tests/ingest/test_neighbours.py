@@ -278,7 +278,7 @@ def test_they_stay_text_in_tables_and_on_the_card(awkward, run):
 
 
 def test_they_stay_text_on_the_audit_page(awkward, visit, tmp_path):
-    write_page(awkward, tmp_path / "audit.html")
+    write_page(awkward, tmp_path / "audit.html", review=1)
     visit.open(tmp_path / "audit.html")
     assert visit.page.locator(".example .caption").first.text_content() == AS_TEXT
     assert (visit.page.evaluate("window.taken"), visit.page.locator("img[src=x]").count()) == (None, 0)

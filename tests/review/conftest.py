@@ -10,7 +10,7 @@ from tests.curation.large_ledgers import add_columns, add_people, as_built, in_f
 @pytest.fixture(scope="package")
 def original(tmp_path_factory):
     root = tmp_path_factory.mktemp("review") / "set"
-    write_fragments(root, in_fragments(as_built(900), 128), {"window": {"tile": True}})
+    write_fragments(root, in_fragments(as_built(900), 128), {"character": {"each": True}})
     add_columns(root)
     add_people(root, 6)
     return root

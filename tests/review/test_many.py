@@ -19,7 +19,7 @@ def root(tmp_path_factory):
     rows, faces = {row["clip_id"]: row for row in ledger.to_pylist()}, [[0.1, 0.1, 0.3, 0.3], [0.6, 0.1, 0.8, 0.3]]
     for stretch in (each for row in rows.values() for each in row["stretches"] or ()):
         stretch["face"] = faces[stretch["lane"]]
-    write_fragments(root, [pa.Table.from_pylist([*rows.values()], ledger.schema)], {"window": {"tile": True}})
+    write_fragments(root, [pa.Table.from_pylist([*rows.values()], ledger.schema)], {"character": {"each": True}})
     add_columns(root)
     add_people(root, 6)
     people = pq.read_table(root / "people.parquet")

@@ -21,7 +21,7 @@ def make_vector(clip_id):
 @pytest.fixture(scope="module")
 def talks(tmp_path_factory, siglip):  # noqa: F811
     root, model = tmp_path_factory.mktemp("search") / "set", str(siglip[0])
-    write_fragments(root, [as_built(120, clips_per_source=1)], {"window": {"tile": True}})
+    write_fragments(root, [as_built(120, clips_per_source=1)], {"character": {"each": True}})
     add_columns(root)
     add_vectors(root, lambda ids: [pack_vector(make_vector(each)) for each in ids], model, hash_model(model, ""))
     return faceloom.open(root)

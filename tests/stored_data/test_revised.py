@@ -8,7 +8,6 @@ import pytest
 
 import faceloom
 from faceloom.audit.prediction.dataset import can_reselect
-from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.clips.precuts import StoredPrecut
 from faceloom.exports.updates.recut import find_exported_twins
@@ -67,7 +66,7 @@ def test_it_is_intact_and_its_command_changes_no_data(run):
 
 
 def test_no_prediction_uses_its_former_analysis():
-    assert not can_reselect(DATASET, recorded_config(DatasetRecord.load(DATASET).config))
+    assert not can_reselect(DATASET)
 
 
 def test_its_inventory_notices_lost_decisions():

@@ -62,7 +62,7 @@ def test_rejected_clips_beyond_the_budget_show_one_frame(tmp_path, monkeypatch):
     monkeypatch.setattr("faceloom.audit.page.budget._LOOP_S", 25.0)
     path = film(tmp_path / "a.mp4").path
     write_whole_dataset(tmp_path / "set", [show(Clip("set", name, path), (0, 11, 25, "yaw")) for name in "ab"])
-    write_page(tmp_path / "set", tmp_path / "audit.html", sparing=True)
+    write_page(tmp_path / "set", tmp_path / "audit.html", review=1, sparing=True)
     page = (tmp_path / "audit.html").read_text("utf-8")
     examples = json.JSONDecoder().raw_decode(page, page.index('{"name":'))[0]["examples"]
     for example, length in zip(examples, (1, 18), strict=True):

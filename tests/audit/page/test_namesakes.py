@@ -28,7 +28,6 @@ def test_the_audit_page_names_the_dataset_of_an_ambiguous_key(dataset):
     page = contents(dataset, review=3, frames_of=["feb/1.mp4"])
     assert {entry["source"] for entry in page["gallery"]} == {entry["source"] for entry in page["examples"]} == NAMES
     assert {name for person in page["people"]["shown"] for name in person["mostly_in"]} == NAMES
-    assert set(json.loads(unpacked(page["packed"]["texts"]))["sources"]) == NAMES
 
     # Only the named source is moved to the front.
     assert [name for _, name, _ in json.loads(unpacked(page["time"]["listed"]))] == ["feb/1.mp4", "jan/1.mp4", "2.mp4"]

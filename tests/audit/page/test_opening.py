@@ -1,4 +1,4 @@
-"""The first screen and the order of the sliders in a real browser. A picture's brightness tells what it shows."""
+"""The first screen in a real browser. A picture's brightness tells what it shows."""
 
 import base64
 from dataclasses import replace
@@ -12,11 +12,10 @@ from faceloom.audit.page.gallery import SampleGallery
 from faceloom.audit.page.page import write_page
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
-from faceloom.curation.rules.table import RULES
 from faceloom.curation.stored_settings import store_config
 from faceloom.shards.contents.clips import PART_COLUMN, ROW_COLUMN
 from tests import videos
-from tests.audit.page.test_page import HOSTILE, YAW, settle
+from tests.audit.page.test_page import HOSTILE
 from tests.browser import visiting
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.curation.measure.test_own import Level, added
@@ -89,49 +88,10 @@ def test_the_first_screen_has_the_time_the_samples_and_a_frame_of_each_costly_re
         assert found(".reasons img").first.bounding_box()["y"] < 700
 
 
-def test_sliders_are_in_the_order_of_their_cost_and_the_idle_ones_are_folded(visit, page):
+def test_a_reason_leads_to_its_chart_and_its_stretches_by_keyboard(visit, page):
     visit.open(page)
-    found = visit.page.locator
-    order = ["motion.max_speed_deg_s", "motion.max_yaw_deg", "occlusion.max_occluded_share"]
-    order += ["quality.max_frozen_share", "character.min_face_px"]
-    assert found(".thresholds .card:visible h3").all_text_contents() == order
-    assert found(f"{YAW} .cost").inner_text().split("\n") == ["Head turned to the side", "8.0 s"]
-    assert found(".funnel [data-rule]:visible").count() == 5
-
-    found("#motion-max_speed_deg_s").fill("9000")
-    found("#motion-max_yaw_deg").fill("1")
-    settle(visit)
-    assert found(".thresholds .card:visible h3").all_text_contents() == order
-
-    found(".folded > summary").press("Enter")
-    assert found(".thresholds .card:visible").count() == found(".thresholds .card").count() > 30
-    assert found("#card-text-max_share .cost .number").inner_text() == "off"
-    found(".funnel .fold").press("Enter")
-    assert found(".funnel [data-rule]:visible").count() == len(RULES)
-
-
-def test_a_link_that_changes_a_folded_setting_shows_it_and_what_it_rejects(visit, page):
-    visit.open(page, "motion.max_roll_deg=0.001")
-    assert visit.page.locator("#card-motion-max_roll_deg").is_visible()
-    assert visit.page.locator(".funnel .sum .number").all_inner_texts() == ["0", "1", "+1"]
-
-
-def test_the_kept_time_and_the_pictures_follow_a_slider(visit, page):
-    visit.open(page)
-    found, top = visit.page.locator, visit.page.locator(".time").bounding_box()["y"]
-    found("#motion-max_yaw_deg").fill("25")
-    settle(visit)
-    # Two people share two of their seconds.
-    assert found(".samples span").first.inner_text() == "3 samples (10.0 s): 2 (6.0 s) passing, 1 failing a filter."
-    assert found(".samples span").first.inner_text() in found(".after strong").inner_text()
-    assert found(".gallery .then").all_text_contents() == ["", "", "would be rejected: head turned to the side"]
-    assert found(".time").bounding_box()["y"] + visit.page.evaluate("scrollY") == top
-
-
-def test_a_reason_leads_to_its_slider_and_its_stretches_by_keyboard(visit, page):
-    visit.open(page)
-    visit.page.get_by_role("button", name="Adjust: head turned to the side").press("Enter")
-    assert 100 < visit.page.locator(f"{YAW} input[type=range]:focus").bounding_box()["y"] < 900
+    visit.page.get_by_role("button", name="See the filter: head turned to the side").press("Enter")
+    assert 0 <= visit.page.locator("[data-rule=yaw]:focus").bounding_box()["y"] < 900
     visit.page.get_by_role("button", name="Show 1 video: static image").press("Enter")
     visit.wait_for("document.activeElement.textContent === 'Timelines'")
     assert visit.page.locator(".viewer h3").inner_text().startswith("static image")
@@ -142,7 +102,7 @@ def test_a_reason_leads_to_its_slider_and_its_stretches_by_keyboard(visit, page)
 def test_without_the_source_there_are_still_pictures_of_what_was_kept(visit, tmp_path, path, note):
     visit.open(written(tmp_path, Clip("set", HOSTILE, path), TOLD))
     found = visit.page.locator
-    assert found("img").count() == found(".gallery img").count() == 3
+    assert found(".opening img").count() == found(".gallery img").count() == 3
     assert note in found(".opening .note:visible").last.inner_text()
     assert found(".reasons .why bdi").first.get_attribute("title") == HOSTILE
 
@@ -155,7 +115,7 @@ def test_with_nothing_kept_the_reasons_remain_and_a_rule_of_ones_own_is_among_th
     found = visit.page.locator
     assert found(".figure strong").all_inner_texts() == ["9.0 s", "0.0 s"]
     assert found(".reasons h3").all_inner_texts() == ["High (level)", "Head turned to the side"]
-    assert found(".thresholds .card:visible h3").all_text_contents() == ["measures.level.most", "motion.max_yaw_deg"]
+    assert found(".by-rule h3 code").all_inner_texts() == ["level_high", "yaw", "motion"]
 
 
 def test_with_nothing_rejected_or_a_damaged_shard_it_says_so(visit, tmp_path):
@@ -166,7 +126,7 @@ def test_with_nothing_rejected_or_a_damaged_shard_it_says_so(visit, tmp_path):
     kept, rest = visit.page.locator(".opening .empty").all_inner_texts()
     assert "reference.jpg is truncated" in kept
     assert rest == "All footage became samples."
-    assert visit.page.locator(".thresholds .card:visible").count() == 0
+    assert visit.page.locator(".by-rule .card header .number").all_inner_texts() == ["nothing rejected"] * 2
 
 
 def test_the_gallery_shows_every_source_and_person_before_any_twice():

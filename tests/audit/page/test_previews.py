@@ -175,7 +175,7 @@ def test_every_face_of_a_source_has_its_landmarks(man: np.ndarray, task_file: Pa
 def page(dataset: Path, folder: Path) -> Path:
     file = folder / "audit.html"
     with without_models(folder):
-        written = write_page(dataset, file)
+        written = write_page(dataset, file, review=1)
     assert written.previews == 2
     return file
 

@@ -55,7 +55,7 @@ def write(tmp_path, monkeypatch):
     monkeypatch.setattr("tests.audit.page.test_opening.show", with_values)
     monkeypatch.setattr("faceloom.audit.sources.apart", lambda work, items, *_: map(work, items))
     clip = replace(film(tmp_path / "a.mp4"), source_key=NAME)
-    return lambda told=TOLD: written(tmp_path, clip, told, turning, window={"tile": True})
+    return lambda told=TOLD: written(tmp_path, clip, told, turning)
 
 
 def test_a_chart_has_the_seconds_at_their_values_and_the_pictures_nearest_to_the_limit(write, visit):

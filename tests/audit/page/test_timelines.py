@@ -143,7 +143,7 @@ def test_a_rejected_piece_of_such_a_source_has_no_preview(visit, talk, tmp_path)
     pieces = replace(talk, t1_s=20.0), replace(talk, t0_s=20.0), replace(talk, source_key="other.mp4")
     blocks = [show(pieces[0], (0, 0, 8, "kept"), (1, 0, 20, "taken_down"))]
     write_whole_dataset(tmp_path / "set", blocks + [show(piece, (0, 20, 40, "yaw")) for piece in pieces[1:]])
-    page = opened(visit, tmp_path / "set")
+    page = opened(visit, tmp_path / "set", review=1)
     rejected = page.locator(".example", has=page.locator(".why"))
     assert "perhaps by a takedown" in rejected.filter(has_text=NAME).locator(".gone").inner_text()
     assert rejected.filter(has_text="other.mp4").locator("video").count() == 1

@@ -250,8 +250,7 @@ def test_every_rule_has_plain_words_and_times_have_a_fitting_unit():
     assert format_footage_duration(4, 20_000) == "4.0 s"
 
 
-def test_what_if_counts_every_sample_and_the_time_that_looser_rules_cost(tmp_path, run, monkeypatch):
-    monkeypatch.setattr("tests.curation.ledgers.CONFIG", CurationConfig(window={"tile": True}))
+def test_what_if_counts_every_sample_and_the_time_that_looser_rules_cost(tmp_path, run):
     rows = show(TALK, (0, 0, 4, "kept"), (1, 2, 6, "kept"), (0, 4, 9, "yaw"), (0, 9, 13, "kept"))
     rows = [
         replace(row, statistics=decided(yaw_p95_deg=yaw).statistics) for row, yaw in zip(rows, (5, 30, 5), strict=True)

@@ -7,10 +7,9 @@ import pytest
 
 from faceloom.curation.analysis.track import Track, sight, track_of
 from faceloom.curation.character.faces import FaceFinder
-from faceloom.curation.character.main_person import Cast, CharacterConfig, find_cast
+from faceloom.curation.character.main_person import Cast, find_cast
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.frames.spans import stretches
-from faceloom.curation.selection.window import WindowConfig, candidate_windows
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.head_pose import fit_as_seen
 from faceloom.landmarks.landmarker import Box, Face
@@ -69,9 +68,7 @@ def test_a_resting_detector_does_not_keep_a_face_that_has_gone(man, street, find
     assert track.record.found.tolist() == [True] * 8 + [False] * 4
 
 
-def test_a_cut_begins_a_new_stretch_and_no_window_crosses_it(
-    man: np.ndarray, finder: FaceFinder, canonical: CanonicalFace
-) -> None:
+def test_a_cut_begins_a_new_stretch(man: np.ndarray, finder: FaceFinder, canonical: CanonicalFace) -> None:
     """The same face at the same place on both sides: only the cut tells them apart."""
     frames = np.concatenate([man[:40], man[80:120, :, ::-1]])
     track = followed(frames, finder, canonical)
@@ -80,8 +77,6 @@ def test_a_cut_begins_a_new_stretch_and_no_window_crosses_it(
     assert track.record.found.all()
     spans = stretches(track.record.found, track.starts, 3)
     assert spans == [(0, 40), (40, 80)]
-    windows = [w for s in spans for w in candidate_windows(s, track.record.found, WindowConfig(), CharacterConfig())]
-    assert windows == [(0, 40), (40, 80)]
 
 
 def test_no_window_shows_a_dissolve(man: np.ndarray, finder: FaceFinder, canonical: CanonicalFace) -> None:

@@ -1,4 +1,4 @@
-"""The few frames that are kept must answer as all frames would: the reference looks at every one again."""
+"""The few frames that earlier releases stored must answer as all frames would: the reference looks at every one."""
 
 import numpy as np
 import pyarrow as pa
@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from faceloom.curation.character.continuity import VIEW_SHAPE, ContinuityConfig, at_breaks, leaping
-from faceloom.curation.character.leap_marks import leap_marks, shots_differ
+from faceloom.curation.character.continuity import VIEW_SHAPE, ContinuityConfig, at_breaks, break_ratios, leaping
+from faceloom.curation.character.leap_marks import shots_differ
 
 DEFAULT = ContinuityConfig()
 CHOICES = {
@@ -39,8 +39,31 @@ def shot_ends(of: dict[str, np.ndarray], config: ContinuityConfig) -> np.ndarray
     return np.asarray(leapt | of["ends"])
 
 
+def _find_strongest(marks: np.ndarray) -> np.ndarray:
+    """Return the Pareto front of ``marks`` ``[N, 6]``: the marks that no other exceeds in one value and reaches in all.
+
+    Equal marks are returned once.
+    """
+    front = np.empty((0, 6))
+    for mark in marks[np.argsort(-marks.sum(axis=1), kind="stable")]:  # a mark cannot dominate an earlier one
+        if not (front >= mark).all(axis=1).any():
+            front = np.concatenate([front, mark[None]])
+    return front
+
+
 def marks_of(of: dict[str, np.ndarray], config: ContinuityConfig) -> list[float]:
-    return leap_marks(of["moved"], of["change"], of["views"], CUTS, of["ends"], config)
+    """Return the marks as releases up to 0.7.0 stored them: the strongest frames that are no leaps, and the weakest leaps."""
+    limits = np.array([getattr(config, name) for name in CHOICES])
+    floors = np.minimum((10.0, 3.0, 4.0, 0.25, 1.5, 1.2), limits)
+    lenient = config.model_copy(update=dict(zip(CHOICES, floors.tolist(), strict=True)))
+    frames = np.flatnonzero(leaping(of["moved"], lenient) & ~of["ends"])
+    marks = np.reshape(
+        [[*of["moved"][at], *break_ratios(at, of["change"], of["views"], CUTS)] for at in frames], (-1, 6)
+    )
+    marks = np.where(marks > floors, marks, 0.0)
+    marks = marks[marks[:, 4:].any(axis=1)]
+    is_leap = leaping(marks[:, :4], config) & (marks[:, 4:] > limits[4:]).any(axis=1)
+    return np.concatenate([_find_strongest(marks[~is_leap]), -_find_strongest(-marks[is_leap])]).ravel().tolist()
 
 
 @settings(max_examples=50, deadline=None)

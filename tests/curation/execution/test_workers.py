@@ -10,8 +10,6 @@ import pytest
 
 from faceloom.curation.analysis.lanes import AnalysedLane
 from faceloom.curation.analysis.sampling import Sampling
-from faceloom.curation.best_windows.select import assign_window_clips
-from faceloom.curation.best_windows.windows import best_measured, best_windows
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.execution import workers
@@ -21,7 +19,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.selection.candidates import Candidate
-from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
+from faceloom.curation.selection.selection import ChosenWindow, WindowSelection, narrow_clip_to_window
 from tests.curation.rules.test_table import GOOD
 
 CLIP = Clip("set", "a.mp4", "/a.mp4", t0_s=10.0, t1_s=40.0, person_id="ann", licence="CC0")
@@ -39,9 +37,9 @@ def passed(*windows: Candidate) -> WindowSelection:
     part: Any = SimpleNamespace(probed=SimpleNamespace(pts_s=5 + np.arange(2400) / 24))
     lane = AnalysedLane(part, Sampling(np.arange(240, 960, 2), 15 + np.arange(360) / 12, 12.0, 30.0), 45.0, OF_CLIP)
     whole = [replace(window, statistics=OF_CLIP | window.statistics) for window in windows]
-    return WindowSelection(
-        whole[0].statistics, chosen=assign_window_clips(CLIP, [ChosenWindow(CLIP, lane, each, None) for each in whole])
-    )
+    clips = [CLIP, *(narrow_clip_to_window(CLIP, window, lane.sampling, 5.0) for window in whole[1:])]
+    chosen = [ChosenWindow(clip, lane, window, None) for clip, window in zip(clips, whole, strict=True)]
+    return WindowSelection(whole[0].statistics, chosen=chosen)
 
 
 @pytest.fixture
@@ -70,7 +68,6 @@ def decide(monkeypatch: pytest.MonkeyPatch) -> Callable[..., FaceWork]:
         monkeypatch.setattr(workers.LocalSource, "read_checksum", lambda *_: "1:00000000")
         made = object.__new__(FaceWork)
         made._config = CurationConfig.model_validate({"window": {"most": most}})
-        made._all_statistics = False
         made._tools = None  # type: ignore[assignment]
         return made
 
@@ -128,67 +125,3 @@ def test_a_clip_without_a_window_is_one_decision(decide: Callable[..., FaceWork]
     assert (decision.traceback is None) == isinstance(found, Rejected)
     assert decision.traceback is None or decision.traceback.endswith("ValueError: no moov atom\n")
     assert drafts == [None] * 4
-
-
-def windows(candidates: list[Candidate], most: int = 4) -> list[int]:
-    config = CurationConfig.model_validate({"window": {"most": most}})
-    return [window.start for window in best_windows(candidates, OF_CLIP, config)]
-
-
-def test_a_window_that_breaks_a_rule_is_none_of_the_samples_however_much_it_moves() -> None:
-    moving = candidate(0, motion_score=3.0, yaw_p95_deg=80.0)
-    assert windows([moving, candidate(100, motion_score=1.0), candidate(200, motion_score=2.0)]) == [200, 100]
-    assert windows([moving, candidate(10, motion_score=1.0)]) == [10], "and takes no other's place"
-
-
-def test_of_windows_that_all_break_a_rule_the_one_that_moves_most_tells_why() -> None:
-    candidates = [candidate(0, motion_score=0.1, yaw_p95_deg=80.0), candidate(100, motion_score=0.2, yaw_p95_deg=70.0)]
-    assert windows(candidates) == [100]
-
-
-def test_no_more_windows_are_kept_than_the_most() -> None:
-    candidates = [candidate(50 * i, motion_score=1.0 + i / 10) for i in range(6)]
-    assert windows(candidates, most=1) == [250]
-    assert windows(candidates, most=4) == [250, 200, 150, 100]
-
-
-def without_hands(
-    shares: dict[int, float], candidates: list[Candidate], most: int = 4
-) -> tuple[dict[int, float], list[int]]:
-    """The windows chosen, with their ``hand_share``, and those looked at, in order. ``shares`` are by the windows' start."""
-    looked = []
-
-    def measure(window: Candidate) -> dict[str, float]:
-        looked.append(window.start)
-        return {"hand_share": shares.get(window.start, 0.0)}
-
-    for each in candidates:
-        del each.statistics["hand_share"]
-    config = CurationConfig.model_validate({"window": {"most": most}})
-    found = best_measured(candidates, OF_CLIP, config, measure)
-    return {window.start: window.statistics["hand_share"] for window in found}, looked
-
-
-def test_a_window_with_a_hand_before_the_face_gives_its_place_to_the_next_best() -> None:
-    def five() -> list[Candidate]:
-        return [candidate(20 * i, motion_score=2.0 - i / 10) for i in range(5)]
-
-    assert without_hands({}, five(), most=2) == ({0: 0.0, 40: 0.0}, [0, 40])
-    # Window 20 shares more than half of its frames with window 0, so it is a sample only without that.
-    assert without_hands({0: 0.3, 20: 0.1}, five(), most=2) == ({20: 0.1, 60: 0.0}, [0, 20, 60])
-
-
-def test_no_hand_is_looked_for_in_a_window_that_breaks_another_rule() -> None:
-    moving = candidate(0, motion_score=3.0, yaw_p95_deg=80.0)
-    assert without_hands({}, [moving, candidate(100)]) == ({100: 0.0}, [100])
-
-
-def test_a_clip_is_rejected_for_the_hand_if_that_leaves_no_window() -> None:
-    """And not for the yaw of a window that moves more."""
-    candidates = [candidate(0, motion_score=3.0, yaw_p95_deg=80.0), candidate(100), candidate(200, motion_score=2.0)]
-    assert without_hands({100: 0.3, 200: 0.4}, candidates) == ({200: 0.4}, [200, 100])
-
-
-def test_of_windows_that_all_break_another_rule_one_is_looked_at_for_the_statistic() -> None:
-    candidates = [candidate(0, yaw_p95_deg=80.0, motion_score=1.0), candidate(100, yaw_p95_deg=70.0, motion_score=2.0)]
-    assert without_hands({100: 1.0}, candidates) == ({100: 1.0}, [100])

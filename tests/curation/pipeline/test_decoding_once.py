@@ -92,7 +92,7 @@ def test_a_worker_with_spare_memory_decodes_nothing_again_for_a_late_suspicion_o
 class Watching(ClipPipeline):
     """Only reads the frames of a part that is watched for interlacing, and returns the part in place of a selection."""
 
-    def select_from_segments(self, parts, all_statistics=False):
+    def select_from_segments(self, parts):
         if parts[0].probed.lookout:
             list(FrameReader(parts[0].probed).iter_watched_frames(parts[0].sampling.indices, (8, 8), lambda *_: None))
         return parts[0]

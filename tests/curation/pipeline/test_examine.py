@@ -1,6 +1,5 @@
 """The central decision: what a clip is measured for, where that ends, and what is handed on of one that passes."""
 
-import itertools
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -97,11 +96,9 @@ def make_pipeline(clip: Clip, tools: FaceTools, clock: StepClock, *overrides: st
     return ClipPipeline(clip, tools, config.load(CurationConfig, "demo", overrides), clock)
 
 
-def examined(
-    clip: Clip, tools: FaceTools, *overrides: str, all_statistics: bool = False
-) -> tuple[WindowSelection, StepClock]:
+def examined(clip: Clip, tools: FaceTools, *overrides: str) -> tuple[WindowSelection, StepClock]:
     clock = StepClock()
-    return make_pipeline(clip, tools, clock, *overrides).select_windows(probe(clip.path), all_statistics), clock
+    return make_pipeline(clip, tools, clock, *overrides).select_windows(probe(clip.path)), clock
 
 
 def windows_of(selection: WindowSelection) -> list[Candidate]:
@@ -138,17 +135,6 @@ def test_a_duplicate_is_rejected_before_a_frame_of_it_is_looked_at(
     monkeypatch.setattr(tools.finder, "census", lambda _: pytest.fail("a frame was looked at"))
     selection, _ = examined(Clip("set", "b", str(footage / "man.mp4"), duplicate_of="a"), tools)
     assert selection.rejected == Rejected("duplicate", 1.0, 0.0)
-
-
-def test_measuring_on_after_a_failed_rule_does_not_change_the_decision(footage: Path, tools: FaceTools) -> None:
-    clip, strict = Clip("set", "man", str(footage / "man.mp4")), "character.min_face_px=100"
-    ended, _ = examined(clip, tools, strict)
-    whole, clock = examined(clip, tools, strict, all_statistics=True)
-    assert whole.rejected == ended.rejected
-    assert not whole.chosen
-    assert list(clock.wall_s) == [*TRACK, "hands"]
-    assert whole.statistics.items() >= ended.statistics.items()
-    assert "yaw_p95_deg" in whole.statistics.keys() - ended.statistics.keys()
 
 
 def test_a_clip_that_passes_has_statistics_of_every_scope_and_a_window_to_draw(footage: Path, tools: FaceTools) -> None:
@@ -226,9 +212,7 @@ def test_a_caption_rejects_a_clip_if_text_has_a_limit(man: np.ndarray, tools: Fa
     assert selection.window.text_boxes is None
 
 
-def test_what_was_measured_before_a_step_broke_stays_and_the_step_is_named(
-    footage: Path, tools: FaceTools, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_step_that_breaks_is_named(footage: Path, tools: FaceTools, monkeypatch: pytest.MonkeyPatch) -> None:
     def broken(*_: object) -> None:
         raise ValueError("the landmarker broke")
 
@@ -238,7 +222,6 @@ def test_what_was_measured_before_a_step_broke_stays_and_the_step_is_named(
     with pytest.raises(ValueError, match="the landmarker broke"):
         pipeline.select_windows(probe(clip.path))
     assert clock.current == "landmarks"
-    assert pipeline.selection.statistics["face_run_s"] > 3
     assert pipeline.selection.rejected is None
     assert not pipeline.selection.chosen
 
@@ -296,25 +279,7 @@ def test_an_extreme_moment_costs_only_the_windows_that_show_it(
         assert window.longer is None, "every 5 s of the clip show it"
         start_s, end_s = selection.lane.sampling.times_s[[window.start, window.stop - 1]]
         assert end_s < 3.8 or start_s > 4.2
-    selection, _ = examined(clip, tools, "crop.max_upscale=5", "window.avoid_extremes=false")
-    assert selection.rejected is not None
-    assert selection.rejected.rule == "roll"
-
-
-def test_a_long_clip_has_the_same_windows_whether_all_is_measured_or_not(
-    man: np.ndarray, tools: FaceTools, tmp_path: Path
-) -> None:
-    """He is shown forwards and backwards, without a cut, for 8 s."""
-    clip = Clip("set", "man", str(write(tmp_path / "man.mp4", np.concatenate([man, man[::-1]]))))
-    found = []
-    for all_statistics in (False, True):
-        selection, _ = examined(clip, tools, "window.most=3", "crop.max_upscale=5", all_statistics=all_statistics)
-        assert selection.chosen
-        found.append([(window.start, window.stop, window.statistics) for window in windows_of(selection)])
-    assert found[0] == found[1]
-    starts = sorted(start for start, *_ in found[0])
-    assert len(starts) >= 2
-    assert all(b - a >= 25 for a, b in itertools.pairwise(starts))
+    assert "roll" in {stretch.rule for stretch in selection.stretches}
 
 
 def cut_samples(clip: Clip, tools: FaceTools, *overrides: str) -> tuple[WindowSelection, list[dict[str, Any]]]:

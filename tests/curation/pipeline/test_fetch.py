@@ -37,7 +37,6 @@ def stage(s3: Endpoint, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Call
         made = object.__new__(FaceWork)
         settings = {"scratch": str(tmp_path / "scratch"), "tries": 3, **storage}
         made._config = CurationConfig.model_validate({"storage": settings})
-        made._all_statistics = False
         made._tools = None  # type: ignore[assignment]
         return made
 

@@ -34,7 +34,7 @@ from tests.curation.ledgers import write_whole_dataset
 from tests.s3 import BUCKET
 from tests.video.test_photo_file import write_header
 
-CONFIG = CurationConfig(people={"find": True}, run={"store_analysis": True}, window={"tile": True})
+CONFIG = CurationConfig(people={"find": True}, run={"store_analysis": True})
 LARGE, SMALL = (700, 1000), (2400, 600)
 
 

@@ -23,7 +23,7 @@ from tests import videos
 from tests.combs import pair_fields, weave
 from tests.damage import FRAMES, list_packets, play, write_film
 
-CONFIG = configs.load(CurationConfig, None, ["window.tile=true", "edits.find=true", "occlusion.hands=false"])
+CONFIG = configs.load(CurationConfig, None, ["edits.find=true", "occlusion.hands=false"])
 
 
 @pytest.fixture(scope="module")

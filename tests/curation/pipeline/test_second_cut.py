@@ -43,7 +43,6 @@ SETTINGS = [
     "character.min_face_px=40",
     "crop.max_upscale=5",
     "motion.max_roll_deg=35",
-    "window.tile=true",
     "window.frames=13",
     "window.min_frames=13",
     "occlusion.hands=false",

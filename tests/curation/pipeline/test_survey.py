@@ -203,7 +203,7 @@ def test_a_box_without_a_face_and_a_second_person_who_is_not_wanted_have_their_r
     decide, split_screen, man, tmp_path
 ):
     assert decide(split_screen, box=(0, 0, 20, 20))[0][0].outcome.rule == "no_face"
-    one_person = "character.each=false", "window.tile=true"
+    one_person = ("character.each=false",)
     talk = talking(man, 6)
     # The twin is flipped and blended in, so that there is no seam, and he is late, so that he is no mirror image.
     left = np.pad(talk[:51], ((0, 0), (0, 0), (0, 134), (0, 0)), mode="edge")

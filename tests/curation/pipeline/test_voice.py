@@ -182,7 +182,7 @@ def test_remote_audio_is_fetched_and_is_part_of_the_sources_identity(tmp_path, v
 
 def test_a_worker_measures_and_keeps_the_voice_and_names_what_it_cannot_use(tmp_path, voice):
     sets = ["voice.find=true", "sound.required=true", "sound.min_speech_share=0.2", "sample_video.preset=ultrafast"]
-    settings = config.load(CurationConfig, "demo", [*sets, "window.tile=true", "run.store_analysis=true"])
+    settings = config.load(CurationConfig, "demo", [*sets, "run.store_analysis=true"])
     work, frames = FaceWork(settings), list(fetched.frames("demo/two_men.mp4")[FIRST : FIRST + FRAMES, :144, 124:])
     audio = write(tmp_path / "audio.webm", [MUSIC, MUSIC], [0.03 * voice, NOTHING], frames=None, codec="libopus")
     clip = Clip("set", "a", write(tmp_path / "a.mkv", frames=frames), audio_path=audio)

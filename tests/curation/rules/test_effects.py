@@ -7,11 +7,12 @@ from hypothesis import strategies as st
 
 from faceloom.config import leaves, values
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop.window import CropConfig, choose_window_without
+from faceloom.curation.crop.export_crop import CropSubject
+from faceloom.curation.crop.neighbours import choose_sample_crop
+from faceloom.curation.crop.window import CropConfig
 from faceloom.curation.rules.effects import changes, effect_of
 from faceloom.curation.rules.expressions import evaluate, settings_in, where
 from faceloom.curation.rules.table import RULES
-from faceloom.curation.selection.window import WindowConfig, candidate_windows
 from faceloom.landmarks.landmarker import Box
 from faceloom.shards.schema import FRAMES
 from faceloom.video.probe import VideoConfig, analysis_fps
@@ -85,7 +86,9 @@ def test_limits_of_the_crop_move_none_but_those_that_the_table_names(
     box = np.array([[x * width - tall * 0.4, y * height - tall / 2, x * width + tall * 0.4, y * height + tall / 2]])
     posters = [] if poster_at is None else [Box(poster_at * width, 0, (poster_at + 0.1) * width, 0.2 * height)]
     crops = [CropConfig(mode="mix", max_upscale=upscale, max_pad_share=pad) for upscale, pad in (old, new)]
-    before, after = (choose_window_without(box, tall, (0, 0, width, height), posters, clip, crop) for crop in crops)
+    before, after = (
+        choose_sample_crop(CropSubject(box, tall, (0, 0, width, height), posters), clip, crop, 0) for crop in crops
+    )
     configs = [CurationConfig(crop=crop) for crop in crops]
     statistics = {"upscale": before.upscale, "posters": float(len(posters)), "mirrors": 0.0}
     if before != after:
@@ -101,19 +104,6 @@ def test_a_crop_well_inside_its_limits_is_not_affected() -> None:
     assert holds("crop.max_upscale", {**alone, "upscale": 1.3, "mirrors": 1.0}, CONFIG, relaxed)
     assert not holds("crop.max_pad_share", alone, CONFIG, relaxed)
     assert holds("crop.max_pad_share", {**alone, "posters": 1.0}, CONFIG, relaxed)
-
-
-@given(st.integers(33, 120), st.sampled_from([12.0, 13.7, 16.0, 25 / 3]))
-def test_windows_depend_on_the_stride_only_where_the_table_says_so(frames: int, fps: float) -> None:
-    found = np.ones(frames, bool)
-    windows = [
-        candidate_windows((0, frames), found, WindowConfig(stride=stride), CONFIG.character) for stride in (1, 24, 49)
-    ]
-    statistics = {"single_run_s": (frames - 1) / fps, "analysis_fps": fps}
-    if any(each != windows[0] for each in windows):
-        assert holds("window.stride", statistics, CONFIG)
-    if frames < FRAMES:
-        assert not holds("window.stride", statistics, CONFIG)
 
 
 @given(st.floats(0.5, 6))

@@ -1,4 +1,3 @@
-import json
 import math
 from typing import Any
 
@@ -10,7 +9,6 @@ from hypothesis import strategies as st
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import (
     Expression,
-    as_json,
     choice,
     constant,
     evaluate,
@@ -22,7 +20,6 @@ from faceloom.curation.rules.expressions import (
     statistics_in,
     where,
 )
-from tests.curation.expression_json import from_json
 
 CONFIG = CurationConfig()
 YAW, ROLL, HEIGHT = statistic("yaw_p95_deg"), statistic("roll_p95_deg"), statistic("face_height_px")
@@ -80,15 +77,13 @@ def test_operators_mean_what_they_say() -> None:
 
 
 @given(expressions, st.lists(st.tuples(measured, measured, measured), min_size=1, max_size=5))
-def test_columns_and_json_give_the_bits_of_each_single_clip(
+def test_columns_give_the_bits_of_each_single_clip(
     expression: Expression, rows: list[tuple[float, float, float]]
 ) -> None:
     clips = [dict(zip(NAMES, row, strict=True)) for row in rows]
     columns = {name: np.array([clip[name] for clip in clips]) for name in NAMES}
     single = [float(evaluate(expression, clip, CONFIG)) for clip in clips]
     np.testing.assert_array_equal(np.broadcast_to(evaluate(expression, columns, CONFIG), len(rows)), single)
-    form, settings = json.loads(json.dumps(as_json(expression))), json.loads(CONFIG.model_dump_json())
-    np.testing.assert_array_equal([from_json(form, clip, settings) for clip in clips], single)
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ BUILD = [*SMALL, "measures.picture=false"]
 ROUTES = {
     "build": lambda: BuildRecipe(overrides=BUILD).make_config(),
     "trainer": lambda: BuildRecipe("musubi", frames=49, overrides=BUILD).make_config(),
-    "best": lambda: BuildRecipe(overrides=[*BUILD, "character.each=false", "window.tile=false"]).make_config(),
+    "alone": lambda: BuildRecipe(overrides=[*BUILD, "character.each=false"]).make_config(),
     "curate": lambda: load(CurationConfig, None, SMALL),
 }
 ELSEWHERE = (

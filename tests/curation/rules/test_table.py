@@ -1,15 +1,12 @@
-import json
 import math
 
 import pytest
 
-from faceloom.config import values
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import Expression, choice, evaluate, setting, statistic, statistics_in
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.statistics import STATISTICS
-from faceloom.curation.rules.table import RULES, Rule, first_failure, rules_as_json
-from tests.curation.expression_json import from_json
+from faceloom.curation.rules.table import RULES, Rule, first_failure
 
 # Thresholds for rules that are off by default, by section and setting. Here, every rule is on.
 SWITCHED_ON: dict[str, dict[str, float]] = {
@@ -303,14 +300,3 @@ def test_thresholds_come_from_the_configuration() -> None:
 def test_a_rule_that_reads_a_setting_amiss_cannot_be_made(threshold: Expression, message: str) -> None:
     with pytest.raises(ValueError, match=message):
         Rule("yaw", "window", statistic("yaw_p95_deg"), threshold)
-
-
-def test_the_json_form_of_the_rules_decides_as_they_do() -> None:
-    settings = values(CONFIG)
-    table = json.loads(json.dumps(rules_as_json()))
-    assert [rule["name"] for rule in table] == [rule.name for rule in RULES]
-    for rule, as_json in zip(RULES, table, strict=True):
-        assert (as_json["scope"], as_json["at_most"]) == (rule.scope, rule.at_most)
-        for statistics in (GOOD, {**GOOD, **STILL}, {**GOOD, "clear_run_s": 0.0}):
-            assert from_json(as_json["value"], statistics, settings) == evaluate(rule.value, statistics, CONFIG)
-            assert from_json(as_json["threshold"], statistics, settings) == evaluate(rule.threshold, statistics, CONFIG)

@@ -25,7 +25,7 @@ from tests import fetched, videos
 
 SETTINGS = {
     "overlays": {"find": True, "probe": True},
-    "window": {"tile": True, "min_frames": 12, "frames": 12},
+    "window": {"min_frames": 12, "frames": 12},
     "character": {"each": True, "min_face_px": 30},
     "crop": {"max_upscale": 3, "min_headroom": 0},
     "export": {"framing": "auto", "sizes": [(320, 192), (192, 320)]},

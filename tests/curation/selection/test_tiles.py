@@ -19,7 +19,7 @@ from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection import tiles, trial
-from faceloom.curation.selection.candidates import Candidate, candidates
+from faceloom.curation.selection.candidates import Candidate, build_candidate
 from faceloom.curation.selection.tiles import FrameRejection, tile_lane
 from faceloom.exports.registry import TARGETS
 from faceloom.landmarks.geometry import metric_landmarks
@@ -27,7 +27,7 @@ from faceloom.landmarks.record import LandmarkRecord
 from tests.landmarks.synthetic import CANONICAL, HEAD, photograph
 
 SIZE, COUNT = (1280, 720), 300
-CONFIG = load(CurationConfig, None, ["window.tile=true", "window.frames=30", "window.min_frames=24"])
+CONFIG = load(CurationConfig, None, ["window.frames=30", "window.min_frames=24"])
 
 
 @pytest.fixture(scope="module")
@@ -45,7 +45,7 @@ def clip():
     pose, rigid = metric_landmarks(points, *SIZE, CANONICAL, only=CANONICAL.basis)
     record = LandmarkRecord(points, np.zeros((COUNT, 52), np.float32), pose, np.isfinite(pose[:, 0, 0]), *SIZE)
     looks = {int(frame): np.array([0.6, 0.8]) for frame in frames[::6]}
-    track = Track(record, rigid, frames < 0, np.full(COUNT, 50.0), sharpness, skin, forehead, looks, {}, 0, 0, 0, [])
+    track = Track(record, rigid, frames < 0, np.full(COUNT, 50.0), sharpness, skin, forehead, looks, {}, 0, 0, 0)
     census = Census(Cast(frames[::6] / 12, [None] * 50, [[]] * 50), (0, 0, *SIZE), np.zeros(50, bool), SIZE, [], 0.0)
     sampling = Sampling(frames, frames / 12, 12.0, COUNT / 12)
     return FollowedClip("clip", sampling, census, frames >= 0, track, CANONICAL, [], {})
@@ -66,9 +66,8 @@ def judge(clip, **statistics):
     )
 
 
-@pytest.mark.parametrize("neighbours", [None, []])
-def test_a_brief_tiling_has_the_windows_and_rules_of_the_full_one(clip, neighbours):
-    full, brief = (tile_lane(judge(replace(clip, neighbours=neighbours)), brief) for brief in (False, True))
+def test_a_brief_tiling_has_the_windows_and_rules_of_the_full_one(clip):
+    full, brief = (tile_lane(judge(clip), brief) for brief in (False, True))
     assert len(full.windows) >= 3
     assert [(w.start, w.stop, w.crop, w.statistics) for w in brief.windows] == [
         (w.start, w.stop, w.crop, w.statistics) for w in full.windows
@@ -92,7 +91,7 @@ def test_a_window_has_every_statistic_that_is_computed_of_it(clip):
     tried = trial.WindowTrial(clip, (0, COUNT), (0, 30), CONFIG)
     groups = (tried._framing, tried._quality, tried._identity, tried._motion, tried._occlusion)
     assert tried.statistics() == {name: value for group in groups for name, value in group.items()}
-    assert candidates(clip, CONFIG)[0].statistics == tried.statistics()
+    assert build_candidate(clip, tried, CONFIG).statistics == tried.statistics()
 
 
 def test_motion_is_judged_by_the_noise_and_not_by_the_skin(clip):
