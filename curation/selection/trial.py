@@ -4,9 +4,7 @@ A *window* is a range of analysed frames of one tracked face that could become a
 rejected, so stopping at the first failed rule saves time. The statistics here need no pixels, only the results of the
 analysis. Those are in a :class:`FollowedClip`, whose ``track`` and ``per_frame`` hold arrays over its T frames.
 
-The rules (filters) *judge the crop* if ``export.sizes`` is set, or if the other people in the shot are known, as they
-are when every shot is filled with windows. The face's position and pose are then measured as the crop shows them.
-Otherwise they are measured in the whole image.
+The rules (filters) judge the crop, so the face's position and pose are measured as the crop shows them.
 """
 
 from collections.abc import Iterator, Mapping
@@ -34,7 +32,6 @@ from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.framing import frame_window
 from faceloom.curation.shots.repeats import estimate_unique_fps, repeated_frame_fraction
-from faceloom.landmarks.landmarker import Region
 from faceloom.landmarks.percentiles import median, percentile
 
 _GROUPS = {
@@ -79,7 +76,6 @@ class WindowTrial:
         if crop is not None:
             self._framed = replace(self._framed, crop=crop)
         self.crop = self._framed.crop
-        self._judged_in_crop = self._framed.in_crop
         self.around = self._framed.around
 
     def statistics(self) -> dict[str, float]:
@@ -96,27 +92,22 @@ class WindowTrial:
         return first_failure(_LazyStatistics(self, statistics), self._config)
 
     @property
-    def judged_region(self) -> Region:
-        """The region of the source that the rules judge, in pixels: either the crop, or the whole image without its bars."""
-        return self.crop.region if self._judged_in_crop else self._framed.subject.content
-
-    @property
     def pose(self) -> np.ndarray:
-        """The head pose in each frame as seen in the judged region, ``[T, 4, 4]``."""
+        """The head pose in each frame as seen in the crop, ``[T, 4, 4]``."""
         return self._head[0]
 
     @property
     def change(self) -> np.ndarray:
         """How much the image changes from the previous frame, ``[T]``.
 
-        If the rules judge the crop, the change of the face is used where it is smaller.
+        The change of the face is used where it is smaller.
         """
         track = self._clip.track
         frames = self._frames
 
         # ``face_change`` covers only the area around the face, so a frozen face counts as frozen even if the rest
         # moves.
-        if self._judged_in_crop and track.face_change is not None:
+        if track.face_change is not None:
             return np.asarray(np.minimum(track.change[frames], track.face_change[frames]))
         return track.change[frames]
 

@@ -14,7 +14,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, ledger_path
 from faceloom.shards.format.writer import write_layer
-from faceloom.shards.schema import BASE_LAYER, FIELDS, FRAMES, META_KEYS, WIDTH, encode_field, layer_fields
+from faceloom.shards.schema import BASE_LAYER, FIELDS, FRAMES, HEIGHT, META_KEYS, WIDTH, encode_field, layer_fields
 from faceloom.storage.whole_files import make_folder
 
 
@@ -32,6 +32,8 @@ def blank_sample(clip: Clip) -> dict[str, Any]:
         "fps": 12.0,
         "n_valid": FRAMES,
         "pts_s": [i / 12 for i in range(FRAMES)],
+        "source_wh": [WIDTH, HEIGHT],
+        "crop_xywh": [0, 0, WIDTH, HEIGHT],
         "valid_x0x1": [0, WIDTH],
         "found": [True] * FRAMES,
     }

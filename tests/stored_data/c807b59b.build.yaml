@@ -18,7 +18,6 @@ curate:
   people:
     find: true
   window:
-    tile: true
     most: 100000
   voice:
     find: true

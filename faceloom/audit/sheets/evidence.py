@@ -239,7 +239,7 @@ def _make_window_evidence(
             boxes = [landmark_box(points, record.width, record.height) for points in record.points[record.found]]
             is_outside = np.zeros(len(frames), bool)
             is_outside[record.found] = outside(
-                np.array([[box.x0, box.y0, box.x1, box.y1] for box in boxes]), trial.judged_region
+                np.array([[box.x0, box.y0, box.x1, box.y1] for box in boxes]), trial.crop.region
             )
             return make_flag_evidence(frames, curve, is_outside)
         case RuleCurve.CHANGE:
