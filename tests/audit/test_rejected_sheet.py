@@ -12,10 +12,8 @@ from faceloom.audit.sheets import rejected as rejected_sheet
 from faceloom.audit.sheets.evidence import Evidence, Trace, evidence
 from faceloom.audit.sheets.kept import inspect
 from faceloom.audit.sheets.rejected import most_telling
-from faceloom.config import load
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.curation.pipeline.judged import CuratedSource
@@ -23,8 +21,9 @@ from faceloom.errors import UserError
 from faceloom.video.probe import probe
 from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests import videos
+from tests.lean import lean, load_lean
 
-CONFIG = CurationConfig.model_validate({"occlusion": {"hands": False}, "character": {"min_face_px": 20}})
+CONFIG = lean({"occlusion": {"hands": False}, "character": {"min_face_px": 20}})
 
 
 @pytest.fixture(scope="module")
@@ -41,10 +40,9 @@ def traced(
     frames[36:] = frames[36]
     path = tmp_path_factory.mktemp("clip") / "a.mp4"
     path.write_bytes(encode_sample(frames, 12.0, None, SampleVideoConfig(crf=12)))
-    whole_clip = load(
-        CurationConfig,
+    whole_clip = load_lean(
         None,
-        ["character.min_face_px=20", "crop.max_upscale=6", "window.min_frames=48", "edits.find=false"],
+        ["character.min_face_px=20", "crop.max_upscale=6", "window.min_frames=48"],
     )
     pipeline = ClipPipeline(Clip("set", "a.mp4", str(path), single_shot=True), tools, whole_clip, StepClock())
     selection = pipeline.select_windows(probe(str(path)))
@@ -72,7 +70,9 @@ def test_the_values_of_the_frames_give_the_statistic_that_the_rule_compares(
         assert np.nanpercentile(seen(rule, 1.0, trace).values, 95) == pytest.approx(statistics[name])
     assert np.nanpercentile(seen("speed", 1.0, trace).values, 95) == pytest.approx(statistics["speed_p95_deg_s"])
     assert np.nanmedian(seen("blurred", 1.0, trace).values) == pytest.approx(statistics["sharpness"])
-    assert np.nanmedian(seen("face_too_small", 64.0, trace).values) == pytest.approx(statistics["face_height_px"])
+    # The chart shows the sparse detections, whereas the statistic comes from every tracked frame.
+    heights_px = seen("face_too_small", 64.0, trace).values
+    assert np.nanmedian(heights_px) == pytest.approx(statistics["face_height_px"], rel=0.01)
     assert seen("occluded", 0.2, trace).decided.mean() == pytest.approx(statistics["occluded_share"])
     frozen = seen("frozen", 0.3, trace)
     assert frozen.decided[1:].mean() == pytest.approx(statistics["frozen_share"])
@@ -132,7 +132,7 @@ def test_the_sheet_of_a_person_who_comes_late_has_the_times_of_the_source(man, t
     frames[:24, 10:130, 30:150] = frames[-20:, 10:130, 30:150] = 90  # no face at first and at last, in the same shot
     clip = Clip("set", "a.mp4", str(videos.write(tmp_path / "a.mp4", frames, rate=12)), single_shot=True)
     # His face is only a little too small. With a much higher limit, the clip would be skipped without a census.
-    config = CurationConfig.model_validate(
+    config = lean(
         {"occlusion": {"hands": False}, "window": {"min_frames": 12}, "character": {"each": True, "min_face_px": 64}}
     )
     monkeypatch.setattr(rejected_sheet, "_tools", (tools, config))

@@ -17,14 +17,14 @@ from tests.e2e.conftest import long_man
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
-MOST = ("--set", "window.most=3")
+MOST = ("--set", "window.most=3", "--set", "edits.replays=false")
 
 
 @pytest.fixture(scope="module")
 def long_manifest(footage: dict[str, Clip], tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A source of 12 s, and one that is too short."""
+    """A source of 16 s, and one that is too short."""
     folder = tmp_path_factory.mktemp("long")
-    write_manifest([Clip("test", "long", str(long_man(folder, 3))), footage["too_short.mp4"]], folder / "m.parquet")
+    write_manifest([Clip("test", "long", str(long_man(folder, 4))), footage["too_short.mp4"]], folder / "m.parquet")
     return folder / "m.parquet"
 
 
@@ -36,7 +36,7 @@ def dataset(long_manifest: Path, tmp_path_factory: pytest.TempPathFactory) -> Pa
     return out
 
 
-def test_the_samples_of_a_long_source_share_at_most_half_of_their_frames(dataset: Path) -> None:
+def test_the_samples_of_a_long_source_follow_each_other_without_overlap(dataset: Path) -> None:
     rows = read_ledger(dataset).to_pylist()
     assert [(row["source_key"], row["window"], row["outcome"]) for row in rows] == [
         ("long", 0, "kept"),
@@ -45,14 +45,10 @@ def test_the_samples_of_a_long_source_share_at_most_half_of_their_frames(dataset
         ("too_short.mp4", 0, "rejected"),
     ]
     assert [row["of_clip"] for row in rows] == [None, rows[0]["clip_id"], rows[0]["clip_id"], None]
-    scores = [row["motion_score"] for row in rows[:3]]
-    assert scores == sorted(scores, reverse=True)
 
     metas = [sample["meta.json"] for sample in kept_samples(dataset, "long")]
     assert [meta["clip_id"] for meta in metas] == [row["clip_id"] for row in rows[:3]]
-    for a, b in itertools.combinations([meta["pts_s"] for meta in metas], 2):
-        shared_s = min(a[-1], b[-1]) - max(a[0], b[0])
-        assert shared_s <= 23 / 12 + 0.03  # 24 frames at most, each as near to its instant as 30 a second allow
+    assert all(a[-1] < b[0] for a, b in itertools.pairwise(meta["pts_s"] for meta in metas))
     for row, meta in list(zip(rows, metas, strict=False))[1:3]:
         assert row["t0_s"] == pytest.approx(meta["pts_s"][0], abs=1e-5)
         assert row["t1_s"] == pytest.approx(meta["pts_s"][-1] + 1 / 12, abs=1e-5)

@@ -11,9 +11,8 @@ import numpy as np
 import pytest
 
 from faceloom import Limit, Measure
-from faceloom.config import load, values
+from faceloom.config import values
 from faceloom.curation.config import (
-    CurationConfig,
     declarations,
     other_than_default,
     own_measures,
@@ -34,6 +33,7 @@ from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.shards.schema import decode_field
 from faceloom.shards.video import decode_video
 from tests import videos
+from tests.lean import load_lean
 
 EXAMPLE = Path(__file__).parents[3] / "examples/own_measure.py"
 
@@ -50,7 +50,7 @@ class Level(Measure):
 
 
 def added(*measures, settings=()):
-    return with_measures(load(CurationConfig, "demo", settings), measures)
+    return with_measures(load_lean("demo", settings), measures)
 
 
 @pytest.fixture(scope="module")
@@ -76,14 +76,15 @@ class NotTheFirst(Level):
 
     def __call__(self, window):
         SEEN.append((self.loaded, window.frames(2), window.positions(2), window.landmarks(None), window.audio()))
-        return {"value": np.float32(9 if len(SEEN) == 1 else 1)}
+        return {"value": np.float32(9 if len(SEEN) <= 2 else 1)}
 
 
 def test_a_rejected_window_gives_way_to_the_next_and_a_measure_sees_what_the_sample_stores(clip):
+    """The first window is rejected, and then its shortest prefix."""
     settings = ["window.most=1", "sample_video.preset=ultrafast"]
     ((decision, draft),) = FaceWork(added(NotTheFirst, settings=settings)).decide(clip)
-    assert (decision.outcome, decision.statistics["not_the_first_value"], len(SEEN)) == (Kept(), 1, 2)
-    device, frames, positions, landmarks, _ = SEEN[1]
+    assert (decision.outcome, decision.statistics["not_the_first_value"], len(SEEN)) == (Kept(), 1, 3)
+    device, frames, positions, landmarks, _ = SEEN[2]
     assert (device, positions.tolist()) == ("cpu", [3, 9, 15, 21, 27, 33, 39, 45])
     stored = decode_video(draft.fields["video.mp4"])[positions].astype(int)
     assert np.abs(stored - frames).mean() < 2.5 < np.abs(stored - SEEN[0][1]).mean()
@@ -91,8 +92,7 @@ def test_a_rejected_window_gives_way_to_the_next_and_a_measure_sees_what_the_sam
     np.testing.assert_allclose(
         landmarks, to_crop(points, draft.meta["source_wh"], draft.meta["crop_xywh"], (720, 480)), atol=0.1
     )
-    (heard,) = (seen[4] for seen in SEEN if np.abs(seen[4]).max() > 0.1)  # the later window is silent
-    assert videos.first_click_s(heard[None], 16_000) == pytest.approx(1.0, abs=0.01)
+    assert videos.first_click_s(SEEN[0][4][None], 16_000) == pytest.approx(1.0, abs=0.01)
 
 
 class Broken(Level):

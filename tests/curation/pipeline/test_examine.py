@@ -10,10 +10,8 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom import config
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.drafts import add_smirk_motion
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.text import TEXT_FILES
@@ -30,6 +28,7 @@ from faceloom.landmarks.smirk.motion import SmirkMotion
 from faceloom.video.probe import probe
 from faceloom.video.sample_video import SampleVideoConfig, encode_sample
 from tests import fetched, videos
+from tests.lean import load_lean
 from tests.recordings import piece
 
 VALID, WIDTH, HEIGHT = 33, 720, 480
@@ -71,7 +70,7 @@ def test_the_frames_that_pad_a_sample_play_no_part_in_what_smirk_makes_of_it() -
 
 @pytest.fixture(scope="module")
 def tools(task_file: Path) -> Iterator[FaceTools]:
-    tools = FaceTools.load(task_file, config.load(CurationConfig, "demo"))
+    tools = FaceTools.load(task_file, load_lean("demo"))
     yield tools
     tools.finder.close()
 
@@ -86,14 +85,18 @@ def footage(man: np.ndarray, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A man who talks for 4 s; he beside himself at another time; nobody; and a still picture of him."""
     folder = tmp_path_factory.mktemp("footage")
     write(folder / "man.mp4", man)
-    write(folder / "twins.mp4", np.concatenate([man, man[::-1]], axis=2))
+    # The twins are blended, because a seam between them would make a split screen.
+    left = np.pad(man, ((0, 0), (0, 0), (0, 134), (0, 0)), mode="edge")
+    right = np.pad(man[::-1, :, ::-1], ((0, 0), (0, 0), (134, 0), (0, 0)), mode="edge")
+    weight = np.interp(np.arange(left.shape[2]), [134, 174], [0, 1])[:, None]
+    write(folder / "twins.mp4", (left * (1 - weight) + right * weight).astype(np.uint8))
     write(folder / "grey.mp4", np.full_like(man, 128))
     write(folder / "still.mp4", np.repeat(man[:1], len(man), axis=0))
     return folder
 
 
 def make_pipeline(clip: Clip, tools: FaceTools, clock: StepClock, *overrides: str) -> ClipPipeline:
-    return ClipPipeline(clip, tools, config.load(CurationConfig, "demo", overrides), clock)
+    return ClipPipeline(clip, tools, load_lean("demo", overrides), clock)
 
 
 def examined(clip: Clip, tools: FaceTools, *overrides: str) -> tuple[WindowSelection, StepClock]:
@@ -105,7 +108,7 @@ def windows_of(selection: WindowSelection) -> list[Candidate]:
     return [chosen.window for chosen in selection.chosen]
 
 
-PROBE, CENSUS, TRACK = ["probe"], ["probe", "census"], ["probe", "census", "landmarks", "motion"]
+PROBE, CENSUS, TRACK = ["probe"], ["probe", "census"], ["probe", "census", "landmarks"]
 
 
 @pytest.mark.parametrize(
@@ -113,10 +116,11 @@ PROBE, CENSUS, TRACK = ["probe"], ["probe", "census"], ["probe", "census", "land
     [
         ("man.mp4", ["window.min_frames=49", "video.fps=10", "video.max_fps=10"], "too_short", PROBE),
         ("grey.mp4", [], "no_face", CENSUS),
-        ("twins.mp4", [], "second_face", CENSUS),
+        ("twins.mp4", ["character.each=false"], "second_face", CENSUS),
         ("man.mp4", ["character.min_face_px=100"], "face_too_small", CENSUS),
-        ("man.mp4", ["motion.max_yaw_deg=0.1"], "yaw", TRACK),
-        ("man.mp4", ["crop.max_upscale=2"], "upscale", TRACK),
+        ("man.mp4", ["motion.max_yaw_deg=0.1"], "yaw", CENSUS),
+        ("man.mp4", ["crop.max_upscale=2"], "upscale", CENSUS),
+        ("man.mp4", ["motion.max_speed_deg_s=0.01"], "speed", TRACK),
     ],
 )
 def test_the_first_rule_that_fails_decides_and_ends_the_work(
@@ -126,7 +130,7 @@ def test_the_first_rule_that_fails_decides_and_ends_the_work(
     assert not selection.chosen
     assert selection.rejected is not None
     assert selection.rejected.rule == rule
-    assert list(clock.wall_s) == steps
+    assert [step for step in clock.wall_s if step in (*TRACK, "hands")] == steps
 
 
 def test_a_duplicate_is_rejected_before_a_frame_of_it_is_looked_at(
@@ -153,7 +157,8 @@ def test_a_clip_that_passes_has_statistics_of_every_scope_and_a_window_to_draw(f
     assert selection.statistics.items() >= window.statistics.items()
     measured_here = {statistic.name for statistic in STATISTICS.values() if statistic.scope != "flow"}
     assert measured_here - selection.statistics.keys() <= {
-        *("people", "other_in_crop", "silhouette_share"),  # only where every second is tried
+        "windows",  # only in ledgers of earlier releases
+        "silhouette_share",
         *("held_s", "replayed_share", "clipped_share", "contrast", "colour_jump"),
         *("overlay_share", "passer_share", "headroom", "off_centre", "ungraded", "yaw_p10_deg"),  # and only in a build
         *("audio_only", "no_audio", "audio_gain_db", "photo_distance", "combed_share", "damaged", "photo"),
@@ -177,15 +182,15 @@ def test_a_still_picture_is_no_footage_of_a_person(footage: Path, tools: FaceToo
     assert selection.rejected.rule == "frozen"
 
 
-def test_a_clip_with_a_hand_at_the_mouth_is_rejected_unless_no_hand_is_looked_for(tools: FaceTools) -> None:
+def test_a_hand_at_the_mouth_is_rejected_unless_no_hand_is_looked_for(tools: FaceTools) -> None:
     """The woman lifts it after 2.5 s. The colours of her face show it in no window for long."""
     clip = Clip("set", "woman", str(fetched.model("demo/woman.mp4")), t0_s=0.0, t1_s=6.5)
-    selection, _ = examined(clip, tools)
-    assert selection.rejected is not None
-    assert selection.rejected.rule == "hand"
-    assert selection.rejected.value == selection.statistics["hand_share"]
+    selection, _ = examined(clip, tools, "occlusion.max_occluded_share=1")
+    hand_ends_s = [stretch.t1_s for stretch in selection.stretches if stretch.rule == "hand"]
+    assert max(hand_ends_s, default=0) > 2.5, selection.stretches
     selection, _ = examined(clip, replace(tools, hands=None))
     assert selection.chosen
+    assert "hand" not in {stretch.rule for stretch in selection.stretches}
     assert "hand_share" not in selection.statistics
 
 
@@ -235,7 +240,9 @@ def test_only_the_span_of_a_clip_is_looked_at(man: np.ndarray, tools: FaceTools,
     assert first.rejected is not None
     assert first.rejected.rule == "no_face"
     assert second.chosen
-    assert whole.statistics["found_share"] < 0.8 < second.statistics["found_share"]
+    assert (whole.stretches[0].t0_s, whole.stretches[0].rule) == (0, "shot_too_short")
+    assert second.stretches[0].t0_s == pytest.approx(2.1, abs=0.05)
+    assert "shot_too_short" not in {stretch.rule for stretch in second.stretches}
 
 
 def test_further_windows_are_clips_with_the_span_that_they_show(
@@ -259,7 +266,7 @@ def test_further_windows_are_clips_with_the_span_that_they_show(
     (own,) = windows_of(again)
     times_s, window = selection.lane.sampling.times_s, selection.chosen[1].window
     np.testing.assert_allclose(
-        again.lane.sampling.times_s[own.start : own.stop], times_s[window.start : window.stop], atol=0.11
+        again.lane.sampling.times_s[[own.start, own.stop - 1]], times_s[[window.start, window.stop - 1]], atol=0.11
     )
 
 
