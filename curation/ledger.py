@@ -15,7 +15,7 @@ import json
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -87,6 +87,13 @@ TELEMETRY_SCHEMA = pa.schema(
 )
 
 
+class CopyOrigin(NamedTuple):
+    """The id of the stored sample that another is a copy of, and its value in the column ``made_by``."""
+
+    clip_id: str
+    made_by: str | None
+
+
 @dataclass(frozen=True)
 class Decision:
     """The outcome of one clip and the time spent on it: one row of the ledger, and the clip's rows of telemetry.
@@ -149,6 +156,8 @@ class Decision:
     """The id of the software installation, if the clip failed with an error that suggests a bug. A later run compares
     it with its own, to retry the clip after a fix.
     """
+    copied_from: CopyOrigin | None = None
+    """The origin of a sample that was carried over a reviewer's cut, see :mod:`faceloom.curation.pipeline.carried`."""
 
 
 def row(decision: Decision, shard_sample: int | None) -> dict[str, Any]:

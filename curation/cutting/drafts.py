@@ -60,6 +60,8 @@ class Draft:
     """If the video was reused from a sample of an earlier build, the fields of that sample that may be reused."""
     precut: bytes | None = None
     """The clip that was cut for the export, until the face worker has stored it."""
+    is_finished: bool = False
+    """Whether this is a copy of a stored sample, to which nothing is to be added."""
 
 
 Export = Callable[[Draft, Probe, FrameReader, StepClock], Draft]

@@ -35,6 +35,7 @@ from faceloom.curation.face_tokens.encoder import (
 from faceloom.curation.flow.estimator import FlowEstimator, clip_flow
 from faceloom.curation.planning.model_files import flow_weights
 from faceloom.curation.planning.worker_memory import needs_flow_pool
+from faceloom.curation.stored_settings import store_section
 from faceloom.errors import UserError
 from faceloom.landmarks.angles import head_pose_deg
 from faceloom.landmarks.eyes import measure_eye_opening
@@ -176,6 +177,8 @@ def finish(
     Args:
         statistics: The sample's statistics. Those of the flow are added to it in place.
     """
+    if draft.is_finished:
+        return draft.fields | {"meta.json": encode_field("meta.json", draft.meta)}
     meta = {**draft.meta, "flow": None}
     fields = dict(draft.fields)
     num_valid = meta["n_valid"]
@@ -275,12 +278,12 @@ def sample_flow(
         "flow.npy": encode_field("flow.npy", result.flow),
         "flow_pairs.npy": encode_field("flow_pairs.npy", result.pairs),
     }
+    stored_settings = store_section("flow", config)
     meta_entry = {
         "model": config.model,
         "scale": config.scale,
         "iterations": config.iterations,
-        **({} if config.every == 1 else {"every": config.every}),
-        **config.model_dump(include={"subtract_camera", "coarse"}),
+        **{key: stored_settings[key] for key in ("every", "subtract_camera", "coarse") if key in stored_settings},
         "p995": result.p995,
         **({} if estimator.dtype == "fp32" else {"dtype": estimator.dtype}),
     }

@@ -36,6 +36,7 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.manifest.folders.photos import has_animation
 from faceloom.curation.pipeline.allowance import check_clip_duration, compute_extra_deadline_s
+from faceloom.curation.pipeline.carried import CarriedSample, Sample, carry_samples
 from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.curation.pipeline.fetch import FetchError, LastSourceCache, LocalSource, SourceChangedError
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
@@ -50,6 +51,7 @@ from faceloom.runtime.failures import message_of, raise_if_machine_fault
 from faceloom.runtime.nodes.placing import apply_placement
 from faceloom.runtime.pools.gpus import make_gpu_actor
 from faceloom.runtime.pools.memory_limit import limit_memory, resident_mib
+from faceloom.shards.decisions.decisions import ReviewDecision
 from faceloom.shards.side_tables.analysis import ClipTables
 from faceloom.storage.file_kinds import ANIMATED_IMAGE_MESSAGE
 from faceloom.storage.outage import OutageError
@@ -230,6 +232,15 @@ class FaceWork:
             pipeline = None
             checksum = None
 
+        # An older dataset keeps its samples. If the piece has failed, it is only the cuts that are refused.
+        samples: Sequence[Sample] = selection.chosen
+        if carried := self._earlier and self._earlier.carried.get(replace(clip, revision=None).clip_id):
+            cuts = self._get_cuts(clip)
+            if isinstance(outcome, Failed):
+                selection = WindowSelection(tried_cuts={cut.id: outcome.message for cut in cuts})
+            selection, samples = carry_samples(clip, selection, carried, cuts)
+            outcome = None if samples else outcome
+
         # Report how many results of the analysis came from the earlier build, and how many were computed.
         if reuse is not None and store is not None:
             reuse = replace(reuse, reused=store.reused, computed=store.computed)
@@ -247,9 +258,10 @@ class FaceWork:
         )
         if outcome is not None:
             yield _complete_decision(clip_decision, outcome, selection.statistics, selection.window, clock), None
-        elif selection.chosen:
-            assert pipeline is not None
-            yield from self._cut_windows(pipeline, selection.chosen, clip_decision, base_decision, source, clock)
+        else:
+            if pipeline is not None:
+                pipeline.selection = selection
+            yield from self._cut_windows(pipeline, samples, clip_decision, base_decision, source, clock)
         if pipeline is not None and self._config.run.store_analysis:
             self._analysis = pipeline.get_analysis_tables()
 
@@ -279,13 +291,15 @@ class FaceWork:
             else None
         )
 
-        # A cut is a window that a reviewer chose by hand. A clip gets a new id each time it is processed again (a
-        # revision), so cuts are stored under its id without a revision.
-        reviewer_cuts = self._earlier.cuts.get(replace(clip, revision=None).clip_id, ()) if self._earlier else ()
         cut_export_clip = partial(self._precutter.cut, clip, self._sources) if self._precutter else None
         return ClipPipeline(
-            clip, self._tools, config, clock, store, read_earlier_fields, reviewer_cuts, cut_export_clip
+            clip, self._tools, config, clock, store, read_earlier_fields, self._get_cuts(clip), cut_export_clip
         )
+
+    def _get_cuts(self, clip: Clip) -> Sequence[ReviewDecision]:
+        """Return the windows that reviewers have chosen by hand in a clip."""
+        # A clip gets a new id each time it is processed again, so cuts are stored under its id without a revision.
+        return self._earlier.cuts.get(replace(clip, revision=None).clip_id, ()) if self._earlier else ()
 
     def _recover_selection(
         self, error: Exception, pipeline: ClipPipeline | None, source: LocalSource, clock: StepClock
@@ -301,8 +315,8 @@ class FaceWork:
 
     def _cut_windows(
         self,
-        pipeline: ClipPipeline,
-        chosen_windows: Sequence[ChosenWindow],
+        pipeline: ClipPipeline | None,
+        samples: Sequence[Sample],
         clip_decision: Decision,
         base_decision: Decision,
         source: LocalSource,
@@ -318,7 +332,7 @@ class FaceWork:
             clock: The clip's clock, which also times the first window. Later windows get their own.
         """
         clip = source.clip
-        for number, chosen_window in enumerate(chosen_windows):
+        for number, sample in enumerate(samples):
             # The reuse of the analysis is reported with the first window. In a run that reuses a build, the others
             # start with an empty report, which `_cut_window` fills in.
             window_decision = (
@@ -326,8 +340,12 @@ class FaceWork:
                 if number
                 else clip_decision
             )
+            if isinstance(sample, CarriedSample):
+                yield self._copy_sample(sample, window_decision)
+                continue
+            assert pipeline is not None
             decision, draft = _cut_window(
-                pipeline, chosen_window, window_decision, StepClock() if number else clock, source.told
+                pipeline, sample, window_decision, StepClock() if number else clock, source.told
             )
             if change_failure := self._fail_if_changed(clip, clock):
                 decision = replace(decision, outcome=change_failure, file_checksum=None)
@@ -337,6 +355,17 @@ class FaceWork:
             if draft is not None and self._precutter is not None:
                 draft = self._precutter.store(draft, base_decision.file_checksum)
             yield decision, draft
+
+    def _copy_sample(self, sample: CarriedSample, decision: Decision) -> tuple[Decision, Draft | None]:
+        """Read a stored sample, and return its decision and its draft. If that is impossible, the decision fails."""
+        decision = sample.fill_in(decision)
+        clock = StepClock()
+        try:
+            with clock.step("fetch"), attempts(self._config.storage):
+                return decision, sample.read_draft()
+        except Exception as error:
+            raise_if_machine_fault(error)
+            return replace(decision, outcome=_make_failure(decision.clip, clock, error)), None
 
     def _fail_if_changed(self, clip: Clip, clock: StepClock) -> Failed | None:
         """Return a failure if the source files have changed since their checksum was read, and otherwise None.

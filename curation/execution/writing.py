@@ -92,7 +92,7 @@ def write_block_files(
         add_tokens: If samples share face tokens, a function like
             :func:`faceloom.curation.cutting.shared_tokens.iter_samples_with_tokens` that takes the sample ids and a
             function to fetch a sample.
-        made_by: The version to store in each row, if the dataset was begun with other algorithms.
+        made_by: The version to store in each new row, if the dataset was begun with other algorithms.
         is_first_attempt: Whether no earlier attempt has left files of this block, so that none need be removed.
         describe: Returns the caption of a sample. If None, no captions are written.
     """
@@ -129,7 +129,10 @@ def write_block_files(
 
     # The fragment is written last but serialised first, because the analysis records its checksum.
     rows = build_fragment_table(decisions, run_fingerprint, added_statistics, text_columns)
-    fragment = serialise_table(rows.append_column(MADE_BY_COLUMN, pa.repeat(made_by, len(rows))) if made_by else rows)
+    if made_by:
+        versions = [decision.copied_from.made_by if decision.copied_from else made_by for decision in decisions]
+        rows = rows.append_column(MADE_BY_COLUMN, pa.array(versions, pa.string()))
+    fragment = serialise_table(rows)
 
     # `attempts` sets how each transfer to remote storage is retried. It does not repeat this block.
     with attempts(storage):

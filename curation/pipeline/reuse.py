@@ -26,6 +26,7 @@ from faceloom.curation.additions import clip_ids_to_uint64
 from faceloom.curation.analysis.store.tables import PARTS
 from faceloom.curation.ledger import manifest_rows, read_fragments
 from faceloom.curation.manifest.clips import IDENTITY_COLUMNS, Clip, make_id
+from faceloom.curation.pipeline.carried import CarriedSample
 from faceloom.curation.pipeline.reused import ClipReuse
 from faceloom.errors import UserError
 from faceloom.shards.dataset import DatasetRecord, index_path, ledger_path, tar_path
@@ -74,6 +75,8 @@ class ReusableAnalysis:
     """The groups of fields that the new build makes in the same way. :meth:`for_build` sets this."""
     cuts: Mapping[str, Sequence[ReviewDecision]] = field(default_factory=dict)
     """The windows that reviewers have cut by hand, keyed by the clip's id without a revision."""
+    carried: Mapping[str, Sequence[CarriedSample]] = field(default_factory=dict)
+    """The stored samples that take the place of a clip's automatically chosen windows, with the same keys."""
     others: tuple["ReusableAnalysis", ...] = ()
     """Further builds, for the clips that this one lacks."""
 

@@ -207,33 +207,36 @@ def _find_frames(lane: AnalysedLane, bounds: CutBounds, place: FaceSpan, config:
     return shortest_span or (0, num_lane_frames)
 
 
-def _add_cut_window(tiled: TiledLane, window: Candidate, cut: ReviewDecision) -> TiledLane:
-    """Return a copy of the lane with the window of a cut added, and with the windows that are in its way displaced.
-
-    A window is in the way if it overlaps the cut's clip by more than :data:`OVERLAP_TOLERANCE_S`, or if more than half
-    of it lies in a place that the cut replaces (``cut.others``).
-    """
-    lane = tiled.lane
-    assert lane.followed is not None
+def compute_cut_span_s(lane: AnalysedLane, window: Candidate, cut: ReviewDecision) -> tuple[float, float]:
+    """Return the time span of the clip that a cut's window holds."""
     # A window is a little longer than its clip. That margin must not displace a neighbouring window, so end the span
     # where the clip ends, but discount no more than the window's last two frames.
     start_s = lane.frame_time_s(window.start)
     (t0_s, t1_s) = cut.places[0].span_s
-    clip_span_s = (
-        start_s,
-        min(lane.frame_time_s(window.stop), max(start_s + t1_s - t0_s, lane.frame_time_s(window.stop - 2))),
+    return start_s, min(lane.frame_time_s(window.stop), max(start_s + t1_s - t0_s, lane.frame_time_s(window.stop - 2)))
+
+
+def is_displaced(span_s: tuple[float, float], cut_span_s: tuple[float, float], cut: ReviewDecision) -> bool:
+    """Return whether a sample of the same face must make way for a cut.
+
+    It must if it overlaps the cut's clip by more than :data:`OVERLAP_TOLERANCE_S`, or if more than half of it lies in a
+    place that the cut replaces (``cut.others``).
+    """
+    start_s, end_s = span_s
+    overlap_s, *replaced_overlaps_s = (
+        min(end_s, b) - max(start_s, a) for a, b in (cut_span_s, *(place.span_s for place in cut.others))
     )
+    return overlap_s > OVERLAP_TOLERANCE_S or max(replaced_overlaps_s, default=0.0) > (end_s - start_s) / 2
+
+
+def _add_cut_window(tiled: TiledLane, window: Candidate, cut: ReviewDecision) -> TiledLane:
+    """Return a copy of the lane with the window of a cut added, and with the windows that are in its way displaced."""
+    lane = tiled.lane
+    assert lane.followed is not None
+    cut_span_s = compute_cut_span_s(lane, window, cut)
 
     def is_in_way(other: Candidate) -> bool:
-        other_start_s = lane.frame_time_s(other.start)
-        other_end_s = lane.frame_time_s(other.stop)
-        overlap_s, *replaced_overlaps_s = (
-            min(other_end_s, b) - max(other_start_s, a)
-            for a, b in (clip_span_s, *(place.span_s for place in cut.others))
-        )
-        return (
-            overlap_s > OVERLAP_TOLERANCE_S or max(replaced_overlaps_s, default=0.0) > (other_end_s - other_start_s) / 2
-        )
+        return is_displaced((lane.frame_time_s(other.start), lane.frame_time_s(other.stop)), cut_span_s, cut)
 
     # Displaced automatic windows stay in the tiling, and are only listed by their start frames. A lane that had no
     # window has no signature (its fingerprint for finding duplicate footage) yet.

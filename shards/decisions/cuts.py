@@ -18,7 +18,7 @@ Other terms:
 
 import json
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
@@ -28,6 +28,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.errors import UserError
+from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, list_active_decisions
 from faceloom.shards.decisions.places import is_same_face, iter_ledger_fragments, list_committed_parts
 from faceloom.shards.decisions.replaced import ReplacedRows, read_replaced
@@ -247,6 +248,25 @@ def read_cut_samples(root: Path, replaced: ReplacedRows, parts: Iterable[int] | 
             if CUT_COLUMN in rows.column_names:
                 tables.append(rows.select(_CUT_SAMPLES_SCHEMA.names).drop_null().cast(_CUT_SAMPLES_SCHEMA))
     return pa.concat_tables(tables)
+
+
+def iter_piece_revisions(root: Path, part_by_piece: Mapping[str, int]) -> Iterator[tuple[int, list[Row]]]:
+    """Yield blocks, latest first, each with the ledger rows of the given pieces and of all that cuts have replaced.
+
+    The cuts of an unfinished run do not count.
+
+    Args:
+        part_by_piece: The block of each piece, by its id.
+    """
+    replaced = ReplacedRows(root, DatasetRecord.load(root))
+    piece_ids = pa.array([*part_by_piece, *replaced.recut_ids.to_pylist()], pa.string())
+    parts = sorted(replaced.recut_parts.union(part_by_piece.values()))
+    blocks = [
+        (part, rows.filter(pc.is_in(pc.coalesce(rows["of_clip"], rows["clip_id"]), piece_ids)))
+        for part, rows in iter_ledger_fragments(root, None, parts)
+    ]
+    for part, rows in reversed(blocks):
+        yield part, rows.to_pylist()
 
 
 def find_recut_sample_ids(root: Path, samples: Collection[str], *, of_lane: bool = False) -> list[str]:

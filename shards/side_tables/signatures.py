@@ -103,6 +103,27 @@ def read_signatures(root: Path) -> Iterator[pa.Table]:
             yield file.read(columns=SCHEMA.names)
 
 
+def read_signatures_by_track(root: Path, part: int) -> dict[str, Signature]:
+    """Return the signatures of one part by their ids, without those in an outdated format.
+
+    Raises:
+        UserError: If the part's file cannot be read.
+    """
+    path = root / SIGNATURE_FOLDER / f"{part_name(part)}.parquet"
+    if not path.exists():
+        return {}
+    with _explain_read_errors(path), pq.ParquetFile(parquet_source(path)) as file:
+        table = file.read(columns=SCHEMA.names)
+    return {
+        row["clip_id"]: Signature(
+            faces := np.frombuffer(row["faces"], "<u8"),
+            np.frombuffer(row["motion"], np.int8).reshape(len(faces), MOTIONS),
+            None if row["person"] is None else np.frombuffer(row["person"], "<f2"),
+        )
+        for row in table.filter(_has_current_format(table)).to_pylist()
+    }
+
+
 def read_part(root: Path, part: int) -> pa.Table:
     """Return the signatures of one part, without the column ``person`` and without those in an outdated format.
 

@@ -9,6 +9,7 @@ is one face tracked through one shot, and a *stretch* is a time span of a lane w
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
+from itertools import chain
 from pathlib import Path
 
 import pyarrow as pa
@@ -90,6 +91,12 @@ def _find_caption(
         fields: The sample's encoded fields, for ``describe``.
         analysis: Returns the stored analysis of the sample's piece, for ``describe``.
     """
+    # A copy of a stored sample may have another lane number than its original.
+    if (origin := decision.copied_from) is not None:
+        for old_row, caption in chain.from_iterable(earlier_captions.values()):
+            if old_row["clip_id"] == origin.clip_id:
+                return caption
+
     new_row = _with_sample_time(ledger.row(decision, None))
     candidates = reversed(earlier_captions.get(tuple(map(new_row.get, _LANE_COLUMNS)), ()))
     middle_s = (new_row["t0_s"] + new_row["t1_s"]) / 2

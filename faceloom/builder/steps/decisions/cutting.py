@@ -24,6 +24,7 @@ from faceloom.builder.steps.decisions.cut_captions import carry_captions
 from faceloom.builder.steps.transcripts import LateTranscripts
 from faceloom.curation.audio.said import TRANSCRIPT_MEASURE
 from faceloom.curation.manifest.clips import Clip, write_manifest
+from faceloom.curation.pipeline.carried import find_carried_samples
 from faceloom.curation.pipeline.fetch import FetchError
 from faceloom.curation.pipeline.judged import COLUMNS, SourceFinder
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
@@ -40,7 +41,6 @@ from faceloom.shards.dataset import RECORD_NAME, DatasetRecord, Revision
 from faceloom.shards.decisions.cuts import Row, SourcePieceIndex, list_cuts, read_cuts
 from faceloom.shards.decisions.decisions import DECISIONS_NAME, ReviewDecision, read_decisions
 from faceloom.shards.decisions.replaced import ReplacedRows
-from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN
 from faceloom.shards.layers import layer_command, layer_names
 from faceloom.shards.side_tables.measures import read_measures
 from faceloom.shards.side_tables.sources import MovedSources
@@ -135,9 +135,7 @@ def make_cuts(dataset: Path, request: BuildRequest) -> list[str]:
 
 def _read_pieces(dataset: Path, ids: Collection[str], parts: Iterable[int]) -> list[Row]:
     """Read the ledger rows of the pieces ``ids`` from the blocks ``parts``, with the current paths of their files."""
-    rows_by_id = ClipTable(dataset, sorted(set(parts))).find(
-        ids, names := dict.fromkeys([*_CLIP_FIELDS, *COLUMNS, MADE_BY_COLUMN])
-    )
+    rows_by_id = ClipTable(dataset, sorted(set(parts))).find(ids, names := dict.fromkeys([*_CLIP_FIELDS, *COLUMNS]))
 
     # A row with ``of_clip`` is a further sample of a piece, not the piece itself. ``names`` supplies None for missing
     # columns.
@@ -185,8 +183,12 @@ def _curate_pieces(dataset: Path, rows: list[Row], revision: Revision | None, re
     write_manifest((replace(_as_clip(row), revision=None) for row in rows), manifest)
     plan = prepare_plan(config, manifest, dataset, revision=revision, continues=True)
 
-    # The cuts reach the workers together with the stored analysis.
+    # The cuts reach the workers together with the stored analysis, and with the samples that today's algorithms would
+    # not make again.
     reusable_analysis = replace(ReusableAnalysis.from_datasets(dataset), cuts=_assign_cuts(dataset, rows))
+    if plan.later_run is not None:
+        carried = find_carried_samples(dataset, {row["clip_id"]: row["part"] for row in rows}, plan.config)
+        reusable_analysis = replace(reusable_analysis, carried=carried)
     clip_format = choose_clip_format(request, request.make_export_options(config), config)
     captioning = carry_captions(dataset, rows, clip_format)
     with logs.log_file(logs.default_file(dataset, "curate"), command="curate"):
@@ -195,13 +197,7 @@ def _curate_pieces(dataset: Path, rows: list[Row], revision: Revision | None, re
 
     # The blocks of this run follow those of the earlier manifests.
     new_blocks = range(len(plan.record.manifest.earlier), plan.record.manifest.blocks)
-    notes = _describe_lacking(dataset, request)
-    if plan.later_run is not None and not all(row.get(MADE_BY_COLUMN) for row in rows):
-        notes.append(
-            f"note: the other samples of the {pluralize(len(rows), 'segment')} with your cuts were chosen again too, "
-            f"with the filters of version {plan.later_run.version}, so some may differ or be gone"
-        )
-    return notes + [
+    return _describe_lacking(dataset, request) + [
         f"note: {row['source_key']} failed while your cuts were applied ({row['message']}); run `build` with "
         "--retry-failed"
         for _, table in ClipTable(dataset, new_blocks).iter_blocks(["source_key", "outcome", "message"])

@@ -1,0 +1,299 @@
+"""Carry the samples that former algorithms have made over a reviewer's cut.
+
+A cut is applied by processing its piece of footage again. Today's algorithms find their own samples again, but not
+those of an older dataset. These are copied instead, with their ledger rows, and only the cuts are made anew. The piece's
+lanes and stretches come from the new analysis, so each copy is assigned to the lane that shows its face.
+"""
+
+import math
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass, fields, replace
+from pathlib import Path
+from typing import Any
+
+from faceloom.curation.accounting.stretches import LEFTOVER_REASON, Stretch
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.cutting.drafts import Draft
+from faceloom.curation.ledger import CopyOrigin, Decision
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.rules.outcome import Kept
+from faceloom.curation.rules.statistics import STATISTICS, own_statistics, own_texts
+from faceloom.curation.selection.cuts import compute_cut_span_s, is_displaced
+from faceloom.curation.selection.selection import ChosenWindow, WindowSelection
+from faceloom.shards.dataset import index_path, tar_path
+from faceloom.shards.decisions.cuts import iter_piece_revisions
+from faceloom.shards.decisions.decisions import ReviewDecision
+from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S, is_same_face
+from faceloom.shards.format.ledger_columns import CUT_COLUMN, MADE_BY_COLUMN
+from faceloom.shards.index import Entry, read_fields, read_index
+from faceloom.shards.schema import TOKENS_FROM_KEY, decode_field
+from faceloom.shards.side_tables.signatures import read_signatures_by_track
+from faceloom.storage.location import location
+
+_Row = dict[str, Any]
+_MIN_STRETCH_S = 1e-3
+"""What remains of a stretch beside a carried sample is a rounding error if it is shorter than this."""
+
+
+@dataclass(frozen=True)
+class CarriedSample:
+    """A stored sample that is copied into the new revision of its piece.
+
+    Attributes:
+        decision: Its ledger row.
+        stretch: Its time span and face.
+        tar: The file that holds its fields, at ``entries``.
+    """
+
+    decision: Decision
+    stretch: Stretch
+    tar: str
+    entries: Sequence[Entry]
+
+    def read_draft(self) -> Draft:
+        """Read the sample's fields, and return them with the id and the labels of ``decision``."""
+        stored_fields = read_fields(location(self.tar), self.entries)
+        clip = self.decision.clip
+        meta = decode_field("meta.json", stored_fields["meta.json"])
+        meta |= {"clip_id": clip.clip_id, "person_id": clip.person_id, "licence": clip.licence}
+        meta.pop(TOKENS_FROM_KEY, None)  # The sample has its tokens, and their source may be gone.
+        return Draft(stored_fields, meta, is_finished=True)
+
+    def fill_in(self, decision: Decision) -> Decision:
+        """Return ``decision``, which holds the facts about the piece, with those about this sample."""
+        names = (
+            *("clip", "statistics", "texts", "text_boxes", "decoder", "file_checksum"),
+            *("track", "lane", "signature", "copied_from"),
+        )
+        return replace(decision, **{name: getattr(self.decision, name) for name in names})
+
+
+def find_carried_samples(
+    root: Path, part_by_piece: Mapping[str, int], config: CurationConfig
+) -> dict[str, list[CarriedSample]]:
+    """Return the samples to carry over for each piece that has any of former algorithms, by its id without a revision.
+
+    They include those that earlier cuts have displaced, because these come back when a cut is undone.
+
+    Args:
+        root: A dataset that was begun with former algorithms.
+        part_by_piece: The block of each piece that is processed again, by its present id.
+    """
+    checksums: dict[str, str | None] = {}
+    samples_by_piece = defaultdict[str, list[CarriedSample]](list)
+
+    for part, rows in iter_piece_revisions(root, part_by_piece):
+        stretches_by_piece = {}
+        for row in (row for row in rows if not row["of_clip"]):
+            piece_id = replace(_read_clip(row), revision=None).clip_id
+            if row["clip_id"] in part_by_piece:
+                checksums[piece_id] = row.get("file_checksum")
+            if piece_id in checksums and row.get("file_checksum") in (None, checksums[piece_id]):
+                stretches_by_piece[piece_id] = [Stretch(**stretch) for stretch in row.get("stretches") or ()]
+        for piece_id, sample in _read_samples(root, part, rows, stretches_by_piece, config):
+            if not any(_is_same_sample(sample, later) for later in samples_by_piece[piece_id]):
+                samples_by_piece[piece_id].append(sample)
+
+    return {
+        piece_id: samples
+        for piece_id, samples in samples_by_piece.items()
+        if any(origin.made_by is None for sample in samples if (origin := sample.decision.copied_from))
+    }
+
+
+def _read_clip(row: _Row) -> Clip:
+    """Convert a ledger row to its clip. An older ledger lacks some of the columns."""
+    return Clip(**{field.name: row[field.name] for field in fields(Clip) if field.name in row})
+
+
+def _read_samples(
+    root: Path,
+    part: int,
+    rows: Sequence[_Row],
+    stretches_by_piece: Mapping[str, Sequence[Stretch]],
+    config: CurationConfig,
+) -> Iterator[tuple[str, CarriedSample]]:
+    """Yield the samples of some pieces of one block, each with its piece."""
+    if not stretches_by_piece:
+        return
+    kept_rows = {row["clip_id"]: row for row in rows if row["outcome"] == "kept"}
+    entries = defaultdict(list)
+    for entry in read_index(index_path(root, part)).entries:
+        entries[entry.key].append(entry)
+    signatures = read_signatures_by_track(root, part)
+    statistic_names = [*STATISTICS, *(statistic.name for statistic in own_statistics(config))]
+
+    for piece_id, stretches in stretches_by_piece.items():
+        for stretch in stretches:
+            if (row := kept_rows.get(stretch.sample)) is None:
+                continue
+            decision = Decision(
+                _read_clip(row),
+                Kept(),
+                {name: row[name] for name in statistic_names if row.get(name) is not None},
+                row.get("decoder"),
+                signature=signatures.get(row["track"]),
+                text_boxes=row.get("text_boxes"),
+                texts={name: row[name] for name in (CUT_COLUMN, *own_texts(config)) if row.get(name) is not None},
+                track=row["track"],
+                file_checksum=row.get("file_checksum"),
+                copied_from=CopyOrigin(row["clip_id"], row.get(MADE_BY_COLUMN)),
+            )
+            tar = str(tar_path(root.absolute(), part))
+            yield piece_id, CarriedSample(decision, stretch, tar, entries[row["clip_id"]])
+
+
+def _is_same_sample(sample: CarriedSample, other: CarriedSample) -> bool:
+    """Return whether two samples overlap, and come from the same cut or both from none."""
+    overlap_s = min(sample.stretch.t1_s, other.stretch.t1_s) - max(sample.stretch.t0_s, other.stretch.t0_s)
+    return (
+        _get_cut_id(sample) == _get_cut_id(other)
+        and overlap_s > OVERLAP_TOLERANCE_S
+        and is_same_face(sample.stretch.face, other.stretch.face)
+    )
+
+
+Sample = ChosenWindow | CarriedSample
+"""A sample of a piece, which is either cut anew or copied."""
+
+
+def carry_samples(
+    piece: Clip, selection: WindowSelection, carried: Sequence[CarriedSample], cuts: Sequence[ReviewDecision]
+) -> tuple[WindowSelection, list[Sample]]:
+    """Replace the automatically chosen windows of a piece by its stored samples, apart from those that a cut displaces.
+
+    Args:
+        selection: What today's algorithms have chosen, with the cuts.
+        cuts: The piece's active cuts, oldest first.
+
+    Returns:
+        The new selection, and all samples in chronological order, with their new ids. If there is none, because the
+        only stored samples belong to undone cuts, the selection is unchanged and its windows are the samples.
+    """
+    samples = _apply_cuts(carried, selection.chosen, cuts)
+    if not samples:
+        return selection, [*selection.chosen]
+
+    new_stretches = selection.stretches or []
+    new_ids: dict[str | None, str] = {}
+    track_ids: dict[object, str] = {}
+    named_samples: list[Sample] = []
+    for number, sample in enumerate(sorted(samples, key=lambda sample: _get_span_s(sample)[0])):
+        if isinstance(sample, CarriedSample):
+            stretch = sample.stretch
+            clip = _name_further_sample(piece, sample.decision.clip, stretch) if number else piece
+            lane = _find_lane(stretch, new_stretches)
+            lane_number = lane and lane.lane
+            track = track_ids.setdefault((lane.lane, lane.face) if lane else sample.decision.track, clip.clip_id)
+            decision = replace(sample.decision, clip=clip, track=track, lane=lane_number)
+            stretch = replace(stretch, lane=lane_number, sample=clip.clip_id)
+            named_samples.append(replace(sample, decision=decision, stretch=stretch))
+        else:
+            stretch = Stretch(sample.lane.number, *_get_span_s(sample), "kept", face=sample.lane.face)
+            clip = _name_further_sample(piece, sample.clip, stretch) if number else piece
+            clip = replace(clip, person_id=sample.clip.person_id, may_show=sample.clip.may_show)
+            new_ids[sample.clip.clip_id] = clip.clip_id
+            track = track_ids.setdefault((stretch.lane, stretch.face), clip.clip_id)
+            named_samples.append(replace(sample, clip=clip, track=track))
+
+    copies = [sample for sample in named_samples if isinstance(sample, CarriedSample)]
+    carried_cuts = dict.fromkeys(filter(None, map(_get_cut_id, copies)))
+    new_selection = replace(
+        selection,
+        rejected=None,
+        chosen=[sample for sample in named_samples if isinstance(sample, ChosenWindow)],
+        stretches=_merge_stretches(new_stretches, new_ids, [copy.stretch for copy in copies]),
+        tried_cuts={**selection.tried_cuts, **carried_cuts},
+    )
+    return new_selection, named_samples
+
+
+def _apply_cuts(
+    carried: Sequence[CarriedSample], chosen: Sequence[ChosenWindow], cuts: Sequence[ReviewDecision]
+) -> list[Sample]:
+    """Return the samples of the cuts, and the stored automatic samples, without those that a later cut displaces."""
+    samples: list[Sample] = [sample for sample in carried if _get_cut_id(sample) is None]
+    candidates: list[Sample] = [*chosen, *carried]
+    sample_by_cut = {_get_cut_id(sample): sample for sample in candidates}
+    for cut in cuts:
+        if (cut_sample := sample_by_cut.pop(cut.id, None)) is None:
+            continue
+        if isinstance(cut_sample, ChosenWindow):
+            cut_span_s = compute_cut_span_s(cut_sample.lane, cut_sample.window, cut)
+        else:
+            cut_span_s = _get_span_s(cut_sample)
+        samples = [
+            sample
+            for sample in samples
+            if not is_same_face(_get_face(sample), _get_face(cut_sample))
+            or not is_displaced(_get_span_s(sample), cut_span_s, cut)
+        ]
+        samples.append(cut_sample)
+    return samples
+
+
+def _get_cut_id(sample: Sample) -> str | None:
+    """Return the id of the cut that has made a sample, if any."""
+    return (sample.window if isinstance(sample, ChosenWindow) else sample.decision).texts.get(CUT_COLUMN)
+
+
+def _get_face(sample: Sample) -> Sequence[float] | None:
+    """Return the box of a sample's face, in fractions of the frame."""
+    return (sample.lane if isinstance(sample, ChosenWindow) else sample.stretch).face
+
+
+def _get_span_s(sample: Sample) -> tuple[float, float]:
+    """Return the times at which a sample starts and ends in its source."""
+    if isinstance(sample, ChosenWindow):
+        return sample.lane.frame_time_s(sample.window.start), sample.lane.frame_time_s(sample.window.stop)
+    return sample.stretch.t0_s, sample.stretch.t1_s
+
+
+def _name_further_sample(piece: Clip, clip: Clip, stretch: Stretch) -> Clip:
+    """Return the clip of a sample that is not the first of its piece, and so needs a span and a box of its own.
+
+    Args:
+        clip: The clip that the sample has had so far. That of a first sample is the whole piece.
+    """
+    if replace(clip, revision=piece.revision).clip_id != piece.clip_id:
+        return replace(piece, t0_s=clip.t0_s, t1_s=clip.t1_s, box=clip.box)
+    return replace(piece, t0_s=round(stretch.t0_s, 6), t1_s=round(stretch.t1_s, 6), box=piece.box or stretch.face)
+
+
+def _find_lane(stretch: Stretch, new_stretches: Sequence[Stretch]) -> Stretch | None:
+    """Return the new stretch that shows the face of a stored one at its midpoint, if there is one."""
+    middle_s = (stretch.t0_s + stretch.t1_s) / 2
+    matches = (
+        other
+        for other in new_stretches
+        if other.lane is not None and other.t0_s <= middle_s < other.t1_s and is_same_face(other.face, stretch.face)
+    )
+    return min(matches, key=lambda other: math.dist(other.face or [0] * 4, stretch.face or [0] * 4), default=None)
+
+
+def _merge_stretches(
+    new_stretches: Sequence[Stretch], new_ids: Mapping[str | None, str], copied: Collection[Stretch]
+) -> list[Stretch]:
+    """Return a piece's new stretches with those of the copied samples put in.
+
+    Args:
+        new_ids: The final id of each window that becomes a sample, by its id in ``new_stretches``.
+    """
+    stretches = [
+        replace(stretch, outcome="unused", rule=LEFTOVER_REASON, sample=None)
+        if stretch.outcome == "kept" and stretch.sample not in new_ids
+        else replace(stretch, sample=new_ids.get(stretch.sample))
+        for stretch in new_stretches
+    ]
+    for copy in copied:
+        stretches = [remainder for stretch in stretches for remainder in _subtract(stretch, copy)]
+    return sorted([*stretches, *copied], key=lambda stretch: stretch.t0_s)
+
+
+def _subtract(stretch: Stretch, copy: Stretch) -> list[Stretch]:
+    """Return what remains of a stretch beside that of a copied sample."""
+    if stretch.t1_s <= copy.t0_s or copy.t1_s <= stretch.t0_s or not is_same_face(stretch.face, copy.face):
+        return [stretch]
+    remainders = replace(stretch, t1_s=copy.t0_s), replace(stretch, t0_s=copy.t1_s)
+    return [remainder for remainder in remainders if remainder.t1_s - remainder.t0_s > _MIN_STRETCH_S]
