@@ -158,11 +158,6 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         yield _ALL_DROPPED_NOTE
     if has_data:
         arguments = plan.target.printed(plan.out, clip_lengths, sorted(size_counts))
-        if "pose" in plan.target.parts and not plan.target.skeleton:
-            yield (
-                "note: this export was started by an earlier version, so it has no skeletons; export to another "
-                "folder to get them"
-            )
         if plan.target.packed:
             yield from _describe_shards(plan.out)
         elif is_remote(plan.out):

@@ -59,7 +59,7 @@ from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.exports.targets.control import add_control_videos, parse_control
 from faceloom.exports.targets.frames import Frames, Lengths, describe_lengths, is_auto
 from faceloom.exports.targets.shapes import resolve_export_crops, resolve_lengths, window_seconds
-from faceloom.exports.targets.target import SAMPLE_S, Target
+from faceloom.exports.targets.target import SAMPLE_S, SKELETON_PARTS, Target
 from faceloom.exports.updates.edits import is_moved
 from faceloom.exports.updates.planner import Scope, plan_changes
 from faceloom.exports.updates.recaptioning import resolve_export_captions
@@ -387,7 +387,7 @@ def prepare(
             dataset="", trainer=trainer, frames=lengths[-1], caption=caption, fps=fps
         ).with_dataset_state(base)
         record = record.model_copy(update={"shorter": lengths[:-1], "where": where, "control": control})
-        record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & {"pose", "points"})})
+        record = record.model_copy(update={"crops": crops, "skeleton": bool(target.parts & SKELETON_PARTS)})
         record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.hears})
 
         # Taking reference images from any part needs the dataset's table of people, which says who is in each sample.

@@ -20,7 +20,7 @@ from faceloom.exports.references.voices import add_voice_references
 from faceloom.exports.registry import target_of
 from faceloom.exports.targets.control import add_control_videos
 from faceloom.exports.targets.frames import Lengths
-from faceloom.exports.targets.target import Target
+from faceloom.exports.targets.target import SKELETON_PARTS, Target
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.record import SealedRecord
 from faceloom.shards.query.selection import SampleQuota
@@ -58,7 +58,7 @@ class ExportRecord(SealedRecord):
     crops: ExportConfig | None = Field(None, exclude_if=lambda crops: crops is None)
     """The sizes and framing of the clips, or None if they have the crops of their samples."""
     skeleton: bool = Field(False, exclude_if=lambda skeleton: not skeleton)
-    """Whether clips have skeletons. Released versions wrote none."""
+    """Whether the export has had skeletons from its beginning. If not, an update adds those that the model reads."""
     selection: SampleQuota | None = Field(None, exclude_if=lambda selection: selection is None)
     """The caps, ``--take`` and ``--seed``, which limit the exported clips."""
     other_voices: bool = Field(False, exclude_if=lambda other_voices: not other_voices)
@@ -156,7 +156,7 @@ class ExportRecord(SealedRecord):
         is_silent = target.together and self.crops is None
         return replace(
             target,
-            skeleton=self.skeleton,
+            missing_parts=frozenset() if self.skeleton else target.parts & SKELETON_PARTS,
             track=None if is_silent else target.track,
             digits=self.subfolder_digits,
             thickness=self.line_thickness,

@@ -25,7 +25,7 @@ from faceloom.errors import UserError
 from faceloom.exports.clip_files import mark_files_dirty, remove_unfinished, sync_files_with_rows
 from faceloom.exports.clips.checksums import ExportChecksums
 from faceloom.exports.clips.committing import ExportPartCommitter, PartCommitResult
-from faceloom.exports.clips.cutting import Cut, CutWorker, models_of, write_black
+from faceloom.exports.clips.cutting import Cut, CutWorker, models_of
 from faceloom.exports.clips.placing import PrecutPlacer
 from faceloom.exports.clips.precuts import can_precut
 from faceloom.exports.clips.takes import KeptClip
@@ -166,10 +166,6 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         # Hand the captions that the user had edited on to the clips that a reviewer's cut has put in their place.
         restore_recut_texts(plan.dataset, plan.out, plan.target)
 
-        # If the export was begun without skeletons and the model requires pose videos, one black video stands in for
-        # all of them.
-        if plan.target.black:
-            write_black(plan.out, plan.target.fps, plan.target.written(plan.record.frames))
         if plan.record.gets_stills:
             sync_stills(plan.dataset, plan.out, plan.target)
         clips = list_clips(plan.out, range(plan.parts))

@@ -14,7 +14,7 @@ from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, label_text
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
-from faceloom.exports.clips.cutting import ClipCutter, write_black
+from faceloom.exports.clips.cutting import ClipCutter
 from faceloom.exports.clips.faces import face_boxes
 from faceloom.exports.display import outcome_lines
 from faceloom.exports.outcomes import list_clips, read_outcomes, write_fragment
@@ -85,8 +85,6 @@ def export(dataset, out, trainer="diffsynth", frames=None, fps=None, pairs=None,
         write_fragment(out, part, cuts, plan.shapes is not None, bool(plan.record.shorter), plan.record.references)
     rows = [row for table in read_outcomes(out, plan.parts) for row in table.to_pylist()]
     write_all_lists(out, plan.target, plan.record.lengths, list_clips(out, range(plan.parts)))
-    if plan.target.black:
-        write_black(out, plan.target.fps, plan.target.written(plan.record.frames))
     return rows, "\n".join(outcome_lines(plan, read_outcomes(out, plan.parts)))
 
 
@@ -159,18 +157,6 @@ def test_speech_comes_with_its_sound(tmp_path, trainer, delay):
     if trainer == "videox-fun:s2v":
         assert frames == len(decoded(tmp_path / f"out/pose/{row['clip_id']}.mp4")[1])
         assert not (tmp_path / "out/black.mp4").exists()
-
-
-def test_an_export_that_a_released_version_began_goes_on_with_its_black_video_and_says_so(tmp_path):
-    dataset, out = dataset_of(tmp_path), tmp_path / "out"
-    begun = prepare(dataset, out, "diffsynth:animate1", 5, CAPTION).record
-    begun.model_copy(update={"skeleton": False}).write(out / "export.json")
-    assert "skeleton" not in (out / "export.json").read_text()
-    _, told = export(dataset, out, "diffsynth:animate1", 5)
-    (listed,) = json.loads((out / "metadata.json").read_text())
-    assert len(decoded(out / listed["animate_pose_video"])[1]) == 5
-    assert listed["animate_pose_video"] == "black.mp4"
-    assert "has no skeletons; export to another folder" in told
 
 
 def test_the_reference_is_from_another_sample_of_the_same_person_if_there_is_one(tmp_path):

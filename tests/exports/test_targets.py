@@ -3,7 +3,6 @@
 import json
 import shlex
 import tomllib
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -151,13 +150,11 @@ def test_a_configuration_follows_the_clips_until_it_is_edited(tmp_path):
     assert path.read_text() == edited
 
 
-@pytest.mark.parametrize(("trainer", "before"), [("diffsynth:animate1", "black.mp4"), ("videox-fun:animate", None)])
-def test_each_clip_has_its_pose_video_unless_a_release_began_the_export(trainer, before):
+@pytest.mark.parametrize("trainer", ["diffsynth:animate1", "videox-fun:animate"])
+def test_each_clip_has_its_pose_video(trainer):
     target = TARGETS[trainer]
     (column,) = (column for column, part in target.columns.items() if part == "pose")
-    assert (target.row("a", "")[column], "pose" in target.folders, target.black) == ("pose/a.mp4", True, False)
-    begun = replace(target, skeleton=False)
-    assert (begun.row("a", "")[column], "pose" in begun.folders, begun.black) == (before, False, bool(before))
+    assert (target.row("a", "")[column], "pose" in target.folders) == ("pose/a.mp4", True)
 
 
 @pytest.mark.parametrize(

@@ -63,7 +63,7 @@ _COMMON_SHAPE_AREA_PX = 512 * 512
 """The area of the single shape to which a trainer with ``one_shape`` scales all videos."""
 _WRONG_SPEED_EFFECT = "learns the wrong speed of motion"
 _skim = lru_cache(maxsize=256)(skim)
-"""A cached :func:`skim`, because many rows may share a video, such as a black placeholder."""
+"""A cached :func:`skim`, because many rows may share a video."""
 
 
 def check(

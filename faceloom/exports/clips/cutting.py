@@ -56,7 +56,12 @@ from faceloom.exports.clips.copying import ClipFileChecksums, copy_or_write
 from faceloom.exports.clips.drivers import same_moments, window_around
 from faceloom.exports.clips.faces import compute_mesh_boxes, cut_face, face_boxes
 from faceloom.exports.clips.landmarks import FACE_MODELS, MEASURED, ClipFaceTracker, write_landmark_file
-from faceloom.exports.clips.mending import extract_own_reference_frame, read_set_aside_files
+from faceloom.exports.clips.mending import (
+    extract_own_reference_frame,
+    lacks_skeleton,
+    read_set_aside_files,
+    track_skeleton,
+)
 from faceloom.exports.clips.poses import POSE_MODELS, PoseModels, encode_points_npy, map_points_to_crop
 from faceloom.exports.clips.precuts import StoredPrecut, can_precut_videos, precut_path, remove_precuts
 from faceloom.exports.clips.takes import ClipCutSpec, KeptClip
@@ -65,7 +70,7 @@ from faceloom.exports.reference_origins import Kind, ReferenceOrigin, replace_or
 from faceloom.exports.references.taking import ReferenceExtractor
 from faceloom.exports.reframing import ExportCrops, Reframer, get_stored_crop
 from faceloom.exports.targets.frames import Lengths, parse_frames
-from faceloom.exports.targets.target import BLACK, Part, Target
+from faceloom.exports.targets.target import SKELETON_PARTS, Part, Target
 from faceloom.exports.timeline import (
     UnfitError,
     align_meta_times,
@@ -82,8 +87,8 @@ from faceloom.runtime.failures import Failure, message_of
 from faceloom.shards.dataset import tar_path
 from faceloom.shards.index import DamageError, read_field
 from faceloom.shards.schema import EYES_OPEN_KEY, HEIGHT, WIDTH, decode_field
-from faceloom.storage.location import AnyPath, location
-from faceloom.storage.transfers import Attempts, StorageConfig, current, upload
+from faceloom.storage.location import location
+from faceloom.storage.transfers import Attempts, StorageConfig, upload
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import make_folder, replacement, write_atomic
 from faceloom.video.audio.hearing import VoiceSource, read_voice_audio
@@ -224,11 +229,16 @@ class ClipCutter:
     def _write_files(self, kept_clip: KeptClip, file_names: list[str], clock: StepClock) -> Cut:
         """Write a clip's audio, videos, references and caption to the local output folder, and return the result.
 
-        If the source cannot be read, a clip that is set aside is restored from its own files where possible.
+        A clip that is set aside is restored from its own files where possible, if the source cannot be read or the clip
+        has never had its skeleton.
         """
         target = self.target
         with clock.step("read"):
             sample_meta = self.load_field(kept_clip, "meta.json")
+        if kept_clip.aside and lacks_skeleton(self._export, target, kept_clip.clip_id):
+            with clock.step("cut"):
+                if mended_cut := self._mend_from_set_aside(kept_clip, sample_meta):
+                    return mended_cut
         try:
             spec = self._prepare_cut(kept_clip, sample_meta, clock)
         except (VideoError, FetchError):
@@ -263,8 +273,8 @@ class ClipCutter:
         return Cut(kept_clip, None, None, spec.crop.size, checksums, spec.frames, origins, spec.kept.caption)
 
     def _mend_from_set_aside(self, kept_clip: KeptClip, sample_meta: dict[str, Any]) -> Cut | None:
-        """Restore a set-aside clip whose source is unavailable: reuse its own files, and give it new references and a
-        new prompt.
+        """Restore a set-aside clip without its source: reuse its own files, and give it new references, a new prompt,
+        and its skeleton if it has never had one.
 
         Returns None if the clip is not set aside, or if its files are not enough to do that.
         """
@@ -272,6 +282,9 @@ class ClipCutter:
         row = kept_clip.aside
         candidates = kept_clip.candidates
         if row is None or (set_aside_files := read_set_aside_files(self._export, target, kept_clip.clip_id)) is None:
+            return None
+        needs_skeleton = lacks_skeleton(self._export, target, kept_clip.clip_id)
+        if needs_skeleton and self._shapes is not None:  # The crop of such a clip is not recorded.
             return None
 
         # `row` is the clip's row in the export's outcomes. It has a size only if the export has sizes of its own, and a
@@ -288,6 +301,11 @@ class ClipCutter:
             make_folder((self.out / name).parent)
         for name, data in set_aside_files.items():
             write_atomic(self.out / name, data)
+        if needs_skeleton and self._poses is not None:
+            landmarks = self.load_field(kept_clip, "landmarks.u16.npy")
+            video = self.output_path("video", kept_clip)
+            points = track_skeleton(video, self._poses, target, landmarks, sample_meta, meta)
+            self._write_skeleton(kept_clip, points, size)
 
         # Write new references. If no other sample provides an image, take a frame of the clip's exported video.
         origins: dict[Kind, ReferenceOrigin] = {}
@@ -604,20 +622,19 @@ class ClipCutter:
                     self.output_path(part, kept_clip), part, landmark_record, target.fps, target.thickness
                 )
         if pose_tracker is not None:
-            self._write_skeleton(spec, pose_tracker.compute_points()[spec.list_delayed_frames(target.delay)])
+            points = pose_tracker.compute_points()[spec.list_delayed_frames(target.delay)]
+            crop = spec.crop
+            points = map_points_to_crop(points, (crop.x, crop.y, crop.w, crop.h), crop.size)
+            self._write_skeleton(kept_clip, points, crop.size)
 
-    def _write_skeleton(self, spec: ClipCutSpec, points: NDArray[np.float32]) -> None:
-        """Map the body points of each frame from the source to the crop, and write the points file and pose video that
-        the model reads.
-        """
-        crop = spec.crop
-        points = map_points_to_crop(points, (crop.x, crop.y, crop.w, crop.h), crop.size)
+    def _write_skeleton(self, kept_clip: KeptClip, points: NDArray[np.float32], size: tuple[int, int]) -> None:
+        """Write the points file and pose video that the model reads, given the body points in the clip's pixels."""
         if "points" in self.target.parts:
-            write_atomic(self.output_path("points", spec.kept), encode_points_npy(points))
+            write_atomic(self.output_path("points", kept_clip), encode_points_npy(points))
         if "pose" in self.target.parts:
-            with self._open_video_writer("pose", spec.kept) as writer:
+            with self._open_video_writer("pose", kept_clip) as writer:
                 for frame_points in points:
-                    writer.add(draw_skeleton(frame_points, crop.size))
+                    writer.add(draw_skeleton(frame_points, size))
 
     def _write_driver(self, spec: ClipCutSpec, clock: StepClock) -> None:
         """Cut the clip's time span from the other video of its pair.
@@ -829,7 +846,7 @@ def _find_reference_frame(meta: dict[str, Any], probed: Probe) -> int:
 
 def has_skeleton(target: Target) -> bool:
     """Return whether the export includes body skeletons, as a video or as points."""
-    return target.skeleton and bool(target.parts & {"pose", "points"})
+    return bool(target.parts & SKELETON_PARTS)
 
 
 def later_by(target: Target) -> int:
@@ -882,17 +899,6 @@ def _write_wav(path: Path, sound: NDArray[np.float32], sample_rate: int) -> None
         writer.setsampwidth(2)
         writer.setframerate(sample_rate)
         writer.writeframes(pcm.tobytes())
-
-
-def write_black(out: AnyPath, fps: int, frames: int) -> None:
-    """Write the black 720×480 video that stands in for the body poses in an export that a released version began."""
-    out = location(out)
-    local_path = current().scratch.file(".mp4") if is_remote(out) else out / BLACK
-    with _open_mp4_writer(local_path, fps, _DEFAULT_VIDEO_CONFIG) as writer:
-        for _ in range(frames):
-            writer.add(np.zeros((HEIGHT, WIDTH, 3), np.uint8))
-    if is_remote(out):
-        upload(local_path, out / BLACK)
 
 
 def long_enough(meta: dict[str, Any], fps: int, frames: int) -> dict[str, Any]:

@@ -49,8 +49,7 @@ Part = Literal[
 
 - ``video``, ``caption``: the clip itself and its prompt
 - ``face``: a 512×512 video of the face alone
-- ``pose``: a video of the body's skeleton. If :attr:`Target.skeleton` is False, its column is null where that is
-  allowed, and otherwise names :data:`BLACK`
+- ``pose``: a video of the body's skeleton.
 - ``points``: the skeleton's keypoints, as a NumPy file
 - ``reference``: an image of the person, from another sample if there is one
 - ``sound``: the audio, in mono at 16 kHz
@@ -66,11 +65,11 @@ TEXTS: frozenset[Part] = frozenset({"caption", "driver_caption"})
 """The parts whose column holds a text instead of a file's path."""
 _CONTROL_PARTS: tuple[Part, ...] = ("control", "face_mask", "lip_mask")
 """The videos that ``--control`` can request."""
+SKELETON_PARTS: frozenset[Part] = frozenset({"pose", "points"})
+"""The parts that are made from the body's skeleton."""
 VIDEO_CAPTION_COLUMNS: Mapping[str, Part] = {"video": "video", "caption": "caption"}
 """The columns of a model that needs only a video and a caption."""
 
-BLACK = "black.mp4"
-"""The name of the black video that replaces every clip's pose video in an export without skeletons."""
 ASIDE = "dropped"
 """The subfolder of an export for clips that were *set aside*: left out after they were cut, but kept so that they can
 be restored. Trainers do not see it, because they read lists or the video folder.
@@ -154,8 +153,8 @@ class Target:
     """The sample rate and the number of channels of the video's audio track, or None if the video has no audio."""
     speech: str | None = None
     """The name of the style in which the model's prompts quote speech, or None if they do not quote it."""
-    skeleton: bool = True
-    """Whether pose videos and keypoints are computed. An export that an earlier release began continues without them."""
+    missing_parts: frozenset[Part] = frozenset()
+    """The :data:`SKELETON_PARTS` that stored clips may lack, because the export was begun before they existed."""
     multiple: int = 16
     """The number of pixels of which the width and height must be multiples."""
     step: int = 4
@@ -244,7 +243,7 @@ class Target:
     def list_clip_files(self, clip_id: str) -> list[str]:
         """Return the paths, relative to the export, of all files that a clip may have."""
         # A caption has a file only if the trainer's format has one beside the video (`loader.beside` is its extension).
-        has_no_file = {"driver_caption": True, "caption": not self.loader.beside, "pose": not self.skeleton}
+        has_no_file = {"driver_caption": True, "caption": not self.loader.beside}
         return [self.file(part, clip_id) for part in sorted(self.parts) if not has_no_file.get(part)]
 
     def list_own_files(self, clip_id: str) -> set[str]:
@@ -391,15 +390,7 @@ class Target:
     @property
     def parts(self) -> frozenset[Part]:
         """The kinds of data that the model reads for each clip."""
-        return frozenset(part for part in self.columns.values() if self.skeleton or part != "points")
-
-    @property
-    def black(self) -> bool:
-        """Whether the export has no skeletons although the model requires a pose video, so that all clips use
-        :data:`BLACK`.
-        """
-        needs_pose = any(part == "pose" and column not in self.nullable for column, part in self.columns.items())
-        return needs_pose and not self.skeleton
+        return frozenset(self.columns.values())
 
     @property
     def paired(self) -> bool:
@@ -409,7 +400,7 @@ class Target:
     @property
     def folders(self) -> frozenset[str]:
         """The folders, relative to the export, into which the workers write the clips' files."""
-        written_parts = self.parts - ({"driver_caption"} if self.skeleton else {"pose", "driver_caption"})
+        written_parts = self.parts - {"driver_caption"}
         return frozenset(str(Path(self.file(part, "")).parent) for part in written_parts)
 
     def file(self, part: Part, clip_id: str) -> str:
@@ -429,13 +420,9 @@ class Target:
 
     def row(self, clip_id: str, caption: str) -> dict[str, Any]:
         """Return a clip's row in the trainer's list."""
-
-        def cell(column: str, part: Part) -> str | None:
-            if part == "pose" and not self.skeleton:
-                return None if column in self.nullable else BLACK
-            return {"caption": caption, "driver_caption": CAPTION}.get(part) or self.file(part, clip_id)
-
-        return {column: cell(column, part) for column, part in self.columns.items()} | dict(self.loader.constants)
+        texts = {"caption": caption, "driver_caption": CAPTION}
+        cells = {column: texts.get(part) or self.file(part, clip_id) for column, part in self.columns.items()}
+        return cells | dict(self.loader.constants)
 
     def written(self, frames: int) -> int:
         """Return how many frames an exported video needs so that the trainer uses ``frames`` of them.

@@ -226,7 +226,28 @@ class _UpdatePlanner:
         changes.recaptioned.update(
             part for part, part_actions in changes.actions.items() if ClipUpdateAction.RESTORE in part_actions.values()
         )
+        self._plan_skeletons(changes, has_clips)
         return changes
+
+    def _plan_skeletons(self, changes: ExportUpdatePlan, has_clips: Callable[[], bool]) -> None:
+        """Mend the exported clips that lack their skeleton, because the export was begun before there were any.
+
+        A scope that cuts no clips does so only if it writes lists, which would otherwise name missing pose videos.
+        """
+        missing_parts = self._target.missing_parts
+        writes_lists = changes.actions or changes.recaptioned or changes.stale or not self._record.complete
+        if self._target.packed or not missing_parts:
+            return
+        if self._scope in ("takedowns", "review") and not (writes_lists and "pose" in missing_parts):
+            return
+        for part in self._parts:
+            for row in self._read_fragment(part).to_pylist():
+                clip_id = row["clip_id"]
+                is_staying = row["outcome"] == "exported" and clip_id not in changes.actions.get(part, ())
+                if is_staying and any(
+                    self._target.file(kind, clip_id) not in self._exported_files for kind in missing_parts
+                ):
+                    _record_action(changes, part, row, ClipExportState.EXPORTED, ClipUpdateAction.MEND, has_clips)
 
     def _find_exclusions(self) -> ExportExclusions:
         """Return the samples that the dataset leaves out, apart from the near-duplicates that the export needs.
@@ -493,15 +514,17 @@ class _UpdatePlanner:
             return []
 
         # The caption of a paired video is only a cell of the trainer's list, and so is the clip's own unless the
-        # trainer reads a file `beside` the video. An export without skeletons has no pose videos.
+        # trainer reads a file `beside` the video.
         is_absent_by_design = {
             "driver_caption": True,
             "caption": not target.loader.beside,
-            "pose": not target.skeleton,
             "voice": row.get("voice_sample") is None,
         }
-        parts = (part for column, part in target.columns.items() if column not in target.nullable)
-        name_by_part = {part: target.file(part, row["clip_id"]) for part in parts if not is_absent_by_design.get(part)}
+        parts = {part for column, part in target.columns.items() if column not in target.nullable}
+        parts |= target.missing_parts
+        name_by_part = {
+            part: target.file(part, row["clip_id"]) for part in sorted(parts) if not is_absent_by_design.get(part)
+        }
         expected_files = self._exported_files if row["outcome"] == "exported" else self._set_aside_files
         return [
             part
