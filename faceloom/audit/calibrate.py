@@ -31,10 +31,10 @@ from faceloom.audit.marks.marked import ReviewMark, merge_spot_check_marks, read
 from faceloom.audit.thresholds.limits import Limit, Values, limits_under
 from faceloom.audit.thresholds.proposals import LEAST_CORRECTED, against_noise
 from faceloom.audit.thresholds.reviews import Review, RuleScore, score
-from faceloom.audit.what_if import rows_of_manifest
+from faceloom.audit.what_if import HEAD_ANGLES, rows_of_manifest
 from faceloom.config import set_leaf
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.rules.statistics import STATISTICS, Statistic, statistics_under
+from faceloom.curation.rules.statistics import Statistic, statistics_under
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
@@ -49,10 +49,6 @@ PERCENTILES = (1, 5, 10, 25, 50, 75, 90, 95, 99)
 """The percentiles that are reported for each statistic."""
 _MIN_RELIABLE_CLIPS = 100
 """With fewer clips than this, a note warns that the outer percentiles are single values."""
-_HEAD_ANGLES = frozenset(
-    {"pose_p95", "motion_score", *(name for name, statistic in STATISTICS.items() if statistic.unit.startswith("deg"))}
-)
-"""The statistics that are computed from head angles."""
 _FAILURE_CAUSE = "a failure"
 _STALE_CAUSE = "changed settings"
 _NO_VARIATION_MESSAGE = "these statistics have no active thresholds, or do not vary between videos"
@@ -168,7 +164,7 @@ def calibrate(
     }
     measured_columns = {name: column[is_counted] for name, column in all_row_columns.items()}
     is_older = _mask_older_rows(rows)
-    angle_names = _HEAD_ANGLES & all_row_columns.keys() if is_older.any() else frozenset()
+    angle_names = HEAD_ANGLES & all_row_columns.keys() if is_older.any() else frozenset()
     all_row_columns |= {name: np.where(is_older, np.nan, all_row_columns[name]) for name in angle_names}
     columns = {name: column[is_counted] for name, column in all_row_columns.items()}
     limits = list(limits_under(config))

@@ -44,14 +44,16 @@ from faceloom.curation.rules.redecide import (
     statistic_columns,
     statistics_of_rules,
 )
+from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import Rule, rules_under
 from faceloom.curation.stored_settings import recorded_config
+from faceloom.errors import UserError
 from faceloom.shards.contents import clips
 from faceloom.shards.contents.batches import NameFactorizer
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.finding import find_dataset
-from faceloom.shards.format.ledger_columns import CUT_COLUMN
+from faceloom.shards.format.ledger_columns import CUT_COLUMN, MADE_BY_COLUMN
 from faceloom.storage.location import AnyPath
 
 Columns = Mapping[str, npt.NDArray[np.float64]]
@@ -60,6 +62,10 @@ Flags = npt.NDArray[np.bool_]
 Label = tuple[str, str]
 """An outcome and the name of the rule that rejected the clip, or "" if there is none."""
 
+HEAD_ANGLES = frozenset(
+    {"pose_p95", "motion_score", *(name for name, statistic in STATISTICS.items() if statistic.unit.startswith("deg"))}
+)
+"""The statistics that are computed from head angles, which former algorithms measured differently."""
 _NUM_RULE_CODES = 256
 """The number of values that a rule's index, an int8, can take."""
 _NUM_DECISION_CODES = len(OUTCOMES) * _NUM_RULE_CODES
@@ -218,6 +224,7 @@ def ledger_columns(config: CurationConfig | None = None) -> list[str]:
         "threshold",
         "leap_marks",
         CUT_COLUMN,
+        MADE_BY_COLUMN,
         *sorted(statistics),
     ]
 
@@ -277,19 +284,26 @@ class WhatIfEvaluator:
         # For each statistic: whether the ledger has its column, and whether any kept row lacks its value.
         self._is_recorded, self._is_missing_in_kept_row = np.zeros((2, len(self._names)), bool)
         self._has_looser_window_rule = False
+        self._has_older_angles = False
+        self._has_newer_angles = False
         self._clip_numbers = NameFactorizer()
         self._columns: defaultdict[str, list[npt.NDArray[Any]]] = defaultdict(list)
         """The per-row results by name, with one array per batch."""
         self._has_unmeasured_rule = self._detect_unmeasured_rule(lookahead_batches)
 
     def add(self, batch: pa.Table) -> WhatIfBatch:
-        """Evaluate the next batch of ledger rows, and return its old and new decisions."""
+        """Evaluate the next batch of ledger rows, and return its old and new decisions.
+
+        Raises:
+            UserError: If a threshold on head angles has changed, and the rows so far have two conventions of them.
+        """
         old_config = self._old_config
         config = self._config
         num_rows = len(batch)
         before = recorded(batch, old_config)
         statistics = statistic_columns(batch, old_config)
         is_manifest_clip = rows_of_manifest(batch)
+        self._refuse_mixed_angles(batch, statistics)
 
         # A kept row with stale or unmeasured statistics no longer counts as kept, even if it fails no rule.
         affected_masks, valid_statistics = self._mask_stale_statistics(batch, statistics)
@@ -376,6 +390,26 @@ class WhatIfEvaluator:
             recompute=_mark_rows_to_recompute(now, other_window, clip_numbers),
             config=self._config,
         )
+
+    def _refuse_mixed_angles(self, batch: pa.Table, statistics: Columns) -> None:
+        """Raise :class:`UserError` if a changed threshold would judge the head angles of older and newer rows alike."""
+        changed_settings = {change.setting for change in self._changes}
+        for rule in rules_under(self._config):
+            angle_names = statistics_in(rule.value) & HEAD_ANGLES & statistics.keys()
+            settings = changed_settings & (settings_in(rule.value) | settings_in(rule.threshold))
+            if not (angle_names and settings):
+                continue
+            is_measured = np.any([~np.isnan(statistics[name]) for name in angle_names], axis=0)
+            has_versions = MADE_BY_COLUMN in batch.column_names
+            is_newer = batch[MADE_BY_COLUMN].is_valid().to_numpy() if has_versions else np.zeros(len(batch), bool)
+            self._has_older_angles |= bool((is_measured & ~is_newer).any())
+            self._has_newer_angles |= bool((is_measured & is_newer).any())
+            if self._has_older_angles and self._has_newer_angles:
+                raise UserError(
+                    f"{min(settings)} cannot be tried on this dataset, because the versions that made it have measured "
+                    "head angles differently (see the column made_by); to measure them all again, build into a new "
+                    "folder with --reuse"
+                )
 
     def _mask_stale_statistics(self, batch: pa.Table, statistics: Columns) -> tuple[list[Flags], Columns]:
         """Return a mask of the affected rows for each changed setting, and the statistics with NaN where they are stale."""

@@ -86,7 +86,7 @@ class RunningComposition:
 
     def __init__(self, root: Path, record: DatasetRecord, scratch: ScratchDatabase) -> None:
         self._root = root
-        self._config = record.config
+        self._record = record
         self._scratch = scratch
         self.measures, self._notes = find_language_measures(root, record)
         self._categories: list[str] = []
@@ -104,7 +104,7 @@ class RunningComposition:
         languages = [values[measure.name] for measure in self.measures]
 
         # The empty ``KeptOut`` excludes nothing, because the caller has removed what was taken down.
-        samples = extract_ledger_samples([batch], KeptOut(frozenset()), self._config, languages)
+        samples = extract_ledger_samples([batch], KeptOut(frozenset()), self._record, languages)
         people = {"source": samples.source, "track": samples.track, "name": samples.name, "named": samples.named}
         self._scratch.append("samples", pa.table({**people, "seconds": samples.seconds}))
         for name, category in samples.categories.items():

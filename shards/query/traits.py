@@ -38,6 +38,7 @@ from faceloom.host.messages.commands import quote_path
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions import places
+from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN
 from faceloom.shards.schema import FPS, FRAMES, HEIGHT
 from faceloom.shards.side_tables import receipts
 from faceloom.shards.side_tables.measures import MeasureRecord, read_measures, read_part
@@ -76,6 +77,7 @@ Captions use the same names and edges, but also consider how much of the body is
 _TEXT_COLUMNS = (
     *("clip_id", "of_clip", "track", "dataset", "source_key", "duplicate_of", "person_id", "may_show"),
     _LANGUAGE_COLUMN,
+    MADE_BY_COLUMN,
 )
 _NUMBER_COLUMNS = (
     *("t0_s", "t1_s", "analysis_fps", "shot_run_s", "yaw_p95_deg", "pitch_median_deg", "expression_activity"),
@@ -217,7 +219,7 @@ def compute_traits(root: Path, record: DatasetRecord, fragments: Iterable[pa.Tab
         )
         for measure in measures
     )
-    samples = extract_ledger_samples(fragments, receipts.kept_out(root), record.config, languages)
+    samples = extract_ledger_samples(fragments, receipts.kept_out(root), record, languages)
     person, known, notes = _assign_people(root, samples)
     categories = {"person": CategoricalColumn.from_values(person), **samples.categories}
     if not samples.lacks_strength:
@@ -236,18 +238,19 @@ def compute_traits(root: Path, record: DatasetRecord, fragments: Iterable[pa.Tab
 def extract_ledger_samples(
     fragments: Iterable[pa.Table],
     taken_down: receipts.KeptOut,
-    config: Mapping[str, Any],
+    record: DatasetRecord,
     languages: Iterable[pa.Table],
 ) -> LedgerSamples:
     """Extract the kept samples from ledger fragments, with all their traits except the person.
 
     Args:
         taken_down: The footage to leave out.
-        config: The configuration that is recorded in the dataset.
         languages: The values of the measures from :func:`find_language_measures`. They override the ledger's languages,
             and later tables override earlier ones.
     """
+    config = record.config
     rows, stretches = _collect_kept_rows(fragments, taken_down)
+    is_older = rows[MADE_BY_COLUMN].is_null().to_numpy() & bool(record.runs)
     numbers = {name: np.asarray(rows[name].to_numpy(), np.float64) for name in _NUMBER_COLUMNS}
     source = _prefix_with_dataset(rows, pc.coalesce(rows["duplicate_of"], rows["source_key"]))
     stated_name, possible_name = (_prefix_with_dataset(rows, rows[name]) for name in ("person_id", "may_show"))
@@ -262,7 +265,7 @@ def extract_ledger_samples(
         seconds=_compute_durations(rows, numbers, stretches, config),
         categories={
             "source": CategoricalColumn.from_values(source),
-            "pose": _classify_pose(numbers["yaw_p95_deg"], numbers["pitch_median_deg"]),
+            "pose": _classify_pose(numbers["yaw_p95_deg"], numbers["pitch_median_deg"], is_older),
             "expression": _bin_values(numbers["expression_strength"], *_EXPRESSION_BINS),
             "activity": _bin_values(numbers["expression_activity"], *_ACTIVITY_BINS),
             "framing": _bin_values(_compute_face_fraction(numbers, config), *_FRAMING_BINS),
@@ -420,8 +423,13 @@ def _assign_people(root: Path, samples: LedgerSamples) -> tuple[pa.ChunkedArray,
     return pc.coalesce(name, placeholder_name), known, notes
 
 
-def _classify_pose(yaw: _Floats, pitch: _Floats) -> CategoricalColumn:
-    """Classify each sample's head pose from its yaw and pitch in degrees. A turn takes precedence over facing up or down."""
+def _classify_pose(yaw: _Floats, pitch: _Floats, is_older: npt.NDArray[np.bool_]) -> CategoricalColumn:
+    """Classify each sample's head pose from its yaw and pitch in degrees. A turn takes precedence over facing up or down.
+
+    Args:
+        is_older: Marks the samples of former algorithms in a dataset that has newer ones too. Their angles are not
+            comparable with the others, so they get classes of their own.
+    """
     cases = {
         UNKNOWN: np.isnan(yaw),
         "turned far": yaw >= _FAR_TURNED_DEG,
@@ -429,7 +437,11 @@ def _classify_pose(yaw: _Floats, pitch: _Floats) -> CategoricalColumn:
         "up or down": np.abs(pitch) >= _TILTED_DEG,
     }
     codes = np.select(list(cases.values()), list(range(len(cases))), len(cases))
-    return CategoricalColumn(codes.astype(np.int32), pa.array([*cases, "frontal"]))
+    names = [*cases, "frontal"]
+    if is_older.any():
+        codes += (len(names) - 1) * (is_older & ~cases[UNKNOWN])
+        names += [f"{name} (older)" for name in names[1:]]
+    return CategoricalColumn(codes.astype(np.int32), pa.array(names))
 
 
 def _bin_values(values: _Floats, names: tuple[str, ...], edges: tuple[float, ...]) -> CategoricalColumn:

@@ -16,7 +16,7 @@ from faceloom.curation.ledger import read_ledger
 from faceloom.features.columns.table import join_table
 from faceloom.managing.relations import relate
 from faceloom.managing.repack import repack
-from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.dataset import DatasetRecord, LaterRun
 from faceloom.shards.format.ledger_columns import STRETCHES_TYPE
 from faceloom.shards.query.choosing import choose_samples
 from faceloom.shards.query.running_composition import RunningComposition
@@ -68,6 +68,22 @@ def small(tmp_path):
     blocks = [anna[:3], [anna[3], decision("b0", MARKUP), decision("no", kept=False)], [decision("b1", MARKUP)]]
     write_whole_dataset(tmp_path / "small", [*blocks[:2], [*blocks[2], decision("c")]])
     return tmp_path / "small"
+
+
+def test_poses_of_former_algorithms_are_not_pooled_with_newer_ones(tmp_path):
+    ledger = pa.table(
+        {
+            "clip_id": [*"abcde"],
+            "outcome": ["kept"] * 5,
+            "yaw_p95_deg": [5.0, 20.0, None, 5.0, 40.0],
+            "made_by": [None, None, None, "0.8.0", "0.8.0"],
+        }
+    )
+    later_run = LaterRun(version="0.8.0", config={}, config_fingerprint="", fingerprints={})
+    grown = compute_traits(tmp_path, DatasetRecord.model_construct(config={}, runs=(later_run,)), [ledger])
+    assert values(grown, "pose") == ["frontal (older)", "turned (older)", "unknown", "frontal", "turned far"]
+    unchanged = compute_traits(tmp_path, DatasetRecord.model_construct(config={}), [ledger[:3]])
+    assert values(unchanged, "pose") == ["frontal", "turned", "unknown"]
 
 
 def test_take_prefers_the_clearest_face_of_each_source(tmp_path):
