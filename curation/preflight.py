@@ -25,39 +25,40 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any
 
 import numpy as np
-import pyarrow as pa
 import pyarrow.parquet as pq
 from numpy.typing import NDArray
 
-from faceloom import __version__, revisions
 from faceloom.config import differences
 from faceloom.curation.additions import Additions, additions
-from faceloom.curation.character.faces import FULL_RANGE_FILE, MTCNN_FILES
-from faceloom.curation.character.recognition import MODEL_KEY, NETWORKS, PEOPLE_KEY, Embedder
+from faceloom.curation.character.recognition import NETWORKS, PEOPLE_KEY
 from faceloom.curation.config import (
     ClipPoolConfig,
     CurationConfig,
     RunConfig,
-    built_in,
     declarations,
     list_pool_measures,
     own_measures,
     with_measures,
 )
 from faceloom.curation.execution.self_test import check_video
-from faceloom.curation.face_tokens.encoder import FaceConfig, describe_encoder
-from faceloom.curation.flow.estimator import FlowConfig
 from faceloom.curation.ledger import SCHEMA as LEDGER_SCHEMA
 from faceloom.curation.ledger import committed, manifest_rows, read_fragments
 from faceloom.curation.manifest.clips import Clip, Manifest, open_manifest, parse_ids
 from faceloom.curation.motion.statistics import MotionConfig
 from faceloom.curation.pipeline.fetch import list_files
+from faceloom.curation.planning.fingerprints import compute_fingerprints, list_setting_changes
+from faceloom.curation.planning.later_runs import (
+    continue_first_run,
+    describe_run,
+    recover_first_record,
+    update_to_present_algorithms,
+)
 from faceloom.curation.planning.lengths import LengthReadOptions, load_stored_lengths
 from faceloom.curation.planning.missing_models import describe_missing_curation_models
-from faceloom.curation.planning.model_files import list_overlay_weights, weights
+from faceloom.curation.planning.model_files import weights
 from faceloom.curation.planning.pieces import (
     SplitManifest,
     compute_piece_s,
@@ -82,20 +83,10 @@ from faceloom.curation.rules.table import RULES, rules_under
 from faceloom.curation.stored_settings import (
     DECLARATIONS,
     as_begun,
-    drop_unhashed,
-    has_former_algorithms,
-    migrate,
     read_weight_versions,
-    store_as_former_curate,
-    store_config,
-    store_run,
 )
 from faceloom.errors import UserError
-from faceloom.fingerprint import fingerprint
-from faceloom.host.messages.advice import Suggestion
-from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.landmarks.mediapipe.mediapipe_graph import import_mediapipe
-from faceloom.landmarks.smirk.backend import load_smirk
 from faceloom.runtime.pools.workers import fits, refuse_unreserved_gpu
 from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.catalogue.tables import Catalogue
@@ -109,15 +100,15 @@ from faceloom.shards.dataset import (
     ledger_path,
 )
 from faceloom.shards.decisions.places import list_committed_parts
+from faceloom.shards.format.block_runs import BlockRuns
 from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN
-from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
 from faceloom.shards.side_tables import captions, relations
 from faceloom.shards.side_tables.receipts import KeptOut, kept_out
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.urls import is_remote
-from faceloom.storage.whole_files import make_folder, parquet_source, parquet_sources, write_atomic
+from faceloom.storage.whole_files import make_folder, write_atomic
 from faceloom.video.playlists.names import is_composite
-from faceloom.weights.models import file_sha256, sha256_of, to_fetch, user_path
+from faceloom.weights.models import to_fetch, user_path
 
 SAMPLE_MIB = 4
 """The estimated size of a finished sample in MiB, including face tokens. It is used only for budgets, such as when to
@@ -332,14 +323,10 @@ def prepare_plan(
         _refuse_other_run(update_to_present_algorithms(old_record, config, fingerprints), record, out)
 
     # A dataset that has blocks of other algorithms goes on describing the run that began it.
-    first_record = old_record or _recover_first_record(out, config, record)
-    is_later_run = (
-        first_record is not None
-        and has_former_algorithms(first_record.config)
-        and (is_complete or list_committed_parts(out))
-    )
-    if first_record is not None and is_later_run:
-        record = _adopt_first_run(record, first_record)
+    block_runs = BlockRuns(out)
+    first_record = old_record or recover_first_record(block_runs, config, run, record)
+    continued_record = first_record and continue_first_run(out, record, first_record, is_complete=is_complete)
+    record = continued_record or record
 
     # Find the clips that are new to the dataset, and divide them into blocks.
     if earlier and _can_reuse_additions(earlier, pieces, old_record):
@@ -372,9 +359,11 @@ def prepare_plan(
         and (new_clips is not None or old_record.manifest.sha256 != manifest.sha256)
     ):
         _refuse_lost_blocks(out, old_record, committed_blocks)
-    _check_committed_fragments(out, committed_blocks, record, earlier, old_record if is_complete else None)
+    block_runs.refuse_foreign(
+        _list_unchecked_blocks(out, committed_blocks, record, earlier, old_record if is_complete else None), record
+    )
     pending_blocks = set(range(record.manifest.blocks)) - committed_blocks
-    later_run = run if is_later_run and pending_blocks else None
+    later_run = run if continued_record and pending_blocks else None
     if later_run is not None:
         record = record.with_run(later_run, pending_blocks)
 
@@ -444,71 +433,6 @@ def _check_models(
     return missing_model_messages
 
 
-def describe_run(config: CurationConfig, fingerprints: Mapping[str, str]) -> LaterRun:
-    """Return what a record stores about a run of this version with ``config``, without its blocks."""
-    tree = store_config(config) | {"run": store_run(config.run.block_clips)}
-    return LaterRun(
-        version=__version__,
-        config=tree,
-        config_fingerprint=fingerprint(config=_drop_listing_section(tree), fields=fingerprints),
-        fingerprints=fingerprints,
-    )
-
-
-def update_to_present_algorithms(
-    record: DatasetRecord, config: CurationConfig, fingerprints: Mapping[str, str]
-) -> DatasetRecord:
-    """Return a dataset's record with the settings and fingerprints that a run must have in order to write to it.
-
-    Args:
-        config: The settings of the planned run.
-        fingerprints: Its fingerprints. They replace those that differ only because the algorithms do.
-    """
-    latest = record.latest_run
-    expected = dict(latest.fingerprints)
-    if has_former_algorithms(latest.config) and fingerprints != expected:
-        # If the former fingerprints can be computed again, the models are the same. Former searches for overlays had
-        # other models of ours, so the group `video` must match only where it covers a file of the user's.
-        former = compute_fingerprints(config, latest.config)
-        has_user_model = NETWORKS.keys() & {config.identity_check.model, config.people.find and config.people.model}
-        for group in ("video", "landmarks"):
-            if former[group] == expected[group] or (group == "video" and not has_user_model):
-                expected[group] = fingerprints[group]
-    return record.model_copy(update={"config": {**record.config, **migrate(latest.config)}, "fingerprints": expected})
-
-
-def _recover_first_record(out: Path, config: CurationConfig, record: DatasetRecord) -> DatasetRecord | None:
-    """Return ``record`` as plain ``curate`` of an earlier release wrote it, if that made the blocks in ``out``.
-
-    This is for a dataset that has lost its record. The blocks that this version has added become its later run.
-    """
-    parts = list_committed_parts(out)
-    if not parts or _read_run_fingerprint(ledger_path(out, parts[0])) == record.config_fingerprint:
-        return None
-    tree = store_as_former_curate(record.config)
-    fingerprints = compute_fingerprints(config, tree)
-    former_fingerprint = fingerprint(config=_drop_listing_section(tree), fields=fingerprints)
-    run_by_part = {part: _read_run_fingerprint(ledger_path(out, part)) for part in parts}
-    if former_fingerprint not in run_by_part.values():
-        return None
-
-    later_blocks = tuple(part for part, run in run_by_part.items() if run == record.config_fingerprint)
-    later_run = describe_run(config, record.fingerprints)
-    runs = (later_run.model_copy(update={"blocks": later_blocks}),) if later_blocks else ()
-    return record.model_copy(
-        update={"config": tree, "config_fingerprint": former_fingerprint, "fingerprints": fingerprints, "runs": runs}
-    )
-
-
-def _adopt_first_run(record: DatasetRecord, old_record: DatasetRecord) -> DatasetRecord:
-    """Return ``record`` with the settings, fingerprints and later runs of ``old_record``, apart from a changed listing."""
-    tree = dict(old_record.config)
-    if migrate(tree)["listing"] != record.config["listing"]:
-        tree["listing"] = record.config["listing"]
-    kept_fields = {name: getattr(old_record, name) for name in ("config_fingerprint", "fingerprints", "runs")}
-    return record.model_copy(update={"config": tree, **kept_fields})
-
-
 def _can_reuse_additions(earlier: CurationPlan, pieces: SplitManifest | None, old_record: DatasetRecord | None) -> bool:
     """Return whether an earlier plan's new clips still apply: it has the same pieces, and the same complete record."""
     return bool(
@@ -516,14 +440,14 @@ def _can_reuse_additions(earlier: CurationPlan, pieces: SplitManifest | None, ol
     )
 
 
-def _check_committed_fragments(
+def _list_unchecked_blocks(
     out: Path,
     committed_blocks: frozenset[int],
     record: DatasetRecord,
     earlier: CurationPlan | None,
     old_record: DatasetRecord | None,
-) -> None:
-    """Raise :class:`UserError` if a committed block's fragment is unreadable, or was written with another configuration.
+) -> list[int]:
+    """Return the committed blocks that are not yet known to have been written with this configuration.
 
     Args:
         record: The record of the planned run.
@@ -538,9 +462,7 @@ def _check_committed_fragments(
         # The catalogue is a cache of the fragments. When these were cached, they had the checksums that the record
         # lists.
         unchecked_blocks -= Catalogue(out).list_stored_parts(LEDGER_CATALOGUE_TABLE)
-    sources = parquet_sources([ledger_path(out, part) for part in sorted(unchecked_blocks)])
-    for fragment, source in iter_with_progress(sources, len(unchecked_blocks), "block"):
-        _refuse_foreign_fragment(fragment, source, record)
+    return sorted(unchecked_blocks)
 
 
 def _refuse_lost_blocks(out: Path, old_record: DatasetRecord, committed_blocks: frozenset[int]) -> None:
@@ -591,16 +513,6 @@ def _load_reusable_lengths(out: Path, old_record: DatasetRecord | None, *, is_re
         return lengths
     processed_ids = [np.empty(0, np.uint64), *(parse_ids(rows["clip_id"]) for rows in iter_current_rows(out, (), []))]
     return np.asarray(lengths[~is_unknown | np.isin(lengths["clip"], np.concatenate(processed_ids))])
-
-
-def _drop_listing_section(config: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a recorded configuration without the section ``listing``, on which no clip's outcome depends."""
-    return {section: settings for section, settings in config.items() if section != "listing"}
-
-
-def list_setting_changes(old_tree: Mapping[str, Any], new_tree: Mapping[str, Any]) -> list[str]:
-    """List the differences between two recorded configurations that would change a clip's outcome."""
-    return differences(_drop_listing_section(old_tree), _drop_listing_section(new_tree))
 
 
 def _map_block_sizes(summary: ManifestSummary) -> dict[int, int]:
@@ -933,8 +845,7 @@ def slow_flow(config: CurationConfig, resources: Mapping[str, float]) -> str | N
         return None
     return (
         "the cluster has no GPU, and on CPUs optical flow at full size takes most of the time; "
-        f"`{Suggestion.CURATE_ON_CPUS.format()}` takes about a quarter of the time (with your own config, pass "
-        "--set flow.scale=0.3333 --set flow.iterations=4)"
+        "load the config cpu, or lower flow.scale and flow.iterations"
     )
 
 
@@ -946,91 +857,18 @@ def inside_noise(config: MotionConfig) -> list[str]:
     notes = []
     for name, threshold in config.model_dump().items():
         statistic = STATISTICS.get(name.removeprefix("min_")) if name.startswith("min_") else None
-        if statistic is not None and statistic.noise is not None and threshold < statistic.noise:
+        if (
+            statistic is not None
+            and statistic.noise is not None
+            and threshold is not None
+            and threshold < statistic.noise
+        ):
             notes.append(
                 f"motion.{name} is {threshold:g}, but noise alone gives a still face a {statistic.name} of "
                 f"{statistic.noise:g}, so still faces will pass; set it to {NOISE_MARGIN:g} times the noise, "
                 f"{NOISE_MARGIN * statistic.noise:.3g}"
             )
     return notes
-
-
-def compute_fingerprints(config: CurationConfig, tree: Mapping[str, Any] | None = None) -> dict[str, str]:
-    """Return one hash per group of sample fields, covering the code revision, settings and weights that determine it.
-
-    Args:
-        tree: The same settings as an earlier release has recorded them, in order to get that release's fingerprints.
-    """
-    tree = store_config(config) if tree is None else tree
-
-    # Sections are excluded by name, so that a newly added section enters the fingerprint by default.
-    other_sections = ("landmarks", "flow", "face", "run", "copies", "listing", DECLARATIONS)
-    selection_settings = drop_unhashed({name: section for name, section in tree.items() if name not in other_sections})
-
-    # Collect the hashes of the models in use. `NETWORKS` has the face recognition models that the user supplies, and a
-    # built-in measure is on if it has a `wanted_by`.
-    landmarker_hash = sha256_of("face_landmarker")
-    detector_hashes = [sha256_of(name) for name in MTCNN_FILES] if config.census.detector != "blazeface" else []
-    detector_hashes += [sha256_of(FULL_RANGE_FILE)] if config.census.searches_squares else []
-    detector_hashes += map(sha256_of, list_overlay_weights(config))
-    detector_hashes += [sha256_of("silero_vad")] if config.voice.find else []
-    detector_hashes += filter(None, [Embedder.sha256_of(config.people.model)] if config.people.find else [])
-    measure_hashes = {
-        measure.name: measure.weight_hashes() for measure in built_in(config).values() if measure.wanted_by
-    }
-    network = NETWORKS.get(config.identity_check.model)
-    recogniser_hash = None if network is None else file_sha256(user_path(network.file, MODEL_KEY))
-    runtime_settings = config.landmarks.model_dump(mode="json", include={"runtime"})  # This is empty by default.
-
-    # `revisions` holds the version numbers of the code that produces each group. They are unrelated to a dataset's
-    # revisions.
-    return {
-        "video": fingerprint(
-            version=revisions.VIDEO,
-            choice=selection_settings,
-            face_landmarker=landmarker_hash,
-            detector=detector_hashes,
-            recogniser=recogniser_hash,
-            **measure_hashes,
-            **{key: tree[key] for key in tree.keys() & {DECLARATIONS}},
-            **runtime_settings,
-        ),
-        "landmarks": fingerprint(
-            version=revisions.LANDMARKS,
-            census=selection_settings["census"],
-            face_landmarker=landmarker_hash,
-            smirk=load_smirk("landmarks.backend").fingerprint if config.landmarks.backend == "smirk" else None,
-            **runtime_settings,
-        ),
-        **flow_fingerprint(config.flow),
-        "face": fingerprint(version=revisions.FACE, template="facexlib-512", face_landmarker=landmarker_hash),
-        **tokens_fingerprint(config.face),
-    }
-
-
-def flow_fingerprint(config: FlowConfig) -> dict[str, str]:
-    """Return the entry ``flow`` of a record's fingerprints as a dict, which is empty if flow is off."""
-    if config.model == "none":
-        return {}
-    flow_settings = config.model_dump(mode="json", exclude={"device"})
-    return {"flow": fingerprint(version=revisions.FLOW, flow=flow_settings, weights=sha256_of(config.model))}
-
-
-def tokens_fingerprint(config: FaceConfig) -> dict[str, str]:
-    """Return the entry ``face_tokens`` of a record's fingerprints as a dict, which is empty if tokens are off.
-
-    Raises:
-        UserError: If the encoder is missing, or its tokens have the wrong shape.
-    """
-    encoder = describe_encoder(config)
-    if encoder is None:
-        return {}
-    if encoder.shape != (FACE_TOKENS, FACE_DIM):
-        raise UserError(
-            f"face.siglip_model: {config.siglip_model!r} produces tokens of shape {list(encoder.shape)}, but the "
-            f"projector needs {[FACE_TOKENS, FACE_DIM]}; use google/siglip-so400m-patch14-384"
-        )
-    return {"face_tokens": encoder.fingerprint}
 
 
 def check_people(config: CurationConfig, *, needs_model: bool = True) -> None:
@@ -1213,40 +1051,4 @@ def _refuse_other_run(old_record: DatasetRecord, new_record: DatasetRecord, out:
         raise OtherRunError(
             f"{out} belongs to another run; choose another --out, or undo these changes:\n"
             + "\n".join(f"  {change}" for change in changes)
-        )
-
-
-def _read_run_fingerprint(fragment: Path, source: Path | BinaryIO | None = None) -> str:
-    """Return the configuration fingerprint of the run that wrote a ledger fragment.
-
-    Args:
-        source: The file or stream from which the fragment is read, if it is already open.
-
-    Raises:
-        UserError: If the fragment is unreadable.
-    """
-    try:
-        metadata = pq.read_schema(source or parquet_source(fragment)).metadata or {}
-    except (pa.ArrowException, OSError) as error:
-        reason = str(error).splitlines()[0]
-        raise UserError(
-            f"{fragment} cannot be read ({reason}); delete it and run the same command, which processes its videos "
-            "again"
-        ) from None
-    return str(metadata.get(b"run", b"").decode())
-
-
-def _refuse_foreign_fragment(fragment: Path, source: Path | BinaryIO, record: DatasetRecord) -> None:
-    """Raise :class:`UserError` if a ledger fragment is unreadable, or was written with another configuration.
-
-    Args:
-        fragment: The fragment's path, for messages.
-        source: The file or stream from which it is read.
-        record: The record of the planned run.
-    """
-    run_fingerprint = _read_run_fingerprint(fragment, source)
-    if run_fingerprint not in (record.config_fingerprint, *(run.config_fingerprint for run in record.runs)):
-        raise UserError(
-            f"{fragment} was written by a run with another configuration ({run_fingerprint[:12]}, this run has "
-            f"{record.config_fingerprint[:12]}); choose another --out"
         )

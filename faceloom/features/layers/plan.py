@@ -18,9 +18,9 @@ from typing import Any
 from faceloom import revisions
 from faceloom.config import load
 from faceloom.curation.config import ClipPoolConfig, CurationConfig, other_than_default
+from faceloom.curation.planning.fingerprints import flow_fingerprint, tokens_fingerprint
 from faceloom.curation.planning.worker_memory import estimate_worker_gib, subtract_shared_memory
-from faceloom.curation.preflight import flow_fingerprint, tokens_fingerprint
-from faceloom.curation.stored_settings import recorded_config
+from faceloom.curation.stored_settings import recorded_config, store_section
 from faceloom.errors import UserError
 from faceloom.fingerprint import fingerprint
 from faceloom.runtime.pools.workers import fits, refuse_unreserved_gpu
@@ -113,7 +113,7 @@ def prepare(
     fingerprints = flow_fingerprint(config.flow) | tokens_fingerprint(config.face)
     layer_config: dict[str, Any]
     if layer == FLOW_LAYER:
-        layer_config = {"flow": config.flow.model_dump(mode="json", exclude={"device"})}
+        layer_config = {"flow": store_section("flow", config.flow, exclude={"device"})}
         layer_fingerprint = fingerprints["flow"]
     else:
         # `per` has no effect here: each sample gets its own tokens, from the frame that it already has.
@@ -254,7 +254,7 @@ def _load_layer_config(
     layer: str, source: str | None, overrides: Sequence[str], defaults: Sequence[Mapping[str, Any]]
 ) -> CurationConfig:
     """Load the settings, with the model of ``layer`` (flow or face encoder) switched on and the other one switched off."""
-    config = load(CurationConfig, source, overrides, defaults=defaults)
+    config = load(CurationConfig, source, overrides, defaults=[{"measures": {}}, *defaults])
     model = "none"
     encoder = "siglip"
     if layer == FLOW_LAYER:
