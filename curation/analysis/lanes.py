@@ -164,6 +164,35 @@ class ShotAnalysis:
         }
 
 
+@dataclass(frozen=True)
+class _UsableShot:
+    """A shot that passes the rules on its length and frame rate.
+
+    Attributes:
+        span: Its span in the part's sampled frames.
+        statistics: The statistics that are known so far. Its lanes inherit them.
+    """
+
+    span: tuple[int, int]
+    statistics: Mapping[str, float]
+
+
+@dataclass(frozen=True)
+class _PeopleInShot:
+    """The people of a shot, before any is tracked.
+
+    Attributes:
+        lanes_and_people: Each person with their lane, which is ended if it fails a rule on the census.
+        faceless_lanes: The lanes of the frames that show nobody.
+    """
+
+    shot: _UsableShot
+    sampling: Sampling
+    census_frames: CensusFrames
+    lanes_and_people: Sequence[tuple[AnalysedLane, PersonInShot]]
+    faceless_lanes: Sequence[AnalysedLane]
+
+
 def _make_measure_shot(lane: AnalysedLane, track_lane: Callable[[], AnalysedLane] | None) -> Shot | None:
     """Return a lane's landmarks in the form that measures take, or None if it has none.
 
@@ -214,9 +243,14 @@ class SegmentAnalyser:
         """Yield the analysis of each shot, with a lane for each person to track.
 
         Shots are analysed one at a time, so that a shot's frames are still in memory when the caller uses it.
+        """
+        return map(self.track_landmarks, map(self.find_people, self.find_shots()))
 
-        Nobody is tracked in a part that fails a rule, or in a shot that is too short or repeats too many frames. Their
-        lanes are ended, and so is the lane of a shot whose analysis is not stored if there is no footage.
+    def find_shots(self) -> Iterator[_UsableShot | ShotAnalysis]:
+        """Yield the part's shots.
+
+        A part that fails a rule, and a shot that is too short or repeats too many frames, come as a finished analysis
+        with ended lanes. :meth:`find_people` and :meth:`track_landmarks` pass that on unchanged.
         """
         config = self.config
         sampling = self.footage.part.sampling
@@ -259,10 +293,30 @@ class SegmentAnalyser:
             if failure := first_failure(repeat_statistics, config):
                 yield ShotAnalysis([self.create_lane((start, stop), part_statistics, failure, repeat_statistics)])
                 continue
-            try:
-                yield self.analyse_shot((start, stop), part_statistics | repeat_statistics)
-            except NotAnalysed:
-                yield ShotAnalysis([self.create_lane((start, stop), part_statistics, NOT_ANALYSED)])
+            yield _UsableShot((start, stop), part_statistics | repeat_statistics)
+
+    def find_people(self, shot: _UsableShot | ShotAnalysis) -> _PeopleInShot | ShotAnalysis:
+        """Take the census of a shot, and give each person a lane. A shot with too many people is finished here."""
+        if isinstance(shot, ShotAnalysis):
+            return shot
+        try:
+            return self._take_census(shot)
+        except NotAnalysed:
+            return self._describe_unanalysed(shot)
+
+    def track_landmarks(self, people: _PeopleInShot | ShotAnalysis) -> ShotAnalysis:
+        """Track the faces of a shot's people whose lanes may still pass, which finishes its analysis."""
+        if isinstance(people, ShotAnalysis):
+            return people
+        try:
+            return self._track_people(people)
+        except NotAnalysed:
+            return self._describe_unanalysed(people.shot)
+
+    def _describe_unanalysed(self, shot: _UsableShot) -> ShotAnalysis:
+        """Return one ended lane for a shot whose analysis is not stored, if there is no footage."""
+        statistics = {name: value for name, value in shot.statistics.items() if name != "repeated_share"}
+        return ShotAnalysis([self.create_lane(shot.span, statistics, NOT_ANALYSED)])
 
     def force_tracking(self, lane: AnalysedLane) -> list[AnalysedLane]:
         """Analyse the shots that overlap ``lane`` again, and track its person as if no rule had ended the lane.
@@ -341,15 +395,18 @@ class SegmentAnalyser:
         return lanes
 
     def analyse_shot(self, shot: tuple[int, int], statistics: Mapping[str, float]) -> ShotAnalysis:
-        """Take the census of one shot, create a lane for each person, and track the lanes that may still pass.
+        """Find and track the people in a span of sampled frames, whose lanes inherit ``statistics``."""
+        people = self._take_census(_UsableShot(shot, statistics))
+        return people if isinstance(people, ShotAnalysis) else self._track_people(people)
+
+    def _take_census(self, usable_shot: _UsableShot) -> _PeopleInShot | ShotAnalysis:
+        """Detect the faces of one shot, create a lane for each person, and apply the rules that need only the census.
 
         A shot with too many people gets one ended lane instead, unless :meth:`force_tracking` is running.
-
-        Args:
-            shot: The shot's span in the part's sampled frames.
-            statistics: The statistics that are known so far. The lanes inherit them.
         """
         config = self.config
+        shot = usable_shot.span
+        statistics = usable_shot.statistics
 
         # This lane serves only to slice the part's sampling to the shot.
         sampling = self.create_lane(shot, statistics).sampling
@@ -379,7 +436,6 @@ class SegmentAnalyser:
             - census_frames.content[2] * census_frames.content[3] / (census_frames.size[0] * census_frames.size[1]),
         }
 
-        # Give each person a lane, apply the rules that need only the census, and track the lanes that remain.
         lanes_and_people, is_empty = self._create_person_lanes(
             shot, sampling, lane_statistics, people, census_frames.size
         )
@@ -387,7 +443,15 @@ class SegmentAnalyser:
             (self._judge_census(lane, person, census_frames, shot_statistics, embedding), person)
             for (lane, person), embedding in zip(lanes_and_people, self._embed_lanes(lanes_and_people), strict=True)
         ]
+        faceless_lanes = self._create_faceless_lanes(shot, is_empty, lane_statistics, conversion_errors)
+        return _PeopleInShot(usable_shot, sampling, census_frames, judged_pairs, faceless_lanes)
 
+    def _track_people(self, people: _PeopleInShot) -> ShotAnalysis:
+        """Track the lanes that may still pass, and find the overlays and onlookers that their windows depend on."""
+        config = self.config
+        judged_pairs = people.lanes_and_people
+        sampling = people.sampling
+        census_frames = people.census_frames
         lanes, deferred = self._track_promising_lanes(judged_pairs)
 
         # Overlays and onlookers are needed only if a lane can still give samples.
@@ -403,8 +467,7 @@ class SegmentAnalyser:
         if config.people.short_shots and not self._insisted and any(lane.faults or not lane.ended for lane in lanes):
             self._store_overlays_for_stills(judged_pairs, sampling, census_frames)
 
-        lanes += self._create_faceless_lanes(shot, is_empty, lane_statistics, conversion_errors)
-        return ShotAnalysis(lanes, find_onlookers, deferred)
+        return ShotAnalysis([*lanes, *people.faceless_lanes], find_onlookers, deferred)
 
     def _create_person_lanes(
         self,
@@ -652,8 +715,7 @@ class SegmentAnalyser:
             )
         except NotAnalysed:
             return replace(lane, ended=NOT_ANALYSED)
-        statistics = {**lane.statistics, **track_statistics(followed, 0, config)}
-        del statistics["windows"]  # The windows are not counted in advance.
+        statistics = {**lane.statistics, **track_statistics(followed, config)}
         return replace(lane, statistics=statistics, followed=followed, ended=first_failure(statistics, config))
 
     def _attach_overlays(

@@ -142,9 +142,14 @@ class ClipPipeline:
         for segment in sorted(segments, key=lambda segment: segment.sampling.times_s[0]):
             analyser = self._create_analyser(segment)
 
-            # 2. Shots, 3. the people in each shot, and 4. their landmarks. Shots come one at a time, so that their
-            # frames are still in memory for the next steps.
-            for shot in analyser.analyse_shots():
+            # 2. Shots, one at a time, so that their frames are still in memory for the next steps.
+            for found_shot in analyser.find_shots():
+                # 3. The people in the shot.
+                people = analyser.find_people(found_shot)
+
+                # 4. Their landmarks.
+                shot = analyser.track_landmarks(people)
+
                 # 5. Windows, and 6. their crops. The rules and measures judge a window as it is cropped. Without
                 # models, no sample is cut, so ``brief`` skips the fingerprints and the details of rejections.
                 tiled_lanes = list(tile_shot(shot, self._create_judge, brief=self._tools is None))
