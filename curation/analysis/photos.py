@@ -152,7 +152,7 @@ def find_portrait(image: np.ndarray, reader: FaceReader) -> tuple[LandmarkRecord
     with open_face_finder() as finder:
         faces = _find_faces(image, finder) if min(image.shape[:2]) >= _MIN_SIDE_PX else []
     try:
-        # Try the reader's own detection first, so that a portrait keeps the landmarks that earlier releases gave it.
+        # Try the reader's own detection first. The finder's largest face serves only if that fails.
         return reader.still(image), faces
     except UserError:
         if not faces:

@@ -122,12 +122,13 @@ def test_the_export_is_the_same_without_the_source_and_nothing_is_stored_twice(m
 
 
 @pytest.mark.parametrize("remote", [False, True])
-def test_the_single_files_of_a_released_version_need_no_source_either(make, from_source, tmp_path, s3, remote):
+def test_the_single_files_of_a_released_version_are_discarded(make, from_source, tmp_path, s3, remote):
     for precut in map(StoredPrecut.find, list_waiting(root := make(tmp_path, s3=remote and s3))):
         rest = json.dumps([precut.key, precut.frames]).encode() + b"\n" + read_bytes(precut.path)
         write_atomic(root / WAITING / precut.path.stem, hashlib.sha256(rest).hexdigest().encode() + b"\n" + rest)
         remove_precuts([precut.path])
-    assert export(root) == (0, from_source)
+    assert export(root) == (2, from_source)
+    remove_leftover_precuts(root)
     assert not files_below(root / WAITING)
 
 

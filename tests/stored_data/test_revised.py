@@ -9,7 +9,6 @@ import pytest
 import faceloom
 from faceloom.audit.prediction.dataset import can_reselect
 from faceloom.errors import UserError
-from faceloom.exports.clips.precuts import StoredPrecut
 from faceloom.exports.updates.recut import find_exported_twins
 from faceloom.shards.catalogue.ledger_reading import LEDGER_CATALOGUE_TABLE
 from faceloom.shards.catalogue.tables import Catalogue
@@ -73,14 +72,6 @@ def test_its_inventory_notices_lost_decisions():
     (DATASET / "decisions.jsonl").unlink()
     with pytest.raises(UserError, match=r"decisions\.jsonl is missing"):
         faceloom.open(BUILT).count()
-
-
-def test_a_clip_in_progress_is_the_video_that_the_release_exported():
-    (waiting,) = Path("replacing/dataset/clips-in-progress").iterdir()
-    exported = BUILT / f"export/videos/{list_samples(BUILT)['replaced.mp4']['clip_id']}.mp4"
-    precut = StoredPrecut.find(waiting.parent / waiting.name[:2] / f"{waiting.name}.video")
-    assert precut.place_video(taken := Path("taken.mp4"))
-    assert (taken.read_bytes(), precut.frames) == (exported.read_bytes(), 17)
 
 
 @pytest.mark.e2e

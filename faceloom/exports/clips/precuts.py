@@ -37,7 +37,6 @@ from faceloom.storage.whole_files import (
     files_below,
     make_folder,
     read_bytes,
-    remove_files,
     remove_folder,
     write_atomic,
 )
@@ -117,16 +116,8 @@ class StoredPrecut:
 
     @classmethod
     def find(cls, path: Path) -> "StoredPrecut | None":
-        """Return the precut at ``path``, or None if its note is missing or damaged.
-
-        Earlier releases stored a precut as one file. Such a file is first converted to the present layout.
-        """
+        """Return the precut at ``path``, or None if its note is missing or damaged."""
         note = _read_sealed(_locate_note(path))
-        legacy_path = path.parent.with_name(path.stem)
-        if note is None and (precut := _read_sealed(legacy_path)):
-            store_precut(path, precut)
-            remove_files([legacy_path])
-            note = _read_sealed(_locate_note(path))
         return None if note is None else cls(path, *json.loads(note))
 
     def place_all_files(self, locate: Callable[[Part], Path]) -> ClipFileChecksums | None:
