@@ -1,4 +1,4 @@
-# A Ray cluster for `faceloom curate --config cluster`, started by Ray's cluster launcher. The head node runs no workers.
+# A Ray cluster for `faceloom build --config cluster`, started by Ray's cluster launcher. The head node runs no workers.
 # CPU nodes run the face workers, and GPU nodes run the optical flow workers. Ray starts and stops both kinds of node on
 # demand. This example is for AWS.
 #

@@ -6,8 +6,7 @@ Most sections are defined next to the code that they configure. This module comb
   their own sections. *Added* measures come from ``--measure`` or the section ``measures``, and are either packaged with
   Faceloom or written by the user.
 - A measure's *declaration* is what a dataset records about it, such as its statistics and limits, without its code.
-- A field with ``exclude_if`` is left out of a dataset's record while it has that value, so that adding a setting does
-  not change the record of a dataset that does not use it. ``stored_settings.py`` writes and reads these records.
+- ``stored_settings.py`` converts these settings to and from a dataset's record.
 - A *block* is a group of consecutive clips that are written together, and the *ledger* is the table of per-clip results.
 """
 
@@ -60,6 +59,18 @@ from faceloom.storage.transfers import StorageConfig
 from faceloom.video.probe import KEPT_MIB, VideoConfig
 from faceloom.video.sample_video import SampleVideoConfig
 from faceloom.weights.own import WeightsConfig
+
+DEFAULT_MEASURES = frozenset({"backlight", "company", "cover", "picture", "speaker"})
+"""The packaged measures that a run has unless they are turned off."""
+DEFAULT_SOUND: Mapping[str, Any] = {"own_turns": True, "fix_sync": True, "max_unfixed_ms": 120.0}
+"""What a run does with audio unless ``sound.measure`` is turned off."""
+_FAST_ENCODING = SampleVideoConfig.model_construct(set(), preset="ultrafast", crf=12, quick=True, constant_qp=True)
+"""The default encoding of samples. It has the image quality of :data:`_RATE_FACTOR_ENCODING`, in less time.
+
+The empty set says that the user has set none of these values.
+"""
+_RATE_FACTOR_ENCODING = SampleVideoConfig(preset="veryfast", crf=11, quick=True)
+"""The defaults that go with a user's ``crf`` or ``preset``, so that those keep x264's usual meaning."""
 
 
 class ClipPoolConfig(PoolConfig):
@@ -146,14 +157,14 @@ class RunConfig(Section):
     wait_s: float = Field(900.0, gt=0)
     """The run stops if a pool has work but no workers for this many seconds. The wait gives an autoscaler time to add
     nodes."""
-    store_analysis: bool = False
+    store_analysis: bool = True
     """Whether to store shots, faces, landmarks and the results of measures in the dataset's ``analysis`` folder.
     ``build --reuse`` and ``what-if`` use them."""
     measure: MeasurePoolConfig = MeasurePoolConfig()
 
 
 class CurationConfig(Section):
-    """The settings that ``faceloom curate`` reads from ``--config`` and ``--set``."""
+    """The settings that ``faceloom build`` and ``faceloom curate`` read from ``--config`` and ``--set``."""
 
     part: ClassVar[str] = "curate"
 
@@ -167,30 +178,29 @@ class CurationConfig(Section):
     inset: InsetConfig = InsetConfig()
     overlays: OverlayConfig = OverlayConfig()
     occlusion: OcclusionConfig = OcclusionConfig()
-    text: TextConfig = Field(TextConfig(), exclude_if=lambda text: text == TextConfig())
+    text: TextConfig = TextConfig()
     identity_check: IdentityCheckConfig = IdentityCheckConfig()
     quality: QualityConfig = QualityConfig()
-    copies: CopiesConfig = Field(CopiesConfig(), exclude_if=lambda copies: copies == CopiesConfig())
+    copies: CopiesConfig = CopiesConfig()
     people: PeopleConfig = PeopleConfig()
     window: WindowConfig = WindowConfig()
     motion: MotionConfig = MotionConfig()
     landmarks: LandmarksConfig = LandmarksConfig()
     crop: CropConfig = CropConfig()
-    export: ExportConfig = Field(ExportConfig(), exclude_if=lambda export: export == ExportConfig())
-    voice: VoiceConfig = Field(VoiceConfig(), exclude_if=lambda voice: voice == VoiceConfig())
-    sound: SoundConfig = Field(SoundConfig(), exclude_if=lambda sound: sound == SoundConfig())
+    export: ExportConfig = ExportConfig()
+    voice: VoiceConfig = VoiceConfig()
+    sound: SoundConfig = SoundConfig.model_construct(set(), measure=True, **DEFAULT_SOUND)
     listing: ListingConfig = ListingConfig()
     beside: BesideConfig = BesideConfig()
-    weights: WeightsConfig = Field(WeightsConfig(), exclude_if=lambda weights: weights == WeightsConfig())
-    sample_video: SampleVideoConfig = SampleVideoConfig()
+    weights: WeightsConfig = WeightsConfig()
+    sample_video: SampleVideoConfig = _FAST_ENCODING
     flow: FlowConfig = FlowConfig()
     face: FaceConfig = FaceConfig()
     run: RunConfig = RunConfig()
     storage: StorageConfig = StorageConfig()
-    measures: dict[str, dict[str, Any]] = Field(default_factory=dict, exclude_if=lambda measures: not measures)
-    """The settings of each measure that ``--measure`` adds, under the measure's name, as in
-    ``measures.words.max_drawn=0.25``. To turn off a measure that a config or a build would add, set it to false, as in
-    ``measures.cover=false``."""
+    measures: dict[str, dict[str, Any]] = Field({name: {} for name in sorted(DEFAULT_MEASURES)})
+    """The added measures, each with its settings, as in ``measures.words.max_drawn=0.25``. ``--measure`` adds one too.
+    To turn a measure off, set it to false, as in ``measures.cover=false``."""
 
     # The added measures, sorted by name. `with_measures` and `recorded_config` fill this in.
     _own: tuple[DeclaredMeasure, ...] = PrivateAttr(())
@@ -211,6 +221,29 @@ class CurationConfig(Section):
         if not self.min_take_frames or duration_s >= (FRAMES - 1) / self.video.fps:
             return self
         return self.model_copy(update={"window": self.window.model_copy(update={"min_frames": self.min_take_frames})})
+
+    @field_validator("sample_video", mode="before")
+    @classmethod
+    def _complete_encoding(cls, given: Any) -> Any:
+        """Fill in the raw section ``sample_video``. The defaults of its class are those of videos that people watch."""
+        if not isinstance(given, Mapping):
+            return _FAST_ENCODING if given is None else given
+        has_rate_factor = given.keys() & {"crf", "preset"} and "constant_qp" not in given
+        return values(_RATE_FACTOR_ENCODING if has_rate_factor else _FAST_ENCODING) | dict(given)
+
+    @field_validator("sound", mode="before")
+    @classmethod
+    def _complete_sound(cls, given: Any) -> Any:
+        """Fill in the raw section ``sound``. Its class refuses these defaults without ``measure``."""
+        given = {} if given is None else given
+        return {**DEFAULT_SOUND, **given} if isinstance(given, Mapping) and given.get("measure", True) else given
+
+    @field_validator("occlusion", mode="before")
+    @classmethod
+    def _search_for_limited_hands(cls, given: Any) -> Any:
+        """Turn ``hands`` on in the raw section ``occlusion`` if it has a limit on hands, which needs that search."""
+        limit = given.get("max_hand_share") if isinstance(given, Mapping) else None
+        return {"hands": True, **given} if isinstance(limit, int | float) and limit < 1 else given
 
     @field_validator("measures", mode="before")
     @classmethod
@@ -396,7 +429,18 @@ def _check_threshold(key: str, value: Any, constraints: Mapping[str, Any]) -> No
 
 def other_than_default(config: CurationConfig) -> dict[str, Any]:
     """Return the settings that differ from the defaults, nested as in a configuration file below ``curate:``."""
-    return diff_settings(values(type(config)()), values(config))
+    tree = values(config)
+    changes = diff_settings(values(CurationConfig()), tree)
+
+    # These defaults depend on other settings of their section.
+    changes |= {name: tree[name] for name in ("sample_video", "sound") if name in changes}
+    if "max_hand_share" in changes.get("occlusion", {}):
+        changes["occlusion"]["hands"] = config.occlusion.hands
+    if switches := {name: {} for name in config.measures.keys() - DEFAULT_MEASURES} | dict.fromkeys(
+        DEFAULT_MEASURES - config.measures.keys(), False
+    ):
+        changes["measures"] = dict(sorted((switches | changes.get("measures", {})).items()))
+    return changes
 
 
 def diff_settings(old_tree: Mapping[str, Any], new_tree: Mapping[str, Any]) -> dict[str, Any]:

@@ -8,7 +8,7 @@ from faceloom.config import Section
 class CopiesConfig(Section):
     """What becomes of proxies, re-uploads and other copies of the same footage."""
 
-    keep: Literal["all", "best"] = "all"
+    keep: Literal["all", "best"] = "best"
     """Which of several duplicates to use. With ``best``, a sample is excluded from exports and training if the same
     footage exists in better quality, but it stays in the dataset. ``build`` searches for duplicates automatically;
     after ``curate``, run ``faceloom copies``."""

@@ -10,7 +10,7 @@ from faceloom.config import Section
 class PeopleConfig(Section):
     """Who is in the footage."""
 
-    find: bool = False
+    find: bool = True
     """Whether to store an embedding of every face in the analysis, so that faces can be clustered by identity.
     Embeddings are biometric data. Requires ``run.store_analysis``. ``build`` clusters them automatically; after
     ``curate``, run ``faceloom people``."""
@@ -19,12 +19,12 @@ class PeopleConfig(Section):
     max_distance: float | None = Field(None, gt=0)
     """Maximum distance between the embeddings of two clusters of faces that count as the same person. The default is
     the model's own threshold."""
-    photos: tuple[str, ...] = Field((), exclude_if=lambda photos: not photos)
+    photos: tuple[str, ...] = ()
     """The SHA-256 of each reference photo that the build was started with. It is set by ``--person``."""
-    max_photo_distance: float | None = Field(None, gt=0, exclude_if=lambda distance: distance is None)
+    max_photo_distance: float | None = Field(None, gt=0)
     """A face is not tracked if its embedding is further than this from every reference photo. ``--person`` sets a
     generous threshold; with ``null``, everyone is tracked."""
-    short_shots: bool = Field(False, exclude_if=lambda wanted: not wanted)
+    short_shots: bool = False
     """Whether to also identify the people in shots that are too short for a sample. ``--stills`` turns this on in a new
     build."""
 

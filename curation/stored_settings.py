@@ -2,7 +2,8 @@
 
 A stored *tree* is the nested mapping in ``DatasetRecord.config``. It differs from a :class:`CurationConfig` in two ways:
 
-- A key that is missing has the default of the release that wrote the record, which may not be today's.
+- A key that is missing has the default of the release that wrote the record, which may not be today's. Such values
+  are still omitted, so that the fingerprints of existing datasets stay valid.
 - It has *retired* keys, which once chose between a former algorithm and the present one. They are still written, as
   constants, because fingerprints and the keys of the stored analysis hash them. If one is missing or has another value,
   former algorithms made the data.
@@ -13,12 +14,14 @@ Reading a tree never changes the dataset. New blocks always come from today's al
 
 import copy
 from collections.abc import Mapping
+from functools import cache
 from typing import Any
 
 from pydantic import ValidationError
 
 from faceloom.config import Section, leaves, packaged_settings, set_leaf, values
 from faceloom.curation.config import (
+    DEFAULT_MEASURES,
     CurationConfig,
     attach_measures,
     declarations,
@@ -26,6 +29,7 @@ from faceloom.curation.config import (
     keep_weight_versions,
     own_measures,
 )
+from faceloom.curation.flow.estimator import FlowConfig
 from faceloom.curation.measure.loading.own import DeclaredMeasure, MeasureDeclaration
 from faceloom.errors import UserError
 from faceloom.weights.own import WeightsConfig
@@ -56,19 +60,65 @@ _RETIRED: Mapping[str, Mapping[str, object]] = {
 _EXACT_AUDIO_KEY = "exact_audio"
 """A constant in a measure's record. Values that were stored without it may have missed the first 20 ms of audio."""
 
-_FORMER_DEFAULTS: Mapping[str, Any] = {
-    "census.tiles": 4,
-    "continuity.min_sudden_ratio": 0.0,
-    "continuity.min_lasting_ratio": 0.0,
-    "identity_check.max_shift_cm": 0.35,
-    "inset.max_support": 0.85,
-    "landmarks.backend": "mediapipe",  # of skyreels_a1
-    "occlusion.hands": False,
-    "occlusion.max_turn_deg": 180.0,
-    "shots.min_light_ratio": 0.0,
-    "window.min_take_frames": None,  # of skyreels_a1
+_OMITTED: Mapping[str, Mapping[str, object]] = {
+    "beside": {"metadata": False},
+    "bystanders": {"allow_large": False, "allow_small": False},
+    "census": {"rest": False},
+    "character": {
+        "each": False,
+        "max_passer_share": None,
+        "max_people": 9.0,
+        "max_silhouette_share": None,
+        "silhouettes": False,
+    },
+    "continuity": {"min_lasting_ratio": 0.0, "min_sudden_ratio": 0.0},
+    "crop": {"max_above_head": None, "max_off_centre": 0.27, "min_headroom": 0.1},
+    "edits": {"replays": False},
+    "face": {"per": "sample"},
+    "flow": {"coarse": False, "dtype": "auto", "every": 1, "quick": False, "subtract_camera": False},
+    "landmarks": {"runtime": "litert"},
+    "motion": {"max_held_yaw_deg": None, "min_expression_strength": None},
+    "occlusion": {"hands": False, "max_hand_share": 0.2, "max_turn_deg": 180.0, "skim": False},
+    "overlays": {"probe": False, "watermarks": False},
+    "people": {"max_photo_distance": None, "photos": [], "short_shots": False},
+    "quality": dict.fromkeys(("max_clipped_share", "max_colour_jump", "max_held_s", "min_contrast", "repeat_fps")),
+    "sample_video": {"constant_qp": False, "quick": False},
+    "shots": {"min_light_ratio": 0.0},
+    "sound": {"allow_silent": False, "max_unfixed_ms": None, "own_turns": False, "required": False},
+    "video": {"decomb": False, "piece_frames": 0, "piece_s": 0.0, "vet": False},
+    "weights": dict.fromkeys(WeightsConfig.model_fields, 1),
+    "window": {"frames": 49, "longer_s": 0.0, "min_take_frames": None, "per_minute": None},
 }
-"""The defaults that earlier releases had for today's settings. A tree that lacks one of these keys implies its value."""
+"""The settings that the first release lacked, with the values that behave as it did. A tree omits these values."""
+
+_OPTIONAL_SECTIONS = ("copies", "export", "measures", "sound", "text", "voice", "weights")
+"""The sections that a tree omits if it would imply the same values without them."""
+
+_FORMER_DEFAULTS: Mapping[str, Mapping[str, object]] = {
+    "beside": {"captions": False, "downloads": False},
+    "census": {"tiles": 4},
+    "character": {"min_face_px": 64.0},
+    "copies": {"keep": "all"},
+    "crop": {"max_outside_share": 0.1, "max_upscale": 4 / 3},
+    "edits": {"find": False},
+    "export": {"framing": "wide"},
+    "face": {"encoder": "patches"},
+    "identity_check": {"max_shift_cm": 0.35},
+    "inset": {"max_support": 0.85},
+    "measures": {},
+    "motion": {"max_yaw_deg": 45.0, "min_lip_gap_range_cm": 0.8},
+    "occlusion": {"max_occluded_share": 0.2},
+    "overlays": {"find": False},
+    "people": {"find": False},
+    "sample_video": {"crf": 14, "preset": "medium"},
+    "sound": {"fix_sync": False, "measure": False},
+    "voice": {"find": False},
+    "window": {"most": 4},
+}
+"""The other settings whose defaults have changed, with the value that a tree implies if it lacks them."""
+
+_ADDED_TO_PAPER_CONFIG = ("landmarks.backend", "window.min_take_frames")
+"""The settings that the packaged config ``skyreels_a1`` once left at their defaults."""
 
 
 def store_config(config: CurationConfig) -> dict[str, Any]:
@@ -76,9 +126,12 @@ def store_config(config: CurationConfig) -> dict[str, Any]:
 
     Storage and devices are left out, because where a run works does not change what it writes.
     """
-    tree = config.model_dump(
-        mode="json", exclude={"run": True, "storage": True, "flow": {"device"}, "face": {"device"}}
-    )
+    implied = _dump_implied_config()
+    tree = {
+        name: section
+        for name, section in _dump(config).items()
+        if name not in _OPTIONAL_SECTIONS or section != implied[name]
+    }
     if declared := {declaration.name: declaration.model_dump(mode="json") for declaration in declarations(config)}:
         tree[DECLARATIONS] = declared
     for section in _list_sections_with_retired_keys(tree):
@@ -87,19 +140,39 @@ def store_config(config: CurationConfig) -> dict[str, Any]:
     return tree
 
 
+def _dump(config: CurationConfig) -> dict[str, Any]:
+    """Return the sections that a tree can hold, without their omitted values."""
+    tree = config.model_dump(
+        mode="json", exclude={"run": True, "storage": True, "flow": {"device"}, "face": {"device"}}
+    )
+    return {name: _omit(name, section) for name, section in tree.items()}
+
+
+@cache
+def _dump_implied_config() -> Mapping[str, Any]:
+    """Return what :func:`_dump` makes of the settings that an empty tree implies."""
+    return _dump(recorded_config({}))
+
+
+def _omit(name: str, settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings of the section ``name`` without the values that a tree omits."""
+    omitted = _OMITTED.get(name, {}).items()
+    return {key: value for key, value in settings.items() if (key, value) not in omitted}
+
+
 def store_run(block_clips: int) -> dict[str, Any]:
     """Return the section ``run`` of a stored tree, with its retired key."""
     return {"block_clips": block_clips, "all_statistics": False}
 
 
 def store_section(name: str, section: Section, exclude: set[str] | None = None) -> dict[str, Any]:
-    """Return one section as it is hashed, with its retired keys.
+    """Return one section as it is stored and hashed: with its retired keys, and without its omitted values.
 
     Args:
         name: The section's dotted name, such as ``census`` or ``measures.transcript``.
         exclude: The settings to leave out.
     """
-    return section.model_dump(mode="json", exclude=exclude) | dict(_RETIRED.get(name, {}))
+    return _omit(name, section.model_dump(mode="json", exclude=exclude)) | dict(_RETIRED.get(name, {}))
 
 
 def store_measure_settings(declaration: MeasureDeclaration, settings: Mapping[str, Any]) -> dict[str, Any]:
@@ -143,7 +216,7 @@ def migrate(tree: Mapping[str, Any]) -> dict[str, Any]:
 
 def store_as_former_curate(tree: Mapping[str, Any]) -> dict[str, Any]:
     """Return a tree of today as plain ``curate`` stored it up to 0.7.0, where every retired switch was off."""
-    defaults = CurationConfig().model_dump(mode="json")
+    defaults = _dump_implied_config()
     optional_sections = ("analysis", "history", "edits", "overlays", "listing", "beside", "people")
     return {
         name: section
@@ -201,19 +274,17 @@ def _drop_retired(tree: Mapping[str, Any]) -> dict[str, Any]:
 def recorded_config(tree: Mapping[str, Any]) -> CurationConfig:
     """Rebuild the configuration that a dataset was curated with from its record (``DatasetRecord.config``).
 
-    A setting that is missing from a recorded section gets its former default if :data:`_FORMER_DEFAULTS` has one. All
-    other missing settings, and the whole section ``run``, get the current defaults. Retired settings, and the record's
-    entries on where the dataset came from, are ignored.
+    A missing setting gets its value in :data:`_OMITTED` or :data:`_FORMER_DEFAULTS`. All other missing settings, and
+    the whole section ``run``, get the current defaults. Retired settings, and the record's entries on where the dataset
+    came from, are ignored.
 
     Raises:
         UserError: If the record has settings that this version does not know.
     """
     tree = _drop_retired(tree)
-    sections = {name: tree[name] for name in CurationConfig.model_fields if name in tree and name != "run"}
-    for path, former_default in _FORMER_DEFAULTS.items():
-        name, _, key = path.partition(".")
-        if name in sections:
-            sections[name].setdefault(key, former_default)
+    sections = {
+        name: {**_get_implied(name), **tree.get(name, {})} for name in CurationConfig.model_fields.keys() - {"run"}
+    }
     try:
         config = CurationConfig.model_validate(sections)
         measures = [
@@ -230,6 +301,11 @@ def recorded_config(tree: Mapping[str, Any]) -> CurationConfig:
         ) from None
 
 
+def _get_implied(name: str) -> dict[str, object]:
+    """Return the values that a tree implies for the section ``name``, where they need not be today's defaults."""
+    return {**_OMITTED.get(name, {}), **_FORMER_DEFAULTS.get(name, {})}
+
+
 def read_weight_versions(tree: Mapping[str, Any]) -> WeightsConfig:
     """Return the weight versions in a recorded configuration.
 
@@ -240,63 +316,56 @@ def read_weight_versions(tree: Mapping[str, Any]) -> WeightsConfig:
 
 
 def as_begun(config: CurationConfig, tree: Mapping[str, Any]) -> CurationConfig:
-    """Return ``config`` adjusted for continuing an existing dataset.
+    """Return ``config`` without the changes that the defaults have had since a dataset was begun.
 
-    If the dataset was begun with a default of an earlier release, that default still applies, unless the user has set
-    the setting. The same holds for the versions of weights. If the dataset was begun with ``edits.find``, as a build
-    is, it also holds for the values of the packaged config ``build``.
+    A setting goes back to its recorded value if the user has not set it, and its value is one that a later release has
+    made the default or put into a packaged config. The same holds for the versions of weights. If any setting goes
+    back, the default measures that the dataset lacks are removed too.
 
     Args:
         tree: The configuration in the dataset's record.
     """
-    sections: dict[str, Section] = {}
+    begun = recorded_config(tree)
+    config = keep_weight_versions(config, begun.weights)
 
-    # `model_fields_set` holds the settings that the user has set. A record that lacks a setting has the former default.
-    for path, former_default in _FORMER_DEFAULTS.items():
-        section_name, _, key = path.partition(".")
-        section = sections.get(section_name, getattr(config, section_name))
-        if (
-            key not in section.model_fields_set
-            and tree.get(section_name, {}).get(key, former_default) == former_default
-        ):
-            sections[section_name] = section.model_copy(update={key: former_default})
-    config = keep_weight_versions(config.model_copy(update=sections), read_weight_versions(tree))
-    return restore_recipe(config, recorded_config(tree)) if tree.get("edits", {}).get("find") else config
-
-
-def restore_recipe(config: CurationConfig, begun_config: CurationConfig) -> CurationConfig:
-    """Return ``config`` without the changes that the packaged config ``build`` has had since a dataset was begun.
-
-    A setting goes back to its value in ``begun_config`` if it has the packaged value and the user has not set it. If
-    any setting goes back, the measures that the packaged config adds and the dataset lacks are removed too.
-    """
-    recipe = packaged_settings("build", CurationConfig.part)
-    sections = {}
-    for section_name in recipe.keys() - {"run", "measures", "weights"}:
-        section = getattr(config, section_name)
-        begun_section = getattr(begun_config, section_name)
-        recipe_keys = [
-            key
-            for key in recipe[section_name].keys() - section.model_fields_set
-            if getattr(section, key) == recipe[section_name][key]
-        ]
-        if begun_values := {
-            key: getattr(begun_section, key)
-            for key in recipe_keys
-            if getattr(begun_section, key) != getattr(section, key)
-        }:
-            sections[section_name] = section.model_copy(update=begun_values)
-    if not sections:
+    kept: dict[str, dict[str, object]] = {}
+    for path, new_values in _list_changed_defaults().items():
+        name, _, key = path.partition(".")
+        section = getattr(config, name)
+        value, begun_value = getattr(section, key), getattr(getattr(begun, name), key)
+        if key not in section.model_fields_set and value in new_values and value != begun_value:
+            kept.setdefault(name, {})[key] = begun_value
+    if not kept:
         return config
 
-    newer_measures = recipe["measures"].keys() - begun_config.measures.keys()
-    measures = {
-        section_name: settings
-        for section_name, settings in config.measures.items()
-        if section_name not in newer_measures
-    }
+    sections = {name: getattr(config, name).model_copy(update=settings) for name, settings in kept.items()}
+    newer_measures = DEFAULT_MEASURES - begun.measures.keys()
+    measures = {name: settings for name, settings in config.measures.items() if name not in newer_measures}
     kept_measures = [measure for measure in own_measures(config) if measure.declaration.name in measures]
-    return attach_measures(config.model_copy(update=sections), measures, kept_measures)
+    return attach_measures(config.model_copy(update=sections | {"measures": measures}), measures, kept_measures)
+
+
+@cache
+def _list_changed_defaults() -> Mapping[str, list[object]]:
+    """Return the values that a run now gets without the user's choice and once did not, by the setting's dotted name."""
+    defaults = leaves(values(CurationConfig()))
+    implied = leaves({name: _get_implied(name) for name in CurationConfig.model_fields})
+    paper = leaves(packaged_settings("skyreels_a1", CurationConfig.part))
+    changed = {path: [defaults[path]] for path, value in implied.items() if value != defaults[path]}
+    changed |= {path: [paper[path]] for path in _ADDED_TO_PAPER_CONFIG}
+    for path, value in leaves(packaged_settings("quick", CurationConfig.part)).items():
+        changed.setdefault(path, []).append(value)
+    return {path: new_values for path, new_values in changed.items() if not path.startswith("weights.")}
+
+
+def has_former_cpu_flow(flow: FlowConfig, cpu_flow: FlowConfig) -> bool:
+    """Return whether ``flow`` is what an earlier release chose on CPUs, where a build now chooses ``cpu_flow``."""
+    return flow == cpu_flow.model_copy(update={"model": "raft-large", "coarse": False})
+
+
+def has_former_window_lengths(config: CurationConfig) -> bool:
+    """Return whether a build for a trainer has the window lengths of a release that did not record its clips' frames."""
+    return bool(config.export.seconds and not config.export.frames)
 
 
 def kept_defaults(given: CurationConfig, begun: CurationConfig) -> list[str]:
@@ -307,6 +376,5 @@ def kept_defaults(given: CurationConfig, begun: CurationConfig) -> list[str]:
         begun: The same configuration after :func:`as_begun`.
     """
     changed = leaves(diff_settings(values(given), values(begun)))
-    recipe = leaves(packaged_settings("build", CurationConfig.part))
-    paths = (path for path in {**_FORMER_DEFAULTS, **recipe} if path in changed)
+    paths = (path for path in _list_changed_defaults() if path in changed)
     return [f"{path}={'null' if changed[path] is None else changed[path]}" for path in paths]

@@ -100,7 +100,13 @@ def load(
         # The values of a user's file are still held as they were spelt. Give each the type that its setting needs.
         tree, user_settings = (resolve_raw_settings(raw_tree, model) for raw_tree in read_settings(path, model.part))
 
-    for default_tree in reversed(defaults):
+    # The user's entries add to a default that is a mapping, unless ``base`` or ``defaults`` replaces it.
+    default_mappings = {
+        name: field.default
+        for name, field in model.model_fields.items()
+        if isinstance(field.default, dict) and base is None and all(name not in given for given in defaults)
+    }
+    for default_tree in reversed([default_mappings, *defaults]):
         tree = _merge_trees(copy.deepcopy(dict(default_tree)), tree)
     for override in overrides:
         _apply_override(tree, override)

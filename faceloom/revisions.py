@@ -16,7 +16,8 @@ Declare it so that it is recorded only if it has another value::
     margin: float = Field(0.0, exclude_if=lambda margin: margin == 0.0)
 
 ``model_dump`` then omits the key, as records and fingerprints require. To compare, display or look up settings, use
-:func:`faceloom.config.values`, which includes all of them.
+:func:`faceloom.config.values`, which includes all of them. For curation's settings, add the value to the table of
+omitted values in ``curation/stored_settings.py`` instead.
 """
 
 VIDEO = "0.1.0"

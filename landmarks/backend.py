@@ -10,7 +10,6 @@ from typing import Literal, Protocol
 
 import numpy as np
 from numpy.typing import NDArray
-from pydantic import Field
 
 from faceloom.config import Section
 from faceloom.landmarks.geometry import read_geometry
@@ -30,7 +29,7 @@ class LandmarksConfig(Section):
     """The landmark model: ``mediapipe``, or ``smirk``, which also stores SMIRK's FLAME parameters in each sample.
     The released SkyReels-A1 weights were trained on SMIRK's landmarks. You must supply SMIRK's files; see
     `faceloom models list`."""
-    runtime: Runtime = Field("litert", exclude_if=lambda runtime: runtime == "litert")
+    runtime: Runtime = "litert"
     """The library that runs MediaPipe's landmark models. ``mediapipe`` is Google's package, which you must install, and
     which sends usage metrics to Google. ``litert`` is faster, and its results agree with that package to a thousandth of
     the distance between the eyes."""

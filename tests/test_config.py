@@ -243,11 +243,6 @@ def test_settings_outside_the_parts_of_a_file_are_refused(yaml_file, text, said)
         config.load(Part, yaml_file(text))
 
 
-def test_the_demo_measures_flow_as_machines_without_a_gpu_do_but_at_the_size_it_was_filmed_in():
-    without_a_gpu = config.load(CurationConfig, "cpu").flow
-    assert config.load(CurationConfig, "demo").flow == without_a_gpu.model_copy(update={"scale": 0.25})
-
-
 def test_differences_are_named_by_their_keys():
     before, now = {"a": {"b": 1, "c": 2}, "d": "x"}, {"a": {"b": 1, "c": 3}, "e": None}
     assert config.differences(before, now) == ["a.c: 2 → 3", "d: x → None"]
@@ -295,3 +290,8 @@ def test_a_file_in_the_working_folder_does_not_replace_a_packaged_config(run, tm
 
     assert run("settings", "build") == run("settings", "build", "--config", "build") == usual
     assert "motion.max_roll_deg=12.5" in run("settings", "build", "--config", "./build")[1]
+
+
+def test_the_demo_needs_neither_a_gpu_nor_a_model_hub():
+    demo = config.load(CurationConfig, "demo")
+    assert (demo.flow.device, demo.face.encoder) == ("cpu", "patches")

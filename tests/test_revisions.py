@@ -12,7 +12,8 @@ from faceloom.config import Section
 from faceloom.curation.config import CurationConfig, other_than_default
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.motion.statistics import MotionConfig
-from faceloom.curation.preflight import compute_fingerprints, prepare
+from faceloom.curation.planning.fingerprints import compute_fingerprints
+from faceloom.curation.preflight import prepare
 from faceloom.curation.rules.effects import changes
 from faceloom.curation.stored_settings import as_begun, store_as_former_curate
 from faceloom.errors import UserError
@@ -21,6 +22,7 @@ from faceloom.training.config import EncodeConfig, TrainConfig
 from faceloom.training.encoding.plan import prepare as prepare_layer
 from tests import fetched
 from tests.curation.datasets import record_of
+from tests.lean import lean
 
 BY_DEFAULT = {
     "video": "14fca7b62dae303a7c815c9e7452a125dc2dc073ff75ed88cbe1cb98392217a2",
@@ -69,7 +71,7 @@ def fingerprint_as_released(config, folder):
 def test_default_settings_have_the_fingerprints_of_the_releases_before(tmp_path, monkeypatch):
     monkeypatch.setattr("faceloom.__version__", "99.0")
     # Such a run keeps its blocks, which had always 256 clips.
-    today = CurationConfig.model_validate({"run": {"block_clips": 256}})
+    today = lean({"run": {"block_clips": 256}})
     dataset = curation(today, tmp_path)
     assert {"video": dataset.fingerprints["video"], "dataset": dataset.config_fingerprint} == PRESENT, ORPHANED
     former = fingerprint_as_released(today, tmp_path)
@@ -112,7 +114,7 @@ def later():
     [("motion.max_blinks=3", "motion.max_blinks: None → 3.0"), ("haze.most=0.5", "haze: None → {'most': 0.5}")],
 )
 def test_a_new_setting_counts_once_it_says_something_else_than_was_done_before(later, tmp_path, override, told):
-    before = curation(CurationConfig(), tmp_path)
+    before = curation(lean(), tmp_path)
     before.save(tmp_path)
     assert curation(later(), tmp_path) == before
     changed = config.load(later, None, [override])
@@ -139,7 +141,7 @@ def test_a_new_setting_is_listed_and_compared_like_any_other(later):
 
 
 def test_what_was_begun_before_a_revision_was_raised_is_refused(tmp_path, monkeypatch):
-    curation(CurationConfig(), tmp_path).save(tmp_path)
+    curation(lean(), tmp_path).save(tmp_path)
     monkeypatch.setattr("faceloom.revisions.FLOW", "2")
     with pytest.raises(UserError, match=r"\(code revision, weights\)\.flow"):
-        curation(CurationConfig(), tmp_path)
+        curation(lean(), tmp_path)

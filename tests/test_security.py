@@ -19,7 +19,6 @@ from hypothesis import strategies as st
 
 import faceloom as package
 from faceloom.audit.sheets import kept as inspect
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.manifest.entries import Notice
@@ -41,6 +40,7 @@ from faceloom.shards.video import decode_video
 from faceloom.video.containers import MAX_FRAMES, MAX_PIXELS
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.curation.ledgers import decided, write_whole_dataset
+from tests.lean import lean
 from tests.videos import numbered, write
 
 ROOT = Path(package.__file__).parents[1]
@@ -134,7 +134,7 @@ def test_neither_listing_footage_nor_planning_a_run_opens_a_video(tmp_path, monk
     (tmp_path / "footage" / "x.mp4").write_bytes(b"whatever")
     ingest(FOLDER, tmp_path / "footage", tmp_path / "manifest.parquet")
     try:
-        prepare(CurationConfig(), tmp_path / "manifest.parquet", tmp_path / "out")
+        prepare(lean(), tmp_path / "manifest.parquet", tmp_path / "out")
     except UserError as error:
         assert "faceloom models fetch" in str(error)  # noqa: PT017 - without weights the plan ends there
 

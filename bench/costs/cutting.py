@@ -99,8 +99,8 @@ def main() -> None:
 
 def _keep_loops(checkout: Path) -> list[str]:
     """A single video is played forwards and backwards. Older checkouts keep that anyway, and lack the setting."""
-    (recipe,) = (*checkout.glob("configs/build.yaml"), *checkout.glob("faceloom/configs/build.yaml"))
-    return ["--set=edits.replays=false"] * ("replays:" in recipe.read_text())
+    has_setting = any("replays:" in file.read_text() for file in checkout.glob("curation/**/*edits.py"))
+    return ["--set=edits.replays=false"] * has_setting
 
 
 def _arguments() -> argparse.Namespace:

@@ -104,7 +104,7 @@ def commands(checkout: Path, manifest: Path) -> dict[str, list[str]]:
         return {"curate, as in the demo": ["curate", "--manifest", str(manifest), "--config", "cpu", *former]}
     settings = [f"--set={setting}" for setting in DEMO_BUILD_OVERRIDES]
     return {
-        "build, as in the demo": ["build", str(manifest), "--config", "quick", *settings],
+        "build, as in the demo": ["build", str(manifest), "--config", "cpu", *settings],
         "build --for musubi": ["build", str(manifest), "--for", "musubi"],
     }
 

@@ -1,9 +1,9 @@
 """Whether the filters reject footage with a known fault, and keep the same footage without it.
 
-    python -m bench.filters [--videos DIR] [--curate] [--config NAME] [--only WORD] [--json FILE] [--robustness]
+    python -m bench.filters [--videos DIR] [--main-person] [--config NAME] [--only WORD] [--json FILE] [--robustness]
                             [--labels FILE]
 
-Clips are decided by the recipe of ``faceloom build``, or with ``--curate`` by the defaults of ``faceloom curate``.
+Clips are decided by the recipe of ``faceloom build``. With ``--main-person``, only that person is followed.
 
 Composites (the default). Each video in DIR must show one person alone. It contributes the 49 frames that curation keeps,
 played forwards and backwards at 480p, 16:9 and 12 fps. These people and the demo's talking man appear in about 200
@@ -19,7 +19,7 @@ never from a measurement:
 
 A second face is above tolerance if it has at least 15 % of the main face's area or 0.5 % of the frame's, in over 5 % of
 the frames: 4 frames of a 5 s composite. A build may keep each of the two people, but no sample may show both.
-``curate`` may keep no frame with the second. Exits 1 if that is broken, or a clean clip is dropped.
+With ``--main-person``, no frame with the second may be kept. Exits 1 if that is broken, or a clean clip is dropped.
 
 The first table is by case. A *leak* is a sample that must not exist, *lost* is a missing one, and *other rule* is a
 correct rejection by a rule not meant for it. Precision is the share of rejected clips that may be rejected. Recall is the
@@ -55,16 +55,16 @@ from bench.filtering.filter_cases import composites
 from bench.filtering.filter_labels import Finding, Label, Result, judge
 from bench.filtering.filter_runs import Footage, look_at_composites, look_at_videos, people_of
 from bench.filtering.robustness import compare_variants
-from faceloom import config
 from faceloom.audit.explain import source_text
 from faceloom.audit.thresholds.reviews import read_reviews
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.character.main_person import CharacterConfig
-from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.planning.model_files import face_weights
 from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.table import RULES
+from faceloom.curation.selection.window import WindowConfig
 from faceloom.errors import UserError
 from faceloom.ingest.corpora.folder import entries
 from faceloom.weights.node_models import bring_to_node
@@ -89,7 +89,7 @@ def main() -> None:
     """Print the tables."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--videos", type=Path, metavar="DIR", help="folder of videos, each of one person alone")
-    parser.add_argument("--curate", action="store_true", help="start from the defaults of curate, not of build")
+    parser.add_argument("--main-person", action="store_true", help="follow only the main person, and keep 4 windows")
     parser.add_argument("--config", help="config that changes them, for the videos and their composites")
     parser.add_argument("--only", default="", metavar="WORD", help="composites with WORD in their name, case or rules")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write every verdict and statistic there too")
@@ -100,7 +100,7 @@ def main() -> None:
     parser.add_argument("--cache", type=Path, default=cache, metavar="DIR", help="(default: %(default)s)")
     args = parser.parse_args()
     try:
-        settings = settings_of(args.config, curate=args.curate)
+        settings = settings_of(args.config, main_person=args.main_person)
         bring_to_node(face_weights(settings))  # a pool whose processes cannot start waits for ever
         videos = [] if args.labels else list_videos(args.videos, settings)
         if args.robustness:
@@ -110,7 +110,7 @@ def main() -> None:
             judged = (
                 look_at_reviews(args.labels, args.videos or Path(), settings, args.cache, args.processes)
                 if args.labels
-                else look(videos, args.cache, args.processes, args.only, curate=args.curate)
+                else look(videos, args.cache, args.processes, args.only, main_person=args.main_person)
             )
             passed = report(judged)
             tree = [as_json(each) for each in judged]
@@ -121,13 +121,10 @@ def main() -> None:
     sys.exit(0 if passed else 1)
 
 
-def settings_of(source: str | None, *, curate: bool) -> CurationConfig:
-    """The config ``source`` on top of the defaults of ``curate``, or else of the recipe with all of its windows."""
-    if curate:
-        return with_measures(config.load(CurationConfig, source))
-    return BuildRecipe(
-        config=source, overrides=[f"window.most={BuildRecipe().make_config().window.most}", KEEP_REPLAYS]
-    ).make_config()
+def settings_of(source: str | None, *, main_person: bool) -> CurationConfig:
+    """The config ``source`` on top of the recipe, with all windows of everybody or the best four of the main person."""
+    people = ["character.each=false", "window.most=4"] if main_person else [f"window.most={WindowConfig().most}"]
+    return BuildRecipe(config=source, overrides=[*people, KEEP_REPLAYS]).make_config()
 
 
 def list_videos(root: Path | None, settings: CurationConfig) -> list[Footage]:
@@ -138,18 +135,20 @@ def list_videos(root: Path | None, settings: CurationConfig) -> list[Footage]:
     return [Footage(Path(clip.path).stem, clip.path, settings) for clip in clips]
 
 
-def look(videos: Sequence[Footage], cache: Path, processes: int, only: str, *, curate: bool) -> list[Judged]:
+def look(videos: Sequence[Footage], cache: Path, processes: int, only: str, *, main_person: bool) -> list[Judged]:
     """Everything that has ``only`` in its name, its case or its rules, judged."""
-    demo = settings_of("demo", curate=curate)
+    demo = settings_of("demo", main_person=main_person)
     shown = [
         (Footage(Path(clip.path).stem, clip.path, demo), planned)
         for clip, planned in zip(write_clips(cache / "demo").values(), CLIPS, strict=True)
         if planned.outcome != "failed"
     ]
     footage = [*videos, *(each for each, _ in shown)]
-    # The people are those that curate's defaults choose, so that every configuration meets the same composites.
-    usual = [replace(each, settings=CurationConfig()) for each in videos]
-    man = replace(shown[0][0], settings=settings_of("demo", curate=True))  # the demo's other clips show nobody else
+    # The people are those that the defaults choose, so that every configuration meets the same composites.
+    usual = [replace(each, settings=settings_of(None, main_person=True)) for each in videos]
+    man = replace(
+        shown[0][0], settings=settings_of("demo", main_person=True)
+    )  # the demo's other clips show nobody else
     _, cast = look_at_videos([*usual, man], cache, processes)
     results, _ = look_at_videos(footage, cache, processes)
     judged = [_judged(each.name, "footage", Label("kept"), results[each.name]) for each in videos]

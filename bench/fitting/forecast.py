@@ -28,8 +28,6 @@ from faceloom.builder.forecast.pixel_rate import read_pixel_rate
 from faceloom.builder.forecast.work import estimate_feature_bytes
 from faceloom.captions.prompts.storing import make_fallback_captions
 from faceloom.captions.prompts.view import ClipFormat
-from faceloom.config import load
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.finish import sample_flow
 from faceloom.curation.flow.estimator import FlowConfig, FlowEstimator
 from faceloom.curation.planning.hardware import GPU_FLOW_SETTINGS
@@ -158,7 +156,7 @@ def _time_raft(built: Built) -> float:
     import torch
 
     torch.set_num_threads(1)
-    config = load(CurationConfig, "cpu").flow
+    config = FlowConfig(scale=0.3333, iterations=4, device="cpu")
     estimator = FlowEstimator(config, bring_to_node({config.model: "flow.model"})[config.model])
     _, video = next(iter(built.fields("video.mp4")))
     frames = decode_video(video)

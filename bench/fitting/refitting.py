@@ -52,7 +52,9 @@ def store_version(
     about = WeightsProvenance(models.file_sha256(path), origins, licences, inputs)
     locate_weights(name, version, PROVENANCE_SUFFIX).write_text(json.dumps(asdict(about), indent=1) + "\n")
     print(f"wrote {path}\nlicences of its inputs: {licences}")
-    print(f"try it with --set weights.{name}={version}; to give it to new builds, set that in build.yaml")
+    print(
+        f"try it with --set weights.{name}={version}; to give it to new builds, make that the default in WeightsConfig"
+    )
     return version
 
 

@@ -150,12 +150,8 @@ def split_at_edits(clip: FollowedClip, config: CurationConfig, steps: FrameStepM
     return replace(clip, track=replace(track, starts=track.starts | is_edit, cuts=track.cuts + num_new_cuts))
 
 
-def track_statistics(clip: FollowedClip, windows: int, config: CurationConfig) -> dict[str, float]:
-    """Compute the statistics of the tracked face, such as its number of cuts and its longest uninterrupted run.
-
-    Args:
-        windows: The number of candidate windows, which is reported as the statistic ``windows``.
-    """
+def track_statistics(clip: FollowedClip, config: CurationConfig) -> dict[str, float]:
+    """Compute the statistics of the tracked face, such as its number of cuts and its longest uninterrupted run."""
     track = clip.track
     max_gap = config.character.max_gap
     face_found = track.record.found
@@ -177,5 +173,4 @@ def track_statistics(clip: FollowedClip, windows: int, config: CurationConfig) -
         "track_run_s": longest_s(stretches(face_found, np.zeros(len(face_found), bool), max_gap)),
         "shot_run_s": longest_s(stretches(face_found, track.starts, max_gap)),
         "single_run_s": longest_s(clip.shots(max_gap)),
-        "windows": float(windows),
     }

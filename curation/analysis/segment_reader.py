@@ -157,7 +157,7 @@ class SegmentReader:
 
         with self._clock.step("shots"):
             spans = self.store.get(
-                SHOTS_TABLE, [self._get_sampling_key(sampling), config.model_dump(mode="json")], find
+                SHOTS_TABLE, [self._get_sampling_key(sampling), store_section("shots", config)], find
             )
         # Verify only cuts between spans of several frames. Each frame of a dissolve is a span of its own, and changes
         # too little to be confirmed as a cut.
@@ -609,7 +609,7 @@ class SegmentReader:
                 recognition_model and file_sha256(user_path(recognition_model.file, MODEL_KEY)),
             ],
             "rest": config.census.rest,
-            "shots": None if one_shot else config.shots.model_dump(mode="json"),
+            "shots": None if one_shot else store_section("shots", config.shots),
             "panel": panel,
         }
         with self._clock.step("landmarks"):

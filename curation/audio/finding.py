@@ -57,7 +57,7 @@ _BLEED_DB = 15.0
 class VoiceConfig(Section):
     """The settings that choose where the voice is read from, for measures, samples and exports alike."""
 
-    find: bool = False
+    find: bool = True
     """Whether to search each shot for the audio file, track and channel that contain speech. If false, the manifest's
     ``audio_path`` is ignored, and the track is chosen by its level."""
     quiet_db: float | None = Field(QUIET_DB, le=TARGET_SPEECH_DB)

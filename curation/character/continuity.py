@@ -34,11 +34,11 @@ class ContinuityConfig(Section):
     """Maximum change of the head's shape between two analysed frames: the mean distance between its rigid points in
     canonical space, in cm. It detects cuts from one person to another in front of the same backdrop. For one person,
     the change is at most 0.34. Between two people, the median is 0.62, and 5 of 6 cases exceed the default."""
-    min_sudden_ratio: float = Field(2.5, ge=0, exclude_if=lambda ratio: ratio == 0)
+    min_sudden_ratio: float = Field(2.5, ge=0)
     """A jump of the face ends a shot only if the image also changes more there than in nearby frames, because blur can
     make fast-moving faces jump too. This is the minimum change in any part of the image, as a multiple of its mean
     change in the two frames before and the two after. At jumps without a cut, the ratio is at most 2.4."""
-    min_lasting_ratio: float = Field(2.0, ge=0, exclude_if=lambda ratio: ratio == 0)
+    min_lasting_ratio: float = Field(2.0, ge=0)
     """Like ``min_sudden_ratio``, but for wipes and flashes, which last several frames. This is the minimum change of
     the whole image over 11 frames, as a multiple of its mean change over the 11 before and the 11 after. At jumps
     without a cut, the ratio is at most 1.7. Exceeding either of the two thresholds ends the shot."""

@@ -91,7 +91,7 @@ class CensusConfig(Section):
     """Size of the crop in which a candidate face is verified, as a multiple of its bounding box."""
     verify_min_px: int = Field(256, ge=1)
     """Minimum size of the crop in which a candidate face is verified, in pixels. Smaller crops are upscaled."""
-    rest: bool = Field(False, exclude_if=lambda rest: not rest)
+    rest: bool = True
     """Whether to skip detection between the regular face detection frames while a tracked face stays in place.
     Landmarks are still fitted in every frame."""
 

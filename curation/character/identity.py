@@ -1,7 +1,7 @@
 """Check whether footage shows the same person throughout.
 
 One check compares the shape of the head in the first and second half of the frames, and needs only landmarks. It is
-nearly blind, so new builds turn it off. The other compares face embeddings: those of the model that is configured here,
+nearly blind, so the default turns it off. The other compares face embeddings: those of the model that is configured here,
 or else the few that a build computes to cluster faces by identity.
 
 A *window* is a range of frames that can become a training sample. The *rigid* landmarks are those that no expression
@@ -24,7 +24,7 @@ from faceloom.landmarks.record import LandmarkRecord
 class IdentityCheckConfig(Section):
     """When a face counts as that of another person."""
 
-    max_shift_cm: float | None = 0.42
+    max_shift_cm: float | None = None
     """Maximum difference in head shape between the two halves of a window or shot: the mean distance between the rigid
     points, in cm, where both halves show a similar view of the head. It rarely distinguishes two people, so new builds
     turn this filter off."""

@@ -9,8 +9,7 @@ Terms:
 - A *window* is a few seconds of one face that may become a training sample, and a *lane* is one face tracked through one
   shot. A lane is filled with as many windows as fit.
 
-Most settings of :class:`CharacterConfig` are read by other modules. ``exclude_if`` leaves a value out of a dataset's
-record of its settings, so that the record matches those of releases that lacked the setting.
+Most settings of :class:`CharacterConfig` are read by other modules.
 """
 
 from collections.abc import Callable, Collection, Sequence

@@ -65,7 +65,7 @@ class ExportConfig(Section):
     small_size: tuple[_Side, _Side] | None = Field(None, exclude_if=lambda size: size is None)
     """A fallback size for windows in which none of ``sizes`` allows a clean crop within ``crop.max_upscale``. A build
     without ``--size`` sets one, unless its trainer would upscale the clips again. Null turns it off."""
-    framing: Framing = "wide"
+    framing: Framing = "auto"
     """How to frame the person. ``auto`` chooses the aspect ratio and crop so that the person is not cut off and is near
     the centre, and rejects the window if that is impossible; this also applies to samples without ``sizes``. ``close``
     is a close-up, ``upper`` shows the upper body, and ``wide`` is as wide as the source video and the size of the face

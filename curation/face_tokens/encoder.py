@@ -23,7 +23,6 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol
 import cv2
 import numpy as np
 from PIL import Image
-from pydantic import Field
 from safetensors import SafetensorError
 
 from faceloom.config import Section
@@ -84,14 +83,14 @@ _PAPERS_CHECKSUM = "d646944bc1223641397a1adc7cd29d31648865d30271dba81c1111ccab19
 class FaceConfig(Section):
     """Which face tokens a sample holds. The aligned face itself is always stored, so tokens can be computed later."""
 
-    encoder: Literal["patches", "siglip", "none"] = "patches"
+    encoder: Literal["patches", "siglip", "none"] = "siglip"
     """The encoder of the face tokens. ``siglip`` computes the tokens that SkyReels-A1 is trained on, ``patches`` stores
     raw pixels without running a model, and ``none`` stores no tokens."""
     siglip_model: str = _PAPER_MODEL
     """The SigLIP model: a folder, or an id on the Hugging Face Hub, which every node downloads on first use."""
     device: Device = "auto"
     """The device that computes the face tokens. ``auto`` uses a GPU if torch finds one."""
-    per: Literal["sample", "shot"] = Field("sample", exclude_if=lambda per: per == "sample")
+    per: Literal["sample", "shot"] = "sample"
     """Whether face tokens are computed per ``sample`` or per ``shot``. With ``shot``, all samples of one person in one
     shot share the tokens of the first, so the encoder runs only once for them. A build without GPUs chooses this for
     SigLIP. `faceloom add` always computes them per sample."""

@@ -69,22 +69,22 @@ class FlowConfig(Section):
     """Factor by which frames are downscaled for RAFT. The flow is scaled back to the full frame."""
     iterations: int = Field(default=12, ge=1)
     """Number of RAFT iterations per pair of frames. Fewer are faster but less accurate."""
-    every: int = Field(default=1, ge=1, le=STRIDE, exclude_if=lambda every: every == 1)
+    every: int = Field(default=1, ge=1, le=STRIDE)
     """Run RAFT only on every Nth frame. Above 1, cheaper methods distribute its flow over the frame pairs in between.
     This is more accurate for faces that barely move, and slightly less accurate for fast motion."""
-    subtract_camera: bool = Field(default=False, exclude_if=lambda subtract: not subtract)
+    subtract_camera: bool = True
     """Whether to subtract the camera's motion where it can be estimated reliably from the background. If false, the
     flow is computed as in the SkyReels-A1 paper."""
-    coarse: bool = Field(default=False, exclude_if=lambda coarse: not coarse)
+    coarse: bool = False
     """Whether to save CPU time by finding the foreground at RAFT's input resolution, and by refining the flow of the
     frames that RAFT skips less thoroughly."""
     device: Device = "auto"
     """The device that computes the flow. ``auto`` uses a GPU if torch finds one."""
-    dtype: Literal["auto", "fp32", "bf16", "tf32"] = Field(default="auto", exclude_if=lambda dtype: dtype == "auto")
+    dtype: Literal["auto", "fp32", "bf16", "tf32"] = "auto"
     """Precision of RAFT's convolutions. ``auto`` means bf16 on CPUs with native support (AMX, AVX512-BF16), and fp32 on
     other CPUs and on GPUs. The flow then differs by about 0.01 px between processors; set ``fp32`` for identical
     results. ``tf32`` uses the tensor cores of Ampere and later GPUs, and means fp32 elsewhere."""
-    quick: bool = Field(default=False, exclude_if=lambda quick: not quick)
+    quick: bool = False
     """Whether RAFT uses convolutions with fewer multiplications, and larger batches for small frames, when it runs in
     fp32 on a CPU. The flow differs only by rounding errors."""
     batch_pairs: int = Field(default=4, ge=1)

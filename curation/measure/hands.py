@@ -5,8 +5,7 @@ This one complements :mod:`faceloom.curation.measure.occlusion`, which watches f
 hand that stays in place.
 
 The :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. ``setting_effects`` says
-what each other setting does, and which statistics a change of it makes stale. ``exclude_if`` leaves a value out of a
-dataset's record of its settings, so that the record matches those of releases that lacked the setting.
+what each other setting does, and which statistics a change of it makes stale.
 """
 
 from collections.abc import Iterable
@@ -50,12 +49,12 @@ mistaken for a hand stays below it, and so does a real hand in one frame out of 
 class Hands(Measure):
     """A measure of how often a hand is in front of the face. Its settings are part of the section ``occlusion``."""
 
-    hands: bool = Field(True, exclude_if=lambda hands: not hands)
+    hands: bool = False
     """Whether to run hand detection twice per second to find hands in front of the face. Unlike the skin colour check,
     it also finds hands that do not move away. Only windows that pass all other filters are searched."""
-    max_hand_share: float = Field(0.2, ge=0, le=1, exclude_if=lambda share: share == 0.2)
+    max_hand_share: float = Field(0.2, ge=0, le=1)
     """Maximum fraction of the searched frames that may show a hand in front of the face."""
-    skim: bool = Field(False, exclude_if=lambda skim: not skim)
+    skim: bool = True
     """Whether hand detection first searches every second one of its frames, and the rest only if it finds a hand. A
     hand that is visible for less than a second may then be missed."""
 

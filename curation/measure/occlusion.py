@@ -26,10 +26,10 @@ class _SkinColourSettings(Section):
     max_point_share: float = Field(0.3, gt=0, lt=1)
     """A frame counts as occluded if more than this fraction of the points are covered. In ordinary talking heads, that
     happens in 0 to 6 % of a window's frames."""
-    max_turn_deg: float = Field(12.0, gt=0, exclude_if=lambda turn: turn == 180)
+    max_turn_deg: float = Field(12.0, gt=0)
     """A frame does not count as occluded if the head is turned more than this many degrees from its mean pose. The
     light then falls on other parts of the face, which also changes their colours."""
-    max_occluded_share: float = Field(0.2, ge=0, le=1)
+    max_occluded_share: float = Field(1.0, ge=0, le=1)
     """Maximum fraction of a window's frames that may be occluded."""
 
 

@@ -9,8 +9,6 @@ offset between them, and a score called *gain* for how well they match.
 
 Each :class:`Limit` names a filter, the statistic that it checks, and the setting with its threshold. A statistic that is
 None passes. ``setting_effects`` says what each other setting does, and which statistics a change of it makes stale.
-``exclude_if`` leaves a value out of a dataset's record of its settings, so that the record matches those of releases
-that lacked the setting.
 
 ``self.loaded`` is the result of ``load``, and ``self.weight_versions`` holds the chosen versions of the weights that come
 with Faceloom. ``shot.hearing`` is the file, track and channel that have the voice, and ``shot.memo`` is a cache that
@@ -72,7 +70,7 @@ class SoundConfig(Measure):
     """Whether to detect speech and measure lip sync. All other ``sound`` settings require this."""
     min_speech_share: float | None = Field(None, gt=0, le=1)
     """Minimum fraction of the shot that must contain speech."""
-    required: bool = Field(False, exclude_if=lambda required: not required)
+    required: bool = False
     """Whether a video without audio counts as having no speech, so that ``min_speech_share`` rejects it."""
     max_still_lips_share: float | None = Field(None, ge=0, lt=1)
     """Maximum fraction of the shot that may contain speech while the lips are still."""
@@ -83,7 +81,7 @@ class SoundConfig(Measure):
     people's voices; with ``syncnet``, use 3."""
     fix_sync: bool = False
     """Whether to shift the audio of a sample if it is out of sync with the lips."""
-    max_unfixed_ms: float | None = Field(None, gt=0, exclude_if=lambda most: most is None)
+    max_unfixed_ms: float | None = Field(None, gt=0)
     """An offset larger than this, in ms, is corrected even if ``sync_gain`` is below 0.3, so that no larger measured
     offset remains in a sample. Requires ``fix_sync``."""
     sync_fit: str | None = None
@@ -92,11 +90,11 @@ class SoundConfig(Measure):
     syncnet: bool = False
     """Whether to measure lip sync with SyncNet, whose weights you must supply. ``min_sync_gain`` is then a threshold on
     SyncNet's confidence."""
-    own_turns: bool = Field(False, exclude_if=lambda own_turns: not own_turns)
+    own_turns: bool = False
     """Whether the statistics cover only the person's own speaking turn instead of the whole shot, so that the turns of
     a dialogue pass. For a window that contains another voice, only the fraction of speech (``speech_share``) is then
     measured, and lip sync is not. To reject such windows, add the measure ``speaker``."""
-    allow_silent: bool = Field(False, exclude_if=lambda allow_silent: not allow_silent)
+    allow_silent: bool = False
     """Whether a window passes if the person is silent or only listening. Such a window has no ``sound`` statistics, and
     is exempt from ``measures.speaker.max_listening_s``. ``build --silent-share`` turns this on."""
 

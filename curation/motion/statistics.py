@@ -56,7 +56,8 @@ class MotionConfig(Section):
     """Maximum rotation speed of the head, in degrees per second. 95 % of the frames must be below it."""
 
 
-_DEFAULTS = MotionConfig()
+POSE_SCALES_DEG = {"yaw": 45.0, "pitch": 30.0, "roll": 30.0}
+"""The angles that count as 1 in the statistic ``pose_p95``. They are fixed, because ledgers store it."""
 _MAX_ROLL_PER_TURN = 3.0
 """The largest ratio of the head's roll range to its yaw or pitch range.
 
@@ -209,8 +210,8 @@ def pose_ratio(pose: np.ndarray) -> np.ndarray:
 
 
 def _compute_limit_ratio(yaw: np.ndarray, relative_pitch: np.ndarray, roll: np.ndarray) -> np.ndarray:
-    """Return for each frame the largest absolute ratio of the three angles (in degrees) to their default limits."""
-    ratios = yaw / _DEFAULTS.max_yaw_deg, relative_pitch / _DEFAULTS.max_pitch_deg, roll / _DEFAULTS.max_roll_deg
+    """Return for each frame the largest absolute ratio of the three angles (in degrees) to their scales."""
+    ratios = yaw / POSE_SCALES_DEG["yaw"], relative_pitch / POSE_SCALES_DEG["pitch"], roll / POSE_SCALES_DEG["roll"]
     return np.asarray(np.abs(ratios).max(axis=0))
 
 

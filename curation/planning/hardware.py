@@ -14,8 +14,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from faceloom.config import load
-from faceloom.curation.config import CurationConfig, list_pool_measures, other_than_default, own_measures
+from faceloom.config import packaged_settings
+from faceloom.curation.config import CurationConfig, list_pool_measures, own_measures
 from faceloom.curation.measure.transcript import CPU_MODEL, GPU_MODEL
 from faceloom.curation.planning.worker_memory import (
     estimate_measure_worker_gib,
@@ -35,6 +35,8 @@ WHISPER_CPU_S_PER_S = {CPU_MODEL: 0.66, GPU_MODEL: 45 / 20}
 
 GPU_FLOW_SETTINGS = {"scale": 0.5, "dtype": "tf32"}
 """The default flow settings on GPUs. Frames are halved, because the full size takes four times the operations."""
+_EXACT_CPU_FLOW_SETTINGS = {"scale": 0.3333, "iterations": 4}
+"""The default flow settings on CPUs if the user chooses one of these two."""
 GPU_GIB_PER_WORKER = 5
 """GPU memory for each worker. A flow worker's tensors take 3.2 GiB at full size; the rest is for CUDA itself."""
 _FLOW_CPU_FRACTION = 1 / 8
@@ -137,8 +139,8 @@ def _refuse_lost_gpus(config: CurationConfig, hardware: ClusterHardware) -> None
 def choose_flow_defaults(config: CurationConfig, hardware: ClusterHardware) -> dict[str, Any]:
     """Return the default flow settings of a new dataset.
 
-    Without GPUs, they are the cheaper ones of the packaged config ``build``. But a user who chooses a scale or a number
-    of iterations there gets the large RAFT on every frame, and the other settings of the config ``cpu``.
+    Without GPUs, they are the cheaper ones of the packaged config ``quick``. But a user who chooses a scale or a number
+    of iterations there gets the large RAFT on every frame.
 
     Raises:
         UserError: If the flow would run on GPUs, but all nodes that had any were lost.
@@ -149,8 +151,7 @@ def choose_flow_defaults(config: CurationConfig, hardware: ClusterHardware) -> d
     if uses_gpus(config, hardware):
         return {"flow": GPU_FLOW_SETTINGS}
     has_user_quality = config.flow.scale < 1 or config.flow.model_fields_set & {"scale", "iterations"}
-    cpu_flow = other_than_default(load(CurationConfig, "cpu" if has_user_quality else "build"))["flow"]
-    return {"flow": {key: value for key, value in cpu_flow.items() if key != "device"}}
+    return {"flow": _EXACT_CPU_FLOW_SETTINGS if has_user_quality else packaged_settings("quick", config.part)["flow"]}
 
 
 def choose_face_defaults(config: CurationConfig, hardware: ClusterHardware) -> dict[str, Any]:
@@ -291,16 +292,6 @@ def describe_memory_shortage(config: CurationConfig, hardware: ClusterHardware) 
     return (
         f"the workers may need {needed_gib:g} GiB of memory, but only {available_gib:.1f} GiB is available; if they "
         "are killed, build into a new folder with --set face.encoder=none, and run `faceloom add` on a larger machine"
-    )
-
-
-def describe_slower_config(source: str | None, config: CurationConfig, hardware: ClusterHardware) -> str | None:
-    """Return a note if ``--config`` names a config that speeds up ``curate`` on CPUs but slows down a build, or else None."""
-    if source not in ("cpu", "quick") or config.flow.model != "raft-large" or uses_gpus(config, hardware):
-        return None
-    return (
-        f"--config {source} is meant for `faceloom curate`; it selects the large RAFT model, which is slower than the "
-        "default of a build, so remove it unless you want more accurate optical flow"
     )
 
 

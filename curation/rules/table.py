@@ -30,6 +30,7 @@ import numpy as np
 from faceloom.curation.audio.roles import LISTENING_COLUMN, MAX_LISTENER_SPEECH_S, SPEAKING_COLUMN
 from faceloom.curation.config import CurationConfig, built_in, declarations
 from faceloom.curation.measure.base import Limit
+from faceloom.curation.motion.statistics import POSE_SCALES_DEG
 from faceloom.curation.rules.expressions import (
     Applied,
     Choice,
@@ -173,12 +174,7 @@ With ``motion.mode=any``, it is the largest of the ratios for head, mouth and ex
 smaller of two ratios: the head's, and the larger of mouth and expression.
 """
 
-POSE_LIMIT = maximum(
-    *(
-        setting(f"motion.max_{axis}_deg") / getattr(_DEFAULTS.motion, f"max_{axis}_deg")
-        for axis in ("yaw", "pitch", "roll")
-    )
-)
+POSE_LIMIT = maximum(*(setting(f"motion.max_{axis}_deg") / scale for axis, scale in POSE_SCALES_DEG.items()))
 """The upper limit for ``pose_p95``.
 
 That statistic is measured in units of the default angle limits, so that it can be compared with other limits later. If

@@ -31,7 +31,7 @@ from faceloom.landmarks.landmarker import Box, Region
 class EditConfig(Section):
     """When a change in the picture is an edit. No window spans one."""
 
-    find: bool = False
+    find: bool = True
     """Whether to search every frame of the source video for jump cuts, flashes, wipes and zoom transitions. No window
     spans one of these edits. Optical flow distinguishes them from camera jolts, pans, dropped frames, keyframes,
     on-screen captions and exposure changes."""
@@ -45,7 +45,7 @@ class EditConfig(Section):
     min_burst_ratio: float = Field(4.0, gt=0)
     """Minimum change for detecting a flash or transition, as a multiple of the typical change in the 2 s before and
     after. This avoids false detections in handheld footage."""
-    replays: bool = Field(False, exclude_if=lambda replays: not replays)
+    replays: bool = True
     """Whether footage that is repeated within one video is used only once. No window then contains a loop, or a
     boomerang effect after its first reversal. With ``copies.keep=best``, a sample that repeats other samples of its
     video counts as a duplicate."""

@@ -32,7 +32,7 @@ class ShotConfig(Section):
     min_blend_change: float = 8.0
     """Minimum difference, from 0 to 255, between the two frames around a frame for it to count as part of a
     dissolve."""
-    min_light_ratio: float = Field(1.4, ge=0, exclude_if=lambda ratio: ratio == 0)
+    min_light_ratio: float = Field(1.4, ge=0)
     """Threshold for detecting that the image fades in or out, or stops being dimmed behind a title: the minimum factor
     by which its contrast changes within six frames. Under constant lighting, the factor is below 1.3. 0 turns this
     off."""

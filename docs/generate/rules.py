@@ -5,7 +5,6 @@ from math import isnan
 
 from docs.generate.formulas import formula
 from docs.generate.markdown import table, text
-from faceloom.config import load
 from faceloom.curation.config import CurationConfig, added_measures
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.loading.code import BUILTIN_MEASURES
@@ -18,7 +17,7 @@ from faceloom.curation.rules.telling import reword_reason
 _OF_RULES = """\
 A rule is a filter that compares a statistic with a threshold.
 Filters are checked in this order, and the first one that fails is recorded in the ledger (the table of results).
-A filter is skipped if its threshold is off, or if its statistic was not measured, such as `hand` in a build.
+A filter is skipped if its threshold is off, or if its statistic was not measured, such as `hand` by default.
 The last two columns show the default thresholds; [`--for` changes some](settings.md#what---for-sets).
 The scope is the step that computes the statistic: reading the file (`probe`), face detection (`census`), \
 face tracking (`track`), or testing one candidate span of frames (`window`).
@@ -33,15 +32,14 @@ The last column shows how much noise alone changes the statistic on a \
 [motionless face](../../bench/README.md#benchnoise_floor)."""
 _OF_MEASURES = """\
 These exist only if their [measure](../guides/measures.md), a scoring plug-in, is added.
-A build adds `backlight`, `company`, `cover`, `picture` and `speaker`. Their filters are checked last."""
+`backlight`, `company`, `cover`, `picture` and `speaker` are added by default. Their filters are checked last."""
 
 
 def page() -> Iterator[str]:
     """The blocks of the page."""
     yield from ("# Rules and statistics", "## Rules", _OF_RULES)
-    configs = load(CurationConfig, "build"), CurationConfig()
-    headings = ("rule", "scope", "reason if it fails", "passes if", "`build`", "`curate`")
-    yield table(headings, (_rule(rule, configs) for rule in RULES))
+    headings = ("rule", "scope", "reason if it fails", "passes if", "default")
+    yield table(headings, (_rule(rule) for rule in RULES))
     yield from ("## Statistics", _OF_STATISTICS)
     rows = (
         (
@@ -58,13 +56,13 @@ def page() -> Iterator[str]:
     yield from _of_measures(added_measures({}, list(BUILTIN_MEASURES)).items())
 
 
-def _rule(rule: Rule, configs: Iterable[CurationConfig]) -> tuple[str, ...]:
-    defaults = (float(evaluate(rule.threshold, {}, config)) for config in configs)
+def _rule(rule: Rule) -> tuple[str, ...]:
+    default = float(evaluate(rule.threshold, {}, CurationConfig()))
     condition = f"{formula(rule.value)} {'≤' if rule.at_most else '≥'} {formula(rule.threshold)}"
     reason, unit = rule.told.says, rule.told.unit
     suffix = {"": "", "%": "", "°": "°"}.get(unit, f" {unit}")
-    shown = ("off" if isnan(default) else f"{default:.4g}{suffix}" for default in defaults)
-    return f"`{rule.name}`", rule.scope, text(reason.replace("{}", "…")), condition, *shown
+    shown = "off" if isnan(default) else f"{default:.4g}{suffix}"
+    return f"`{rule.name}`", rule.scope, text(reason.replace("{}", "…")), condition, shown
 
 
 def _of_measures(measures: Iterable[tuple[str, Measure]]) -> Iterator[str]:

@@ -34,8 +34,7 @@ curate:
 
 `faceloom settings COMMAND` prints the same lists, with the values for your options and hardware."""
 _OF_CURATION = """\
-The two commands have the same settings, but [different defaults](../project/curate.md).
-An empty cell under `curate` means that the value is the same as for `build`.
+The two commands have the same settings and defaults.
 A *window* is a candidate time span, which becomes a sample if it passes all filters.
 A short name in a description, such as `find`, refers to a setting in the same section.
 `add` and `measure` read some of these settings too."""
@@ -70,9 +69,8 @@ def page() -> Iterator[str]:
     yield from ("## What a change affects", _OF_EFFECTS)
     yield table(("settings", "what they change", "because each", "stale only if"), _of_effects())
     for command, model in _CONFIGS.items():
-        if command != "curate":
-            yield f"## {command}"
-            yield from _of_command(command, model, meanings)
+        yield f"## {command}"
+        yield from _of_command(command, model, meanings)
 
 
 def _value(value: Any) -> str:
@@ -89,14 +87,12 @@ def _of_curation(meanings: _Meanings) -> Iterator[str]:
         cpu, gpu = on_cpus[setting.key], on_gpus[setting.key]
         meaning = meanings.tell(setting, setting.key.partition(".")[0])
         if setting.key == "measures":  # the next table has their values
-            return "`measures`", ", ".join(f"`{name}`" for name in cpu), "none", meaning
+            return "`measures`", ", ".join(f"`{name}`" for name in cpu), meaning
         build = _value(cpu) if cpu == gpu else f"{_value(cpu)}; with GPUs {_value(gpu)}"
-        if cpu == gpu == setting.value:
-            return f"`{setting.key}`", build, "", meaning
-        build = "depends on the hardware" if setting.key.startswith("run.") else build
-        return f"`{setting.key}`", build, _value(setting.value), meaning
+        is_fitted = setting.key.startswith("run.") and not cpu == gpu == setting.value
+        return f"`{setting.key}`", "depends on the hardware" if is_fitted else build, meaning
 
-    headings = "setting", "`build`", "`curate`", "meaning"
+    headings = "setting", "default", "meaning"
     for section, settings in groupby(settings_of(CurationConfig()), lambda each: each.key.partition(".")[0]):
         yield f"### {section}"
         yield table(headings, map(row, settings))

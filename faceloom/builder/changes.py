@@ -28,6 +28,7 @@ from faceloom.curation.config import (
 )
 from faceloom.curation.measure.loading.own import DeclaredMeasure
 from faceloom.curation.planning.hardware import GPU_FLOW_SETTINGS
+from faceloom.curation.stored_settings import has_former_cpu_flow, has_former_window_lengths
 from faceloom.errors import UserError
 from faceloom.exports.record import read_record
 from faceloom.exports.registry import target_of
@@ -102,27 +103,24 @@ def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
     # The hardware chooses between a CPU and a GPU variant of the flow settings. Any other variant is the user's, and
     # needs all its settings to come out the same.
     unfitted_flow = CurationConfig().flow  # The flow before the hardware is known.
-    cpu_flow = load(CurationConfig, "build").flow
-    former_cpu_flow = cpu_flow.model_copy(update={"model": unfitted_flow.model, "coarse": False})
+    cpu_flow = load(CurationConfig, "quick").flow
     strided_cpu_flow = cpu_flow.model_copy(update={"every": config.flow.every})
     hardware_flows = (
         unfitted_flow,
         strided_cpu_flow,
-        former_cpu_flow,
         unfitted_flow.model_copy(update=GPU_FLOW_SETTINGS),
     )
 
     # These three settings play no part in telling the variants apart, so each variant gets the build's own values.
     ignored_fields = {name: getattr(config.flow, name) for name in ("device", "quick", "subtract_camera")}
     is_hardware_flow = config.flow in [flow.model_copy(update=ignored_fields) for flow in hardware_flows]
+    is_hardware_flow |= has_former_cpu_flow(config.flow, cpu_flow.model_copy(update=ignored_fields))
     has_custom_stride = strided_cpu_flow != cpu_flow and config.flow == strided_cpu_flow.model_copy(
         update=ignored_fields
     )
     has_custom_flow = not is_hardware_flow and config.flow.model != "none"
-    # A build that an earlier version began has that version's window lengths. As overrides, they would undo --frames.
-    skipped_prefixes = _UNRECOVERED_PREFIXES + _LENGTH_SETTINGS * bool(
-        config.export.seconds and not config.export.frames
-    )
+    # As overrides, former window lengths would undo --frames.
+    skipped_prefixes = _UNRECOVERED_PREFIXES + _LENGTH_SETTINGS * has_former_window_lengths(config)
 
     # Some settings are named even if they equal the default, because the default changes with the circumstances. The
     # hardware would choose the flow's scale, iterations and stride. And a user's `crf` or `preset` turns `constant_qp`
@@ -185,9 +183,9 @@ def replace_config(recipe: BuildRecipe, config: str) -> BuildRecipe:
     that the build did not run, and the versions of weights.
     """
     new_config = load(CurationConfig, config)
-    new_values = leaves(values(new_config))
+    requested_values = leaves(new_config.model_dump(exclude_unset=True))
 
-    kept_prefixes = [f"{key}=false" for key in _SEARCH_SWITCHES if not new_values[key]]
+    kept_prefixes = [f"{key}=false" for key in _SEARCH_SWITCHES if not requested_values.get(key)]
     kept_prefixes += [
         f"weights.{name}=" for name, _ in new_config.weights if name not in new_config.weights.model_fields_set
     ]

@@ -1,6 +1,6 @@
 """Compute the settings of a build from its options.
 
-The settings are layered. The packaged config ``build`` comes first, and is adapted to the trainer and then to the
+The settings are layered. The defaults of curation come first, and are adapted to the trainer and then to the
 hardware. The user's config and ``--set`` overrides go on top. A *tree* is a nested dictionary of settings. A *window*
 is a range of analysed frames that can become a sample, and a *measure* is a plug-in that scores windows.
 
@@ -13,9 +13,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from faceloom.config import load, packaged_settings, values
+from faceloom.config import load, values
 from faceloom.curation.audio.roles import MAX_LISTENING_S, MAX_OVERLAP_S
-from faceloom.curation.config import CurationConfig, keep_weight_versions, with_measures
+from faceloom.curation.config import DEFAULT_MEASURES, DEFAULT_SOUND, CurationConfig, with_measures
 from faceloom.curation.crop.export_crop import ExportConfig
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.planning.hardware import (
@@ -27,7 +27,7 @@ from faceloom.curation.planning.hardware import (
     choose_transcript_defaults,
 )
 from faceloom.curation.selection.clip_lengths import count_analysed_frames, count_window_frames
-from faceloom.curation.stored_settings import read_weight_versions, restore_recipe
+from faceloom.curation.stored_settings import as_begun
 from faceloom.errors import UserError
 from faceloom.exports.clips.cutting import later_by
 from faceloom.exports.plan import frames_of
@@ -38,7 +38,7 @@ from faceloom.exports.targets.shapes import resolve_export_crops, resolve_length
 from faceloom.exports.targets.target import Target
 
 NAME = "build"
-"""The name of the packaged config."""
+"""The name of the packaged config that stands for the defaults."""
 SPEAKER_LIMITS = {"max_listening_s": MAX_LISTENING_S, "max_overlap_s": MAX_OVERLAP_S}
 """The limits of the measure ``speaker`` that keep other voices from a model that trains on audio."""
 _TRAINER_ENCODING = {"preset": "ultrafast", "crf": 13, "constant_qp": False}
@@ -46,6 +46,8 @@ _TRAINER_ENCODING = {"preset": "ultrafast", "crf": 13, "constant_qp": False}
 
 Trainers mostly read a clip once, to cache its latents, so speed matters more than size. See ``bench.presets``.
 """
+_NO_SOUND = {"own_turns": False, "fix_sync": False, "max_unfixed_ms": None}
+"""The values that turn off what the defaults do with audio."""
 _MAX_CLIP_S = 10.0
 """The duration of the longest clip that a build can look for."""
 
@@ -77,8 +79,8 @@ class BuildRecipe:
         """Return the complete settings of a build.
 
         Args:
-            hardware: The cluster to fit the settings to. Without it, flow, devices and pools have the defaults of
-                ``curate``. None of these affects what is selected.
+            hardware: The cluster to fit the settings to. Without it, the flow is exact, and devices and pools are not
+                fitted. None of these affects what is selected.
             begun: The tree of settings that an existing build was begun with, or None for a new build.
         """
         defaults = self._make_defaults() if begun is None else begun
@@ -86,10 +88,11 @@ class BuildRecipe:
         def load_with(*hardware_defaults: Mapping[str, Any]) -> CurationConfig:
             """Load the user's settings on top of the build's defaults and these further trees."""
             config = self._load_config(defaults, *hardware_defaults)
-            if begun is not None:  # A user's config that extends the packaged one would bring newer defaults.
-                config = keep_weight_versions(config, read_weight_versions(begun))
-                if self.config is not None:
-                    config = restore_recipe(config, load(CurationConfig, None, defaults=[begun]))
+            if begun is not None:  # A packaged config may have changed since.
+                config = as_begun(config, begun)
+            elif self.target is not None and "model" not in config.flow.model_fields_set:
+                # No trainer reads flow, even if a packaged config names a model for it.
+                config = config.model_copy(update={"flow": config.flow.model_copy(update={"model": "none"})})
             return with_measures(config, self.measures)
 
         requested_config = load_with()
@@ -139,24 +142,15 @@ class BuildRecipe:
         return load(CurationConfig, None if self.config == NAME else self.config, self.overrides, defaults=defaults)
 
     def _make_defaults(self) -> dict[str, Any]:
-        """Return the packaged config as a settings tree, adapted to the user's settings and to what the trainer reads."""
-        tree = packaged_settings(NAME, CurationConfig.part)
-        del tree["face"]["per"]  # The hardware chooses this, and also most flow settings.
-        tree["flow"] = {"subtract_camera": tree["flow"]["subtract_camera"]}
-
-        # The audio settings are put back below only where they are needed. `user_config` shows what the user's settings
-        # make of the defaults. In it, `sound.measure` is on unless the user turns it off.
-        sound = tree.pop("sound")
+        """Return the changes to the defaults that follow from the user's settings and from what the trainer reads."""
+        # The audio settings are turned on below only where they are needed. `user_config` shows what the user's
+        # settings make of the defaults. In it, `sound.measure` is on unless the user turns it off.
+        tree: dict[str, Any] = {"measures": {name: {} for name in sorted(DEFAULT_MEASURES)}, "sound": dict(_NO_SOUND)}
+        sound = dict(DEFAULT_SOUND)
 
         user_config = self._load_config(tree, {"sound": {"measure": True}})
         if not user_config.run.store_analysis:
-            del tree["people"]  # Face embeddings belong to tracked faces, and are kept in the analysis.
-        if "max_hand_share" in user_config.occlusion.model_fields_set and user_config.occlusion.max_hand_share < 1:
-            del tree["occlusion"]["hands"]  # The user's limit needs the search for hands.
-        user_encoder_fields = user_config.sample_video.model_fields_set
-        if user_encoder_fields & {"crf", "preset"} and "constant_qp" not in user_encoder_fields:
-            # The user's values keep x264's usual meaning.
-            tree["sample_video"] = packaged_settings("quick", CurationConfig.part)["sample_video"]
+            tree["people"] = {"find": False}  # Face embeddings are kept in the analysis.
         if self.target is not None:
             return self._adapt_to_trainer(self.target, tree, sound)
 
@@ -176,12 +170,12 @@ class BuildRecipe:
 
         Args:
             name: The value of ``--for``.
-            sound: The packaged audio settings, which are added if the trainer uses audio.
+            sound: The default audio settings, which are added if the trainer uses audio.
         """
         target = target_of(name, self.fps)
         user_config = self._load_config()
         lengths = resolve_lengths(target, self.frames or target.usual_frames)
-        crops = self.make_crops(target, self._load_config({"export": tree["export"]}).export, lengths)
+        crops = self.make_crops(target, user_config.export, lengths)
 
         # The small size is a fallback for videos in which the regular sizes give no clean crop. There is none if the
         # user has chosen sizes.
@@ -207,18 +201,18 @@ class BuildRecipe:
             "min_frames": count_analysed_frames(written_lengths[0], target.fps, fps),
         }
         export = {"seconds": round(written_lengths[-1] / target.fps, 4), "frames": written_lengths, "fps": target.fps}
-        tree["sample_video"] |= _TRAINER_ENCODING
+        tree["sample_video"] = values(CurationConfig().sample_video) | _TRAINER_ENCODING
         tree |= {
-            "flow": {"model": "none"},
-            "face": tree["face"] | {"encoder": "none"},
+            "flow": {"model": "none", "subtract_camera": False},
+            "face": {"encoder": "none"},
             "export": values(crops) | export | {"small_size": small_size, "video": dict(tree["sample_video"])},
         }
-        tree["video"]["max_fps"] = fps  # A higher rate of analysed frames would make a window too short.
+        tree["video"] = {"max_fps": fps}  # A higher rate of analysed frames would make a window too short.
         # Windows stay at least `window.min_frames` long, because motion and lip sync cannot be judged in less time.
-        tree["window"] |= {key: max(frames, user_config.window.min_frames) for key, frames in window.items()}
+        tree["window"] = {key: max(frames, user_config.window.min_frames) for key, frames in window.items()}
 
         # Judge repeated frames at the rate at which they will be exported.
-        tree["quality"]["repeat_fps"] = target.fps
+        tree["quality"] = {"repeat_fps": target.fps}
 
         if target.hears:
             tree["sound"] = sound | {"required": True, **get_audio_limits(self._load_config({"sound": sound}).sound)}

@@ -15,7 +15,8 @@ from pathlib import Path
 from typing import Any
 
 from faceloom.builder.recipe import SPEAKER_LIMITS, BuildRecipe
-from faceloom.curation.config import CurationConfig, other_than_default
+from faceloom.config import values
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.export_crop import ExportConfig
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.preflight import OtherRunError
@@ -176,7 +177,7 @@ class BuildRequest:
         return self.out / EXPORT_FOLDER
 
     def read_stored_settings(self) -> dict[str, Any] | None:
-        """Return the non-default settings of the dataset in ``out`` as a nested dictionary, or None if there is none yet."""
+        """Return the settings of the dataset in ``out`` as a nested dictionary, or None if there is none yet."""
         return read_settings(self.dataset)
 
     def make_export_options(self, config: CurationConfig) -> ExportOptions | None:
@@ -347,15 +348,16 @@ class BuildRequest:
 
 
 def read_settings(dataset: Path) -> dict[str, Any] | None:
-    """Return the non-default settings of a dataset as a nested dictionary, or None if the dataset does not exist.
+    """Return the settings of a dataset as a nested dictionary, or None if the dataset does not exist.
 
-    The result always has ``run.store_analysis``.
+    Of the settings that depend on where a run works, the result has only ``run.store_analysis``.
     """
     if not (dataset / RECORD_NAME).exists():
         return None
 
     # `in_work` prefers the record of an unfinished run that adds clips, if there is one.
-    tree = other_than_default(recorded_config(DatasetRecord.load(dataset).in_work(dataset).config))
+    tree = values(recorded_config(DatasetRecord.load(dataset).in_work(dataset).config))
+    del tree["storage"], tree["flow"]["device"], tree["face"]["device"]
     # The dataset's record lacks `run.store_analysis`, so infer it from the blocks that have been written.
     stores_analysis = bool(list_analysed_parts(dataset)) or not ClipTable(dataset).parts
     return {**tree, "run": {"store_analysis": stores_analysis}}

@@ -35,7 +35,6 @@ from faceloom.curation.planning.hardware import (
     ClusterHardware,
     describe_cpu_whisper,
     describe_memory_shortage,
-    describe_slower_config,
     find_cuda_fault,
 )
 from faceloom.curation.planning.lengths import LengthReadOptions
@@ -60,7 +59,6 @@ from faceloom.runtime.nodes import foreseen
 from faceloom.runtime.nodes.needs import require_on_nodes
 from faceloom.runtime.nodes.roster import is_checking_nodes
 from faceloom.runtime.pools.keepers import cache_sources_on_nodes
-from faceloom.runtime.tasks import is_connected
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.side_tables.receipts import KeptOut
 from faceloom.storage.overwriting import refuse_foreign
@@ -292,8 +290,7 @@ class BuildSetup:
 
     def join_running_cluster(self) -> float:
         """Join the build's cluster if one is already running, and return its number of CPUs. Otherwise return 0."""
-        resources = foreseen.predict_total_resources(self.request.address)
-        return resources.get("CPU", 0.0) if is_connected() else 0.0
+        return foreseen.join_if_running(self.request.address)
 
     def count_resources(self, other_hardware: ClusterHardware | None) -> dict[str, float]:
         """Return the total of each Ray resource in the cluster.
@@ -343,8 +340,6 @@ class BuildSetup:
             describe_cpu_whisper(config, hardware),
             None if find_cuda_fault(hardware) else measures_on_cpus(config, resources),
         ]
-        if not is_begun:
-            notes.append(describe_slower_config(self.request.config, plan.config, hardware))
         self.print_lines(f"note: {note}" for note in [*notes, *inside_noise(config.motion)] if note)
         return plan, sizes
 

@@ -40,7 +40,7 @@ commands = typer.Typer()
 
 _SMALL_FACE_OVERRIDES = ["character.min_face_px=36", "crop.max_upscale=6"]
 """Overrides that admit the demo's small faces. The man in the car is filmed at 176 × 144, and his face is 57 px high."""
-DEMO_BUILD_OVERRIDES = [*_SMALL_FACE_OVERRIDES, "run.block_clips=4", "flow.model=raft-small", "flow.coarse=true"]
+DEMO_BUILD_OVERRIDES = [*_SMALL_FACE_OVERRIDES, "run.block_clips=4"]
 """The settings in which the demo differs from ``faceloom build``. Every other threshold has its default."""
 
 _STEPS_BY_STAGE = {"base": 60, "motion": 10, "identity": 10, "joint": 2}
@@ -118,9 +118,8 @@ def demo(
     small_faces_note = f"note: the demo's videos have a low resolution, so it builds with {small_face_options}"
     console.print(small_faces_note, highlight=False, soft_wrap=True)
     console.print("note: cut_short.mp4 is broken on purpose, so one video will fail", highlight=False, soft_wrap=True)
-    # A build's settings extend the config `quick`. Naming that config keeps the flow on the CPU on any machine.
     curate_overrides = [*DEMO_BUILD_OVERRIDES, *overrides_by_part["curate"], f"face.encoder={encoder}"]
-    _make_dataset(out, "quick", curate_overrides, overrides_by_part["encode"], console)
+    _make_dataset(out, "cpu", curate_overrides, overrides_by_part["encode"], console)
     audit_page = out / "audit.html"
     contact_sheets = out / "contact-sheets"
     list(inspect(dataset, contact_sheets))  # The generator writes the sheets only as it is consumed.
@@ -233,7 +232,7 @@ def _fetch_face_encoder(overrides: list[str], console: Console) -> str:
     from faceloom.curation.config import CurationConfig
     from faceloom.curation.face_tokens.encoder import fetch_encoder
 
-    face_config = config.load(CurationConfig, None, ["face.encoder=siglip", *overrides]).face
+    face_config = config.load(CurationConfig, None, overrides).face
     try:
         fetch_encoder(face_config)
     except UserError as error:

@@ -276,19 +276,14 @@ def _describe_expected_speed(gpus: Sequence[Gpu]) -> dict[str, str]:
         )
         return {
             "build": "uses the GPU automatically for optical flow and face tokens",
-            "curate": f"optical flow takes most of the time; to compute it on the GPU: {Suggestion.CURATE_ON_GPUS.format()}",
             "train": f"in {precision_text}; `faceloom train --plan --gpu NAME` estimates the memory and time of a run",
             "animate": memory_text or f"runs on the GPU, in {half_dtype}",
         }
-    flow_text = "optical flow takes most of the time"
-    if computes_bfloat16():
-        flow_text += ", although this processor speeds it up with bfloat16"
     return {
         "build": (
             "chooses cheaper settings for CPUs automatically; to skip optical flow and face tokens: "
             + Suggestion.BUILD_WITHOUT_FLOW_OR_TOKENS.format()
         ),
-        "curate": f"{flow_text}; to make it cheaper: {Suggestion.CURATE_ON_CPUS.format()}",
         "train": f"too slow without a GPU, except for small models: {Suggestion.TRAIN_PREVIEW.format()}",
         "animate": "too slow without a GPU, except with small models",
     }

@@ -10,6 +10,7 @@ use these terms:
 """
 
 from contextlib import nullcontext
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -70,7 +71,10 @@ def curate(
     limit: LimitOption = None,
     fix_sync: Annotated[
         bool,
-        typer.Option("--fix-sync", help="Shift the audio of samples in which it is out of sync with the lips."),
+        typer.Option(
+            "--fix-sync",
+            help="Shift the audio of samples in which it is out of sync with the lips, even with character.each=false.",
+        ),
     ] = False,
     address: RayAddress = None,
     log_file: LogFile = None,
@@ -82,9 +86,12 @@ def curate(
 
     This is the middle step of `faceloom build`, with the same settings. Most users should run `build` instead.
     """
-    from faceloom.curation.config import CurationConfig, with_measures
+    from faceloom.builder.recipe import BuildRecipe
+    from faceloom.builder.request import read_settings
     from faceloom.curation.manifest.clips import open_manifest
     from faceloom.curation.planning.display import outcome_table, plan_rows, plan_table
+    from faceloom.curation.planning.hardware import ClusterHardware
+    from faceloom.curation.planning.lengths import LengthReadOptions
     from faceloom.curation.planning.model_files import fetch_large_models, weights
     from faceloom.curation.planning.notes import plan_notes
     from faceloom.curation.planning.revisions import find_failed_clips, plan_revision
@@ -105,7 +112,9 @@ def curate(
         warn_ignored_options({"--sample": sample, "--json": as_json or None}, "--plan")
     console = text_console(stderr=plan and as_json)
     all_overrides = [*(overrides or ()), *(["sound.fix_sync=true"] if fix_sync else [])]
-    settings = with_measures(config.load(CurationConfig, source, all_overrides), measures or ())
+    recipe = BuildRecipe(config=source, overrides=all_overrides, measures=measures or ())
+    stored_settings = read_settings(out)
+    settings = recipe.make_config(begun=stored_settings)
     for note in describe_ineffective_settings(settings, builds=False):
         typer.echo(note, err=True)
     refuse_external_driver(address)
@@ -119,6 +128,7 @@ def curate(
 
         # Missing files and tars of the wrong size are always looked for. `--repair` also checks every byte.
         if not plan and (damaged_blocks := find_damaged_blocks(out, thorough=repair)):
+            settings = recipe.make_config(ClusterHardware.from_cluster(address), stored_settings)
             with progress_display(console, "repairing") as report_progress:
                 repair_lines = repair_blocks(
                     out, damaged_blocks, settings, [open_manifest(manifest)], address, report_progress
@@ -127,27 +137,36 @@ def curate(
 
         # Clips are retried in a *revision*, whose new results replace their old ones. Without any, there is none.
         failed_clips = find_failed_clips(out, open_manifest(manifest), limit) if retry_failed else []
-        curation_plan = prepare_plan(settings, manifest, out, limit, revision=plan_revision(out, clips=failed_clips))
-        for note in plan_notes(curation_plan, settings):
-            console.print(f"note: {note}", highlight=False, soft_wrap=True)
+        plan_with = partial(
+            prepare_plan,
+            manifest_path=manifest,
+            out=out,
+            limit=limit,
+            reading=LengthReadOptions(store_in=None if plan else out, join=partial(foreseen.join_if_running, address)),
+            revision=plan_revision(out, clips=failed_clips),
+        )
+        curation_plan = plan_with(settings)
         if curation_plan.finished and not plan:
+            for note in plan_notes(curation_plan, settings):
+                console.print(f"note: {note}", highlight=False, soft_wrap=True)
             num_clips = curation_plan.manifest.count(limit)
             subject_text = (
                 f"the video in {manifest} has" if num_clips == 1 else f"all {num_clips} videos in {manifest} have"
             )
             console.print(f"nothing to do: {subject_text} already been processed into {out}")
         else:
-            if not plan or sample:
-                bring_to_node(weights(settings))
-
             # Only nodes that can reach the output may work. A plan also checks the files of the first remaining clip.
             require_on_nodes("folder", out)
             if plan:
                 require_on_nodes("source", *curation_plan.list_first_files())
             resources = foreseen.predict_total_resources(address) if plan and not sample else connect(address)
+            settings = recipe.make_config(ClusterHardware.from_cluster(address), stored_settings)
+            curation_plan = plan_with(settings, earlier=curation_plan)
+            if not plan or sample:
+                bring_to_node(weights(settings))
             workers_per_pool = pool_sizes(settings.run, resources, settings)
-            for note in advice(curation_plan.config, resources):
-                console.print(f"note: {note}", soft_wrap=True)
+            for note in (*plan_notes(curation_plan, settings), *advice(curation_plan.config, resources)):
+                console.print(f"note: {note}", highlight=False, soft_wrap=True)
             if plan:
                 if not as_json:
                     console.print(plan_table(curation_plan, resources, workers_per_pool))

@@ -1,7 +1,7 @@
 """``faceloom settings``: list the settings that ``--config`` and ``--set`` can change.
 
-For ``build``, the values come from its *recipe*, which fits the packaged config to the options and the hardware.
-``build`` and ``curate`` also list the settings of added *measures*, the plug-ins that compute statistics of candidate
+For ``build`` and ``curate``, the values come from a *recipe*, which fits the defaults to the options and the hardware.
+These two also list the settings of added *measures*, the plug-ins that compute statistics of candidate
 samples.
 """
 
@@ -32,14 +32,13 @@ from faceloom.errors import UserError
 commands = typer.Typer()
 
 _CONFIGS = {
-    "curate": "faceloom.curation.config:CurationConfig",
     "encode": "faceloom.training.config:EncodeConfig",
     "train": "faceloom.training.config:TrainConfig",
     "animate": "faceloom.animation.animate_config:AnimateConfig",
     "evaluate": "faceloom.evaluation.config:EvaluateConfig",
     "pairs": "faceloom.evaluation.pairing.config:PairsConfig",
 }
-"""The config class of each command except ``build``, as ``module:class``, so that it is imported only when needed."""
+"""The config class of each other command, as ``module:class``, so that it is imported only when needed."""
 
 
 @commands.command("settings", epilog="Example: faceloom settings build | grep yaw")
@@ -66,7 +65,7 @@ def settings(
     """List all settings of a command, with their values and descriptions.
 
     Each line shows one setting as KEY=VALUE, in the form that --set accepts. The values are the defaults, unless you
-    change them with --config or --set. For `build`, they are the values that a new build with the same options would use
+    change them with --config or --set. For `build` and `curate`, they are the values that a new dataset would get
     on this machine, or on the cluster at --address.
 
     In the descriptions, a window is a candidate sample: about 4 s of one person, which becomes a sample if it passes the
@@ -74,7 +73,18 @@ def settings(
     """
     if measures and command not in ("build", "curate"):
         raise UserError("--measure adds settings to build and curate only; run: faceloom settings build --measure …")
-    if command == "build":
+    build_options: dict[str, object] = {
+        "--for": target,
+        "--frames": frames,
+        "--size": size,
+        "--framing": framing,
+        "--fps": fps,
+    }
+    build_options |= {"--other-voices": other_voices, "--silent-share": silent_share}
+    build_options |= {} if command == "curate" else {"--address": address}
+    if command != "build" and (option := next((name for name, value in build_options.items() if value), None)):
+        raise UserError(f"{option} changes only the settings of build; run: faceloom settings build {option} …")
+    if command in ("build", "curate"):
         from faceloom.builder.recipe import BuildRecipe
         from faceloom.curation.planning.hardware import ClusterHardware
 
@@ -83,16 +93,6 @@ def settings(
         recipe.refuse_export_options()
         loaded_config: config.Section = recipe.make_config(ClusterHardware.from_cluster(address))
     else:
-        build_options = {
-            "--for": target,
-            "--frames": frames,
-            "--size": size,
-            "--framing": framing,
-            "--address": address,
-        }
-        more_build_options = {"--other-voices": other_voices, "--fps": fps, "--silent-share": silent_share}
-        if option := next((name for name, value in (build_options | more_build_options).items() if value), None):
-            raise UserError(f"{option} changes only the settings of build; run: faceloom settings build {option} …")
         module, _, name = _CONFIGS[command].partition(":")
         # The stages of `faceloom train` have no defaults, but the command has a default config.
         source = source or ("skyreels_a1" if command == "train" else None)

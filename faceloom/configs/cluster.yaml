@@ -6,8 +6,6 @@ curate:
   face:
     device: cuda                 # the same for the face encoder, which runs on the flow worker's GPU
   run:
-    block_clips: 256             # videos per block (one shard). If the driver dies, the work on unfinished blocks is lost
-    held_mib: 65536              # default 4096; total for all nodes. Fits 16 blocks of 256 videos, each with up to 4 samples of 4 MiB
     wait_s: 3600                 # default 900; seconds that a pool waits for its first node before the run stops
     face:
       workers: 1024              # a fixed number makes Ray's autoscaler start nodes: 32 nodes with 32 CPUs

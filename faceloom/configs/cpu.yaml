@@ -1,8 +1,7 @@
-# Cheaper optical flow for `faceloom curate` on machines without a GPU. Do not pass it to `faceloom build` to save time:
-# a build chooses an even cheaper flow by itself.
+# Computes optical flow and face tokens on CPUs, even on a machine that has a GPU.
+extends: quick
 curate:
-  # bench.flow_quality measures the error of such settings.
   flow:
-    scale: 0.3333                # default 1.0
-    iterations: 4                # default 12
+    device: cpu
+  face:
     device: cpu

@@ -4,19 +4,21 @@ curate:
   # These values suit the demo's video of a man at 176 x 144 px, a far lower resolution than real footage should have.
   # He tilts his head by up to 32 degrees.
   character:
-    min_face_px: 40              # default 64; his face is 57 px high
+    min_face_px: 40              # default 76; his face is 57 px high
   motion:
     max_roll_deg: 35             # default 30
   crop:
-    max_upscale: 5.0             # default 1.333; a crop that is 96 px high is enlarged to 480 px
+    max_upscale: 5.0             # default 1.5; a crop that is 96 px high is enlarged to 480 px
   window:
-    most: 1                      # default 4; one sample per video
-  # Optical flow is computed at a quarter of 720 px, which is about the resolution of the footage. Compared with a scale of
-  # one third, the result has a correlation of 0.98 and takes two thirds of the time.
+    most: 1                      # default: no practical limit; one sample per video
+  # Optical flow is computed at a quarter of 720 px, which is about the resolution of the footage.
   flow:
-    scale: 0.25                  # default 1.0
-    iterations: 4                # default 12
+    model: raft-small
+    scale: 0.25
+    iterations: 4
     device: cpu
+  face:
+    encoder: patches             # default siglip; raw pixels need no model
   run:
     block_clips: 4               # default: 8 or more; small blocks produce several shards to inspect
 encode:

@@ -1,19 +1,13 @@
-# Settings that make `faceloom curate` faster on CPUs, and change its output slightly. bench/README.md has the savings.
-# There is no need to pass this config to `faceloom build`: build.yaml extends it, and a build uses its flow settings only
-# on machines without a GPU.
+# The cheapest optical flow and face tokens that are still good for training. They are the defaults on a machine without a
+# GPU, so this config saves time only on GPUs. bench/README.md has the costs and errors.
 curate:
-  census:
-    rest: true                   # default false
-  occlusion:
-    skim: true                   # default false
-  sample_video:
-    preset: veryfast             # default medium
-    crf: 11                      # default 14; keeps the same image quality with this preset
-    quick: true                  # default false
-    constant_qp: false           # otherwise a build would treat this crf as a constant quantiser
   flow:
-    scale: 0.3                   # default 1.0
-    iterations: 3                # default 12
-    every: 2                     # default 1
-    batch_pairs: 1               # default 4
-    device: cpu
+    model: raft-small            # on GPUs raft-large
+    scale: 0.3                   # on GPUs 0.5
+    iterations: 3                # on GPUs 12
+    every: 4                     # on GPUs 1; compute one flow field per latent frame
+    batch_pairs: 1               # on GPUs 4
+    quick: true
+    coarse: true
+  face:
+    per: shot                    # on GPUs sample; the samples of a person in one shot share their tokens

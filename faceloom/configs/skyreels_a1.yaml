@@ -11,7 +11,7 @@ curate:
   window:
     min_take_frames: 17          # our choice (off by default), because nearly half of DFEW (§5.1) has fewer than 33 frames
   flow:
-    subtract_camera: false       # Eq. 6 thresholds the raw flow; by default, a build subtracts the camera's motion
+    subtract_camera: false       # Eq. 6 thresholds the raw flow; by default, the camera's motion is subtracted
   face:
     encoder: siglip              # §3.2: face tokens from a SigLIP image encoder
 encode:

@@ -71,16 +71,16 @@ class VideoConfig(Section):
     max_repeated_share: float = 0.3
     """Maximum fraction of sampled frames that may repeat the previous frame. Frames repeat if the source video's frame
     rate is below ``fps``."""
-    piece_s: float = Field(0.0, ge=0, le=3600, exclude_if=lambda seconds: seconds == 0)
+    piece_s: float = Field(60.0, ge=0, le=3600)
     """Long videos are split into segments of about this many seconds, which are processed separately, so that several
     workers can share one video. A segment holds a whole number of windows. 0 turns this off."""
-    piece_frames: int = Field(0, ge=0, le=100_000, exclude_if=lambda frames: frames == 0)
+    piece_frames: int = Field(0, ge=0, le=100_000)
     """The exact number of analysed frames in a segment, instead of a whole number of windows. A build with ``--reuse``
     sets this if its window length would otherwise produce different segments from those that were analysed. Requires
     ``piece_s``."""
-    decomb: bool = Field(False, exclude_if=lambda decomb: not decomb)
+    decomb: bool = True
     """Whether to detect interlacing and telecine from the frames themselves, regardless of the file's flags."""
-    vet: bool = Field(False, exclude_if=lambda vet: not vet)
+    vet: bool = True
     """Whether to reject footage that is tagged as slow motion, time-lapse or 3D, is sideways, or has its red and blue
     channels swapped. This also records in the ledger which files declare that they are generated."""
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from pydantic import Field, ValidationInfo, field_validator
+from pydantic import ValidationInfo, field_validator
 
 from faceloom.config import Section
 from faceloom.weights.models import file_sha256
@@ -62,35 +62,26 @@ class WeightsProvenance:
     """A description of any data that ``inputs`` does not list."""
 
 
-def _declare_version() -> Any:
-    """Return the pydantic field for a version of weights. It defaults to 1, and that value is omitted from records.
-
-    A *record* is the serialised config that a dataset stores.
-    """
-    # The default must stay 1, because a record without the key implies it. build.yaml chooses later versions.
-    return Field(1, exclude_if=lambda version: version == 1)
-
-
 class WeightsConfig(Section):
     """The version of each of Faceloom's own weights. A dataset keeps the versions that it was started with."""
 
-    jumps: int = _declare_version()
+    jumps: int = 1
     """Version of the bundled weights that detect jump cuts, for ``edits.find``."""
-    laid_text: int = _declare_version()
+    laid_text: int = 1
     """Version of the bundled weights that distinguish overlaid captions from text in the scene, for ``overlays.find``."""
-    patches: int = _declare_version()
+    patches: int = 1
     """Version of the bundled weights that detect overlays and insets in a crop, for ``overlays.probe``."""
-    covers: int = _declare_version()
+    covers: int = 2
     """Version of the bundled weights that detect occlusion of the mouth or eyes, for the measure ``cover``."""
-    company: int = _declare_version()
+    company: int = 1
     """Version of the bundled weights that detect people in the background, for the measure ``company``."""
-    picture: int = _declare_version()
+    picture: int = 1
     """Version of the bundled weights that rate detail and compression artefacts, for the measure ``picture``."""
-    music: int = _declare_version()
+    music: int = 1
     """Version of the bundled weights that detect music, for the measure ``acoustics``."""
-    lip_sync: int = _declare_version()
+    lip_sync: int = 1
     """Version of the bundled weights that measure lip sync, for ``sound`` and the measure ``speaker``."""
-    drawn_captions: int = _declare_version()
+    drawn_captions: int = 1
     """Version of the bundled text embeddings that a build uses to warn about drawn or animated faces."""
 
     @field_validator("*")

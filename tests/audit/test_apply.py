@@ -23,6 +23,7 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.index import read_index
 from faceloom.shards.verify import verify
 from tests.curation.ledgers import CONFIG, decided, decisions, table_of, write_whole_dataset
+from tests.lean import load_lean
 
 Run = Callable[..., tuple[int, str, str]]
 
@@ -117,17 +118,17 @@ def with_windows(decisions: list[Decision]) -> pa.Table:
 def test_a_clip_that_keeps_another_sample_is_not_curated_again() -> None:
     yaws = (40.0, 20.0, 30.0, 40.0)
     table = with_windows([decided(i, yaw_p95_deg=yaw, windows=5.0) for i, yaw in enumerate(yaws)])
-    result = what_if(table, CONFIG, load(CurationConfig, None, ["motion.max_yaw_deg=25"]))
+    result = what_if(table, CONFIG, load_lean(None, ["motion.max_yaw_deg=25"]))
     assert result.now.outcome.tolist() == [REJECTED, KEPT, REJECTED, REJECTED]
     assert result.recompute.tolist() == [False, False, False, True]
-    strict = what_if(table, CONFIG, load(CurationConfig, None, ["motion.max_yaw_deg=15"]))
+    strict = what_if(table, CONFIG, load_lean(None, ["motion.max_yaw_deg=15"]))
     assert strict.recompute.tolist() == [True, True, True, True]
 
 
 def test_all_samples_of_a_clip_that_is_curated_again_are_left_out() -> None:
     shares = (0.0, 0.02, 0.0, 0.0)
     table = with_windows([decided(i, contested_share=share) for i, share in enumerate(shares)])
-    result = what_if(table, CONFIG, load(CurationConfig, None, ["character.max_contested_share=0.01"]))
+    result = what_if(table, CONFIG, load_lean(None, ["character.max_contested_share=0.01"]))
     assert result.now.outcome.tolist() == [KEPT, UNKNOWN, KEPT, KEPT]
     assert redecided(table, result)["outcome"].to_pylist() == ["unknown", "unknown", "unknown", "kept"]
 

@@ -17,7 +17,6 @@ from ray import cloudpickle
 from faceloom.audit.page.histograms import HistogramBuilder
 from faceloom.audit.page.page import write_page
 from faceloom.audit.what_if import what_if, what_if_of
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import read_ledger
 from faceloom.errors import UserError
 from faceloom.shards.contents.clips import ClipTable
@@ -28,6 +27,7 @@ from faceloom.shards.query.traits import read_traits
 from faceloom.shards.side_tables.measures import read_measure_values, read_measures
 from tests.curation.large_ledgers import add_columns, add_people, add_relations, as_built, in_fragments, write_fragments
 from tests.curation.ledgers import CONFIG, decided, table_of
+from tests.lean import lean
 
 EVERY_SECOND = {"character": {"each": True}}
 YAW = "--set=motion.max_yaw_deg=25"
@@ -114,7 +114,7 @@ def test_what_if_counts_what_a_loop_over_the_rows_counts(order, tmp_path, run):
 
 def test_what_one_batch_shows_holds_for_the_rows_of_all():
     def asked(rows, **changed):
-        config = CurationConfig.model_validate(changed)
+        config = lean(changed)
         return what_if(table_of(rows), CONFIG, config), what_if(table_of(rows[::-1]), CONFIG, config)
 
     # A statistic that a kept clip lacks is not needed.
@@ -135,7 +135,7 @@ def test_fragments_of_an_earlier_version_have_null_in_later_columns(tmp_path, mo
     monkeypatch.setattr("faceloom.shards.contents.clips.BATCH_ROWS", 100)  # still less than a fragment
     first, second = in_fragments(LEDGER, 300)
     root = write_fragments(tmp_path, [first.drop_columns(["leap_marks", "sharpness", "stretches"]), second], {})
-    changed = CurationConfig(continuity={"min_sudden_ratio": 9})
+    changed = lean(continuity={"min_sudden_ratio": 9})
     found, expected = (
         what_if_of(root, None, ["continuity.min_sudden_ratio=9"]),
         what_if(read_ledger(root), CONFIG, changed),

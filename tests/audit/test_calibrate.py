@@ -23,12 +23,13 @@ from faceloom.shards.dataset import DatasetRecord, ledger_path
 from tests.conftest import Run
 from tests.curation.datasets import record_of
 from tests.curation.rules.test_table import GOOD
+from tests.lean import lean
 
 EARLY = ("probe", "census")
 
 
 def record_with(clips: int) -> DatasetRecord:
-    config = CurationConfig().model_dump(mode="json", exclude={"run"}) | {"run": {"block_clips": 256}}
+    config = lean().model_dump(mode="json", exclude={"run"}) | {"run": {"block_clips": 256}}
     return record_of(clips, config=config)
 
 
@@ -59,7 +60,7 @@ def corpus(tmp_path_factory: pytest.TempPathFactory) -> Path:
             decisions.append(Decision(clip(number), Rejected("second_face", 0.5, 0.05), statistics))
         elif number % 7 == 0:
             decisions.append(Decision(clip(number), Failed("probe", "TruncatedVideoError", "cut short")))
-        elif rejected := first_failure(statistics, CurationConfig()):
+        elif rejected := first_failure(statistics, lean()):
             decisions.append(Decision(clip(number), rejected, statistics))
         else:
             wild = {name: 1000 * value for name, value in statistics.items()}
@@ -101,7 +102,7 @@ def test_what_passes_now_is_counted(corpus: Path) -> None:
 
 
 def test_a_rule_that_is_off_passes_every_clip_and_stays_off(corpus: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    default = CurationConfig()
+    default = lean()
     # Copies are not validated, so it does not matter which limits may be None.
     motion = default.motion.model_copy(update={"max_yaw_deg": None})
     off = default.model_copy(update={"motion": motion})
@@ -137,14 +138,14 @@ def test_the_printed_cuts_are_a_file_that_curate_takes(corpus: Path, tmp_path: P
     file = tmp_path / "cuts.yaml"
     file.write_text("\n".join(lines[lines.index("curate:") :]), "utf-8")
     settings = config.load(CurationConfig, str(file))
-    assert settings != CurationConfig()
+    assert settings != lean()
     for path, value in found.cuts.items():
         section, _, name = path.partition(".")
         assert getattr(getattr(settings, section), name) == value
 
 
 def test_every_limit_on_one_statistic_is_found_once() -> None:
-    limits = [limit for limit in limits_under(CurationConfig()) if limit.setting is not None]
+    limits = [limit for limit in limits_under(lean()) if limit.setting is not None]
     settings = [limit.setting for limit in dict.fromkeys(limits)]
     for name in ("head_range_deg", "mouth_aspect_range", "lip_gap_range_cm", "jaw_open_range", "expression_activity"):
         assert settings.count(f"motion.min_{name}") == 1

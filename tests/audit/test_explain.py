@@ -11,13 +11,13 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 
 from faceloom.audit.explain import explain
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.rules.outcome import Failed, Rejected
 from faceloom.curation.rules.table import RULES
 from faceloom.errors import UserError
 from faceloom.shards.dataset import ledger_path
 from tests.curation.ledgers import decided, decisions, write_whole_dataset
+from tests.lean import lean
 
 Run = Callable[..., tuple[int, str, str]]
 
@@ -47,7 +47,7 @@ def test_what_comes_after_the_rule_that_decided_was_not_reached(tmp_path: Path) 
 
 
 def test_a_rule_that_is_off_has_no_other_verdict(dataset: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    default = CurationConfig()
+    default = lean()
     # Copies are not validated, so it does not matter which limits may be None.
     motion = default.motion.model_copy(update={"max_yaw_deg": None})
     off = default.model_copy(update={"motion": motion})

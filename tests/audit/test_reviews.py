@@ -10,7 +10,6 @@ from faceloom.audit.calibrate import calibrate
 from faceloom.audit.thresholds.calibrate_display import calibration_lines
 from faceloom.audit.thresholds.reviews import read_reviews
 from faceloom.curation.accounting.stretches import Stretch
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision, write_fragment
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.curation.rules.statistics import STATISTICS
@@ -22,6 +21,7 @@ from tests.audit.test_calibrate import clip, record_with, write
 from tests.curation.datasets import record_of
 from tests.curation.ledgers import decided
 from tests.curation.rules.test_table import GOOD
+from tests.lean import lean
 
 HEADER = "clip_id,source,start,end,outcome,reason,verdict,note\n"
 
@@ -175,7 +175,7 @@ def test_without_reviews_only_noise_is_a_reason(tmp_path: Path, monkeypatch: pyt
     found = calibrate(tmp_path)
     assert not found.cuts
     assert "nothing to propose: no minimum is within the noise" in "\n".join(calibration_lines(found))
-    default = CurationConfig()
+    default = lean()
     low = default.model_copy(update={"motion": default.motion.model_copy(update={"min_head_range_deg": 2.0})})
     monkeypatch.setattr("faceloom.audit.calibrate.recorded_config", lambda _: low)
     noise = STATISTICS["head_range_deg"].noise

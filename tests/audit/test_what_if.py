@@ -21,6 +21,7 @@ from faceloom.curation.stored_settings import recorded_config
 from faceloom.shards.dataset import DatasetRecord
 from tests.curation.large_ledgers import made_up_ledger
 from tests.curation.ledgers import CONFIG, decided, ledgers, table_of
+from tests.lean import lean
 
 Run = Callable[..., tuple[int, str, str]]
 
@@ -41,7 +42,7 @@ def with_settings(*settings: tuple[str, Any]) -> CurationConfig:
     for path, value in settings:
         section, name = path.split(".")
         tree.setdefault(section, {})[name] = value
-    return CurationConfig.model_validate(tree)
+    return lean(tree)
 
 
 def asked(decision: Decision, *settings: tuple[str, Any]) -> WhatIf:

@@ -8,9 +8,9 @@ import pytest
 from bench.filtering import filters
 from bench.filtering.filter_labels import Result
 from bench.filtering.filter_runs import Footage, digest
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure import hands
 from faceloom.errors import UserError
+from tests.lean import lean
 
 REVIEWS = """clip_id,source,start,end,outcome,reason,verdict,note
 a1,a.mp4,0,,kept,,right,
@@ -27,7 +27,7 @@ def test_the_clips_of_a_review_are_judged_by_what_was_said_of_them(
     labels = tmp_path / "reviews.csv"
     labels.write_text(REVIEWS, "utf-8")
     with pytest.raises(UserError, match=r"a\.mp4 does not exist; name the folder"):
-        filters.look_at_reviews(labels, tmp_path, CurationConfig(), tmp_path, 1)
+        filters.look_at_reviews(labels, tmp_path, lean(), tmp_path, 1)
     (tmp_path / "b").mkdir()
     for name in ("a.mp4", "b/c.mp4"):
         (tmp_path / name).write_bytes(b"")
@@ -40,7 +40,7 @@ def test_the_clips_of_a_review_are_judged_by_what_was_said_of_them(
         return {each.name: result for each, result in zip(footage, results, strict=True)}, {}
 
     monkeypatch.setattr(filters, "look_at_videos", look)
-    judged = filters.look_at_reviews(labels, tmp_path, CurationConfig(), tmp_path, 1)
+    judged = filters.look_at_reviews(labels, tmp_path, lean(), tmp_path, 1)
     assert [each.finding for each in judged] == ["lost", "right", "another rule", "right", "right"]
     assert not filters.report(judged)
 

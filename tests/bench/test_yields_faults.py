@@ -13,6 +13,7 @@ from faceloom.curation.analysis.census import census_times
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.window import CropWindow
+from tests.lean import lean
 
 GREEN = (0, 200, 0)
 
@@ -63,7 +64,7 @@ def test_around_an_inset_everything_but_its_rectangle_is_the_fault(kind, moves):
 @pytest.mark.parametrize("fps", [25, 30])
 def test_a_passer_in_front_crosses_the_whole_picture_and_is_in_no_census_frame(fps, other):
     seen = np.array([truth.any(axis=0) for _, truth in made("passer-in-front", plain(fps, (320, 180)), other)])
-    census_s = census_times(np.arange(89) / 12, 12, CurationConfig())
+    census_s = census_times(np.arange(89) / 12, 12, lean())
     assert seen.any(axis=0).all()
     for nearest in (np.floor, np.ceil):
         assert not seen[nearest(census_s * fps).astype(int)].any()

@@ -19,13 +19,13 @@ from faceloom.builder.forecast.work import list_unknown_costs
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.summary import advice
-from faceloom.config import load
-from faceloom.curation.config import CurationConfig, reconfigured, with_measures
+from faceloom.curation.config import reconfigured, with_measures
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.model_files import weights
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.takedown.erasure.beside import BuildOutputs
+from tests.lean import load_lean
 
 CPUS = ClusterHardware([{"CPU": 2}])
 
@@ -120,7 +120,7 @@ def test_the_printed_command_leaves_the_flow_to_the_hardware(hardware):
     ("asked", "added"), [("motion.max_yaw_deg=55", []), ("measures.cover.max_time_s=1", ["cover"])]
 )
 def test_a_second_cut_of_an_older_build_adds_no_check_unless_it_asks_for_one(asked, added):
-    was = with_measures(load(CurationConfig, str(Path(__file__).parents[1] / "stored_data" / "c807b59b.build.yaml")))
+    was = with_measures(load_lean(str(Path(__file__).parents[1] / "stored_data" / "c807b59b.build.yaml")))
     recipe = override_recipe(recover_recipe(Path("old/dataset"), was), overrides=[asked])
     built = BuildRecipe(overrides=shlex.split(format_rebuild_command("talks", Path("old"), recipe))[8::2]).make_config()
     assert [*built.measures] == [*added, "speaker"]
@@ -164,7 +164,7 @@ def test_a_users_measure_is_not_taken_for_the_packaged_one_of_its_name():
 
 
 def test_the_flow_that_an_older_build_chose_for_cpus_is_left_to_the_hardware():
-    was = with_measures(load(CurationConfig, str(Path(__file__).parents[1] / "stored_data" / "c807b59b.build.yaml")))
+    was = with_measures(load_lean(str(Path(__file__).parents[1] / "stored_data" / "c807b59b.build.yaml")))
     assert was.flow.every > 1
     assert not [each for each in recover_recipe(Path("old/dataset"), was).overrides if each.startswith("flow.")]
 
@@ -176,7 +176,7 @@ def test_the_recipe_of_a_build_gives_its_encoder_again(tmp_path, monkeypatch, gi
     assert recover_recipe(tmp_path, was).make_config().sample_video == was.sample_video
 
 
-@pytest.mark.parametrize(("config", "settings"), [(None, 7), ("quick", 5)])
+@pytest.mark.parametrize(("config", "settings"), [(None, 3), ("quick", 3)])
 def test_a_refused_change_gets_a_short_command_with_all_settings_of_the_build(tmp_path, monkeypatch, config, settings):
     begun = ["character.min_face_px=36", "crop.max_upscale=6", "flow.model=raft-small", "flow.coarse=true"]
     asked = ["motion.max_roll_deg=38"]

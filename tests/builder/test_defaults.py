@@ -3,10 +3,11 @@
 import pytest
 
 from faceloom.builder.recipe import BuildRecipe
-from faceloom.config import load
+from faceloom.config import differences, load, values
 from faceloom.curation.config import CurationConfig, other_than_default, with_measures
+from faceloom.curation.planning.fingerprints import compute_fingerprints
 from faceloom.curation.planning.hardware import ClusterHardware
-from faceloom.curation.preflight import compute_fingerprints
+from faceloom.curation.stored_settings import store_config
 
 CPUS = ClusterHardware([{"CPU": 4}])
 GPUS = ClusterHardware([{"CPU": 16, "GPU": 2}])
@@ -43,7 +44,7 @@ def test_frames_are_the_same_however_they_are_written():
 def test_a_given_rate_factor_is_no_constant_quantiser():
     usual, own = (BuildRecipe(overrides=each).make_config().sample_video for each in ([], ["sample_video.crf=18"]))
     assert usual.constant_qp
-    assert BuildRecipe(config="quick").make_config().sample_video == load(CurationConfig, "quick").sample_video
+    assert load(CurationConfig, None, ["sample_video.crf=18"]).sample_video == own
     assert (own.preset, own.crf, own.constant_qp) == ("veryfast", 18, False)
 
 
@@ -51,13 +52,57 @@ def test_a_begun_build_keeps_its_settings_if_its_config_extends_the_recipe(tmp_p
     (file := tmp_path / "own.yaml").write_text("extends: build")
     earlier = ["flow.model=raft-large", "flow.subtract_camera=false", "sample_video.crf=11"]
     begun = BuildRecipe(config=str(file), overrides=earlier).make_config(CPUS)
-    resumed = BuildRecipe(config=str(file)).make_config(CPUS, other_than_default(begun))
+    resumed = BuildRecipe(config=str(file)).make_config(CPUS, values(begun) | {"run": {}})
     assert resumed.model_dump() == begun.model_dump()
 
 
 def test_an_export_is_encoded_like_the_samples():
     config = BuildRecipe("musubi").make_config()
     assert config.export.video == config.sample_video != CurationConfig().sample_video
+
+
+def test_the_class_has_the_defaults_of_a_build():
+    assert with_measures(CurationConfig()) == with_measures(load(CurationConfig, None)) == BuildRecipe().make_config()
+
+
+@pytest.mark.parametrize("hardware", [CPUS, GPUS])
+def test_curate_prints_the_settings_of_a_build(run, monkeypatch, hardware):
+    monkeypatch.setattr(ClusterHardware, "from_cluster", lambda _, **__: hardware)
+    code, told, _ = run("settings", "curate")
+    assert (code, told) == run("settings", "build")[:2]
+    assert "\nface.encoder=siglip " in told
+
+
+@pytest.mark.parametrize("target", [None, "musubi"])
+@pytest.mark.parametrize("name", ["quick", "cpu"])
+def test_a_config_for_speed_never_computes_more_than_a_build_without_a_gpu(name, target):
+    usual = store_config(BuildRecipe(target).make_config(CPUS))
+    for hardware in (CPUS, GPUS):
+        config = BuildRecipe(target, config=name).make_config(hardware)
+        ignored = ("flow.", "face.per") if target else ("flow.dtype",)
+        assert [line for line in differences(usual, store_config(config)) if not line.startswith(ignored)] == []
+        assert config.flow.model == usual["flow"]["model"]
+        assert bool(config.run.flow.gpus) == (name == "quick" and hardware is GPUS and not target)
+
+
+@pytest.mark.parametrize(
+    "overrides",
+    [
+        ["sample_video.crf=18", "sample_video.constant_qp=true"],
+        ["sound.measure=false", "measures.cover=false", "measures.acoustics={}"],
+        ["occlusion.max_hand_share=0.1", "occlusion.hands=false"],
+    ],
+)
+def test_the_differences_from_the_defaults_give_the_settings_again(overrides):
+    config = load(CurationConfig, None, overrides)
+    assert (
+        load(CurationConfig, None, defaults=[{"measures": CurationConfig().measures}, other_than_default(config)])
+        == config
+    )
+
+
+def test_a_limit_on_hands_turns_their_search_on():
+    assert load(CurationConfig, None, ["occlusion.max_hand_share=0.1"]).occlusion.hands
 
 
 def test_curate_with_the_config_build_decides_what_a_build_without_a_gpu_does():

@@ -15,18 +15,18 @@ from faceloom.builder.summary.looks import (
     describe_ungraded_samples,
 )
 from faceloom.builder.summary.variety import describe_variety
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.face_tokens.siglip_head import PoolingHead
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.words import DRAWN_FACE_PHRASE
-from faceloom.curation.preflight import tokens_fingerprint
+from faceloom.curation.planning.fingerprints import tokens_fingerprint
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.schema import FACE_DIM, FACE_TOKENS
 from faceloom.weights import own as _own
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.curation.ledgers import write_whole_dataset
+from tests.lean import lean
 
 CLIPS = [Clip("set", f"{number}.mp4", f"/{number}.mp4") for number in range(8)]
 
@@ -74,7 +74,7 @@ def test_drawn_samples_are_counted_by_their_stored_tokens(tmp_path, monkeypatch)
     drawn = [clip.clip_id for clip, at in zip(CLIPS, nearest, strict=True) if at < len(DRAWN_FACE_PHRASE.text)]
     assert 0 < len(drawn) < len(CLIPS)
 
-    config = CurationConfig(face={"encoder": "siglip", "siglip_model": str(tmp_path / "siglip")})
+    config = lean(face={"encoder": "siglip", "siglip_model": str(tmp_path / "siglip")})
     unread = dict.fromkeys(("face.jpg", "reference.jpg"), b"\xff\xd8\xff\xe0") | {"video.mp4": b"\0\0\0\x08ftyp"}
     samples = {
         clip: blank_sample(clip) | unread | {"face_tokens.npy": own.repeat(FACE_TOKENS, axis=0)}
@@ -93,7 +93,7 @@ def test_drawn_samples_are_counted_by_their_stored_tokens(tmp_path, monkeypatch)
     np.savez(tmp_path / "drawn_captions.2.npz", **dict(zip(texts, np.exp(12) * captions.numpy(), strict=True)))
     (tmp_path / "drawn_captions.2.about.json").touch()
     monkeypatch.setattr(_own, "FOLDER", tmp_path)
-    config = CurationConfig(face=config.face, weights={"drawn_captions": 2})
+    config = lean(face=config.face, weights={"drawn_captions": 2})
     monkeypatch.setattr(_drawn, "is_paper_model", lambda _: True)
     monkeypatch.setattr(_drawn.hub, "cached", lambda _: tmp_path / "siglip")
     monkeypatch.delattr(_drawn, "Words")

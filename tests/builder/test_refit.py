@@ -9,7 +9,6 @@ from pathlib import Path
 import numpy as np
 import pyarrow.parquet as pq
 import pytest
-import yaml
 from safetensors.numpy import load_file, save_file
 
 from bench.fitting.refitting import store_version
@@ -17,10 +16,11 @@ from faceloom import config
 from faceloom.builder.changes import recover_recipe, replace_config, resolve_recipe_config
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.builder.request import read_settings
+from faceloom.config import values
 from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import CurationConfig, other_than_default, reconfigured, with_measures
+from faceloom.curation.config import CurationConfig, reconfigured, with_measures
 from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.pipeline.clip import ClipPipeline
@@ -70,14 +70,15 @@ def write_scaled(old, new):
 def refit(tmp_path, monkeypatch):
     """A Faceloom that has only version 1, and a function that gives its builds version 2."""
     fitted = shutil.copytree(_own.FOLDER, tmp_path / "fitted", ignore=shutil.ignore_patterns("*.[2-9].*"))
-    configs = shutil.copytree(config._packaged_folder(), tmp_path / "configs")
     monkeypatch.setattr(_own, "FOLDER", fitted)
-    monkeypatch.setattr(config, "_packaged_folder", lambda: configs)
+    released = dict(_own.WeightsConfig())
 
     def choose(versions):
-        recipe = yaml.safe_load((configs / "build.yaml").read_text())
-        recipe["curate"]["weights"] = versions
-        (configs / "build.yaml").write_text(yaml.safe_dump(recipe))
+        for name, field in _own.WeightsConfig.model_fields.items():
+            field.default = versions.get(name, 1)
+        _own.WeightsConfig.model_rebuild(force=True)
+        CurationConfig.model_fields["weights"].default = _own.WeightsConfig.model_construct()
+        CurationConfig.model_rebuild(force=True)
 
     def refit():
         for name in SECOND:
@@ -85,7 +86,8 @@ def refit(tmp_path, monkeypatch):
         choose(SECOND)
 
     choose({})
-    return refit
+    yield refit
+    choose(released)
 
 
 @pytest.fixture
@@ -155,7 +157,7 @@ def test_old_builds_judge_as_before_and_new_ones_reuse_no_verdict_of_other_weigh
     first, stored = decide(was)
     assert len({each.measure for each in iter_stored_results(stored, MEASURES_TABLE)}) == 6
     refit()
-    begun, new = BuildRecipe().make_config(begun=other_than_default(was)), as_build(tmp_path, *lenient)
+    begun, new = BuildRecipe().make_config(begun=values(was)), as_build(tmp_path, *lenient)
 
     opened.clear()
     faces = {name: stored[name] for name in ("census", "tracks")}  # only to save time

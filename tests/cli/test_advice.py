@@ -207,35 +207,20 @@ def test_doctors_advice_makes_the_command_that_it_names_cheaper(run, footage):
     assert name == "build"
     assert plan_build(run, footage, *options)[1] > plan_build(run, footage)[1]
 
-    # `curate` prints no forecast, so compare its work on optical flow: pixels times iterations.
-    def count_flow_work(*arguments):
-        plan = succeed(run, *arguments, "--manifest", "a.parquet", "--out", "out", "--plan")
-        scale, iterations = re.search(r"raft-large, scale ([\d.]+), (\d+) iterations", plan).groups()
-        return float(scale) ** 2 * int(iterations)
-
-    (command,) = list_commands(advice["curate"])
-    assert count_flow_work(*command) < count_flow_work("curate") / 4
-
 
 @pytest.mark.usefixtures("_on_cpus")
-def test_doctors_advice_puts_the_flow_on_the_gpu(run, footage, monkeypatch):
+def test_the_flow_goes_to_the_gpu_without_an_option(run, footage, monkeypatch):
     add_gpu(monkeypatch)
-    advice = json.loads(succeed(run, "doctor", "--json"))["expect"]
-    (command,) = list_commands(advice["curate"])
-    arguments = ("--manifest", "a.parquet", "--out", "out", "--plan")
-    assert "run.flow.gpus" in succeed(run, "curate", *arguments), "a note on the idle GPU"
-    assert "run.flow.gpus" not in succeed(run, *command, *arguments)
-    assert "optical flow on GPUs" in plan_build(run, footage)[0], "a build needs no option"
+    plan = succeed(run, "curate", "--manifest", "a.parquet", "--out", "out", "--plan")
+    assert "raft-large, scale 0.5" in plan
+    assert "runs on CPUs" not in plan
+    assert "optical flow on GPUs" in plan_build(run, footage)[0]
 
 
 @pytest.mark.usefixtures("_on_cpus")
 @pytest.mark.parametrize("name", ["cpu", "quick"])
-def test_a_build_says_so_if_a_config_for_curate_slows_it_down(run, footage, name):
-    default_plan, default_speed = plan_build(run, footage)
-    plan, speed = plan_build(run, footage, "--config", name)
-    assert speed < default_speed
-    assert f"note: --config {name} is meant for `faceloom curate`" in plan
-    assert "is meant for" not in default_plan
+def test_a_config_for_speed_does_not_slow_a_build_down(run, footage, name):
+    assert plan_build(run, footage, "--config", name)[1] == plan_build(run, footage)[1]
 
 
 def make_dataset(root, *overrides):

@@ -7,13 +7,13 @@ import av
 import pytest
 
 from faceloom.cli import doctor
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.execution import self_test
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.errors import UserError
 from faceloom.host.messages import defects as _defects
 from faceloom.landmarks.mediapipe.face_networks import FaceMesh
 from tests.builder.test_sources import SETTINGS, video
+from tests.lean import lean
 
 REMOVED = "open() got an unexpected keyword argument 'options'"
 
@@ -82,7 +82,7 @@ def test_no_build_and_no_worker_starts(run, broken, tmp_path):
     code, _, error = run("build", tmp_path / "footage", "--out", tmp_path / "out", *settings)
     assert (code, REMOVED in error, [*tmp_path.glob("out/**/*.*")]) == (2, True, []), error
     with pytest.raises(UserError, match="cannot read a video"):
-        FaceWork(CurationConfig())
+        FaceWork(lean())
 
 
 def test_another_version_of_a_library_is_another_installation(monkeypatch):

@@ -24,6 +24,7 @@ from faceloom.shards.side_tables.people import PEOPLE_NAME
 from faceloom.shards.side_tables.people import SCHEMA as PEOPLE_SCHEMA
 from faceloom.storage.whole_files import make_folder
 from tests.curation.rule_limits import limits
+from tests.lean import lean
 
 STAGES: tuple[Scope, ...] = ("probe", "census", "track", "window", "flow")
 _FAILED_SHARE = 0.02
@@ -36,7 +37,7 @@ def made_up_ledger(rows: int, seed: int = 0, datasets: int = 3, all_statistics: 
     """
     rng = np.random.default_rng(seed)
     columns = _statistics(rng, rows)
-    config = CurationConfig()
+    config = lean()
     decided = redecide(columns, np.full(rows, KEPT, np.int8), config)
     outcome, rule = decided.outcome.copy(), decided.rule
     fails = rng.random(rows) < _FAILED_SHARE
@@ -177,7 +178,7 @@ def in_fragments(ledger: pa.Table, rows: int) -> list[pa.Table]:
 
 def _statistics(rng: np.random.Generator, rows: int) -> dict[str, npt.NDArray[np.float64]]:
     """Values of every statistic: those that a rule bounds mostly pass it, and now and then lie far beyond."""
-    config = CurationConfig()
+    config = lean()
     columns = {name: rng.gamma(4.0, 1.0, rows) for name in STATISTICS}
     for limit in limits(RULES):
         (name,) = statistics_in(limit.value)
@@ -196,7 +197,7 @@ def _statistics(rng: np.random.Generator, rows: int) -> dict[str, npt.NDArray[np
 def write_ledger(root: Path, table: pa.Table, fragment_rows: int = 1024, config: CurationConfig | None = None) -> Path:
     """A dataset folder with this ledger and no samples, by its record curated under ``config`` or the defaults."""
     fragments = (table.slice(start, fragment_rows) for start in range(0, len(table), fragment_rows))
-    return write_fragments(root, fragments, (config or CurationConfig()).model_dump(mode="json"), fragment_rows)
+    return write_fragments(root, fragments, (config or lean()).model_dump(mode="json"), fragment_rows)
 
 
 def write_fragments(root: Path, fragments: Iterable[pa.Table], config: dict, block_clips: int = 1024) -> Path:

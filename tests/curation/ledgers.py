@@ -8,7 +8,6 @@ import pyarrow as pa
 from hypothesis import strategies as st
 
 from faceloom.curation import ledger
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision, write_fragment, write_telemetry
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome
@@ -20,8 +19,9 @@ from faceloom.shards.schema import encode_field
 from faceloom.storage.whole_files import make_folder
 from tests.curation.datasets import blank_sample
 from tests.curation.rules.test_table import GOOD, TABLE
+from tests.lean import lean
 
-CONFIG = CurationConfig()
+CONFIG = lean()
 _STAGES = ["probe", "census", "track", "window", "flow"]
 # What may be otherwise than in a good clip: a statistic at or beyond the threshold of some rule.
 _CHANGES = sorted({change for row in TABLE for changed in row[1:3] for change in changed.items()})

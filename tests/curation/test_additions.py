@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision, read_ledger, write_fragment
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import CurationPlan, prepare
@@ -21,8 +20,9 @@ from faceloom.shards.verify import verify
 from faceloom.takedown import takedown
 from faceloom.takedown.findings import Request
 from faceloom.takedown.takedown import reserved
+from tests.lean import lean
 
-SETTINGS = CurationConfig.model_validate({"run": {"block_clips": 2}})
+SETTINGS = lean({"run": {"block_clips": 2}})
 
 
 def clips(names: str) -> list[Clip]:

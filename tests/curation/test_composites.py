@@ -15,17 +15,16 @@ from bench.filtering.composites import Person
 from bench.filtering.filter_cases import FPS, LENGTH, composites
 from bench.filtering.filter_labels import Label, Mark, Result, Sample, judge
 from bench.filtering.filter_runs import decide
-from faceloom import config
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.character.faces import FaceFinder
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.landmarks.geometry import read_geometry
 from faceloom.video.sample_video import SampleVideoConfig, encode_sample
+from tests.lean import lean, load_lean
 
-SETTINGS = config.load(CurationConfig, "demo")
+SETTINGS = load_lean("demo")
 RECIPE = BuildRecipe(config="demo", overrides=["window.most=100"]).make_config()
 # Compression that shows in a still picture of 256 px shows in one of 480 lines no more, once that is shrunk to be compared.
 VIDEO = SampleVideoConfig(crf=4, preset="veryfast")
@@ -97,7 +96,7 @@ def test_a_freeze_repeats_one_frame_and_goes_on_from_there() -> None:
 
 def test_what_is_named_is_made_only_once_and_alike_every_time() -> None:
     people = [person(12, 90, 160), Person("another", person(12, 90, 160).frames[::-1], person(12).boxes)]
-    first, second = (composites(people, CurationConfig().character) for _ in range(2))
+    first, second = (composites(people, lean().character) for _ in range(2))
     assert [c.name for c in first] == [c.name for c in second]
     assert len({c.name for c in first}) == len(first)
     for one, other in list(zip(first, second, strict=True))[::7]:

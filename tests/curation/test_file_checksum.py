@@ -8,7 +8,6 @@ import fsspec
 import pytest
 
 from faceloom.curation import ledger
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.execution import workers
 from faceloom.curation.manifest.clips import Clip
@@ -17,6 +16,7 @@ from faceloom.curation.pipeline.fetch import read_checksum
 from faceloom.stills.runner import compute_still_id
 from faceloom.storage.transfers import StorageConfig
 from tests.curation.execution.test_workers import candidate, passed
+from tests.lean import lean
 
 DIGITS, OF_DIGITS = b"123456789", "9:e3069283"  # the check value of CRC-32C
 
@@ -24,7 +24,7 @@ DIGITS, OF_DIGITS = b"123456789", "9:e3069283"  # the check value of CRC-32C
 @pytest.fixture
 def decide():
     work = object.__new__(workers.FaceWork)
-    work._config, work._tools = CurationConfig(), None
+    work._config, work._tools = lean(), None
     return lambda clip: [ledger.row(decision, None) for decision, _ in work.decide(clip)]
 
 
@@ -52,7 +52,7 @@ def test_a_failed_row_has_the_checksum_of_the_files_that_exist(tmp_path, decide,
 def test_a_still_keeps_its_id_when_a_released_row_is_decided_again_and_gets_a_checksum(tmp_path, monkeypatch):
     monkeypatch.setattr(judged, "_read_checksums", lambda *_: {"old": OF_DIGITS})
     row = dict.fromkeys(judged.COLUMNS) | {"clip_id": "old", "dataset": "set", "source_key": "a", "path": "/a.mp4"}
-    sources = judged.SourceFinder(tmp_path, CurationConfig()).find([row, row | {"file_checksum": OF_DIGITS}], [0, 1])
+    sources = judged.SourceFinder(tmp_path, lean()).find([row, row | {"file_checksum": OF_DIGITS}], [0, 1])
     assert len({compute_still_id(source, {"time_s": 2.0, "face": None}) for source in sources}) == 1
 
 

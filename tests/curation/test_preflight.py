@@ -10,8 +10,9 @@ from faceloom.config import load
 from faceloom.curation.config import CurationConfig, RunConfig, with_measures
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import PoolSizes, advice, block_clips, large_block, pool_sizes, prepare
-from faceloom.curation.stored_settings import as_begun, kept_defaults, recorded_config
+from faceloom.curation.stored_settings import as_begun, kept_defaults, recorded_config, store_config
 from faceloom.errors import UserError
+from tests.lean import lean, load_lean
 
 
 def sizes(resources: dict[str, float], **run: Any) -> PoolSizes:
@@ -71,10 +72,10 @@ def test_a_run_goes_on_with_the_blocks_that_it_began_with(tmp_path: Path) -> Non
     """As one of a version does whose blocks had always 256 clips."""
     manifest, out = tmp_path / "m.parquet", tmp_path / "dataset"
     write_manifest([Clip("test", str(number), __file__) for number in range(20)], manifest)
-    assert prepare(CurationConfig(), manifest, out).record.manifest.blocks == 3
-    begun = prepare(CurationConfig.model_validate({"run": {"block_clips": 256}}), manifest, out)
+    assert prepare(lean(), manifest, out).record.manifest.blocks == 3
+    begun = prepare(lean({"run": {"block_clips": 256}}), manifest, out)
     begun.record.save(out)
-    resumed = prepare(CurationConfig(), manifest, out)
+    resumed = prepare(lean(), manifest, out)
     assert resumed.record == begun.record
     assert resumed.config.run.block_clips == 256
 
@@ -83,7 +84,7 @@ def test_a_run_of_the_recipe_goes_on_as_it_was_begun(tmp_path) -> None:
     manifest, out, quick = tmp_path / "clips.parquet", tmp_path / "dataset", ["face.encoder=none"]
     write_manifest([Clip("test", "a", __file__)], manifest)
     released = Path(__file__).parents[1] / "stored_data" / "c807b59b.build.yaml"
-    begun = prepare(load(CurationConfig, str(released), quick), manifest, out)
+    begun = prepare(load_lean(str(released), quick), manifest, out)
     today = with_measures(load(CurationConfig, "build", quick))
     resumed = prepare(as_begun(today, begun.record.config), manifest, out)
     assert resumed.record == begun.record
@@ -96,16 +97,16 @@ def test_a_dataset_of_an_earlier_release_goes_on_with_the_defaults_of_that_relea
     begun = as_begun(CurationConfig(), released)
     assert (begun.identity_check.max_shift_cm, begun.inset.max_support) == (0.35, 0.85)
     assert begun.continuity.min_sudden_ratio == 0.0
-    assert "min_sudden_ratio" not in begun.model_dump()["continuity"]
+    assert "min_sudden_ratio" not in store_config(begun)["continuity"]
     assert not begun.occlusion.hands
-    assert not {"hands", "max_hand_share"} & begun.model_dump()["occlusion"].keys()
+    assert not {"hands", "max_hand_share"} & store_config(begun)["occlusion"].keys()
     assert recorded_config(released).continuity.min_sudden_ratio == 0.0
 
-    given = load(CurationConfig, None, ["inset.max_support=0.7", "continuity.min_sudden_ratio=3"])
+    given = load_lean(None, ["inset.max_support=0.7", "continuity.min_sudden_ratio=3"])
     assert as_begun(given, released).inset.max_support == 0.7
     assert as_begun(given, released).continuity.min_sudden_ratio == 3.0
 
-    today = CurationConfig().model_dump(mode="json")
+    today = store_config(CurationConfig())
     assert as_begun(CurationConfig(), today) == recorded_config(today) == CurationConfig()
 
 
@@ -114,13 +115,13 @@ def test_a_block_that_may_outgrow_the_memory_for_samples_is_warned_of(
     most: int, block_clips: int, told: str | None
 ) -> None:
     """4 MiB a sample, 4096 MiB by default."""
-    settings = CurationConfig.model_validate({"window": {"most": most}, "run": {"block_clips": block_clips}})
+    settings = lean({"window": {"most": most}, "run": {"block_clips": block_clips}})
     note = large_block(settings)
     assert note is None if told is None else note is not None and note.endswith(f"lower run.block_clips to {told}")
 
 
 def test_a_run_is_advised_of_all_that_it_could_do_better() -> None:
-    settings = CurationConfig.model_validate({"window": {"most": 9}, "motion": {"min_head_range_deg": 0.5}})
+    settings = lean({"window": {"most": 9}, "motion": {"min_head_range_deg": 0.5}})
     told = advice(settings, {"CPU": 2, "GPU": 1})
     assert [next(word for word in ("GPU", "block_clips", "head_range") if word in note) for note in told] == [
         "GPU",
@@ -140,8 +141,8 @@ def test_a_run_is_advised_of_all_that_it_could_do_better() -> None:
     ],
 )
 def test_full_size_flow_on_cpus_is_advised_against(source: str | None, resources: dict[str, float], told: bool) -> None:
-    notes = advice(load(CurationConfig, source), resources)
-    assert any("--config cpu" in note for note in notes) is told
+    notes = advice(load_lean(source), resources)
+    assert any("config cpu" in note for note in notes) is told
 
 
 def test_beside_gpus_no_core_has_two_face_workers() -> None:
@@ -153,7 +154,7 @@ def test_pools_shrink_to_the_memory_but_keep_the_gpus_busy() -> None:
     assert sizes(node, flow={"gpus": 1}) == PoolSizes(face=40, flow=8)
     assert sizes(node) == PoolSizes(face=24, flow=24)
     assert sizes(node, face={"workers": 100}).face == 100
-    siglip = load(CurationConfig, None, ["face.encoder=siglip"])
+    siglip = load_lean(None, ["face.encoder=siglip"])
     assert pool_sizes(siglip.run, node, siglip) == PoolSizes(face=23, flow=23)
     # Each node holds SigLIP's weights once.
     nodes = node | {"node:__internal_head__": 1} | {f"node:10.0.0.{at}": 1 for at in range(8)}
@@ -171,10 +172,10 @@ def test_checking_the_output_folder_shows_no_file_to_others(tmp_path):
     out = tmp_path / "dataset"
     out.mkdir()
     os.utime(out, ns=(0, 0))
-    prepare(load(CurationConfig, "demo"), _one_clip(tmp_path), out)
+    prepare(load_lean("demo"), _one_clip(tmp_path), out)
     assert out.stat().st_mtime_ns == 0
 
 
 def test_an_output_folder_that_takes_no_file_is_refused(tmp_path):
     with pytest.raises(UserError, match="cannot write to --out /proc: "):  # not even from root
-        prepare(load(CurationConfig, "demo"), _one_clip(tmp_path), Path("/proc"))
+        prepare(load_lean("demo"), _one_clip(tmp_path), Path("/proc"))

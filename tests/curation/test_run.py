@@ -8,7 +8,6 @@ from unittest.mock import Mock
 import numpy as np
 import pytest
 
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.execution.writing import list_signatures
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
@@ -20,6 +19,7 @@ from faceloom.runtime.jobs.supervision import Watch
 from faceloom.runtime.progress import Oldest, Progress, describe, read_state
 from faceloom.shards.side_tables.signatures import Signature
 from tests.curation.datasets import record_of
+from tests.lean import lean
 
 LONG, LONGER = (Clip("set", "a.mp4", "/a.mp4", 0.0, t1_s) for t1_s in (20.0, 30.0))
 WINDOW = replace(LONG, t0_s=4.0, t1_s=8.083333)
@@ -140,7 +140,7 @@ def test_progress_speaks_of_flow_only_if_there_is_some(tmp_path: Path, model: st
 def test_the_driver_writes_an_only_block_and_leaves_an_error_to_a_task(monkeypatch, error) -> None:
     runner: Any = object.__new__(Runner)
     runner._writes_here, runner.watch, runner._attempted, runner._captioning = True, Mock(), set(), None
-    runner.output = "root", CurationConfig(), "run", None, None
+    runner.output = "root", lean(), "run", None, None
     monkeypatch.setattr("ray.put", lambda value: value)
     monkeypatch.setattr("faceloom.curation.run.write_block_files", Mock(side_effect=error, return_value="here"))
     monkeypatch.setattr("faceloom.curation.run.write_block", Mock(remote=lambda *given: {"fresh": given[-2]}))

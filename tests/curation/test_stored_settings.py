@@ -6,14 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from faceloom.config import leaves, load
+from faceloom.config import leaves, load, values
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision, write_fragment
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import prepare
 from faceloom.curation.rules.outcome import Rejected
-from faceloom.curation.stored_settings import has_former_algorithms, migrate, recorded_config, store_config
+from faceloom.curation.stored_settings import as_begun, has_former_algorithms, migrate, recorded_config, store_config
 from faceloom.errors import UserError
+from tests.lean import load_lean
 
 
 def read_tree(release):
@@ -40,8 +41,22 @@ def test_an_older_record_keeps_its_thresholds_and_models(release):
 
 
 def test_a_missing_key_means_the_former_default():
-    assert recorded_config({"occlusion": {}}).occlusion.hands is False
-    assert CurationConfig().occlusion.hands is True
+    config = recorded_config(read_tree("0.1.0"))
+    assert (config.character.each, config.video.piece_s, config.people.find, config.measures) == (False, 0, False, {})
+    assert (config.flow.subtract_camera, config.sound.measure, config.weights.covers) == (False, False, 1)
+
+
+@pytest.mark.parametrize("source", [None, "cpu", "quick", "build"])
+@pytest.mark.parametrize("release", ["0.1.0", "70fac04", "01ec0c92", "dd856615"])
+def test_a_begun_dataset_gets_no_later_default(release, source):
+    tree = read_tree(release)
+    begun, defaults = leaves(values(recorded_config(tree))), leaves(values(load(CurationConfig, source)))
+    continued = as_begun(load(CurationConfig, source), tree)
+    for key in ("character.each", "window.most", "face.encoder", "motion.max_yaw_deg", "sample_video.crf"):
+        assert leaves(values(continued))[key] == begun[key]
+    assert continued.flow.scale == (begun if source else defaults)["flow.scale"]
+    assert continued.measures.keys() <= tree.get("measures", {}).keys()
+    assert as_begun(load(CurationConfig, source, ["window.most=7"]), tree).window.most == 7
 
 
 def test_plain_curate_has_the_present_algorithms():
@@ -56,7 +71,7 @@ def test_a_retired_setting_is_unknown(setting):
 
 def test_a_lost_record_of_plain_curate_is_written_again_as_0_7_0_wrote_it(tmp_path):
     released = "6d4f5a75871a150bf2747e9e846ca2243d6543d3dad56e1cba28265a5c43c9a7"  # what 0.7.0 wrote for these settings
-    config = load(CurationConfig, None, ["flow.model=none", "face.encoder=none"])
+    config = load_lean(None, ["flow.model=none", "face.encoder=none"])
     clip = Clip("test", "a", __file__)
     write_manifest([clip], tmp_path / "clips.parquet")
     write_fragment(tmp_path / "dataset", 0, [Decision(clip, Rejected("no_face", 0, 1))], released)

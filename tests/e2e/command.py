@@ -22,6 +22,7 @@ from ray.util import get_node_ip_address
 import faceloom as package
 from tests import STARTUP
 from tests.clusters import add_node
+from tests.lean import LEAN_DEMO
 from tests.startup.fork_client import ADDRESS
 
 # RAFT and x264 at their cheapest, and few processes to start: for tests in which none of these is the point.
@@ -118,7 +119,7 @@ def short_demo(out: Path) -> tuple[str | Path, ...]:
 def curate_arguments(manifest: Path, out: Path) -> tuple[str | Path, ...]:
     """The arguments of :func:`curate`, the same for every run that is to be compared."""
     settings = [argument for setting in CHEAP_SETTINGS for argument in ("--set", setting)]
-    return ("curate", "--config", "demo", *settings, "--manifest", manifest, "--out", out)
+    return ("curate", "--config", LEAN_DEMO, *settings, "--manifest", manifest, "--out", out)
 
 
 def build_arguments(manifest: Path, out: Path) -> tuple[str | Path, ...]:

@@ -16,6 +16,7 @@ from faceloom.curation.manifest.clips import Clip
 from faceloom.video.probe import FrameReader, probe
 from tests import videos
 from tests.e2e.command import BARE, CHEAP_SETTINGS, faceloom
+from tests.lean import LEAN_DEMO
 
 pytestmark = pytest.mark.e2e
 
@@ -107,7 +108,7 @@ def run(footage: dict[str, Clip], tmp_path_factory: pytest.TempPathFactory) -> R
     listed = faceloom("ingest", "folder", "--root", root, "--out", manifest).stdout
     (root / "gone.mp4").unlink()
     settings = [argument for setting in CHEAP_SETTINGS for argument in ("--set", setting)]
-    faceloom("curate", "--config", "demo", *settings, *BARE, "--manifest", manifest, "--out", out)
+    faceloom("curate", "--config", LEAN_DEMO, *settings, *BARE, "--manifest", manifest, "--out", out)
     faceloom("verify", out)
     return Run(read_ledger(out).to_pylist(), listed)
 

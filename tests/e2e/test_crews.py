@@ -7,8 +7,6 @@ import pytest
 import ray
 from ray.cluster_utils import Cluster
 
-from faceloom import config
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.preflight import pool_sizes, prepare
 from faceloom.curation.run import Runner
 from faceloom.exports.run import _count_workers
@@ -19,6 +17,7 @@ from faceloom.runtime.pools.workers import WorkersConfig
 from faceloom.runtime.scheduler.crew import MAX_TURN_S
 from tests.clusters import add_node
 from tests.e2e.command import CHEAP_SETTINGS, tree
+from tests.lean import load_lean
 from tests.ray_calls import counting_calls
 
 pytestmark = pytest.mark.e2e
@@ -45,7 +44,7 @@ def _without_own_engine(monkeypatch, tmp_path):
 
 def test_crews_curate_the_bytes_of_one_machine(manifest, undisturbed, resources, tmp_path, caplog):
     caplog.set_level("INFO", "faceloom")
-    settings = config.load(CurationConfig, "demo", CHEAP_SETTINGS)
+    settings = load_lean("demo", CHEAP_SETTINGS)
     sizes = pool_sizes(settings.run, resources, settings)
     progress = Runner(prepare(settings, manifest, "out"), sizes, lambda _: None).run()
     assert tree(tmp_path / "out") == tree(undisturbed)

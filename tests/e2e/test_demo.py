@@ -84,7 +84,7 @@ def test_real_clips_have_their_outcomes_under_the_recipe_of_a_build(demo: Path) 
     settings = recorded_config(DatasetRecord.load(demo / "dataset").config)
     recipe = load(CurationConfig, "build", ["character.min_face_px=36", "crop.max_upscale=6", "window.most=3"])
     own = {"flow", "face", "run", "measures", "sample_video"}
-    assert settings.sample_video == load(CurationConfig, "quick").sample_video
+    assert settings.sample_video == CurationConfig().sample_video
     assert settings.model_dump(exclude=own) == recipe.model_dump(exclude=own)
     assert settings.measures.keys() == recipe.measures.keys()
     rows = manifest_rows(read_ledger(demo / "dataset")).to_pylist()
@@ -291,7 +291,7 @@ def test_a_demo_begins_anew_where_another_one_was_or_one_was_damaged(demo: Path,
     """Only as far as it is decided: what is begun anew, and what is gone on with."""
     dataset = tmp_path / "dataset"
     shutil.copytree(demo / "dataset", dataset)
-    same = demo / "manifest.parquet", dataset, "quick", [*DEMO_BUILD_OVERRIDES, *CHEAP_DEMO, "face.encoder=patches"], []
+    same = demo / "manifest.parquet", dataset, "cpu", [*DEMO_BUILD_OVERRIDES, *CHEAP_DEMO, "face.encoder=patches"], []
     assert can_resume_demo(*same)
     assert not can_resume_demo(*same[:3], [*same[3], "character.min_face_px=50"], [])
     tar = next(tar for tar in (dataset / "shards").glob("*.base.tar") if tar.stat().st_size > 10**6)

@@ -9,9 +9,8 @@ import pytest
 import ray
 from ray.cluster_utils import Cluster
 
-from faceloom.config import load
 from faceloom.curation.audio.transcribing import TranscriptionTools
-from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.config import with_measures
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
@@ -25,6 +24,7 @@ from tests import videos
 from tests.clusters import add_node
 from tests.curation.measure.test_transcript import SPANS, ByPitch, Loudness, talk
 from tests.e2e.command import CHEAP_SETTINGS
+from tests.lean import load_lean
 
 pytestmark = pytest.mark.e2e
 
@@ -75,7 +75,7 @@ def clip(man, tmp_path_factory):
 
 def settings(folder, *faults):
     own = ["flow.model=none", "face.encoder=none", "window.most=1", "run.measure.gpus=1"]
-    config = load(CurationConfig, "demo", [*CHEAP_SETTINGS, *own])
+    config = load_lean("demo", [*CHEAP_SETTINGS, *own])
     return with_measures(config, [Listening, Looking(notes=str(folder), faults=faults)])
 
 

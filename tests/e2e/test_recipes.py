@@ -23,6 +23,7 @@ from faceloom.shards.index import read_field, read_index
 from faceloom.shards.schema import encode_field
 from tests import fetched
 from tests.e2e.command import BARE, SMALL_FACES, faceloom
+from tests.lean import LEAN_DEMO
 
 pytestmark = [pytest.mark.e2e, pytest.mark.slow]
 
@@ -44,7 +45,15 @@ def speech(tmp_path_factory):
     write_manifest([Clip("test", "speech", str(fetched.model("demo/two_men.mp4")), 0.0, 4.4)], folder / "clips.parquet")
     settings = [f"--set={setting}" for setting in (*SMALL_FACES, "character.each=true", "run.face.workers=1")]
     faceloom(
-        "curate", "--config", "demo", "--manifest", folder / "clips.parquet", "--out", folder / "set", *BARE, *settings
+        "curate",
+        "--config",
+        LEAN_DEMO,
+        "--manifest",
+        folder / "clips.parquet",
+        "--out",
+        folder / "set",
+        *BARE,
+        *settings,
     )
     assert len(package.open(folder / "set")) == 1
     return folder / "set"

@@ -6,8 +6,6 @@ from pathlib import Path
 import psutil
 import pytest
 
-from faceloom import config
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import PoolSizes, prepare
@@ -31,6 +29,7 @@ from tests.e2e.command import (
     tree,
     wait_until,
 )
+from tests.lean import load_lean
 
 pytestmark = pytest.mark.e2e
 
@@ -99,7 +98,7 @@ def test_a_build_with_flow_is_killed_again_and_again(people: Path, tmp_path: Pat
 def test_a_driver_killed_alone_and_resumed_at_once(manifest: Path, undisturbed: Path, tmp_path: Path) -> None:
     """While it lives, a second one is refused. What was below the dead one may still be writing while the next starts."""
     out = tmp_path / "dataset"
-    second = Runner(prepare(config.load(CurationConfig, "demo"), manifest, out), PoolSizes(1, 1), lambda _: None)
+    second = Runner(prepare(load_lean("demo"), manifest, out), PoolSizes(1, 1), lambda _: None)
     with started(*curate_arguments(manifest, out)) as driver:
         wait_until(lease_path(out).exists, driver)
         with pytest.raises(UserError, match=rf"is in use: .*process {driver.pid}"):

@@ -13,8 +13,6 @@ import pytest
 import ray
 from prometheus_client.parser import text_string_to_metric_families
 
-from faceloom import config
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.ledger import Decision, read_ledger
@@ -26,6 +24,7 @@ from faceloom.runtime.nodes.disconnecting import disconnect
 from faceloom.runtime.progress import Progress
 from faceloom.shards.verify import verify
 from tests.e2e.command import CHEAP_SETTINGS
+from tests.lean import load_lean
 
 pytestmark = pytest.mark.e2e
 
@@ -56,7 +55,7 @@ def no_ray_left() -> Iterator[None]:
 
 
 def _run(manifest: Path, out: Path, *more: str) -> Progress:
-    settings = config.load(CurationConfig, "demo", [*CHEAP_SETTINGS, *more])
+    settings = load_lean("demo", [*CHEAP_SETTINGS, *more])
     sizes = pool_sizes(settings.run, ray.cluster_resources())
     return Runner(prepare(settings, manifest, out), sizes, lambda progress: None).run()
 

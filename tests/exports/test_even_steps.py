@@ -7,7 +7,6 @@ import numpy as np
 import pytest
 
 from faceloom.builder.summary.looks import describe_uneven_motion
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.export_crop import ExportConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
@@ -20,6 +19,7 @@ from faceloom.storage.transfers import StorageConfig
 from tests import videos
 from tests.curation.ledgers import write_whole_dataset
 from tests.exports.test_exports import CROP, HEIGHT, WIDTH, dataset_of, decoded, steady
+from tests.lean import lean
 
 
 @pytest.mark.parametrize(("even", "steps_px"), [(False, {4, 8}), (True, {6})])
@@ -28,7 +28,7 @@ def test_the_pan_keeps_its_speed_from_frame_to_frame(tmp_path, even, steps_px):
     videos.write(tmp_path / "source.mp4", [np.roll(wall, 4 * at, axis=1) for at in range(120)], rate=24)
     dataset = dataset_of(tmp_path, steady(24), more={"framed": {"crop_xywh": CROP, "size": CROP[2:]}})
     plan, export = prepare(dataset, tmp_path / "out", "diffsynth", 9, CAPTION), ExportConfig(even_steps=even)
-    shapes = ExportCrops(export, CurationConfig(export=export))
+    shapes = ExportCrops(export, lean(export=export))
     ((_, (clip,)),) = plan.blocks_left()
     ClipCutter(str(dataset), str(plan.out), plan.target, 9, StorageConfig(), shapes).cut(clip)
     _, frames = decoded(plan.out / f"video/{clip.clip_id}.mp4")

@@ -5,13 +5,13 @@ import pytest
 
 from faceloom.builder.summary.audio_notes import describe_music
 from faceloom.curation.audio.said import Transcript
-from faceloom.curation.config import CurationConfig
 from faceloom.exports.prompts.words import build_prompt
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.measures import MeasureColumn, MeasureRecord, write_parts
 from tests.exports import test_references
 from tests.exports.test_following import decide
 from tests.exports.test_references import Sample, dataset_of, export
+from tests.lean import lean
 
 footage = test_references.footage
 MUSIC = "Music plays in the background."
@@ -59,11 +59,11 @@ def test_speech_comes_after_music():
 def test_music_is_counted_and_told_and_is_in_no_voice(tmp_path, footage):
     samples = loud, doubtful, clean = Sample("a"), Sample("b"), Sample("c")
     dataset, ids = dataset_of(tmp_path, footage, samples), pa.array([each.id for each in samples])
-    assert describe_music(dataset, CurationConfig()) == []
+    assert describe_music(dataset, lean()) == []
     measure = MeasureRecord(name="acoustics", columns=(MeasureColumn(name="acoustics_music", kind="number"),), base="")
     scores = pa.table({"clip_id": ids, "acoustics_music": [0.99, 0.6, 0.01]})
     write_parts(dataset, DatasetRecord.load(dataset), measure, scores, [ids])
-    assert "music plays in 1 of 3 samples" in describe_music(dataset, CurationConfig())[0]
+    assert "music plays in 1 of 3 samples" in describe_music(dataset, lean())[0]
     rows, _ = export(dataset, "ltx2", voice_references=True)
     assert [rows[each.id]["voice_sample"] for each in samples] == [clean.id, clean.id, None]
     assert [MUSIC in rows[each.id]["caption"] for each in (loud, doubtful)] == [True, False]

@@ -7,10 +7,9 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom import config as configs
 from faceloom.builder.request import BuildRequest
 from faceloom.curation.character.faces import CensusConfig, FaceFinder
-from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.config import with_measures
 from faceloom.curation.execution.workers import FaceWork, FlowWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.base import Measure
@@ -23,6 +22,7 @@ from tests import videos
 from tests.curation.datasets import write_dataset
 from tests.exports.test_driving import has_thick_lines
 from tests.exports.test_exports import export
+from tests.lean import load_lean
 
 CHEAP = [
     "flow.model=none",
@@ -63,7 +63,7 @@ def upright(man):
 
 @pytest.fixture(scope="module")
 def paper(upright, tmp_path_factory):
-    config = configs.load(CurationConfig, "demo", [*CHEAP, "crop.max_pad_share=1"])
+    config = load_lean("demo", [*CHEAP, "crop.max_pad_share=1"])
     return curated(tmp_path_factory.mktemp("paper"), upright[:122], config)[0]
 
 
@@ -103,7 +103,7 @@ def test_a_poster_that_the_sample_left_out_stays_out_of_the_new_crop(man, tmp_pa
     poster = np.repeat(cv2.resize(man[0], (130, 108))[None], len(man), axis=0)
     poster = np.pad(poster, ((0, 0), (18, 18), (22, 22), (0, 0)), mode="edge")
     wide = np.concatenate([man[:, :, :174], poster], axis=2)
-    dataset, _ = curated(tmp_path, wide, configs.load(CurationConfig, "demo", CHEAP))
+    dataset, _ = curated(tmp_path, wide, load_lean("demo", CHEAP))
     (row,), _ = export(dataset, tmp_path / "wide", "musubi", 61, size="640x128")
     assert row["message"].startswith(("poster: ", "face_too_large: "))
     (row,), _ = export(dataset, tmp_path / "any", "folder", 80, size="384x128")
@@ -113,7 +113,7 @@ def test_a_poster_that_the_sample_left_out_stays_out_of_the_new_crop(man, tmp_pa
 
 def test_a_new_crop_stays_in_the_panel_of_a_split_screen(man, tmp_path):
     frames = np.concatenate([man[:, :, 10:140], man[::-1, :, :174] // 2 + 100], axis=2)
-    dataset, meta = curated(tmp_path, frames, configs.load(CurationConfig, "demo", [*CHEAP, "character.each=true"]))
+    dataset, meta = curated(tmp_path, frames, load_lean("demo", [*CHEAP, "character.each=true"]))
     (row,), _ = export(dataset, tmp_path / "out", "folder", 40, size="224x128,128x128")
     x, _, w, _ = json.loads((tmp_path / f"out/clips/{row['clip_id']}.json").read_text())["crop_xywh"]
     assert x + w <= 130 if meta["panel_xywh"][0] < 65 else x >= 130
@@ -122,7 +122,7 @@ def test_a_new_crop_stays_in_the_panel_of_a_split_screen(man, tmp_path):
 @pytest.mark.parametrize("known", ["others_xyxy", "passers_xyxy"])
 def test_a_new_crop_leaves_out_somebody_whom_only_curation_saw(man, tmp_path, known):
     wide = np.pad(man[:, :, :174], ((0, 0), (0, 0), (100, 100), (0, 0)), mode="edge")
-    config = configs.load(CurationConfig, "demo", CHEAP)
+    config = load_lean("demo", CHEAP)
     dataset, _ = curated(tmp_path, wide, config, **{known: [[300, 20, 360, 100]]})
     (row,), _ = export(dataset, tmp_path / "out", "folder", 40, size="384x160,128x128")
     x, _, w, _ = json.loads((tmp_path / f"out/clips/{row['clip_id']}.json").read_text())["crop_xywh"]
@@ -131,7 +131,7 @@ def test_a_new_crop_leaves_out_somebody_whom_only_curation_saw(man, tmp_path, kn
 
 def test_a_new_crop_leaves_out_a_sign_only_if_that_costs_nothing(man, tmp_path):
     wide = np.pad(man[:, :, :174], ((0, 0), (0, 0), (100, 100), (0, 0)), mode="edge")
-    config = configs.load(CurationConfig, "demo", CHEAP)
+    config = load_lean("demo", CHEAP)
     beside, on_the_chin = [270, 10, 300, 30], [170, 100, 200, 120]
     dataset, _ = curated(tmp_path, wide, config, signs_xyxy=[beside, on_the_chin])
     (row,), _ = export(dataset, tmp_path / "out", "folder", 40, size="224x128")

@@ -6,9 +6,9 @@ import pytest
 
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.config import load, values
-from faceloom.curation.config import CurationConfig
+from faceloom.curation.planning.fingerprints import tokens_fingerprint
 from faceloom.curation.planning.hardware import ClusterHardware
-from faceloom.curation.preflight import stand_in_note, tokens_fingerprint
+from faceloom.curation.preflight import stand_in_note
 from faceloom.errors import UserError
 from faceloom.features.layers import display as adding
 from faceloom.features.layers.plan import pool_size, prepare
@@ -16,6 +16,7 @@ from faceloom.runtime.nodes import foreseen
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.training.config import EncodeConfig
 from faceloom.training.encoding import display
+from tests.lean import lean, load_lean
 from tests.shards.conftest import build_dataset
 
 
@@ -106,7 +107,7 @@ def test_a_dataset_does_not_choose_the_model_to_download(dataset):
 
 @pytest.mark.parametrize(("face", "finished"), [({}, True), ({"per": "shot"}, False)])
 def test_samples_that_share_tokens_can_get_their_own(dataset, face, finished):
-    prints = tokens_fingerprint(CurationConfig(face={"encoder": "siglip"}).face)
+    prints = tokens_fingerprint(lean(face={"encoder": "siglip"}).face)
     DatasetRecord.load(dataset).model_copy(update={"config": {"face": face}, "fingerprints": prints}).save(dataset)
     assert prepare(dataset, "face-tokens").finished == finished
 
@@ -129,16 +130,16 @@ def test_settings_may_change_until_the_first_part_is_committed(dataset):
     ],
 )
 def test_the_pool_fits_cores_memory_and_gpus(settings, resources, workers):
-    assert pool_size(load(CurationConfig, None, settings), resources) == workers
+    assert pool_size(load_lean(None, settings), resources) == workers
 
 
 def test_a_missing_resource_is_named():
     with pytest.raises(UserError, match="needs 1 GPU, but the cluster has 0"):
-        pool_size(load(CurationConfig, None, ["run.flow.gpus=1"]), {"CPU": 8})
+        pool_size(load_lean(None, ["run.flow.gpus=1"]), {"CPU": 8})
 
 
 def test_only_stand_ins_get_a_note():
-    assert "faceloom add DATASET face-tokens" in stand_in_note(CurationConfig())
+    assert "faceloom add DATASET face-tokens" in stand_in_note(lean())
     assert "codec.codec=vae" in display.stand_in_note(EncodeConfig())
-    assert stand_in_note(load(CurationConfig, None, ["face.encoder=siglip"])) is None
+    assert stand_in_note(load_lean(None, ["face.encoder=siglip"])) is None
     assert display.stand_in_note(load(EncodeConfig, None, ["codec.codec=vae"])) is None

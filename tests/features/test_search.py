@@ -12,7 +12,6 @@ from tokenizers import Tokenizer
 
 import faceloom
 from faceloom.builder.steps.searching import embed_new_samples
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.siglip import TextTower
 from faceloom.errors import UserError
 from faceloom.features.search.run import add_search
@@ -22,6 +21,7 @@ from faceloom.storage.location import location
 from tests.curation.measure.test_words import WORDS, siglip  # noqa: F401
 from tests.features.test_measuring import IDS, fields, write  # noqa: F401
 from tests.histories.studio import measure_here
+from tests.lean import lean
 
 COLOURS = np.array([[250, 10, 10], [10, 250, 10], [10, 10, 250], [200, 200, 0], [0, 200, 200], [220, 40, 20]], np.uint8)
 QUIET = Console(quiet=True)
@@ -70,7 +70,7 @@ def test_samples_come_best_first_and_a_kept_phrase_follows_growth(root, samples,
     write(root, samples, 3)
     with pytest.raises(UserError, match=r"no values for the samples .* `faceloom add DATASET search`"):
         talks.search("a hat")
-    assert embed_new_samples(root, [], CurationConfig(), QUIET, None) == []
+    assert embed_new_samples(root, [], lean(), QUIET, None) == []
     expected = expect_scores(siglip[1], "a hat")
     best = sorted(IDS, key=expected.get, reverse=True)
     found = talks.search(" A  Hat", columns=["clip_id", "search_hat"]).to_pydict()
@@ -125,7 +125,7 @@ def test_extending_and_searching_ask_for_no_old_block(root, samples, add, s3):
     talks = add(remote := location(s3.put_folder(root, "set")), "hat=a hat")
     s3.put_folder(write(root, samples, 3), "set")
     before = s3.count("part-00001")  # the ledger's first block gives the names of its columns
-    assert embed_new_samples(remote, [], CurationConfig(), QUIET, None) == []
+    assert embed_new_samples(remote, [], lean(), QUIET, None) == []
     assert talks.search(like=IDS[5], limit=1)["clip_id"].to_pylist() == [IDS[5]]
     assert s3.count("part-00001") == before, [line for line in s3.lines if "part-00001" in line][before:]
 

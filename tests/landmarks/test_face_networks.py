@@ -12,15 +12,14 @@ import numpy as np
 import pytest
 from mediapipe.tasks.python import BaseOptions, vision
 
-from faceloom import config
 from faceloom.curation.analysis.tools import FaceTools
-from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.landmarks.landmarker import Landmarker
 from faceloom.landmarks.mediapipe.face_networks import Detection, FaceDetector, FaceMesh
 from faceloom.landmarks.mediapipe.litert import load
 from faceloom.landmarks.mediapipe.wide_slopes import with_wide_slopes
 from tests import fetched
+from tests.lean import load_lean
 
 
 @pytest.fixture(scope="module")
@@ -72,7 +71,7 @@ def test_landmarks_and_blendshapes_are_those_of_mediapipe(
 
 
 def test_the_setting_gives_curation_exactly_the_landmarks_of_googles_package(man, task_file, ours, theirs) -> None:
-    settings = config.load(CurationConfig, "demo", ["landmarks.runtime=mediapipe"])
+    settings = load_lean("demo", ["landmarks.runtime=mediapipe"])
     box = ours.faces(man[0], (0, 0, 176, 144))[0].box
     x, y, w, h = box.square(2, 176, 144)
     with closing(FaceTools.load(task_file, settings).finder) as finder:

@@ -22,7 +22,6 @@ from PIL import Image
 from torch.utils.data import ConcatDataset, DataLoader, default_collate
 
 import faceloom
-from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.landmarks.face_reader import FaceReader
 from faceloom.reading import packed
@@ -36,6 +35,7 @@ from faceloom.takedown.findings import Request
 from faceloom.video.sample_video import encode_sample
 from tests.exports import test_packing
 from tests.exports.test_packing import _quick, _small, footage, made  # noqa: F401
+from tests.lean import lean
 from tests.reading.test_one_answer import talks  # noqa: F401
 from tests.reading.test_open import ids, keys, show  # noqa: F401
 from tests.shards.decided import decide, decide_person
@@ -164,7 +164,7 @@ def test_audio_is_mixed_resampled_and_in_time():
     times = np.arange(36_000) / 48_000
     tone = np.sin(2 * np.pi * 440 * times) * (times > 0.25)
     sound = np.outer([0.2, 0.6], tone).astype(np.float32)
-    audio = decode_audio(encode_sample(frames, 16, sound, CurationConfig().sample_video), 16_000)
+    audio = decode_audio(encode_sample(frames, 16, sound, lean().sample_video), 16_000)
     assert np.abs(audio - np.pad(0.4 * tone[::3], (0, 4000))).mean() < 0.01
     assert decode_audio(encode_video(frames, 16), 8000).tolist() == [0] * 8000
 

@@ -5,11 +5,11 @@ import pytest
 
 from faceloom.builder.overview.doubt import LimitProximity
 from faceloom.builder.recipe import BuildRecipe
-from faceloom.curation.config import CurationConfig
+from tests.lean import lean
 
 
 def test_the_clip_nearest_to_a_limit_is_the_most_doubtful_whatever_the_unit():
-    config = CurationConfig()
+    config = lean()
     most_yaw, least_px = config.motion.max_yaw_deg, config.character.min_face_px
     statistics = {
         "yaw_p95_deg": np.array([5, 5, 5, 5 + 0.9 * (most_yaw - 5), np.nan]),
@@ -27,7 +27,7 @@ def test_the_clip_nearest_to_a_limit_is_the_most_doubtful_whatever_the_unit():
 
 
 def test_a_value_that_reads_like_its_limit_is_not_said_twice():
-    doubts = LimitProximity.from_statistics({"yaw_p95_deg": np.array([5, 5, 44.999])}, 3, CurationConfig())
+    doubts = LimitProximity.from_statistics({"yaw_p95_deg": np.array([5, 5, 44.999])}, 3, lean())
     assert doubts.describe_sample(2)[1] == "yaw_p95_deg is at its threshold, 45"
 
 

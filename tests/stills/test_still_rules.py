@@ -18,6 +18,7 @@ from faceloom.stills.cropping import choose_clear_region, choose_crop
 from faceloom.stills.frames import StillCandidate
 from faceloom.stills.variety import StillCandidateQueue, are_near_duplicates, make_scene_thumbnail
 from tests import fetched
+from tests.lean import lean
 
 FACE = Box(900, 300, 1060, 500)
 
@@ -54,7 +55,7 @@ def test_a_crop_has_the_whole_face_and_none_of_the_boxes():
 )
 def test_an_unfit_frame_has_its_rule(rule, unfit):
     with pytest.raises(Unfit, match=rule):
-        check_face(unfit, CurationConfig())
+        check_face(unfit, lean())
 
 
 def test_the_most_different_frame_is_next_and_the_same_pose_never():
@@ -67,7 +68,7 @@ def test_the_most_different_frame_is_next_and_the_same_pose_never():
 
 
 def test_the_shoulder_of_a_neighbour_is_left_out():
-    room = check_face(replace(frame(), others=[Box(1400, 300, 1560, 500)]), CurationConfig())
+    room = check_face(replace(frame(), others=[Box(1400, 300, 1560, 500)]), lean())
     assert room.x1 < 1400 - 160
 
 

@@ -3,7 +3,7 @@
 from faceloom.animation.checkpoint import RELEASE
 from faceloom.config import differences, load, values
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.stored_settings import as_begun, kept_defaults, store_as_former_curate
+from faceloom.curation.stored_settings import as_begun, kept_defaults, store_as_former_curate, store_config
 from faceloom.fingerprint import fingerprint
 from faceloom.training.config import EncodeConfig, TrainConfig
 from faceloom.training.encoding.plan import as_begun as layer_as_begun
@@ -36,13 +36,16 @@ def test_those_without_flame_have_the_same_but_for_the_landmarks_and_the_weight(
 
 def test_what_the_first_release_began_with_it_goes_on() -> None:
     given = load(CurationConfig, "skyreels_a1")
-    curation = as_begun(given, {"landmarks": {"backend": "mediapipe"}})
+    curation = as_begun(given, {"landmarks": {"backend": "mediapipe"}, "face": {"encoder": "siglip"}})
     assert "landmarks.backend=mediapipe" in kept_defaults(given, curation)
     encoding = layer_as_begun(load(EncodeConfig, "skyreels_a1"), {"layout": "contiguous49"})
     training = load(TrainConfig, "skyreels_a1", ["data.layout=contiguous49"])  # a run reads it from the layer
-    tree = curation.model_dump(mode="json", exclude={"run": True, "storage": {"kept_mib"}})
+    tree = store_as_former_curate(store_config(curation))
+    tree["storage"] = curation.storage.model_dump(mode="json", exclude={"kept_mib"})
+    tree["flow"]["device"] = tree["face"]["device"] = "auto"
+    del tree["window"]["avoid_extremes"]  # came with a later release
     found = {
-        "curate": fingerprint(config=store_as_former_curate(tree)),
+        "curate": fingerprint(config=tree),
         "encode": fingerprint(**encoding.deciding),
         "train": fingerprint(**training.deciding),
     }

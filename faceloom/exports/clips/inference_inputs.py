@@ -19,7 +19,7 @@ from faceloom.curation.analysis.photos import find_portrait
 from faceloom.curation.character.main_person import CharacterConfig, face_height_px
 from faceloom.curation.crop.export_crop import CropSubject, ExportConfig, choose_export_crop
 from faceloom.curation.crop.neighbours import boxes_to_array
-from faceloom.curation.crop.window import CropConfig, head_boxes, render_window
+from faceloom.curation.crop.window import head_boxes, render_window
 from faceloom.errors import UserError
 from faceloom.exports.clips.landmarks import MAX_GAP_S, write_control
 from faceloom.exports.record import RECORD, ExportRecord, read_record
@@ -47,6 +47,8 @@ _MIN_SHORT_SIDE_PX = 540
 """Large driving frames are downscaled, but their short side not below this. In 4K, the landmark model would skip pixels
 of the face.
 """
+_MAX_UPSCALE = 4 / 3
+"""How much a portrait can be enlarged before it looks soft."""
 _SAMPLE_CROP_CONFIG = ExportConfig(sizes=((WIDTH, HEIGHT),), framing="auto")
 """The size and framing for an export that has none of its own, and uses the crops of the dataset's samples."""
 
@@ -148,9 +150,8 @@ def _crop_portrait(portrait: Picture, crops: ExportConfig, reader: FaceReader, r
 
     # The crop may use the whole image, and should avoid the other people's heads.
     subject = CropSubject(boxes_to_array([box]), face_px, (0, 0, width, height), other_heads)
-    max_upscale = CropConfig().max_upscale
-    crop = choose_export_crop(subject, crops, max_upscale, CharacterConfig().min_face_window_share)
-    if crop.upscale > max_upscale:
+    crop = choose_export_crop(subject, crops, _MAX_UPSCALE, CharacterConfig().min_face_window_share)
+    if crop.upscale > _MAX_UPSCALE:
         report(f"note: the portrait is enlarged {crop.upscale:.1f} times; a larger image would be sharper")
     if crop.part_inside(box) < 0.98:
         report("note: the crop cuts off part of the face; use a portrait with more room around the head")

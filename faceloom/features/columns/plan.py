@@ -26,8 +26,10 @@ from faceloom.curation.config import (
     own_measures,
     with_measures,
 )
+from faceloom.curation.face_tokens.encoder import FaceConfig
 from faceloom.curation.measure.base import Measure
 from faceloom.curation.measure.loading.own import DeclaredMeasure
+from faceloom.curation.overlays.overlays import OverlayConfig
 from faceloom.curation.planning.worker_memory import estimate_worker_gib, size_face_pool
 from faceloom.curation.stored_settings import continue_declaration, read_weight_versions, store_declaration
 from faceloom.errors import UserError
@@ -152,7 +154,8 @@ def load_settings(dataset: Path, source: str | None, overrides: Sequence[str], c
         UserError: If the dataset is unfinished, or an override names a setting that measuring would ignore.
     """
     weight_versions = read_weight_versions(DatasetRecord.load_complete(dataset).config)
-    config = keep_weight_versions(load(CurationConfig, source, overrides), weight_versions)
+    # Only the measures that the user asks for are run, and not the default ones of curation.
+    config = keep_weight_versions(load(CurationConfig, source, overrides, defaults=[{"measures": {}}]), weight_versions)
     for override in overrides:
         if not any(f"{override.partition('=')[0].strip()}.".startswith(f"{setting}.") for setting in _SETTINGS):
             raise UserError(
@@ -176,7 +179,12 @@ def make_measuring_config(
     run_config = config.run.model_copy(update={"face": face_pool, "measure": MeasurePoolConfig()})
     # Copy only these sections, so that none of curation's models counts towards a worker's memory.
     reduced_config = CurationConfig(
-        measures=config.measures, weights=config.weights, run=run_config, storage=config.storage
+        measures=config.measures,
+        weights=config.weights,
+        run=run_config,
+        storage=config.storage,
+        overlays=OverlayConfig(find=False),
+        face=FaceConfig(encoder="none"),
     )
     return with_measures(reduced_config, measures)
 

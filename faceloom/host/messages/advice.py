@@ -3,7 +3,7 @@
 Advice is any line of output that starts with ``note:``, ``try:``, ``see:`` or ``next:``. The last three are followed by
 a command, and are formed only here.
 
-The same option may help one command and harm another: ``--config cpu`` speeds up ``curate``, but slows down ``build``.
+The same option may suit one command and not another.
 So a message that recommends a packaged config, or options for another command, uses a :class:`Suggestion`, which always
 names its command. ``tests/cli/test_advice.py`` runs each of them. Suggestions that depend on the contents of a
 dataset are chosen in ``faceloom/splits/next_steps.py``.
@@ -25,8 +25,6 @@ class Suggestion(Enum):
 
     BUILD_WITH_MEDIAPIPE = ("build", "--config", "skyreels_a1_mediapipe")
     BUILD_WITHOUT_FLOW_OR_TOKENS = ("build", "--set", "flow.model=none", "--set", "face.encoder=none")
-    CURATE_ON_CPUS = ("curate", "--config", "cpu")
-    CURATE_ON_GPUS = ("curate", "--set", "run.flow.gpus=1")
     ENCODE_FOR_LORA = ("encode", "--config", "lora", "--layer", "latents-first")
     ENCODE_FOR_PREVIEW = ("encode", "--config", "preview", "--layer", "latents-preview")
     TRAIN_FULL_MODEL = ("train", "--config", "skyreels_a1")

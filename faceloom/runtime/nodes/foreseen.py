@@ -11,6 +11,7 @@ from faceloom.runtime.nodes.losses import wait_for_lost_gpu_nodes
 from faceloom.runtime.nodes.node_size import find_limits_ray_misses
 from faceloom.runtime.nodes.placing import list_checked_nodes, list_nodes
 from faceloom.runtime.nodes.roster import Resources, check_nodes, list_barred_nodes
+from faceloom.runtime.tasks import is_connected
 
 
 def predict_node_resources(address: str | None) -> list[Resources]:
@@ -49,3 +50,9 @@ def predict_total_resources(address: str | None) -> dict[str, float]:
         for kind, amount in node.items():
             totals[kind] += amount
     return dict(totals)
+
+
+def join_if_running(address: str | None) -> float:
+    """Join a run's cluster if one is already running, and return its number of CPUs. Otherwise return 0."""
+    resources = predict_total_resources(address)
+    return resources.get("CPU", 0.0) if is_connected() else 0.0

@@ -13,7 +13,6 @@ import pytest
 from faceloom.audit.page.page import write_page
 from faceloom.audit.thresholds.reviews import read_reviews
 from faceloom.audit.what_if import what_if_of
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.rules.redecide import OUTCOMES, REJECTED
 from faceloom.curation.rules.table import RULES
@@ -22,6 +21,7 @@ from faceloom.shards.dataset import ledger_path
 from tests.browser import Visit, visiting
 from tests.conftest import Run
 from tests.curation.large_ledgers import made_up_ledger, write_ledger
+from tests.lean import lean
 
 
 @pytest.fixture(scope="module")
@@ -105,7 +105,7 @@ def test_a_ledger_that_was_decided_again_has_clips_of_which_nothing_is_known(
         "rule": pa.array(np.array([rule.name for rule in RULES])[now.rule], mask=~rejected),
     }.items():
         table = table.set_column(table.schema.get_field_index(name), table.schema.field(name), values)
-    config = CurationConfig.model_validate({"motion": {"max_yaw_deg": 90}})
+    config = lean({"motion": {"max_yaw_deg": 90}})
     root = write_ledger(tmp_path / "set", table, config=config)
     write_page(root, tmp_path / "audit.html")
     visit.open(tmp_path / "audit.html")

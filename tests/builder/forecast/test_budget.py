@@ -9,7 +9,6 @@ import pytest
 
 from faceloom.builder.forecast import budget
 from faceloom.builder.forecast.budget import estimate, sample
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision, write_fragment, write_telemetry
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import CurationPlan, prepare
@@ -21,9 +20,10 @@ from faceloom.shards.schema import BASE_LAYER, encode_field
 from tests.conftest import Run
 from tests.curation.datasets import blank_sample
 from tests.curation.ledgers import _FILES
+from tests.lean import lean
 from tests.shards.analysed import add_analysis
 
-SETTINGS = CurationConfig.model_validate({"run": {"block_clips": 8, "flow": {"gpus": 0.5}}})
+SETTINGS = lean({"run": {"block_clips": 8, "flow": {"gpus": 0.5}}})
 
 
 def plan(tmp_path: Path, clips: int) -> CurationPlan:

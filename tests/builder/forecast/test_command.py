@@ -12,8 +12,6 @@ from faceloom.builder.forecast.footage import estimate_remaining_footage
 from faceloom.builder.forecast.pixel_rate import read_pixel_rate
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.builder.sources.listing import list_footage
-from faceloom.config import load
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import prepare, prepare_plan
 from faceloom.errors import UserError
@@ -21,6 +19,7 @@ from faceloom.host import installation, machine
 from faceloom.storage.location import location
 from tests import videos
 from tests.builder.forecast.test_pace import COSTS
+from tests.lean import load_lean
 
 NODE = "cores=128,gib=1000,gpus=8,gpu=A800"
 SMALL, LARGE = 64 * 48 * 10, 128 * 96 * 5
@@ -103,13 +102,13 @@ def test_the_papers_recipe_is_forecast_without_weights_and_refused_only_by_the_r
 def test_a_begun_build_is_planned_without_its_weights_but_not_with_other_settings(footage, tmp_path):
     list_footage(footage, manifest := tmp_path / "m.parquet")
     smirk = "landmarks.backend=smirk"
-    config = load(CurationConfig, None, [smirk])
-    with mock.patch("faceloom.curation.preflight.load_smirk", return_value=mock.Mock(fingerprint="a")):
+    config = load_lean(None, [smirk])
+    with mock.patch("faceloom.curation.planning.fingerprints.load_smirk", return_value=mock.Mock(fingerprint="a")):
         (record := prepare(config, manifest, tmp_path / "out").record).save(tmp_path / "out")
     shown = prepare_plan(config, manifest, tmp_path / "out", is_shown=True)
     assert (shown.record, len(shown.lacking)) == (record, 1)
     with pytest.raises(UserError, match=r"window\.most"):
-        prepare_plan(load(CurationConfig, None, [smirk, "window.most=1"]), manifest, tmp_path / "out", is_shown=True)
+        prepare_plan(load_lean(None, [smirk, "window.most=1"]), manifest, tmp_path / "out", is_shown=True)
 
 
 def test_the_users_settings_count(plan):

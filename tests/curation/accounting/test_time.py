@@ -19,14 +19,15 @@ from faceloom.curation.accounting.reading import iter_stretch_batches
 from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.accounting.table import build_stretch_table
 from faceloom.curation.accounting.words import describe_stretch_outcome, format_footage_duration, format_video_time
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Failed, Kept, Rejected
 from faceloom.curation.rules.table import RULES
+from faceloom.curation.stored_settings import store_config
 from tests.curation.datasets import blank_sample, write_dataset
 from tests.curation.ledgers import _FILES, decided, table_of, write_whole_dataset
 from tests.curation.shows import show
+from tests.lean import lean
 
 TALK = Clip("set", "talk.mp4", "/talk.mp4")
 PLAIN = {"duration_s": 19.96, "source_fps": 25.0, "analysis_fps": 12.0, "single_run_s": 19.9, "face_height_px": 90.0}
@@ -177,7 +178,7 @@ def test_a_build_ends_with_the_same_account_by_video(built):
         r"Failed: +1 video \(EmptyFileError\)",
         r" +empty\.mp4: has zero bytes",
     ]
-    for pattern, line in zip(patterns, filter(None, describe_yield(result, CurationConfig())), strict=True):
+    for pattern, line in zip(patterns, filter(None, describe_yield(result, lean())), strict=True):
         assert re.fullmatch(pattern, line), line
 
 
@@ -193,7 +194,7 @@ def test_a_build_ends_with_the_same_account_by_video(built):
 def test_no_summary_says_100_percent_beside_a_failed_video(tmp_path, run, monkeypatch, fate, failed, expected):
     rows = [*show(TALK, (0, 0, 5000, fate)), *(Decision(clip, Failed("face", "Died", "died")) for clip in failed)]
     write_whole_dataset(tmp_path / "dataset", [rows])
-    summary = "\n".join(describe_yield(compute_build_result(BuildRequest(tmp_path, tmp_path), None), CurationConfig()))
+    summary = "\n".join(describe_yield(compute_build_result(BuildRequest(tmp_path, tmp_path), None), lean()))
     assert expected in summary
     monkeypatch.setenv("COLUMNS", "200")
     assert ("100 %" in summary) == ("100.0 %" in run("status", tmp_path / "dataset")[1]) == (not failed)
@@ -255,7 +256,8 @@ def test_what_if_counts_every_sample_and_the_time_that_looser_rules_cost(tmp_pat
     rows = [
         replace(row, statistics=decided(yaw_p95_deg=yaw).statistics) for row, yaw in zip(rows, (5, 30, 5), strict=True)
     ]
-    write_whole_dataset(tmp_path / "set", [rows])
+    record = write_whole_dataset(tmp_path / "set", [rows])
+    record.model_copy(update={"config": store_config(lean())}).save(tmp_path / "set")
 
     def time(yaw):
         return [

@@ -4,14 +4,14 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom.config import load
 from faceloom.curation.audio.roles import OVERLAP_REASON, describe_other_voice
 from faceloom.curation.audio.speech import SpeechFinder
-from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.config import with_measures
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from tests import videos
 from tests.curation.pipeline.test_survey import talking
+from tests.lean import load_lean
 
 SETTINGS = ["occlusion.hands=false", "sample_video.preset=ultrafast", "character.min_face_px=90"]
 
@@ -27,7 +27,7 @@ def decide(task_file, man, tmp_path_factory):
     path = videos.write(tmp_path_factory.mktemp("two") / "two.mp4", frames, rate=12, sound=sound)
 
     def settings(*more):
-        return with_measures(load(CurationConfig, "demo", [*SETTINGS, *more]), ["speaker"])
+        return with_measures(load_lean("demo", [*SETTINGS, *more]), ["speaker"])
 
     work = FaceWork(settings())
 

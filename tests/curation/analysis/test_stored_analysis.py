@@ -7,7 +7,6 @@ from unittest.mock import patch
 import numpy as np
 import pytest
 
-from faceloom import config
 from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
 from faceloom.curation.analysis.store.tables import PARTS
 from faceloom.curation.analysis.tools import FaceTools
@@ -17,7 +16,7 @@ from faceloom.curation.audio.whisper import WhisperResult
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.silhouettes import SilhouetteFinder
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.config import with_measures
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure.base import Limit, Measure
 from faceloom.curation.measure.company import Company
@@ -31,6 +30,7 @@ from faceloom.shards.side_tables.analysis import BlockAnalysis, write_analysis
 from faceloom.video.probe import FrameReader, probe
 from faceloom.video.sample_video import read_sound
 from tests import fetched, videos
+from tests.lean import lean, load_lean
 
 FPS, FIRST, FRAMES = 12, 48, 56
 BUILD = [
@@ -54,7 +54,7 @@ class Width(Measure):
 
 
 def settings(*more):
-    return with_measures(config.load(CurationConfig, "demo", [*BUILD, *more]), [Width])
+    return with_measures(load_lean("demo", [*BUILD, *more]), [Width])
 
 
 @pytest.fixture(scope="module")
@@ -162,9 +162,9 @@ def test_other_settings_give_what_the_footage_gives_and_compute_only_what_they_c
     clip, tools, first, earlier, task_file, more, computed
 ):
     now = settings(*more)
-    if now.census.verify_min_px != CurationConfig().census.verify_min_px:
+    if now.census.verify_min_px != lean().census.verify_min_px:
         tools = replace(tools, finder=FaceFinder(task_file, now.census))
-    if now.character.min_face_window_share != CurationConfig().character.min_face_window_share:
+    if now.character.min_face_window_share != lean().character.min_face_window_share:
         tools = replace(tools, silhouettes=SilhouetteFinder(now.character))
 
     fresh, _ = decide(clip, tools, now)

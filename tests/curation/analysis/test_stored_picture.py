@@ -9,7 +9,6 @@ import pytest
 
 from faceloom import config as configs
 from faceloom.builder.recipe import BuildRecipe
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.export_crop import measure_face_in_crop
 from faceloom.curation.crop.surroundings import ASIDE, Surroundings
 from faceloom.curation.execution.workers import FaceWork
@@ -21,6 +20,7 @@ from tests import fetched, videos
 from tests.curation.pipeline.test_survey import talking
 from tests.exports.test_exports import export
 from tests.exports.test_reframing import CHEAP, curated
+from tests.lean import lean, load_lean
 
 EACH = [*CHEAP, "character.each=true", "window.most=8", "crop.mode=wide"]
 NO_CUTS = ["shots.min_content=255", "shots.min_blend_change=255", "identity_check.max_shift_cm=9"]
@@ -29,7 +29,7 @@ BACK_X1 = 110
 
 def decide(folder, frames, *settings):
     path = videos.write(folder / "source.mp4", frames, rate=12)
-    return FaceWork(configs.load(CurationConfig, "demo", [*EACH, *settings])).decide(Clip("set", "a", str(path)))
+    return FaceWork(load_lean("demo", [*EACH, *settings])).decide(Clip("set", "a", str(path)))
 
 
 def rules_of(decided):
@@ -68,7 +68,7 @@ def test_where_no_crop_can_the_ledger_says_so_and_a_limit_rejects(beside_a_back,
 
 def test_an_export_that_frames_anew_leaves_him_out_too(beside_a_back, tmp_path):
     allow_repeats = ["quality.max_frozen_share=1", "video.max_repeated_share=1"]  # 12 pictures per second
-    config = configs.load(CurationConfig, "demo", [*EACH, "character.silhouettes=true", *allow_repeats])
+    config = load_lean("demo", [*EACH, "character.silhouettes=true", *allow_repeats])
     dataset, _ = curated(tmp_path, beside_a_back[np.arange(125) * 2 // 5], config)
     (row,), _ = export(dataset, tmp_path / "out", "folder", 40, size="256x192")
     assert json.loads((tmp_path / f"out/clips/{row['clip_id']}.json").read_text())["crop_xywh"][0] >= BACK_X1
@@ -115,7 +115,7 @@ def test_a_person_who_stalls_is_frozen_although_a_ticker_runs(man, tmp_path):
 
 def build_settings(target, *overrides):
     config = BuildRecipe(target, overrides=overrides).make_config()
-    return CurationConfig.model_validate(configs.values(config) | {"measures": {}})
+    return lean(configs.values(config) | {"measures": {}})
 
 
 @pytest.mark.parametrize(

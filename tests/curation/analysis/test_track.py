@@ -8,11 +8,11 @@ import pytest
 from faceloom.curation.analysis.track import Track, sight, track_of
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.main_person import Cast, find_cast
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.frames.spans import stretches
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.head_pose import fit_as_seen
 from faceloom.landmarks.landmarker import Box, Face
+from tests.lean import lean
 
 
 @pytest.fixture(scope="module")
@@ -27,7 +27,7 @@ def followed(
     times = 3.0 + np.arange(len(frames)) / 12
     census = find_cast(times[::6], [finder.census(frame) for frame in frames[::6]])
     height, width = frames.shape[1:3]
-    config = CurationConfig.model_validate({"census": {"rest": rest}})
+    config = lean({"census": {"rest": rest}})
     sightings = sight(iter(frames), times, 12.0, census, finder, canonical, (width, height), config, one_shot)
     return track_of(sightings, canonical, config)
 
@@ -139,8 +139,8 @@ def script(
     looks = Cast(np.array([time for time, _ in census]), main, [[] for _ in main])
     finder = Script(seen)
     times = np.arange(len(seen), dtype=float)
-    sightings = sight(frames, times, 1.0, looks, finder, canonical, (1000, 200), CurationConfig())  # type: ignore[arg-type]
-    track = track_of(sightings, canonical, CurationConfig())
+    sightings = sight(frames, times, 1.0, looks, finder, canonical, (1000, 200), lean())  # type: ignore[arg-type]
+    track = track_of(sightings, canonical, lean())
     return track, finder
 
 
@@ -156,8 +156,8 @@ def test_a_face_of_the_census_is_not_searched_again_unless_its_picture_was_enlar
     frames = [np.full((200, 1000, 3), i, np.uint8) for i in range(3)]
     looks = Cast(np.arange(3.0), [scripted(100), replace(scripted(100), enlarged=True), scripted(700)], [[], [], []])
     finder = Script([[100], [105], [100]])
-    sightings = sight(frames, looks.times_s, 1.0, looks, finder, canonical, (1000, 200), CurationConfig())  # type: ignore[arg-type]
-    track = track_of(sightings, canonical, CurationConfig())
+    sightings = sight(frames, looks.times_s, 1.0, looks, finder, canonical, (1000, 200), lean())  # type: ignore[arg-type]
+    track = track_of(sightings, canonical, lean())
     assert track.record.found.all()
     assert [box.centre[0] for box in finder.asked] == [100, 105]  # the third because it is another face than before
 

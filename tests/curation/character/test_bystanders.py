@@ -18,13 +18,13 @@ from faceloom.curation.character.bystanders import (
 )
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.main_person import Cast, find_cast
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.neighbours import boxes_to_array
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection.framing import find_people_around
 from faceloom.curation.selection.sizing import frame_subject
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Box, Face, landmark_box
+from tests.lean import lean
 
 CONFIG = BystanderConfig()
 WIDTH, HEIGHT = 1280, 720
@@ -79,7 +79,7 @@ def kinds(census: Cast, canonical: CanonicalFace) -> list[str]:
 def test_a_small_picture_may_be_avoided_like_a_small_face(heads, main_faces, canonical, scale, allowed, posters):
     faces = [[main, face(scale * heads[1, 0], 1000, 200, 0)] for main in main_faces]
     looks = CensusFrames(np.arange(LOOKS) / 2, faces, SIZE, (0, 0, *SIZE), None)
-    config = CurationConfig(bystanders={"allow_small": allowed})
+    config = lean(bystanders={"allow_small": allowed})
     (person,) = find_people_to_track(looks, lambda *_: (looks.content, 0), canonical, config, None)
     assert len(person.census.aside) == posters
     assert [each.large for each in person.neighbours] == [False] * (1 - posters)

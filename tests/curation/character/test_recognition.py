@@ -11,9 +11,9 @@ from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.character.identity import similarity_to, usual_embedding
 from faceloom.curation.character.recognition import NETWORKS, Embedder, Recogniser
-from faceloom.curation.config import CurationConfig
 from faceloom.errors import UserError
 from faceloom.landmarks.landmarker import Face
+from tests.lean import lean
 from tests.onnx_file import write_patch_means
 
 
@@ -116,7 +116,7 @@ def test_a_network_that_is_not_there_is_asked_for(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, task_file: Path
 ) -> None:
     monkeypatch.setenv("FACELOOM_MODELS", str(tmp_path))
-    config = CurationConfig.model_validate({"identity_check": {"model": "sface"}})
+    config = lean({"identity_check": {"model": "sface"}})
     with pytest.raises(UserError, match=r"identity_check\.model needs files.*\n.*sface"):
         FaceTools.load(task_file, config)
     (tmp_path / "identity").mkdir()

@@ -3,13 +3,13 @@
 import numpy as np
 import pytest
 
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.export_crop import CropSubject
 from faceloom.curation.crop.neighbours import choose_sample_crop
 from faceloom.curation.crop.surroundings import Surroundings
 from faceloom.curation.selection.sizing import choose_subject_crop
+from tests.lean import lean
 
-CONFIG = CurationConfig()
+CONFIG = lean()
 NOBODY = Surroundings({"poster": [], "mirror": []}, large=[])
 
 

@@ -4,9 +4,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from faceloom.config import load
 from faceloom.curation.analysis.sampling import sample
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.crop.window import CropConfig, choose_window
 from faceloom.curation.cutting.drafts import Draft, draft_of
 from faceloom.curation.manifest.clips import Clip
@@ -14,6 +12,7 @@ from faceloom.curation.selection.candidates import Candidate
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.video.probe import probe
 from faceloom.video.sample_video import read_sound
+from tests.lean import load_lean
 from tests.videos import clicks, first_click_s, numbered, write
 
 START, FRAMES = 12, 49
@@ -24,7 +23,7 @@ def drafted(tmp_path: Path, statistics: dict[str, float], *overrides: str, gain:
     """The draft of the window from 1 s on of a video with a click at 3 s."""
     path = write(tmp_path / "x.mp4", [numbered(i % 40) for i in range(72)], rate=12, sound=gain * clicks(6, [CLICK_S]))
     clip, probed = Clip("set", "x", str(path)), probe(str(path))
-    config = load(CurationConfig, None, ["sample_video.preset=ultrafast", *overrides])
+    config = load_lean(None, ["sample_video.preset=ultrafast", *overrides])
     record = LandmarkRecord(
         np.full((FRAMES, 478, 3), 0.5, np.float32),
         np.zeros((FRAMES, 52), np.float32),

@@ -10,7 +10,6 @@ import pytest
 
 from faceloom.curation.analysis.lanes import AnalysedLane
 from faceloom.curation.analysis.sampling import Sampling
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting.drafts import Draft
 from faceloom.curation.execution import workers
 from faceloom.curation.execution.workers import FaceWork
@@ -21,6 +20,7 @@ from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.curation.selection.selection import ChosenWindow, WindowSelection, narrow_clip_to_window
 from tests.curation.rules.test_table import GOOD
+from tests.lean import lean
 
 CLIP = Clip("set", "a.mp4", "/a.mp4", t0_s=10.0, t1_s=40.0, person_id="ann", licence="CC0")
 OF_WINDOW = {name for name, statistic in STATISTICS.items() if statistic.scope == "window"}
@@ -67,7 +67,7 @@ def decide(monkeypatch: pytest.MonkeyPatch) -> Callable[..., FaceWork]:
         monkeypatch.setattr(workers.LastSourceCache, "probe", lambda *_, **__: SimpleNamespace(photo=None))
         monkeypatch.setattr(workers.LocalSource, "read_checksum", lambda *_: "1:00000000")
         made = object.__new__(FaceWork)
-        made._config = CurationConfig.model_validate({"window": {"most": most}})
+        made._config = lean({"window": {"most": most}})
         made._tools = None  # type: ignore[assignment]
         return made
 

@@ -21,7 +21,6 @@ from transformers import (
     SiglipVisionModel,
 )
 
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.face_tokens import encoder as identity
 from faceloom.curation.face_tokens import siglip_weights
 from faceloom.curation.face_tokens.encoder import FaceConfig, PatchTokens, SiglipTokens
@@ -31,6 +30,7 @@ from faceloom.fingerprint import fingerprint
 from faceloom.landmarks import topology
 from faceloom.weights import hub
 from tests import fetched
+from tests.lean import lean
 
 try:
     from transformers.models.siglip.image_processing_pil_siglip import SiglipImageProcessorPil
@@ -308,7 +308,7 @@ def test_only_weights_in_float32_count_once_per_node(tiny_siglip, tmp_path):
     tensors = load_file(tiny_siglip / "model.safetensors")
     save_file({name: value.astype(np.float16) for name, value in tensors.items()}, half / "model.safetensors")
     mapped, copied, absent = (
-        CurationConfig(face=FaceConfig(encoder="siglip", siglip_model=str(folder)))
+        lean(face=FaceConfig(encoder="siglip", siglip_model=str(folder)))
         for folder in (tiny_siglip, half, tmp_path / "absent")
     )
     assert estimate_shared_gib(mapped, on_gpus=False) >= 1.6

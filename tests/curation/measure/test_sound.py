@@ -6,14 +6,15 @@ from faceloom.config import load
 from faceloom.curation import preflight
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.planning.model_files import weights
-from faceloom.curation.stored_settings import recorded_config
+from faceloom.curation.stored_settings import recorded_config, store_config
 from faceloom.errors import UserError
 from tests.conftest import Run
+from tests.lean import lean, load_lean
 
 
-def test_sound_is_not_measured_by_default_and_records_are_as_before() -> None:
-    assert "sound" not in CurationConfig().model_dump()
-    assert "silero_vad" not in weights(CurationConfig())
+def test_sound_that_is_not_measured_is_not_recorded_and_needs_no_model() -> None:
+    assert "sound" not in store_config(lean())
+    assert "silero_vad" not in weights(lean())
 
 
 @pytest.mark.parametrize(
@@ -21,7 +22,7 @@ def test_sound_is_not_measured_by_default_and_records_are_as_before() -> None:
     ["sound.measure=true", "sound.max_offset_ms=120", "sound.max_still_lips_share=0", "sound.fix_sync=true"],
 )
 def test_whatever_needs_the_sound_has_it_measured(override: str) -> None:
-    config = load(CurationConfig, "cpu", [override])
+    config = load_lean(None, [override])
     assert config.sound.measure
     assert weights(config)["silero_vad"] == "sound.measure"
     assert recorded_config(config.model_dump(mode="json")).sound == config.sound
@@ -30,9 +31,9 @@ def test_whatever_needs_the_sound_has_it_measured(override: str) -> None:
 def test_a_limit_for_what_was_not_measured_is_refused_with_the_remedy() -> None:
     """Else a question to a finished dataset would be answered as if all of its clips passed."""
     with pytest.raises(UserError, match=r"sound\.max_offset_ms needs sound\.measure=true"):
-        load(CurationConfig, None, ["sound.max_offset_ms=120"], base=CurationConfig())
+        load(CurationConfig, None, ["sound.max_offset_ms=120"], base=lean())
     both = ["sound.max_offset_ms=120", "sound.measure=true"]
-    assert load(CurationConfig, None, both, base=CurationConfig()).sound.max_offset_ms == 120
+    assert load(CurationConfig, None, both, base=lean()).sound.max_offset_ms == 120
 
 
 def test_the_option_fix_sync_sets_the_setting(run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -43,6 +44,6 @@ def test_the_option_fix_sync_sets_the_setting(run: Run, tmp_path: Path, monkeypa
         raise UserError("that is all")
 
     monkeypatch.setattr(preflight, "prepare_plan", prepare)
-    for option in ([], ["--fix-sync"]):
+    for option in ([], ["--set=character.each=false"], ["--set=character.each=false", "--fix-sync"]):
         run("curate", "--manifest", tmp_path / "m.parquet", "--out", tmp_path / "dataset", *option)
-    assert asked == [False, True]
+    assert asked == [True, False, True]

@@ -8,17 +8,15 @@ import pyarrow.parquet as pq
 import pytest
 
 from faceloom.builder.request import BuildRequest
-from faceloom.config import load
 from faceloom.curation.accounting.words import label_outcome
 from faceloom.curation.audio.roles import LISTENING_REASON, OVERLAP_REASON, TURNS_REVISION
 from faceloom.curation.audio.said import TimedWord, Transcript
 from faceloom.curation.audio.speech import SOUND_RATE
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.measure.loading.own import DeclaredMeasure, LoadedMeasure
 from faceloom.curation.measure.speaker import Speaker
 from faceloom.curation.measure.transcript import Transcription
 from faceloom.curation.measure.view import Shot, SourceWindow
-from faceloom.curation.preflight import compute_fingerprints
+from faceloom.curation.planning.fingerprints import compute_fingerprints
 from faceloom.curation.rules.table import first_failure
 from faceloom.errors import UserError
 from faceloom.exports.clips.cutting import ClipCutter
@@ -33,6 +31,7 @@ from tests.curation.ledgers import decided, write_whole_dataset
 from tests.curation.pipeline.test_sound import HEIGHT, POSE, TOOLS, WIDTH, face, video
 from tests.curation.talkers import FPS, Talker, talker
 from tests.landmarks.synthetic import CANONICAL
+from tests.lean import load_lean
 
 SPEAKER = LoadedMeasure(Speaker().using(TOOLS.speech), "speaker_")
 REST = np.array([0.1, 5, 11])
@@ -244,7 +243,7 @@ def test_even_with_other_voices_no_prompt_quotes_them(tmp_path):
 
 
 def test_a_run_that_began_with_other_turns_does_not_go_on(monkeypatch):
-    configs = [load(CurationConfig, None, [f"sound.own_turns={on}", "sound.measure=true"]) for on in ("true", "false")]
+    configs = [load_lean(None, [f"sound.own_turns={on}", "sound.measure=true"]) for on in ("true", "false")]
     before = [compute_fingerprints(config)["video"] for config in configs]
     monkeypatch.setattr("faceloom.curation.measure.sound.TURNS_REVISION", TURNS_REVISION + 1)
     assert [compute_fingerprints(config)["video"] == was for config, was in zip(configs, before, strict=True)] == [

@@ -6,12 +6,11 @@ from itertools import pairwise
 import numpy as np
 import pytest
 
-from faceloom.config import load
 from faceloom.curation.audio.said import TimedWord, Transcript
 from faceloom.curation.audio.speech import SpeechFinder
 from faceloom.curation.audio.transcribing import LazyTranscriber, TranscriptionTools
 from faceloom.curation.audio.whisper import WhisperResult
-from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.config import with_measures
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.measure import sound
@@ -23,6 +22,7 @@ from faceloom.shards.format.writer import write_layer
 from faceloom.shards.schema import encode_field
 from tests import fetched, videos
 from tests.curation.datasets import blank_sample, record_of
+from tests.lean import lean, load_lean
 
 RATE = 16_000
 
@@ -177,7 +177,7 @@ def test_words_are_on_the_clock_of_the_source_in_curation_and_later(man, tmp_pat
     monkeypatch.setattr(sound, "_sync", lambda *_: {"sync_gain": 1.0, "sync_offset_ms": moved_ms})
     path = videos.write(tmp_path / "man.mp4", [*man, *man[::-1]], rate=30, sound=talk(SPANS, 8, 48_000)[None])
     settings = ["sound.fix_sync=true", "window.longer_s=5.5", "sample_video.preset=ultrafast"]
-    config = with_measures(load(CurationConfig, "demo", settings), [ByPitch])
+    config = with_measures(load_lean("demo", settings), [ByPitch])
     clip = Clip("test", "man", str(path), t0_s=1.5)
     ((decision, draft),) = FaceWork(config).decide(clip)
     assert draft.meta["audio_moved_ms"] == moved_ms
@@ -210,7 +210,7 @@ def test_words_are_on_the_clock_of_the_source_in_curation_and_later(man, tmp_pat
 def test_a_wrong_model_or_language_is_refused_before_any_work(tmp_path):
     def refusal(**settings):
         with pytest.raises(UserError) as raised:
-            with_measures(CurationConfig(), [Transcription(model=str(tmp_path), **settings)])
+            with_measures(lean(), [Transcription(model=str(tmp_path), **settings)])
         return str(raised.value)
 
     assert "has no config.json" in refusal()

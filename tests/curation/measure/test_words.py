@@ -7,12 +7,12 @@ from tokenizers import Tokenizer, models, pre_tokenizers, processors
 from transformers import SiglipConfig, SiglipModel
 
 from faceloom import Window
-from faceloom.config import load
-from faceloom.curation.config import CurationConfig, own_measures, with_measures
+from faceloom.curation.config import own_measures, with_measures
 from faceloom.curation.face_tokens.encoder import SiglipTokens, siglip_pixels
 from faceloom.curation.rules.reasons import in_words
 from faceloom.curation.rules.table import first_failure
 from faceloom.errors import UserError
+from tests.lean import lean, load_lean
 
 WORDS = ["<pad>", "</s>", "<unk>", "a", "photo", "of", "person", "hat", "cap", "beach", "face", "drawing"]
 RANDOM = np.random.default_rng(0)
@@ -58,9 +58,7 @@ def save_siglip(folder):
 
 
 def configured(folder, *settings):
-    return with_measures(
-        load(CurationConfig, None, [f"measures.words.{each}" for each in (f"model={folder}", *settings)])
-    )
+    return with_measures(load_lean(None, [f"measures.words.{each}" for each in (f"model={folder}", *settings)]))
 
 
 def probabilities(model, image, *texts):
@@ -112,7 +110,7 @@ def test_the_order_of_the_phrases_is_no_change(siglip):
 
 
 def test_a_run_with_the_papers_model_is_planned_without_the_download():
-    (own,) = own_measures(with_measures(CurationConfig(), ["words"]))
+    (own,) = own_measures(with_measures(lean(), ["words"]))
     assert (own.declaration.name, own.declaration.code) == ("words", ())
 
 

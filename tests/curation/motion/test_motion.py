@@ -7,7 +7,6 @@ from mediapipe.tasks.python.vision.face_landmarker import Blendshapes
 from pydantic import ValidationError
 from scipy.spatial.transform import Rotation
 
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.motion.statistics import (
     MotionConfig,
     measure_expression_strength,
@@ -19,6 +18,7 @@ from faceloom.curation.rules.expressions import evaluate
 from faceloom.curation.rules.statistics import NOISE_MARGIN, STATISTICS
 from faceloom.curation.rules.table import MOTION_RATIO
 from faceloom.landmarks.mouth import lip_gap_cm, mouth_aspect_ratio
+from tests.lean import lean
 
 T = 49
 WAVE = np.sin(np.linspace(0, 2 * np.pi, T))
@@ -181,7 +181,7 @@ LIMITS = {
 
 
 def motion_ratio(statistics: dict[str, float], motion: MotionConfig) -> float:
-    return float(evaluate(MOTION_RATIO, statistics, CurationConfig(motion=motion)))
+    return float(evaluate(MOTION_RATIO, statistics, lean(motion=motion)))
 
 
 @pytest.mark.parametrize("name", LIMITS)

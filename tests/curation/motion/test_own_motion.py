@@ -5,11 +5,11 @@ import pytest
 from scipy.spatial.transform import Rotation
 from scipy.stats import maxwell
 
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.motion.statistics import keep_own_motion, measure_jitter_cm, statistics_of_motion
 from faceloom.curation.rules.table import first_failure
 from faceloom.landmarks.head_pose import fit_as_seen
 from tests.landmarks.synthetic import CANONICAL, HEAD, photograph
+from tests.lean import lean
 
 SIZE = (1280, 720)
 WAVE = np.sin(np.linspace(0, 2 * np.pi, 49))
@@ -27,7 +27,7 @@ def moves(head=(0, 0, 0), camera=(0, 0, 0), jitter_cm=0.01, lips_cm=0.0, express
     pose, shapes = fit_as_seen(points, *SIZE, CANONICAL).pose, np.outer(expression * WAVE, np.ones(52))
     measured = statistics_of_motion(pose, 0 * WAVE, lips_cm / 2 * WAVE, shapes, 12)
     both = measured, keep_own_motion(measured, jitter_cm)
-    return tuple(first_failure(each, CurationConfig()) is None for each in both)
+    return tuple(first_failure(each, lean()) is None for each in both)
 
 
 @pytest.mark.parametrize("angles", [(6, 0, 0), (0, 6, 0)], ids=["pan", "tilt"])

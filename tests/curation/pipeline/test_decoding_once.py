@@ -5,19 +5,19 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from faceloom import config as configs
 from faceloom.curation.analysis import combs
 from faceloom.curation.analysis.first_look import FacelessSpanFinder
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.config import with_measures
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.video import containers
 from faceloom.video.probe import FrameReader, probe, sample_indices
 from tests import videos
 from tests.combs import find_parts, pair_fields, weave
+from tests.lean import load_lean
 
 SETTINGS = [
     *("character.each=true", "window.most=16", "edits.find=true", "video.decomb=true"),
@@ -40,7 +40,7 @@ def decoded(monkeypatch):
 
 
 def configure(mib):
-    return with_measures(configs.load(CurationConfig, "demo", [*SETTINGS, f"run.face.kept_mib={mib}"]))
+    return with_measures(load_lean("demo", [*SETTINGS, f"run.face.kept_mib={mib}"]))
 
 
 def write(folder, frames):

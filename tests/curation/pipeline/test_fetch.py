@@ -10,7 +10,6 @@ import pytest
 from s3fs import S3FileSystem
 
 from faceloom.curation.blame import BAD_FILE_ERRORS
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.execution import workers
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.ledger import Decision
@@ -20,6 +19,7 @@ from faceloom.curation.selection.selection import WindowSelection
 from faceloom.storage import transfers
 from tests import s3 as faults
 from tests import videos
+from tests.lean import lean
 from tests.s3 import BUCKET, SECRET_KEY, Endpoint
 
 REMOTE = Clip("set", "a.mp4", "s3://footage/in/a.mp4")
@@ -36,7 +36,7 @@ def stage(s3: Endpoint, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Call
     def make(**storage: Any) -> FaceWork:
         made = object.__new__(FaceWork)
         settings = {"scratch": str(tmp_path / "scratch"), "tries": 3, **storage}
-        made._config = CurationConfig.model_validate({"storage": settings})
+        made._config = lean({"storage": settings})
         made._tools = None  # type: ignore[assignment]
         return made
 

@@ -15,7 +15,6 @@ from faceloom.curation.accounting.reading import iter_stretch_batches
 from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
 from faceloom.curation.analysis.store.tables import CENSUS_TABLE
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import ClipPipeline
@@ -31,10 +30,11 @@ from faceloom.storage.location import location
 from faceloom.video.photo_file import probe_photo
 from tests import videos
 from tests.curation.ledgers import write_whole_dataset
+from tests.lean import lean
 from tests.s3 import BUCKET
 from tests.video.test_photo_file import write_header
 
-CONFIG = CurationConfig(people={"find": True}, run={"store_analysis": True})
+CONFIG = lean(people={"find": True}, run={"store_analysis": True})
 LARGE, SMALL = (700, 1000), (2400, 600)
 
 

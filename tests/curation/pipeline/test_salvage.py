@@ -5,7 +5,6 @@ from itertools import pairwise
 
 import pytest
 
-from faceloom import config as configs
 from faceloom.audit.prediction.block import _reselect_clip
 from faceloom.curation.analysis.first_look import FacelessSpanFinder
 from faceloom.curation.analysis.parts import split_into_segments
@@ -13,7 +12,6 @@ from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.store.tables import PARTS
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.video import containers
@@ -22,8 +20,9 @@ from faceloom.weights.models import model_path
 from tests import videos
 from tests.combs import pair_fields, weave
 from tests.damage import FRAMES, list_packets, play, write_film
+from tests.lean import lean, load_lean
 
-CONFIG = configs.load(CurationConfig, None, ["edits.find=true", "occlusion.hands=false"])
+CONFIG = load_lean(None, ["edits.find=true", "occlusion.hands=false"])
 
 
 @pytest.fixture(scope="module")
@@ -93,7 +92,7 @@ def test_concealed_frames_are_a_stretch_also_with_a_stored_analysis(decide, tool
         assert (again.stretches, stored) == (fresh.stretches, analysis)
     assert _reselect_clip(clip, analysis, CONFIG).stretches == fresh.stretches
     assert _reselect_clip(clip, older, CONFIG) is None
-    best_only = CONFIG.model_copy(update={"window": CurationConfig().window})
+    best_only = CONFIG.model_copy(update={"window": lean().window})
     assert decide(clip, best_only)[0].rejected.rule == "damaged"
 
 

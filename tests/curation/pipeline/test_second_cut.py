@@ -12,9 +12,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from faceloom import config as configs
 from faceloom.curation import run
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.cutting import drafts, finish
 from faceloom.curation.cutting.shared_tokens import iter_samples_with_tokens
 from faceloom.curation.execution import workers
@@ -23,7 +21,7 @@ from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.pipeline.judged import SourceFinder
 from faceloom.curation.pipeline.reuse import ReusableAnalysis
-from faceloom.curation.preflight import flow_fingerprint, tokens_fingerprint
+from faceloom.curation.planning.fingerprints import flow_fingerprint, tokens_fingerprint
 from faceloom.curation.rules.outcome import Kept
 from faceloom.errors import UserError
 from faceloom.features.columns.stored_window import StoredWindow, iter_stored_samples
@@ -36,6 +34,7 @@ from faceloom.video.probe import FrameReader, VideoError
 from tests import combs, videos
 from tests.curation.datasets import record_of
 from tests.landmarks.eyes import make_eyes
+from tests.lean import lean, load_lean
 
 SETTINGS = [
     "flow.model=raft-small",
@@ -100,7 +99,7 @@ class Cut:
 
 
 def cut(clip, *settings, reuse=None):
-    config = configs.load(CurationConfig, None, [*SETTINGS, *settings])
+    config = load_lean(None, [*SETTINGS, *settings])
     fingerprints = {"face": "one", **flow_fingerprint(config.flow), **tokens_fingerprint(config.face)}
     CALLS.clear()
     face = workers.FaceWork(config, earlier=reuse and ReusableAnalysis.from_datasets(reuse).for_build(fingerprints))
@@ -131,9 +130,7 @@ def commit(made, root, share=None):
     decisions = [replace(made.decisions[0], analysis=made.analysis), *made.decisions[1:]]
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(run.ray, "get", lambda value: value)
-        run.write_block._function(
-            str(root), 0, decisions, made.samples, "run", CurationConfig().storage, add_tokens=share
-        )
+        run.write_block._function(str(root), 0, decisions, made.samples, "run", lean().storage, add_tokens=share)
     record_of(1, fingerprints=made.fingerprints, shards=(read_layer_file(root, 0),)).save(root)
 
 
@@ -141,7 +138,7 @@ def commit(made, root, share=None):
 def sharing(first, tmp_path_factory):
     """The first build again, with one face per shot."""
     made, root = cut(first.clip, "face.per=shot"), tmp_path_factory.mktemp("sharing") / "dataset"
-    commit(made, root, partial(iter_samples_with_tokens, config=CurationConfig(), planned=None))
+    commit(made, root, partial(iter_samples_with_tokens, config=lean(), planned=None))
     return SimpleNamespace(cut=made, root=root, keys=[each.clip.clip_id for each in made.decisions])
 
 
@@ -181,9 +178,7 @@ def test_the_samples_of_a_shot_store_the_tokens_of_the_first(first, sharing):
 
 
 def test_the_next_sample_lends_its_tokens_if_the_first_has_failed(first, sharing):
-    found = dict(
-        iter_samples_with_tokens(["second", "third"], lambda _: sharing.cut.samples[1], CurationConfig(), None)
-    )
+    found = dict(iter_samples_with_tokens(["second", "third"], lambda _: sharing.cut.samples[1], lean(), None))
     assert found["second"] == first.cut.samples[1]
     assert found["third"]["face_tokens.npy"] == found["second"]["face_tokens.npy"]
     assert json.loads(found["third"]["meta.json"])["face_tokens_from"] == "second"
@@ -201,12 +196,12 @@ def test_open_eyes_never_borrow_the_tokens_of_shut_ones(first, monkeypatch, open
         key: sample | {"meta.json": json.dumps(meta | {"face_tokens_from": "failed"}).encode()}
         for key, sample, meta in zip("ab", made.samples, metas, strict=True)
     }
-    found = dict(iter_samples_with_tokens("ab", orphans.get, CurationConfig(), None))
+    found = dict(iter_samples_with_tokens("ab", orphans.get, lean(), None))
     assert (found["a"]["face_tokens.npy"] == found["b"]["face_tokens.npy"]) == borrows
 
 
 def test_face_and_reference_are_from_the_only_open_frame_also_after_a_build_that_chose_others(first):
-    config = configs.load(CurationConfig, None, SETTINGS)
+    config = load_lean(None, SETTINGS)
     face = workers.FaceWork(
         config, earlier=ReusableAnalysis.from_datasets(first.root).for_build(first.cut.fingerprints)
     )
@@ -311,7 +306,7 @@ def test_a_damaged_field_is_made_again(first, tmp_path, field, calls):
 )
 def test_a_lost_shard_gives_no_fields(first, tmp_path, lose):
     root = shutil.copytree(first.root, tmp_path / "dataset")
-    clip_id, storage = first.clip.clip_id, CurationConfig().storage
+    clip_id, storage = first.clip.clip_id, lean().storage
     assert ReusableAnalysis.from_datasets(root).read_reusable_fields(clip_id, storage, clip_id).keys() == {
         "video.mp4",
         "meta.json",
@@ -324,7 +319,7 @@ def test_a_lost_shard_gives_no_fields(first, tmp_path, lose):
 
 
 def test_a_window_that_gets_another_id_keeps_its_flow_but_has_the_frames_of_that_id(first):
-    config = configs.load(CurationConfig, None, SETTINGS)
+    config = load_lean(None, SETTINGS)
     face = workers.FaceWork(
         config, earlier=ReusableAnalysis.from_datasets(first.root).for_build(first.cut.fingerprints)
     )

@@ -6,12 +6,11 @@ import cv2
 import numpy as np
 import pytest
 
-from faceloom import config
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.table import first_failure
 from tests import videos
+from tests.lean import load_lean
 from tests.video.test_tags import tag
 
 SETTINGS = ["character.each=true", "window.most=16", "occlusion.hands=false", "sample_video.preset=ultrafast"]
@@ -19,10 +18,10 @@ SETTINGS = ["character.each=true", "window.most=16", "occlusion.hands=false", "s
 
 @pytest.fixture(scope="module")
 def decide(task_file):
-    work = FaceWork(config.load(CurationConfig, "demo", SETTINGS))
+    work = FaceWork(load_lean("demo", SETTINGS))
 
     def decide(path, *more, **fields):
-        work._config = config.load(CurationConfig, "demo", [*SETTINGS, *more])
+        work._config = load_lean("demo", [*SETTINGS, *more])
         decided = work.decide(Clip("set", "show", str(path), **fields))
         first = decided[0][0]
         assert first.traceback is None, first.traceback

@@ -8,12 +8,10 @@ import fsspec
 import numpy as np
 import pytest
 
-from faceloom import config
 from faceloom.audit.prediction.block import _reselect_clip
 from faceloom.builder.summary.audio_notes import describe_audio_issues
 from faceloom.curation.audio.finding import VoiceConfig, find_voice, load_speech_finder
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.ledger import write_fragment
 from faceloom.curation.manifest.clips import Clip
@@ -29,6 +27,7 @@ from faceloom.video.probe import probe
 from faceloom.video.sample_video import read_sound
 from tests import fetched
 from tests.exports.test_exports import dataset_of, export
+from tests.lean import load_lean
 from tests.videos import add_audio, add_video
 
 RATE, FPS, FIRST, FRAMES = 48_000, 12, 48, 54
@@ -182,7 +181,7 @@ def test_remote_audio_is_fetched_and_is_part_of_the_sources_identity(tmp_path, v
 
 def test_a_worker_measures_and_keeps_the_voice_and_names_what_it_cannot_use(tmp_path, voice):
     sets = ["voice.find=true", "sound.required=true", "sound.min_speech_share=0.2", "sample_video.preset=ultrafast"]
-    settings = config.load(CurationConfig, "demo", [*sets, "run.store_analysis=true"])
+    settings = load_lean("demo", [*sets, "run.store_analysis=true"])
     work, frames = FaceWork(settings), list(fetched.frames("demo/two_men.mp4")[FIRST : FIRST + FRAMES, :144, 124:])
     audio = write(tmp_path / "audio.webm", [MUSIC, MUSIC], [0.03 * voice, NOTHING], frames=None, codec="libopus")
     clip = Clip("set", "a", write(tmp_path / "a.mkv", frames=frames), audio_path=audio)

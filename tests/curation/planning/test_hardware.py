@@ -40,15 +40,14 @@ def test_only_a_new_build_subtracts_the_camera_and_not_with_the_papers_recipe(gp
     assert (new.model, new.subtract_camera, new.coarse) == (model, True, not gpus)
     assert chosen(hardware, "flow.model=none")[0].flow.subtract_camera  # for `faceloom add`
     assert not chosen(hardware, config="skyreels_a1")[0].flow.subtract_camera
-    begun = BuildRecipe().make_config(hardware, begun={"flow": {"every": 4}}).flow.model_dump()
-    assert begun["model"] == "raft-large"
-    assert not begun.keys() & {"subtract_camera", "coarse"}
+    begun = BuildRecipe().make_config(hardware, begun={"flow": {"every": 4}}).flow
+    assert (begun.model, begun.subtract_camera, begun.coarse) == ("raft-large", False, False)
 
 
 def test_only_a_new_build_gets_the_quick_convolutions():
     cpus = ClusterHardware([node(2, 16)])
     assert chosen(cpus)[0].flow.quick
-    assert "quick" not in BuildRecipe().make_config(cpus, begun={"flow": {"every": 4}}).flow.model_dump()
+    assert not BuildRecipe().make_config(cpus, begun={"flow": {"every": 4}}).flow.quick
 
 
 def test_only_a_new_build_without_gpus_shares_the_tokens_of_siglip():
@@ -141,7 +140,7 @@ def test_a_machine_that_is_too_small_may_try_and_is_warned():
 
 def test_what_the_user_sets_wins():
     machine = ClusterHardware([node(16, 64, 1)], [A800])
-    for (config, _), scale in ((chosen(machine, config="cpu"), 0.3333), (chosen(machine, "run.flow.gpus=0"), 0.3)):
+    for (config, _), scale in ((chosen(machine, config="cpu"), 0.3), (chosen(machine, "run.flow.gpus=0"), 0.3)):
         assert (config.run.flow.gpus, config.flow.scale, config.face.encoder) == (0, scale, "siglip")
     assert chosen(ClusterHardware([node(2, 16)]), "flow.scale=1")[0].flow.scale == 1
 

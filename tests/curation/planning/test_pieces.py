@@ -10,7 +10,6 @@ import pytest
 
 from faceloom.curation import preflight
 from faceloom.curation.analysis.sampling import sample
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.execution import workers
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, write_manifest
@@ -20,6 +19,7 @@ from faceloom.curation.planning import pieces as _pieces
 from faceloom.curation.planning.lengths import LengthReadOptions
 from faceloom.curation.planning.pieces import compute_piece_s
 from faceloom.curation.preflight import estimate_samples_per_clip, large_block, prepare_plan
+from faceloom.curation.stored_settings import store_config
 from faceloom.host.messages.progress_hook import use_progress_display
 from faceloom.runtime.progress import Progress, describe, read_state
 from faceloom.shards.catalogue import tables as catalogue
@@ -30,8 +30,9 @@ from faceloom.takedown.findings import Request
 from faceloom.takedown.takedown import reserved
 from faceloom.video.probe import Probe
 from tests.curation.test_additions import carry_out, whole
+from tests.lean import lean
 
-SETTINGS = CurationConfig.model_validate({"video": {"piece_s": 60}, "window": {"most": 100_000}})
+SETTINGS = lean({"video": {"piece_s": 60}, "window": {"most": 100_000}})
 STEP_S = 15 * 49 / 12
 
 
@@ -90,7 +91,7 @@ def probed(pts_s):
 @pytest.mark.parametrize("rate", [Fraction(30000, 1001), 12, Fraction(24000, 1001), 25, 60])
 @pytest.mark.parametrize("frames", [49, 64])
 def test_pieces_share_out_all_frames_and_hold_whole_windows(rate, frames):
-    config = CurationConfig.model_validate({"video": {"piece_s": 60}, "window": {"frames": frames}})
+    config = lean({"video": {"piece_s": 60}, "window": {"frames": frames}})
     source = probed(1.4 + np.arange(int(1000 * rate)) / float(rate))
     pieces = [piece for piece, _ in pieces_of(Clip("test", "a", "a"), 1000, compute_piece_s(config))]
     assert (pieces[0].t0_s, pieces[-1].t1_s) == (0, None)
@@ -220,7 +221,7 @@ def test_a_plan_that_is_only_shown_reads_few_files(footage):
 
 def test_a_limit_that_does_not_bind_reserves_no_memory():
     assert (estimate_samples_per_clip(SETTINGS), large_block(SETTINGS)) == (4, None)
-    assert "video.piece_s" in large_block(CurationConfig.model_validate({"window": {"most": 100_000}}))
+    assert "video.piece_s" in large_block(lean({"window": {"most": 100_000}}))
 
 
 def test_the_progress_has_minutes_if_they_are_known():
@@ -229,7 +230,7 @@ def test_the_progress_has_minutes_if_they_are_known():
 
 
 def test_a_record_says_nothing_of_pieces_that_are_off():
-    assert "piece_s" not in CurationConfig().model_dump()["video"]
+    assert "piece_s" not in store_config(lean())["video"]
 
 
 def long_sources(footage, count):

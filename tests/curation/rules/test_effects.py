@@ -16,8 +16,9 @@ from faceloom.curation.rules.table import RULES
 from faceloom.landmarks.landmarker import Box
 from faceloom.shards.schema import FRAMES
 from faceloom.video.probe import VideoConfig, analysis_fps
+from tests.lean import lean
 
-CONFIG = CurationConfig()
+CONFIG = lean()
 SETTINGS = sorted(leaves(values(CONFIG)))
 
 
@@ -43,7 +44,7 @@ def test_a_setting_that_the_table_does_not_know_is_no_threshold() -> None:
 
 
 def test_changes_are_the_settings_that_differ() -> None:
-    now = CurationConfig.model_validate({"motion": {"max_yaw_deg": 35}, "flow": {"device": "cpu"}})
+    now = lean({"motion": {"max_yaw_deg": 35}, "flow": {"device": "cpu"}})
     assert [(c.setting, c.before, c.now, c.effect.kind) for c in changes(CONFIG, now)] == [
         ("motion.max_yaw_deg", 45.0, 35.0, "threshold"),
         ("flow.device", "auto", "cpu", "nothing"),
@@ -51,7 +52,7 @@ def test_changes_are_the_settings_that_differ() -> None:
 
 
 def test_a_setting_that_is_a_mapping_may_gain_and_lose_keys() -> None:
-    now = CurationConfig.model_validate({"run": {"face": {"resources": {"face_node": 0.01}}}})
+    now = lean({"run": {"face": {"resources": {"face_node": 0.01}}}})
     for before, after, change in ((CONFIG, now, (None, 0.01)), (now, CONFIG, (0.01, None))):
         assert [(c.setting, c.before, c.now) for c in changes(before, after)] == [
             ("run.face.resources.face_node", *change)
@@ -89,7 +90,7 @@ def test_limits_of_the_crop_move_none_but_those_that_the_table_names(
     before, after = (
         choose_sample_crop(CropSubject(box, tall, (0, 0, width, height), posters), clip, crop, 0) for crop in crops
     )
-    configs = [CurationConfig(crop=crop) for crop in crops]
+    configs = [lean(crop=crop) for crop in crops]
     statistics = {"upscale": before.upscale, "posters": float(len(posters)), "mirrors": 0.0}
     if before != after:
         named = [change.setting for change in changes(*configs)]
@@ -97,7 +98,7 @@ def test_limits_of_the_crop_move_none_but_those_that_the_table_names(
 
 
 def test_a_crop_well_inside_its_limits_is_not_affected() -> None:
-    relaxed = CurationConfig.model_validate({"crop": {"max_upscale": 2, "max_pad_share": 0.6}})
+    relaxed = lean({"crop": {"max_upscale": 2, "max_pad_share": 0.6}})
     alone = {"posters": 0.0, "mirrors": 0.0, "pad_share": 0.4}
     assert not holds("crop.max_upscale", {**alone, "upscale": 1.3}, CONFIG, relaxed)
     assert holds("crop.max_upscale", {**alone, "upscale": 480 / 360}, CONFIG, relaxed)

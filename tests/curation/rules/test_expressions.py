@@ -6,7 +6,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import (
     Expression,
     choice,
@@ -20,8 +19,9 @@ from faceloom.curation.rules.expressions import (
     statistics_in,
     where,
 )
+from tests.lean import lean
 
-CONFIG = CurationConfig()
+CONFIG = lean()
 YAW, ROLL, HEIGHT = statistic("yaw_p95_deg"), statistic("roll_p95_deg"), statistic("face_height_px")
 NAMES = ("yaw_p95_deg", "roll_p95_deg", "face_height_px")
 

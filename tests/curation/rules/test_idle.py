@@ -4,12 +4,12 @@ import cv2
 import pytest
 
 from faceloom.builder.recipe import BuildRecipe
-from faceloom.config import Section, leaves, load, values
-from faceloom.curation.config import CurationConfig
+from faceloom.config import Section, leaves, values
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.idle import _list_causes, describe_ineffective_settings
 from tests import fetched
+from tests.lean import load_lean
 from tests.videos import write
 
 SMALL = ["character.min_face_px=36", "crop.max_upscale=6", "motion.max_roll_deg=40"]
@@ -18,7 +18,7 @@ ROUTES = {
     "build": lambda: BuildRecipe(overrides=BUILD).make_config(),
     "trainer": lambda: BuildRecipe("musubi", frames=49, overrides=BUILD).make_config(),
     "alone": lambda: BuildRecipe(overrides=[*BUILD, "character.each=false"]).make_config(),
-    "curate": lambda: load(CurationConfig, None, SMALL),
+    "curate": lambda: load_lean(None, SMALL),
 }
 ELSEWHERE = (
     *("run.", "storage.", "flow.", "face.", "measures.", "listing.", "beside.", "copies."),

@@ -24,10 +24,11 @@ from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import RULES, first_failure
 from tests.curation.ledgers import CONFIG, ledgers, table_of
 from tests.curation.rules.test_table import GOOD
+from tests.lean import lean
 
 
 def strict(**motion: Any) -> CurationConfig:
-    return CurationConfig.model_validate({"motion": motion})
+    return lean({"motion": motion})
 
 
 @settings(max_examples=50)
@@ -67,7 +68,7 @@ def test_a_clip_that_was_never_measured_to_its_end_is_unknown_and_not_kept() -> 
     rejected = first_failure(known, CONFIG)
     assert rejected is not None
     table = table_of([Decision(clip, rejected, known)])
-    relaxed = CurationConfig.model_validate({"character": {"min_face_px": 50}})
+    relaxed = lean({"character": {"min_face_px": 50}})
     now = redecide(statistic_columns(table), recorded(table).outcome, relaxed)
     assert now.outcome.tolist() == [UNKNOWN]
 

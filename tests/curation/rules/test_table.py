@@ -2,11 +2,11 @@ import math
 
 import pytest
 
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.expressions import Expression, choice, evaluate, setting, statistic, statistics_in
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.statistics import STATISTICS
 from faceloom.curation.rules.table import RULES, Rule, first_failure
+from tests.lean import lean
 
 # Thresholds for rules that are off by default, by section and setting. Here, every rule is on.
 SWITCHED_ON: dict[str, dict[str, float]] = {
@@ -17,7 +17,7 @@ SWITCHED_ON: dict[str, dict[str, float]] = {
     "sound": {"min_speech_share": 0.5, "max_still_lips_share": 0.2, "min_sync_gain": 0.1, "max_offset_ms": 120},
     "text": {"max_share": 0.01, "max_face_share": 0.05},
 }
-CONFIG = CurationConfig.model_validate(SWITCHED_ON)
+CONFIG = lean(SWITCHED_ON)
 LEAST_S = 32 / 12  # 33 frames at 12 fps
 
 # A clip without a fault.
@@ -191,7 +191,7 @@ TABLE = [
 def test_a_clip_without_a_fault_passes() -> None:
     assert set(GOOD) == set(STATISTICS)
     assert first_failure(GOOD, CONFIG) is None
-    assert first_failure(GOOD, CurationConfig()) is None
+    assert first_failure(GOOD, lean()) is None
 
 
 @pytest.mark.parametrize(("rule", "at", "beyond", "value", "threshold"), TABLE, ids=[row[0] for row in TABLE])
@@ -204,7 +204,7 @@ def test_a_rule_fires_beyond_its_threshold_and_not_at_it(
 
 def test_a_face_may_pass_in_px_and_still_be_too_small_for_the_smallest_window() -> None:
     # 0.15 of 360 lines is 54 px, less than the 64 of the other rule: this one bites where that one was relaxed.
-    relaxed = CurationConfig.model_validate({"character": {"min_face_px": 40}})
+    relaxed = lean({"character": {"min_face_px": 40}})
     assert first_failure({**GOOD, "face_height_px": 54.0}, relaxed) is None
     failure = first_failure({**GOOD, "face_height_px": 53.0}, relaxed)
     assert failure == Rejected("face_too_small_in_window", pytest.approx(53 / 360), 0.15)
@@ -269,7 +269,7 @@ def test_the_cheapest_broken_rule_is_named() -> None:
     ],
 )
 def test_the_limit_on_all_of_the_pose_follows_those_on_its_angles(limits: dict[str, float], threshold: float) -> None:
-    config = CurationConfig.model_validate({"motion": limits})
+    config = lean({"motion": limits})
     calm = {**GOOD, "yaw_p95_deg": 5.0}
     assert first_failure({**calm, "pose_p95": threshold - 0.01}, config) is None
     failure = first_failure({**calm, "pose_p95": threshold + 0.01}, config)
@@ -277,9 +277,7 @@ def test_the_limit_on_all_of_the_pose_follows_those_on_its_angles(limits: dict[s
 
 
 def test_thresholds_come_from_the_configuration() -> None:
-    strict = CurationConfig.model_validate(
-        {"motion": {"mode": "all", "max_yaw_deg": 10}, "window": {"min_frames": 49}, "video": {"fps": 24}}
-    )
+    strict = lean({"motion": {"mode": "all", "max_yaw_deg": 10}, "window": {"min_frames": 49}, "video": {"fps": 24}})
     failure = first_failure(GOOD, strict)
     assert failure == Rejected("yaw", 15.0, 10.0)
     assert first_failure({**GOOD, "duration_s": 1.9}, strict) == Rejected("too_short", 1.9, 2.0)

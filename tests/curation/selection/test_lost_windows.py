@@ -6,8 +6,9 @@ import pytest
 
 from faceloom import Measure
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import CurationConfig, with_measures
+from faceloom.curation.config import with_measures
 from faceloom.curation.selection import judging
+from tests.lean import lean
 
 
 class Cover(Measure):
@@ -23,6 +24,6 @@ def test_only_the_packaged_cover_skips_a_dark_window(monkeypatch, given, light, 
         monkeypatch.setattr(judging, name, MagicMock())
     cover, picture = MagicMock(return_value={"cover_time_s": 0}), MagicMock(return_value={"picture_light": light})
     cover.name, picture.name = "cover", "picture"
-    config = with_measures(CurationConfig(), [given, "picture"])
+    config = with_measures(lean(), [given, "picture"])
     judge = judging.WindowJudge(None, None, None, {}, [cover, picture], config, StepClock())
     assert ("cover_time_s" in judge.run_measures(MagicMock())) == seen

@@ -11,7 +11,7 @@ from faceloom.audit.prediction.block import _reselect_clip
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import CurationConfig, reconfigured, with_measures
+from faceloom.curation.config import reconfigured, with_measures
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.overlays import overlay_search
 from faceloom.curation.overlays.overlays import ShotOverlays
@@ -22,6 +22,7 @@ from faceloom.landmarks.landmarker import Box
 from faceloom.video.probe import probe
 from faceloom.weights.own import WeightsConfig
 from tests import fetched, videos
+from tests.lean import lean
 
 SETTINGS = {
     "overlays": {"find": True, "probe": True},
@@ -70,7 +71,7 @@ def test_a_tag_moves_the_crop_or_else_rejects_and_the_store_knows_it(man, task_f
         frame[tag.y0 : tag.y1, tag.x0 : tag.x1] = (220, 0, 0)
         cv2.putText(frame, "LIVE 24", (tag.x0 + 8, tag.y1 - 12), cv2.FONT_HERSHEY_DUPLEX, 1, (255, 255, 255), 2)
     clip = Clip("set", "a", str(videos.write(tmp_path / "a.mp4", list(frames), rate=12)))
-    config = with_measures(CurationConfig.model_validate(SETTINGS))
+    config = with_measures(lean(SETTINGS))
     tools = replace(FaceTools.load(task_file, config), overlays=Mock(find=lambda *_, **__: ShotOverlays([], [])))
     store = AnalysisStore(clip.clip_id, "source")
 

@@ -2,13 +2,13 @@
 
 import pytest
 
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.selection.snapping import find_cut_bounds, fit_crop, snap_cut
 from faceloom.errors import UserError
 from faceloom.shards.decisions.cuts import read_cuts
 from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions
 from faceloom.shards.decisions.places import get_face_span, read_sample_spans
 from faceloom.takedown.findings import Request
+from tests.lean import lean
 from tests.shards.casts import Role, cast, scene
 from tests.shards.decided import saved
 from tests.takedown.test_takedown import take
@@ -17,7 +17,7 @@ SIZES = (832, 480), (480, 832), (624, 624)
 
 
 def with_lengths(*frames):
-    config = CurationConfig()
+    config = lean()
     return config.model_copy(update={"export": config.export.model_copy(update={"frames": frames, "fps": 16})})
 
 

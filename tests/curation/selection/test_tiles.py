@@ -9,13 +9,11 @@ import pytest
 from scipy.spatial.transform import Rotation
 
 from faceloom.builder.recipe import BuildRecipe
-from faceloom.config import load
 from faceloom.curation.analysis.census import Census
 from faceloom.curation.analysis.followed import FollowedClip
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.track import Track
 from faceloom.curation.character.main_person import Cast
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.rules.table import first_failure
 from faceloom.curation.selection import tiles, trial
@@ -25,9 +23,10 @@ from faceloom.exports.registry import TARGETS
 from faceloom.landmarks.geometry import metric_landmarks
 from faceloom.landmarks.record import LandmarkRecord
 from tests.landmarks.synthetic import CANONICAL, HEAD, photograph
+from tests.lean import load_lean
 
 SIZE, COUNT = (1280, 720), 300
-CONFIG = load(CurationConfig, None, ["window.frames=30", "window.min_frames=24"])
+CONFIG = load_lean(None, ["window.frames=30", "window.min_frames=24"])
 
 
 @pytest.fixture(scope="module")

@@ -9,12 +9,12 @@ from pydantic import ValidationError
 from faceloom.curation.analysis.lanes import AnalysedLane
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.character.main_person import CharacterConfig
-from faceloom.curation.config import CurationConfig
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.selection.candidates import Candidate
 from faceloom.curation.selection.every_second import TiledLane, select_every_second
 from faceloom.curation.selection.tiles import Tiling
 from faceloom.curation.selection.window import WindowConfig, followed, pad_to_window
+from tests.lean import lean
 
 
 @pytest.mark.parametrize(
@@ -39,7 +39,7 @@ def make_tiled_lane(first_frame, scores):
 )
 def test_the_windows_with_the_most_motion_in_any_shot_become_samples_in_order_of_time(most, expected):
     lanes = [make_tiled_lane(0, [1.0, 3.0, 2.0]), make_tiled_lane(147, [0.5, 2.5])]
-    selection = select_every_second(Clip("set", "a.mp4", "/a.mp4"), lanes, CurationConfig(window={"most": most}))
+    selection = select_every_second(Clip("set", "a.mp4", "/a.mp4"), lanes, lean(window={"most": most}))
     assert [chosen.window.statistics["motion_score"] for chosen in selection.chosen] == expected
     assert sum(each.t1_s - each.t0_s for each in selection.stretches if each.rule == "limit") == pytest.approx(
         (5 - len(expected)) * 49 / 12, abs=1e-4
