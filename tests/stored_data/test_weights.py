@@ -7,12 +7,12 @@ import pytest
 from typer.testing import CliRunner
 
 from faceloom.cli.models import group
+from faceloom.curation.stored_settings import read_weight_versions
 from faceloom.weights.models import file_sha256
 from faceloom.weights.own import (
     FOLDER,
     PROVENANCE_SUFFIX,
     WEIGHTS_KINDS,
-    WeightsConfig,
     list_versions,
     locate_weights,
     read_provenance,
@@ -26,7 +26,7 @@ def test_no_version_is_changed_or_removed():
 
 
 def test_a_record_without_versions_means_the_first():
-    assert dict(WeightsConfig()) == dict.fromkeys(WEIGHTS_KINDS, 1)
+    assert dict(read_weight_versions({})) == dict.fromkeys(WEIGHTS_KINDS, 1)
 
 
 @pytest.mark.parametrize("name", WEIGHTS_KINDS)

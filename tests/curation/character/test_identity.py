@@ -3,10 +3,11 @@
 import numpy as np
 import pytest
 
-from faceloom.curation.character.identity import IdentityCheckConfig, manners, shift_between_halves_cm
+from faceloom.curation.character.identity import manners, shift_between_halves_cm
 from faceloom.landmarks.record import LandmarkRecord
+from tests.lean import lean
 
-LIMIT_CM = IdentityCheckConfig().max_shift_cm
+LIMIT_CM = lean().identity_check.max_shift_cm
 RIGID = np.arange(0, 99, 3)
 
 

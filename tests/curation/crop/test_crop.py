@@ -123,7 +123,9 @@ def test_wide_is_the_largest_window_and_follows_the_face_sideways() -> None:
 
 @given(clip=st.integers(0, 10**6), size=st.floats(150, 250))
 def test_portrait_lets_the_face_fill_the_share_it_draws(clip: int, size: float) -> None:
-    window = choose_window(still(960, 540, size), size, (0, 0, 1920, 1080), str(clip), CropConfig(mode="portrait"))
+    window = choose_window(
+        still(960, 540, size), size, (0, 0, 1920, 1080), str(clip), CropConfig(mode="portrait", max_upscale=4 / 3)
+    )
     low, high = 0.25, 0.55
     tightest = max(1.05 * 1.65 * size, size / 0.65, 360)
     assert size / window.h <= high + 1e-9

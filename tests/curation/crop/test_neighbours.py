@@ -8,11 +8,11 @@ from faceloom.curation.crop.neighbours import choose_sample_crop, crop_without_n
 from faceloom.curation.crop.window import CropConfig
 from faceloom.landmarks.landmarker import Box
 
+CROP = CropConfig(max_upscale=4 / 3)
+
 
 def cropped(subject, large=(), clip_id="clip"):
-    return crop_without_neighbours(
-        subject, large, [], lambda each: choose_sample_crop(each, clip_id, CropConfig(), 0.15), CropConfig()
-    )
+    return crop_without_neighbours(subject, large, [], lambda each: choose_sample_crop(each, clip_id, CROP, 0.15), CROP)
 
 
 def test_at_one_table_a_crop_stays_on_its_side_of_the_middle():
@@ -46,7 +46,7 @@ def test_only_a_body_without_a_face_is_worth_bars(with_face):
     heads = [Box(1000, 50, 1150, 250)] if with_face else []
 
     def choose(each):
-        return choose_sample_crop(each, "clip", CropConfig(), 0.15)
+        return choose_sample_crop(each, "clip", CROP, 0.15)
 
-    crop = crop_without_neighbours(subject, heads, [], choose, CropConfig(), [Box(400, 50, 1280, 360)])
+    crop = crop_without_neighbours(subject, heads, [], choose, CROP, [Box(400, 50, 1280, 360)])
     assert crop.shown == (0, 540 if with_face else 400)

@@ -27,7 +27,9 @@ def _one_thread() -> Iterator[None]:
 
 
 def estimator(model: str = "raft-small", **settings: object) -> FlowEstimator:
-    config = FlowConfig.model_validate({"model": model, "device": "cpu", "dtype": "fp32", **settings})
+    config = FlowConfig.model_validate(
+        {"model": model, "device": "cpu", "dtype": "fp32", "subtract_camera": False, **settings}
+    )
     return FlowEstimator(config, fetched.model(model))
 
 

@@ -86,7 +86,7 @@ class Listed:
     """What a build knows before it decodes anything."""
 
     def __init__(self, footage, tmp_path, listing=ALL, dataset=None, photos=False):
-        manifest, beside = tmp_path / "listed.parquet", BesideConfig(captions=True, downloads=True)
+        manifest, beside = tmp_path / "listed.parquet", BesideConfig(metadata=False)
         with use_listing_cache(dataset) as survey:
             lines = list_footage(footage, manifest, (), listing, photos=photos)
             neighbours = SidecarFiles(footage, manifest, beside, is_manifest=False, listing=listing)
