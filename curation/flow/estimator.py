@@ -160,7 +160,7 @@ class FlowEstimator:
 
             optimise_raft_layers(self._raft, bfloat16=False)
             optimise_raft_for_cpu(self._raft)
-        elif config.every > 1:  # this changes the last bits, so it is skipped for the settings of older datasets
+        elif config.every > 1:  # This changes the last bits, which the exact flow keeps.
             optimise_raft_layers(self._raft, self.dtype == "bf16")
         elif self.dtype == "bf16":
             convolve_in_bfloat16(self._raft)
@@ -440,8 +440,7 @@ def _measure_speeds(frames: np.ndarray, faces: np.ndarray | None, estimator: Flo
     for flow in estimator.pairs(frames):
         dx = flow[..., 0]
         dy = flow[..., 1]
-        # The two formulas round differently. The settings of older datasets keep `hypot`, so that their flow stays
-        # bit-identical.
+        # The faster formula rounds differently, which only `quick` allows.
         yield np.sqrt(dx * dx + dy * dy) if is_builtin and estimator.quick else np.hypot(dx, dy)
 
 
