@@ -142,10 +142,10 @@ def test_a_file_that_is_no_mapping_is_refused_by_name(yaml_file, text, said):
 def test_a_file_in_a_code_page_is_refused_with_the_line(tmp_path):
     path = tmp_path / "face.yaml"
     path.write_bytes(b"motion:\n  mode: gr\xf6\xdfer\n")
-    assert f"{path}, line 2: not valid YAML, because it is not UTF-8" in message_of(str(path))
+    assert f"{path}, line 2: it is not Unicode text, or it is damaged; save it as UTF-8" in message_of(str(path))
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32"])
 def test_a_file_may_be_in_any_encoding_that_it_names(tmp_path, encoding):
     path = tmp_path / "config.yaml"
     path.write_bytes("motion:\r\n  mode: größer\r\n".encode(encoding))

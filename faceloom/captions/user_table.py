@@ -19,7 +19,13 @@ import pyarrow.compute as pc
 from faceloom.host.messages.commands import format_command
 from faceloom.ingest.joins.context import ContextColumns
 from faceloom.ingest.joins.entries import UserTableRow
-from faceloom.ingest.joins.matching import describe_unmatched_rows, format_row_count, list_ledger_columns, match_rows
+from faceloom.ingest.joins.matching import (
+    describe_unmatched_rows,
+    format_row_count,
+    list_ledger_columns,
+    match_rows,
+    refuse_foreign_datasets,
+)
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
@@ -133,7 +139,6 @@ def read_caption_table(path: Path) -> ParsedCaptionTable:
     entries = list[UserTableRow]()
     empty_lines = list[int]()
     notes = {f"not used: the column {column!r}" for column in table.passed_over if column != table.captions[0]}
-    broken_line = None
     entry_by_names: dict[tuple[object, ...], UserTableRow] = {}
 
     # With further columns, two rows with the same names may be about different footage, which only matching shows.
@@ -143,8 +148,6 @@ def read_caption_table(path: Path) -> ParsedCaptionTable:
             raise row.bad(table.captions[0], "does not belong to any video; fill in clip_id or source")
         if not (texts := find_captions(row.cells, table.captions)):
             empty_lines.append(row.line)
-            if entries and len(row.cells) == 1:
-                broken_line = broken_line or row.line
             continue
         notes.update([SEVERAL_CAPTIONS_NOTE] * (len(texts) > 1))
         entries.append(entry := UserTableRow(row.line, names, texts[0], columns.read(row)))
@@ -161,10 +164,6 @@ def read_caption_table(path: Path) -> ParsedCaptionTable:
         row_notes.append(
             f"{row_count_text} without a caption, such as line {empty_lines[0]}; an empty cell does not remove an "
             "existing caption"
-        )
-    if broken_line:
-        row_notes.append(
-            f"line {broken_line} has only one cell; if it is the rest of the caption above it, put quotes around that caption"
         )
     return ParsedCaptionTable(entries, [*sorted(notes), *row_notes], columns)
 
@@ -186,6 +185,8 @@ def match_caption_table(path: Path, dataset: Path, parts: Sequence[int] | None =
     # ledger row, the index of its entry, or -1. A row is a sample if its outcome is "kept".
     ledger = ClipTable(dataset, parts).read(list_ledger_columns(entries)[1:])
     matches = match_rows(path, entries, ledger, "caption", columns)
+    if len(parts) == num_blocks:  # The rows of a table may all be about the parts that were not read.
+        refuse_foreign_datasets(path, matches)
     has_entry = matches.entry_of >= 0
     is_captioned_sample = has_entry & np.asarray(pc.equal(ledger["outcome"], "kept"))
 

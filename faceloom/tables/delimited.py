@@ -2,7 +2,6 @@
 separator.
 """
 
-import codecs
 import csv
 import io
 from collections.abc import Callable, Iterator, Sequence
@@ -10,6 +9,7 @@ from itertools import chain
 
 from faceloom.errors import UserError
 from faceloom.storage.location import AnyPath, location
+from faceloom.text.encoding import detect_encoding
 
 SEPARATORS = (",", ";", "\t", "|")
 _HEADER_LINES = 20
@@ -18,13 +18,6 @@ _MAX_LINE_CHARS = 1 << 26
 """The length limit for lines and cells. It is large because a row of Panda-70M holds the captions of all clips of a
 video.
 """
-_BYTE_ORDER_MARKS = (
-    (codecs.BOM_UTF8, "utf-8-sig"),
-    (codecs.BOM_UTF32_LE, "utf-32"),  # must come before UTF-16, whose mark it begins with
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-)
 
 
 def read_lines(path: AnyPath, newline: str | None = None, *, split_long: bool = False) -> Iterator[str]:
@@ -54,7 +47,9 @@ def read_lines(path: AnyPath, newline: str | None = None, *, split_long: bool = 
                     )
                 yield line
         except UnicodeDecodeError as error:  # only UTF-16 and UTF-32 can raise this
-            raise UserError(f"{path} is damaged or truncated ({error.reason}); save it again as UTF-8") from None
+            raise UserError(
+                f"{path} is not text, or is damaged or truncated ({error.reason}); save it as UTF-8"
+            ) from None
 
 
 def is_text(text: str) -> bool:
@@ -64,17 +59,6 @@ def is_text(text: str) -> bool:
     except UnicodeEncodeError:
         return False
     return True
-
-
-def detect_encoding(head: bytes) -> str:
-    """Return the Unicode encoding that the first bytes of a file indicate. The default is UTF-8."""
-    for mark, encoding in _BYTE_ORDER_MARKS:
-        if head.startswith(mark):
-            return encoding
-    # Without a byte order mark, UTF-16 is recognised by an ASCII character next to a zero byte.
-    if len(head) > 1 and (head[0] == 0) != (head[1] == 0):
-        return "utf-16-be" if head[0] == 0 else "utf-16-le"
-    return "utf-8"
 
 
 class Delimited:
@@ -89,6 +73,7 @@ class Delimited:
         headings: The stripped cells of the header. The list is empty if no header was found.
         separator: The character between cells.
         first: The first non-blank line, which shows what the file has instead of a header.
+        row_lines: The lines from which the row that :meth:`rows` has just yielded was read.
 
     Raises:
         OSError: If the file cannot be read.
@@ -102,6 +87,7 @@ class Delimited:
         self.headings: list[str] = []
         self.separator = ","
         self.first = ""
+        self.row_lines: list[str] = []
         best_score = 0
         header_line_number = 0
         num_nonblank_lines = 0
@@ -137,13 +123,14 @@ class Delimited:
         appear as lone surrogates, which :func:`is_text` detects.
         """
         reader = csv.reader(
-            chain(self._buffered_lines, self._lines),
+            self._record_lines(),
             delimiter=self.separator,
             skipinitialspace=True,
             strict=self._strict,
         )
         while True:
             line = self._header_line_number + reader.line_num + 1
+            self.row_lines = []
             try:
                 cells = next(reader, None)
             except csv.Error:
@@ -153,6 +140,12 @@ class Delimited:
                 return
             if cells and (len(cells) > 1 or cells[0].strip()):
                 yield line, [cell.strip() for cell in cells]
+
+    def _record_lines(self) -> Iterator[str]:
+        """Yield the lines below the header, and append each to ``row_lines``."""
+        for line in chain(self._buffered_lines, self._lines):
+            self.row_lines.append(line)
+            yield line
 
 
 def _split_line(line: str, separator: str) -> list[str]:

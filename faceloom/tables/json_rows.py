@@ -15,6 +15,7 @@ from typing import Any
 from faceloom.errors import UserError
 from faceloom.tables.delimited import is_text, read_lines
 from faceloom.text.cells import plain
+from faceloom.text.encoding import NotUnicode, decode_text
 
 VIDEO_LIST_HEADINGS = ("videos", "video_paths", "video_files")
 """The headings under which a row may list several videos.
@@ -69,13 +70,15 @@ def _find_rows(path: Path, score_headings: Callable[[Sequence[str]], int]) -> Ca
     if path.stat().st_size >> 20 > MAX_DOCUMENT_MIB:
         raise UserError(f"{path} is larger than {MAX_DOCUMENT_MIB} MiB; {_JSON_LINES_ADVICE}")
     try:
-        document = json.loads(path.read_bytes())
+        document = json.loads(decode_text(path.read_bytes()))
+    except NotUnicode as error:
+        raise UserError(f"{path}, line {error.line}: {error}") from None
     except json.JSONDecodeError as error:
         raise UserError(
             f"{path}, line {error.lineno}: not valid JSON ({error.msg}); fix it, or {_JSON_LINES_ADVICE}"
         ) from None
     except (ValueError, RecursionError):
-        raise UserError(f"{path} is not valid JSON in UTF-8; {_JSON_LINES_ADVICE}") from None
+        raise UserError(f"{path} is not valid JSON; {_JSON_LINES_ADVICE}") from None
     rows = (
         _list_member_objects(document)
         if isinstance(document, list)
@@ -144,9 +147,10 @@ def _iter_json_lines(path: Path) -> Iterator[tuple[int, dict[str, Any]]]:
     for line, text in enumerate(read_lines(path), 1):
         if not text.strip():
             continue
-        row = _parse_object(text)
-        if row is None or not is_text(text):
-            raise UserError(f"{path}, line {line}: not a JSON object in UTF-8; {_JSON_LINES_ADVICE}")
+        if not is_text(text):
+            raise UserError(f"{path}, line {line}: {NotUnicode(line)}")
+        if (row := _parse_object(text)) is None:
+            raise UserError(f"{path}, line {line}: not a JSON object; {_JSON_LINES_ADVICE}")
         yield line, row
 
 

@@ -1,10 +1,10 @@
 """Read a ``videos.txt`` together with its ``prompts.txt``, as CogVideoX and finetrainers do: line n describes video n."""
 
+import re
 from pathlib import Path
 
 from faceloom.errors import UserError
-from faceloom.tables.delimited import is_text, read_lines
-from faceloom.tables.plain_text import decode_text
+from faceloom.text.encoding import NotUnicode, decode_text
 
 VIDEO_LIST_FILES = ("videos.txt", "video.txt", "video_paths.txt", "video_path.txt")
 CAPTION_LIST_FILES = ("prompts.txt", "prompt.txt", "captions.txt", "caption.txt")
@@ -57,9 +57,8 @@ def _read_stripped_lines(path: Path) -> list[str]:
     """Return the stripped lines of a text file. Empty lines at the end are dropped, as they could hide a missing line
     above.
     """
-    text = "".join(read_lines(path))
     try:
-        text = text if is_text(text) else decode_text(text.encode(errors="surrogateescape"))
-    except ValueError as error:
-        raise UserError(f"{path}: {error}") from None
-    return [line.strip() for line in text.rstrip().split("\n")]
+        text = decode_text(path.read_bytes())
+    except NotUnicode as error:
+        raise UserError(f"{path}, line {error.line}: {error}") from None
+    return [line.strip() for line in re.split(r"\r\n?|\n", text.rstrip())]

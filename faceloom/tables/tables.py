@@ -22,6 +22,7 @@ from faceloom.errors import UserError
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.storage_errors import scrubbed
 from faceloom.storage.urls import is_remote
+from faceloom.tables.broken_rows import RowBreakChecker
 from faceloom.tables.cell_values import is_missing
 from faceloom.tables.delimited import Delimited, is_text, read_lines
 from faceloom.tables.json_rows import VIDEO_LIST_HEADINGS, NumberedRows, open_json_rows
@@ -233,6 +234,8 @@ class Table:
             return iter(pair_lines(self.path, partner))
         if not table.headings:
             self._raise_no_header(table.first)
+        if not all(map(is_text, table.headings)):
+            self._raise_no_header("".join(table.headings))
         names = self._match_headings(table.headings)
         self.comma_is_decimal = table.separator == ";"
         return self._iter_delimited_rows(table, names)
@@ -247,21 +250,26 @@ class Table:
         """
         # The table ends at its last non-empty heading, so trailing separators do not count as columns.
         width = max(i for i, heading in enumerate(table.headings, 1) if heading)
+        name_headings = {alias for name in self._needed for alias in self._names[name]}
+        name_positions = [i for i, heading in enumerate(table.headings) if plain(heading) in name_headings]
+        checker = RowBreakChecker(table.separator, width, name_positions)
         for line, cells in table.rows():
             if cells is None:
                 raise UserError(
                     f"{self.path}, line {line}: a quote is not closed, or text follows a closing quote; inside a "
                     "quoted value, write each quote twice"
                 )
+            if any(cells) and (problem := checker.find_problem(cells, table.row_lines)):
+                raise UserError(f"{self.path}, line {line}: {problem}")
             has_too_few_cells = self._full and len(cells) < width and any(cells)
             if has_too_few_cells or any(cells[width:]):
                 raise UserError(
                     f"{self.path}, line {line}: the row has {len(cells)} cells, and the header has {width}; put quotes "
-                    f"around values that contain {table.separator!r}"
+                    f"around values that contain {table.separator!r} or a line break"
                 )
             for heading, cell in zip(table.headings, cells, strict=False):
                 if not is_text(cell):
-                    reason = "has bytes that are not UTF-8; save the file as UTF-8 (in Excel: 'CSV UTF-8')"
+                    reason = "shows that the file is not Unicode; save it as UTF-8 (in Excel: 'CSV UTF-8')"
                     raise BadCell(self.path, line, heading, cell, reason)
             if any(cells):
                 yield line, {name: cell for name, cell in zip(names, cells, strict=False) if name}
@@ -373,7 +381,7 @@ class Table:
     def _raise_no_header(self, start: str) -> None:
         """Raise :class:`NoHeader`, quoting how the table begins, or a plain :class:`UserError` if that is not text."""
         if not is_text(start) or "\0" in start:
-            raise UserError(f"{self.path} is not UTF-8 text; save the table as 'CSV UTF-8'. {ARCHIVE_HINT}")
+            raise UserError(f"{self.path} is not UTF-8 text; save it as UTF-8 (in Excel: 'CSV UTF-8'). {ARCHIVE_HINT}")
         required = ", ".join(self._needed)
         optional_names = ", ".join([name for name in self._names if name not in self._needed][:4])
         raise NoHeader(

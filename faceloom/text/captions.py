@@ -22,7 +22,7 @@ from faceloom.text.cells import (
     unguarded,
 )
 from faceloom.text.placeholders import strip_placeholders
-from faceloom.text.wording import count_words, find_caption_problem, is_likely_transcript
+from faceloom.text.wording import count_words, find_caption_problem, is_speech
 
 CAPTION_HEADINGS = ("caption", "prompt", "cap", "text", "txt", "description")
 """The headings that denote a caption, best first. Each may be plural, have qualifiers around it, and end in a number."""
@@ -213,10 +213,8 @@ def choose_headings(headings: Sequence[str], rows: Sequence[Mapping[str, object]
 
 def _is_doubtful_caption(text: str) -> bool:
     """Return whether a text reads like speech, fails the checks for captions, or has no letters."""
-    # `plainly` requires a clear sign of speech besides pronouns. The 0 below is the video's duration, which skips the
-    # stricter limit on words for long videos.
-    is_spoken = is_likely_transcript(text, plainly=True)
-    return is_spoken or bool(find_caption_problem(text, 0)) or not any(map(str.isalpha, text))
+    # The 0 below is the video's duration, which skips the stricter limit on words for long videos.
+    return is_speech(text) or bool(find_caption_problem(text, 0)) or not any(map(str.isalpha, text))
 
 
 def _has_sentences(heading: str, rows: Sequence[Mapping[str, object]]) -> bool:

@@ -3,13 +3,13 @@
 If a key occurs twice, PyYAML silently takes the last one. It also reads ``0100`` as octal, and ``1:30`` as 90.
 """
 
-import codecs
 from datetime import date
 from typing import Any
 
 import yaml
 
 from faceloom.errors import UserError
+from faceloom.text.encoding import NotUnicode, decode_text
 from faceloom.text.yaml_spelling import RawSetting
 
 _MERGE_TAG = "tag:yaml.org,2002:merge"
@@ -19,24 +19,19 @@ def load_yaml(text: str | bytes, name: str, *, spelled: bool = False) -> Any:
     """Parse a YAML document and return its value, or None if it is empty.
 
     Args:
-        text: The document. Pass the contents of a file as bytes, in UTF-8 or in UTF-16 with a byte order mark.
+        text: The document. Pass the contents of a file as bytes.
         name: The name with which error messages begin. For a file, the line number follows.
         spelled: Return numbers, booleans and dates as :class:`RawSetting`, which also keeps their spelling.
 
     Raises:
         yaml.YAMLError: If the document is not valid YAML.
-        UserError: If it has another encoding, a duplicate key, or a number with two readings.
+        UserError: If it is not Unicode, or has a duplicate key or a number with two readings.
     """
     try:
-        # Decode the bytes only to check them, so that a wrong encoding is reported with its line number.
-        if isinstance(text, bytes) and not text.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-            text.decode()
-        return (_SpellingLoader if spelled else _StrictLoader)(text).get_single_data()
-    except UnicodeDecodeError as error:
-        line = error.object[: error.start].count(b"\n") + 1
-        raise UserError(
-            f"{name}, line {line}: not valid YAML, because it is not UTF-8; save the file as UTF-8"
-        ) from None
+        document = decode_text(text) if isinstance(text, bytes) else text
+        return (_SpellingLoader if spelled else _StrictLoader)(document).get_single_data()
+    except NotUnicode as error:
+        raise UserError(f"{name}, line {error.line}: {error}") from None
     except _UnclearError as error:
         place = f"{name}, line {error.line}" if isinstance(text, bytes) else name
         raise UserError(f"{place}: {error}") from None

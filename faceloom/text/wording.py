@@ -47,37 +47,28 @@ _LRS_HEADER = re.compile(r"\A\s*Text:.*\n\s*Conf:")
 _NUMBER = re.compile(r"(?<![^\s,;|\[(])-?\d+(?:\.\d+)?(?:e[-+]?\d+)?(?![^\s,;|\])])")
 _MEASUREMENT_LINE = re.compile(r"^[^:=\n]{1,30}[:=][ \t]*-?\d[\d.]*(?: \w+)?[ \t]*$", re.MULTILINE)
 """Matches a line that assigns a number to a name, such as ``fps: 25``."""
-MAYBE_TRANSCRIPT_NOTE = f"it is used, but may be a transcript; if so, {_REMEDY}, and put spoken words in quotes"
-"""The note for the user about a caption that is accepted although it may be a transcript."""
 _UNSPACED_CHARACTER = re.compile("[\u0e00-\u0e7f\u3040-\u30ff\u3400-\u9fff]")
 """Matches a character of a script that has no spaces between words: Thai, Japanese or Chinese."""
 
 
-def find_caption_problem(text: str, video_s: float) -> str | None:
+def find_caption_problem(text: str, video_s: float, *, is_declared: bool = False) -> str | None:
     """Return why a text is unusable as a caption and how to fix it, or None if it is usable.
 
     Args:
         video_s: The duration of the video in seconds.
+        is_declared: The user has said that the text is a caption, so do not judge by its wording whether it is one.
     """
     line = to_single_line(text)
-    text = "\n".join(text.splitlines())
     num_words = count_words(line)
 
     if not line:
         return f"it is empty; {_REMEDY}"
     if line.startswith("{\\rtf"):
         return "it is formatted text (RTF); save it as plain text"
-    if _SUBTITLE_CUE.search(line) or len(_TIMED_LINE.findall(text)) > 1:
-        return f"it contains timestamps, like a transcript or a list of chapters; {_REMEDY}"
-    if _is_annotation(text):
-        return f"it contains a dataset's annotations, such as numbers or spoken words; {_REMEDY}"
-
-    # A dialogue has at least three speaker labels, of which one repeats.
-    speaker_counts = Counter(name for name in _SPEAKER_LABEL.findall(text) if not _CAPTION_FIELD_NAME.fullmatch(name))
-    if speaker_counts.total() > 2 and len(speaker_counts) < speaker_counts.total():
-        return f"it reads like a transcript; {_REMEDY}, and put spoken words in quotes"
-    if _LINK.search(_remove_quoted_speech(line)):
-        return f"it contains a link, like the description of an upload; {_REMEDY}"
+    if _SUBTITLE_CUE.search(line):
+        return f"it contains timestamps, like subtitles; {_REMEDY}"
+    if not is_declared and (reason := _recognise_other_text("\n".join(text.splitlines()), line)):
+        return f"{reason}; {_REMEDY}"
 
     if video_s >= LONG_VIDEO_S and num_words > _MAX_WORDS_FOR_LONG_VIDEO:
         return (
@@ -87,14 +78,27 @@ def find_caption_problem(text: str, video_s: float) -> str | None:
     return f"it has over {_MAX_WORDS} words, too many for a caption; shorten it" if num_words > _MAX_WORDS else None
 
 
-def is_likely_transcript(line: str, *, plainly: bool = False) -> bool:
-    """Guess from the pronouns outside quotations whether a text is a transcript.
+def _recognise_other_text(text: str, line: str) -> str | None:
+    """Return what shows that a text, which is also passed as a single line, is not a caption, or None."""
+    if len(_TIMED_LINE.findall(text)) > 1:
+        return "it contains timestamps, like a transcript or a list of chapters"
+    if _is_annotation(text):
+        return "it contains a dataset's annotations, such as numbers or spoken words"
 
-    Args:
-        plainly: Also require a clear sign of speech. Without this, words of other languages can be mistaken for pronouns.
+    # A dialogue has at least three speaker labels, of which one repeats.
+    speaker_counts = Counter(name for name in _SPEAKER_LABEL.findall(text) if not _CAPTION_FIELD_NAME.fullmatch(name))
+    if speaker_counts.total() > 2 and len(speaker_counts) < speaker_counts.total():
+        return "it reads like the transcript of a dialogue"
+    return "it contains a link, like the description of an upload" if _LINK.search(remove_quoted_speech(line)) else None
+
+
+def is_speech(line: str) -> bool:
+    """Return whether a text is clearly speech, judging by the pronouns outside its quotations.
+
+    A clear sign is required besides many pronouns, because words of other languages can be mistaken for those.
     """
-    unquoted = _remove_quoted_speech(line)
-    return _has_many_pronouns(unquoted) and (not plainly or _CLEAR_SPEECH_MARKER.search(unquoted) is not None)
+    unquoted = remove_quoted_speech(line)
+    return _has_many_pronouns(unquoted) and _CLEAR_SPEECH_MARKER.search(unquoted) is not None
 
 
 def _has_many_pronouns(line: str) -> bool:
@@ -102,7 +106,7 @@ def _has_many_pronouns(line: str) -> bool:
     return len(_PERSONAL_PRONOUN.findall(line)) >= max(3, count_words(line) / 25)
 
 
-def _remove_quoted_speech(line: str) -> str:
+def remove_quoted_speech(line: str) -> str:
     """Replace quotations and speech fields with spaces."""
     return _SPEECH_FIELD.sub(" ", _QUOTED_SPEECH.sub(" ", line))
 
@@ -124,6 +128,11 @@ def find_quotations(line: str) -> list[str]:
     """Return the spoken words in a caption, which stand in quotes, after "says:", or in a field such as ``[SPEECH]:``."""
     quotations = _QUOTED_SPEECH.findall(re.sub(r"(?:says|saying|说|說)\W ?(?=[\"'“„«「<\u2018])", " ", line))
     return quotations + _SPEECH_FIELD.findall(line)
+
+
+def split_words(text: str) -> list[str]:
+    """Return the case-folded words of a text, without digits. In scripts without spaces, each character is a word."""
+    return re.findall(r"[^\W\d_]+", _UNSPACED_CHARACTER.sub(r" \g<0> ", text.casefold()))
 
 
 def count_words(line: str) -> float:

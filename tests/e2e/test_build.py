@@ -36,7 +36,7 @@ def built(footage, tmp_path_factory):
     for name in ("too_short.mp4", "cut_short.mp4"):
         shutil.copy(footage[name].path, folder)
     (folder / "script.py").write_text(SCRIPT)
-    (folder / "3_times.TXT").write_text("zxq, a man in a café", "cp1252")
+    (folder / "3_times.TXT").write_text("zxq, a man in a café", "utf-16")
     done = subprocess.run(
         [sys.executable, "script.py"],
         cwd=folder,

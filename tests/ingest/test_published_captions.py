@@ -34,7 +34,7 @@ LISTING, BEGUN = BuildRecipe().make_config().listing, NEW.model_copy(update={"me
 A, B = 'A man, who says "hi".', "Une femme âgée"
 CSV = '{}\n{},"A man, who says ""hi""."\n{},Une femme âgée\n'.format
 FLAT, BELOW = {"a.mp4": "a", "b.mp4": "b"}, {"videos/a.mp4": "a", "videos/b.mp4": "b"}
-LINES = BELOW | {"videos.txt": "videos\\a.mp4\r\n./videos/b.mp4\r\n\r\n", "prompt.txt": f"{A}\n\n{B}".encode("cp1252")}
+LINES = BELOW | {"videos.txt": "videos\\a.mp4\r\n./videos/b.mp4\r\n\r\n", "prompt.txt": f"{A}\n\n{B}".encode("utf-16")}
 SUBTITLES = [{"start": 0, "text": "Good evening."}, {"start": 2, "text": "Prices rose."}]
 
 
@@ -145,7 +145,7 @@ def test_in_a_bucket(tmp_path):
             "l.csv: its captions describe segments",
         ),
         ({"l.csv": "video,text\na.mp4,I think you know my name"}, [None, None], "recognised in 'text'"),
-        ({"a.txt": "I think you know me"}, ["I think you know me", None], "a.txt: it is used, but may be a transcript"),
+        ({"a.txt": "I think you know me"}, [None, None], "not used: a.txt: it reads like speech"),
         ({"l.csv": "video,text,caption\na.mp4,x,y"}, ["y", None], "not from 'text'"),
         ({"l.csv": "video,negative_prompt\na.mp4,too dark"}, [None, None], "'negative_prompt'"),
         ({"l.csv": "video,text\na.mp4,x\nother/b.mp4,y"}, ["x", None], "1 row whose file name matches no video"),

@@ -31,6 +31,7 @@ from faceloom.ingest.sidecars.captions import (
     Captioned,
     DatasetSourceKey,
     get_label_caption,
+    is_declared_caption,
     is_json,
     read_caption,
     sync_sidecar_captions,
@@ -139,17 +140,17 @@ class SidecarFiles:
         tables = MetadataCaptions(self._folders, self._unused, self._iter_video_paths, footage_path, metadata_refusal)
         auxiliary_videos: list[str] = []
 
-        def find_caption(video: str, is_labelled: bool) -> tuple[str | None, str | None]:
+        def find_caption(video: str, is_labelled: bool) -> tuple[str | None, str | None, str]:
             """Choose a video's caption file, and record which of its sidecars are used or refused.
 
-            A text file with the video's name wins, then one in a folder of captions, one with its key, a table, and
-            last a JSON file.
+            ``NAME.caption.txt`` wins, then a text file with the video's name, one in a folder of captions, one with its
+            key, a table, and last a JSON file.
 
             Args:
                 is_labelled: Whether the manifest already has a caption for the video.
 
             Returns:
-                The ``path`` and ``text`` of :data:`CAPTION_FILES_SCHEMA`.
+                The ``path``, ``text`` and ``subtitles`` of :data:`CAPTION_FILES_SCHEMA`.
             """
             # Collect the files with the video's name, and append the text files from folders of captions.
             sidecars = {kind: self._folders.find_sidecars(video, kind) for kind in refusal_by_kind}
@@ -188,7 +189,19 @@ class SidecarFiles:
                 if metadata_refusal
                 else [*filterfalse(is_json, extra_paths), table, *([] if is_labelled else extra_paths)]
             )
-            best_path = next(filter(None, [*sidecars[CAPTION], *fallbacks]), None)
+            declared_paths = [] if metadata_refusal else [*filter(is_declared_caption, extra_paths)]
+            best_path = next(filter(None, [*declared_paths, *sidecars[CAPTION], *fallbacks]), None)
+            if declared_paths and sidecars[CAPTION] and sidecars[CAPTION][0] != best_path:
+                self._unused.mark_refused(sidecars[CAPTION][0], _CAPTION_ELSEWHERE_REASON)
+
+            # A transcription tool leaves a text file beside its subtitles, which must not hide the caption in a table.
+            subtitles = self._describe_subtitles(sidecars[SUBTITLE_SUFFIXES[0]]) if best_path else ""
+            if subtitles and table and best_path and best_path != table and not is_declared_caption(best_path):
+                with suppress(OSError):
+                    caption, reason = read_caption(best_path, 0, subtitles)
+                    if caption is None and reason:
+                        self._unused.mark_refused(best_path, reason)
+                        best_path = table
 
             # Report the candidates that lost. A file that is also the video's text file was recorded above. So was one
             # with its download details, which is reported only if the settings kept it from giving the sole caption.
@@ -209,7 +222,8 @@ class SidecarFiles:
 
             # A table's caption is already known, so pass it on as `[caption, note]`, the form in which a file's result
             # is cached.
-            return best_path, json.dumps([text, None], ensure_ascii=False) if table and table == best_path else None
+            answer = json.dumps([text, None], ensure_ascii=False) if table and table == best_path else None
+            return best_path, answer, subtitles
 
         self._captions = files = self._list_caption_files(find_caption)
         """The caption file of each source, in :data:`CAPTION_FILES_SCHEMA`."""
@@ -225,6 +239,13 @@ class SidecarFiles:
         if is_manifest:
             self._note_unused_caption_label(footage_path)
 
+    def _describe_subtitles(self, paths: list[str]) -> str:
+        """Return the argument ``subtitles`` of :func:`read_caption`, with paths that other nodes can resolve too."""
+        versions = {
+            path if "://" in path else str(Path(path).absolute()): self._folders.survey.version(path) for path in paths
+        }
+        return json.dumps(versions) if versions else ""
+
     def format_plan_lines(self) -> Iterator[str]:
         """Yield the lines for a build's plan: the numbers of photos and caption files, and the files known so far to be
         unused.
@@ -237,12 +258,12 @@ class SidecarFiles:
             )
         if self._config.captions:
             files = self._captions.filter(self._captions["path"].is_valid())
-            unread_paths = files["path"].filter(files["text"].is_null()).unique()
-            unusable_paths = pa.array(
-                self._find_unusable_captions(unread_paths[:_MAX_PLANNED_READS]), pa.large_string()
+            unread = (
+                files.filter(files["text"].is_null()).group_by(["path", "subtitles"], use_threads=False).aggregate([])
             )
+            unusable_paths = pa.array(self._find_unusable_captions(unread[:_MAX_PLANNED_READS]), pa.large_string())
             usable_are_photos = files["photo"].filter(pc.invert(pc.is_in(files["path"], unusable_paths))).to_pylist()
-            remark = f"; only {_MAX_PLANNED_READS:,} files were checked" * (len(unread_paths) > _MAX_PLANNED_READS)
+            remark = f"; only {_MAX_PLANNED_READS:,} files were checked" * (len(unread) > _MAX_PLANNED_READS)
             for kind, count in Counter(
                 "photo" if is_photo_source else "video" for is_photo_source in usable_are_photos
             ).items():
@@ -250,12 +271,17 @@ class SidecarFiles:
                 yield f"captions: {count_text} a text file or metadata{remark}"
         yield from self.format_lines()
 
-    def _find_unusable_captions(self, paths: pa.Array) -> list[str]:
+    def _find_unusable_captions(self, files: pa.Table) -> list[str]:
         """Read some caption files, record why any of them is refused, and return those that give no caption.
 
         The videos' durations are not known yet, so the lower limit on the words about a long video is not applied.
+
+        Args:
+            files: The columns ``path`` and ``subtitles`` of :data:`CAPTION_FILES_SCHEMA`.
         """
-        answers = self._texts.read_files(pa.table({"path": paths, "seconds": np.zeros(len(paths))}))
+        paths = files["path"]
+        questions = pa.table({"path": paths, "seconds": np.zeros(len(paths)), "subtitles": files["subtitles"]})
+        answers = self._texts.read_files(questions)
         result = Captioned()
         unusable_paths = [
             path
@@ -332,21 +358,22 @@ class SidecarFiles:
         """Yield the path of each clip in the manifest."""
         return (video for batch in self._iter_batches(["path"]) for video in batch["path"].to_pylist())
 
-    def _list_caption_files(self, find_caption: Callable[[str, bool], tuple[str | None, str | None]]) -> pa.Table:
+    def _list_caption_files(self, find_caption: Callable[[str, bool], tuple[str | None, str | None, str]]) -> pa.Table:
         """Return the caption file of each source, in :data:`CAPTION_FILES_SCHEMA`. If a source has several clips, the
         last decides.
 
         Args:
-            find_caption: Maps a video's path, and whether the manifest has a caption for it, to its ``path`` and
-                ``text``.
+            find_caption: Maps a video's path, and whether the manifest has a caption for it, to its ``path``,
+                ``text`` and ``subtitles``.
         """
         tables = []
         for batch in self._iter_batches(["dataset", "source_key", "path", "labels"]):
             videos = batch["path"].to_pylist()
             source_keys = batch["source_key"].to_pylist()
             are_labelled = pc.match_substring(batch["labels"], '"caption":"', ignore_case=True).fill_null(False)
-            paths, texts = zip(*map(find_caption, videos, are_labelled.to_pylist()), strict=True)
-            files = pa.table([hash_sources(batch), paths, texts, [*map(is_photo, source_keys)]], CAPTION_FILES_SCHEMA)
+            paths, texts, subtitles = zip(*map(find_caption, videos, are_labelled.to_pylist()), strict=True)
+            are_photos = [*map(is_photo, source_keys)]
+            files = pa.table([hash_sources(batch), paths, texts, subtitles, are_photos], CAPTION_FILES_SCHEMA)
             # Omit the videos in folders that cannot be listed, because their captions would look deleted.
             tables.append(files.filter([video.rpartition("/")[0] not in self._folders.unlisted for video in videos]))
         files = pa.concat_tables(tables)

@@ -40,25 +40,37 @@ from faceloom.shards.side_tables.caption_origins import BUILD_SOURCE_PREFIX
 from faceloom.shards.side_tables.captions import CAPTIONS, FROM_FILE, Caption, StoredCaptions, by_clip, write_captions
 from faceloom.shards.side_tables.receipts import COLUMNS, KeptOut, kept_out
 from faceloom.shards.side_tables.sources import hash_sources
-from faceloom.tables.plain_text import decode_text
 from faceloom.text.captions import SEVERAL_CAPTIONS_NOTE, choose_headings, find_captions, flatten_nested_cells
 from faceloom.text.cells import strip_terminal_codes, to_single_line
+from faceloom.text.encoding import decode_text, detect_encoding
 from faceloom.text.placeholders import strip_placeholders
-from faceloom.text.wording import LONG_VIDEO_S, MAYBE_TRANSCRIPT_NOTE, find_caption_problem, is_likely_transcript
+from faceloom.text.subtitles import repeats_subtitles
+from faceloom.text.wording import LONG_VIDEO_S, find_caption_problem, is_speech
 
 DatasetSourceKey = tuple[str, str]
 """Identifies a source by the manifest's ``dataset`` and ``source_key``."""
 CAPTION_FILES_SCHEMA = pa.schema(
-    {"source": pa.uint64(), "path": pa.large_string(), "text": pa.large_string(), "photo": pa.bool_()}
+    {
+        "source": pa.uint64(),
+        "path": pa.large_string(),
+        "text": pa.large_string(),
+        "subtitles": pa.large_string(),
+        "photo": pa.bool_(),
+    }
 )
 """One row per listed source, which says where its caption is.
 
 ``source`` is the source's hash, and ``path`` is the file with its caption, or null. If that file is a table, ``text``
-holds the answer as JSON, so that the file is not read again. ``photo`` says whether the source is a photo.
+holds the answer as JSON, so that the file is not read again. ``subtitles`` is the argument of that name of
+:func:`read_caption`. ``photo`` says whether the source is a photo.
 """
 
 _MAX_TEXT_KIB = 64
 _MAX_JSON_KIB = 1024
+_MAX_SUBTITLE_MIB = 8
+_DECLARED_SUFFIX = ".caption.txt"
+"""The ending with which a user says that a file is a caption, whatever it reads like."""
+_DECLARING_ADVICE = f"if it is a caption, name it NAME{_DECLARED_SUFFIX}"
 _MAX_TASKS = 32
 """The parts are divided among few tasks, because each task reads the dataset's record and lists the captions."""
 _MIN_VOLUMES_PER_TASK = 8
@@ -132,8 +144,8 @@ def sync_sidecar_captions(dataset: Path, files: pa.Table, unused: UnusedFiles, r
         )
         answers = _match_sources_to_files(files, source_tables)
         unread = answers.filter(answers["answer"].is_null()).drop_columns("answer")
-        unread = unread.append_column("answer", readings.read_files(unread.select(["path", "seconds"])))
-        answers = pa.concat_tables([answers.drop_null(), unread])
+        unread = unread.append_column("answer", readings.read_files(unread.select(["path", "seconds", "subtitles"])))
+        answers = pa.concat_tables([answers.drop_null(), unread]).drop_columns("subtitles")
         readings.store()
 
         # Update each group of parts, passing it the answers for its own sources.
@@ -283,7 +295,8 @@ def _match_sources_to_files(files: pa.Table, source_tables: Sequence[pa.Table]) 
         source_tables: The results of :func:`_list_sources`.
 
     Returns:
-        A table of ``source``, ``path``, the source's ``seconds`` and ``answer``, which is null if the file must be read.
+        A table of ``source``, ``path``, the source's ``seconds``, ``subtitles`` and ``answer``, which is null if the
+        file must be read.
     """
     rows = pa.concat_tables([_SOURCES_SCHEMA.empty_table(), *source_tables])
     files = files if source_tables else files[:0]
@@ -308,22 +321,31 @@ def _match_sources_to_files(files: pa.Table, source_tables: Sequence[pa.Table]) 
 
     is_needed = is_sampled & has_file[donor_indices]
     donor_files = files.take(donor_indices[is_needed])
-    columns = files["source"].filter(is_needed), donor_files["path"], seconds[is_needed], donor_files["text"]
-    return pa.table(list(columns), names=["source", "path", "seconds", "answer"])
+    return pa.table(
+        {
+            "source": files["source"].filter(is_needed),
+            "path": donor_files["path"],
+            "seconds": seconds[is_needed],
+            "subtitles": donor_files["subtitles"],
+            "answer": donor_files["text"],
+        }
+    )
 
 
-def read_caption(path: str, video_s: float) -> tuple[str | None, str | None]:
+def read_caption(path: str, video_s: float, subtitles: str = "") -> tuple[str | None, str | None]:
     """Read and check the caption in a text or JSON file.
 
     Args:
         video_s: The duration of the video. A long video allows fewer words.
+        subtitles: A JSON object whose keys are the paths of the video's subtitle files, or "" if it has none. The
+            values are the files' versions, so that a cached answer is not used once they change.
 
     Returns:
         ``(caption, note)`` with the caption on one line and an optional note for the user, or ``(None, reason)``. The
         reason is None for a video2dataset file that simply has no caption.
 
     Raises:
-        OSError: If the file cannot be read.
+        OSError: If the file or the subtitles cannot be read.
     """
     max_kib = _MAX_JSON_KIB if is_json(path) else _MAX_TEXT_KIB
     if (data := read_small_file(path, max_kib << 10)) is None:
@@ -337,10 +359,35 @@ def read_caption(path: str, video_s: float) -> tuple[str | None, str | None]:
     if text is None:
         return None, note
     text = strip_placeholders(strip_terminal_codes(text))
-    if reason := find_caption_problem(text, video_s):
-        return None, reason
     line = to_single_line(text)
-    return line, MAYBE_TRANSCRIPT_NOTE if is_likely_transcript(line) else note
+    if reason := find_caption_problem(text, video_s, is_declared=True):
+        return None, reason
+    if is_declared_caption(path):
+        return line, note
+
+    if reason := find_caption_problem(text, video_s):
+        return None, f"{reason} or, {_DECLARING_ADVICE}"
+
+    # The keys of a JSON file have already told captions from speech, as the headings of a table do.
+    if not is_json(path) and is_speech(line):
+        return None, f"it reads like speech, so it seems to be a transcript; {_DECLARING_ADVICE}"
+    if any(repeats_subtitles(line, _read_subtitles(file)) for file in json.loads(subtitles or "{}")):
+        return None, f"it repeats the video's subtitles, so it is a transcript; {_DECLARING_ADVICE}"
+    return line, note
+
+
+def _read_subtitles(path: str) -> str:
+    """Return the text of a subtitle file, or "" if it is huge. It is only compared, so invalid bytes are tolerated."""
+    try:
+        data = read_small_file(path, _MAX_SUBTITLE_MIB << 20) or b""
+    except OSError as error:
+        raise OSError(error.errno, f"the subtitles beside it: {error.strerror}") from None
+    return data.decode(detect_encoding(data), "replace")
+
+
+def is_declared_caption(path: str) -> bool:
+    """Return whether a file is called ``NAME.caption.txt``, which says that it is a caption."""
+    return path.lower().endswith(_DECLARED_SUFFIX)
 
 
 def is_json(path: str) -> bool:

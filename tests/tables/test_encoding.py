@@ -2,7 +2,7 @@
 
 import pytest
 
-from faceloom.tables.plain_text import decode_text
+from faceloom.text.encoding import decode_text
 
 TEXTS = {
     "cp1252": [
@@ -28,9 +28,11 @@ TEXTS = {
 
 
 @pytest.mark.parametrize(("encoding", "text"), [(each, text) for each, texts in TEXTS.items() for text in texts])
-def test_a_code_page_is_told_by_the_words_and_unicode_by_itself(encoding, text):
-    for each in (encoding, "utf-8", "utf-8-sig", "utf-16", "utf-32"):
+def test_unicode_is_read_and_a_code_page_is_refused(encoding, text):
+    for each in ("utf-8", "utf-8-sig", "utf-16", "utf-32"):
         assert decode_text(text.encode(each)) == text
+    with pytest.raises(ValueError, match="save it as UTF-8"):
+        decode_text(text.encode(encoding))
 
 
 @pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
@@ -54,6 +56,6 @@ def test_utf16_needs_no_mark_if_it_is_mostly_ascii(encoding):
         b"\x89PNG\r\n\x1a\n\0\0\0\rIHDR",
     ],
 )
-def test_what_cannot_be_told_is_not_guessed(data):
+def test_mixed_damaged_and_binary_files_are_refused(data):
     with pytest.raises(ValueError, match="save it as UTF-8"):
         decode_text(data)
