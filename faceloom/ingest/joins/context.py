@@ -6,10 +6,13 @@ clips. A *heading* is the name of a column, and :func:`plain` folds its case and
 
 import math
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import replace
 from itertools import chain, islice
 
+from faceloom.errors import UserError
 from faceloom.ingest.joins.entries import GroupCell, GroupKind, RowContext
 from faceloom.ingest.joins.video_index import VideoIndex
+from faceloom.ingest.lists.frame_numbers import find_row_in_frames, has_only_whole_numbers, is_vox_metadata
 from faceloom.ingest.lists.headings import (
     UNITS_PER_SECOND,
     TimeColumn,
@@ -82,7 +85,7 @@ class ContextColumns:
         }
         self._fps_heading = next((heading for heading in headings if plain(heading) in _FPS_HEADINGS), None)
         self._preview = ColumnPreview(headings, first_rows)
-        self._times = self._choose_times(headings)
+        self._times = self._settle_units(self._choose_times(headings), headings)
         self.time_headings = [column.heading for column in self._times.values()]
         self._other_headings = [
             heading for heading in headings if heading not in (*self._kind_by_heading, *self.time_headings)
@@ -126,7 +129,7 @@ class ContextColumns:
         columns = []
         for heading in headings:
             part = _PART_BY_LEDGER_HEADING.get(plain(heading))
-            column = TimeColumn(heading, part) if part else parse_time_heading(heading)
+            column = TimeColumn(heading, part, parse_time_unit(heading)) if part else parse_time_heading(heading)
             if (column or has_only_time_words(heading)) and self._preview.has_ranges(heading):
                 cells = (row.cells[heading] for row in self._preview.get_filled_rows(heading))
                 if all(len(parse_time_ranges(cell)) <= 1 for cell in cells):
@@ -143,6 +146,27 @@ class ContextColumns:
             if column_by_part.keys() >= set(parts) and not ("duration" in parts and column_by_part["start"].vague):
                 return {part: column_by_part[part] for part in parts}
         return {}
+
+    def _settle_units(self, times: dict[str, TimeColumn], headings: Sequence[str]) -> dict[str, TimeColumn]:
+        """Return the time columns with their units. Raise :class:`UserError` if they may be frames as well as seconds."""
+        if is_vox_metadata(headings) and has_only_whole_numbers(self._preview, times.values()):
+            return {part: replace(column, unit=column.unit or "frame") for part, column in times.items()}
+
+        # A table that has separate columns of frames does not count frames in these columns too.
+        has_frames = any((column := parse_time_heading(heading)) and column.unit == "frame" for heading in headings)
+        if (
+            self._fps_heading
+            and not has_frames
+            and (row := find_row_in_frames(self._preview, times.values(), self._fps_heading))
+        ):
+            frame_headings, second_headings = (
+                " and ".join(f"{part}_{unit}" for part in times) for unit in ("frame", "s")
+            )
+            raise UserError(
+                f"{row.table.path}, line {row.line}: the times are whole numbers beside a frame rate, so they may be "
+                f"frames or seconds; rename the columns to {frame_headings}, or to {second_headings}"
+            )
+        return times
 
     def _has_readable_times(self, column: TimeColumn) -> bool:
         """Return whether a column holds times, and not dates or timecodes. If it is empty, its heading decides."""

@@ -1,8 +1,8 @@
 """Find and read the columns of a clip list (a user's table of clips) that hold a bounding box around the person.
 
 A box is either four columns, or one column with four numbers in each cell. Its *order*, such as ``xyxy`` or ``xywh``,
-says what the four numbers mean. Columns that are not clearly such a box remain plain *labels* (metadata that is only
-passed on), and the user gets a note. They are not refused, because earlier releases treated every box as a label.
+says what the four numbers mean. A box whose order or unit is unclear is refused, because without it every person in
+a video would get the name in its first row. ``--column HEADING=label`` keeps the columns as plain metadata.
 """
 
 import re
@@ -10,9 +10,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import islice
+from pathlib import Path
 
 from faceloom.curation.manifest.box_values import Box, parse_box_numbers, validate_box
 from faceloom.errors import UserError
+from faceloom.ingest.lists.frame_numbers import is_vox_metadata
 from faceloom.ingest.lists.headings import format_column_option
 from faceloom.ingest.lists.sample import ColumnPreview, get_cell_text, is_mostly_true
 from faceloom.ingest.lists.videos import RowVideoFinder
@@ -80,10 +82,12 @@ class BoxColumns:
     Attributes:
         headings: Four columns with one number each, or one column with four numbers.
         order: A key of :data:`_ORDERS`, or "" if the order is unknown or each cell names its coordinates.
+        size_headings: The columns with the width and the height of the frame in which the box was drawn, if any.
     """
 
     headings: tuple[str, ...]
     order: str
+    size_headings: tuple[str, ...] = ()
 
     def __str__(self) -> str:
         order = f" ({', '.join(_ORDERS[self.order])})" if self.order else ""
@@ -125,9 +129,14 @@ class BoxColumns:
                 order = key_sets[0].order
                 values = parse_box_numbers(" ".join(text_by_key[key] for key in key_sets[0].headings))
         else:
-            values = parse_box_numbers(texts[0])
+            values = parse_box_numbers(re.sub(r"(?<=\d)-(?=\d)", " ", texts[0]))  # as in 10-20-30-40
         if len(values) != 4 or not order:
             raise ValueError("is not a box of four numbers")
+        if self.size_headings:
+            size = [number(get_cell_text(row, heading), comma_is_decimal=False) for heading in self.size_headings]
+            if min(size) <= 0:
+                raise ValueError("has no frame size")
+            values = [value / length for value, length in zip(values, size * 2, strict=True)]
 
         coordinates = dict(zip(_ORDERS[order], values, strict=True))
         if "width" not in coordinates:
@@ -152,6 +161,7 @@ class BoxColumnFinder:
     """Decides which columns of a clip list hold the person's box.
 
     Args:
+        path: The list's file, for messages.
         explicit_meanings: Maps headings to the meanings that ``--column`` gave them.
         free_headings: The headings without such a meaning.
         preview: Some rows of the list.
@@ -160,14 +170,16 @@ class BoxColumnFinder:
 
     Attributes:
         columns: The box columns, or None if no box is read.
-        note: A message for the user about anything doubtful, or None.
+        note: A message for the user about a box that extends beyond its frame, or None.
 
     Raises:
-        UserError: If the meanings from ``--column`` do not describe one box in a known order.
+        UserError: If the meanings from ``--column`` do not describe one box in a known order, or if the order or
+            the unit of a box is unclear.
     """
 
     def __init__(
         self,
+        path: Path,
         explicit_meanings: Mapping[str, str],
         free_headings: Sequence[str],
         preview: ColumnPreview,
@@ -190,12 +202,20 @@ class BoxColumnFinder:
             self.note = self._describe_overhang(ordered_columns)
         elif of_manifest and "box" in free_headings:
             self.columns = BoxColumns(("box",), "xyxy")
+        elif is_vox_metadata(preview.top) and "bbox" in free_headings:
+            self.columns = BoxColumns(("bbox",), "xyxy", ("width", "height"))
         elif candidates := [
             candidate
             for candidate in (*_find_four_column_boxes(free_headings), *self._find_single_column_boxes(free_headings))
-            if preview.get_filled_rows(candidate.headings[0])
+            if preview.get_filled_rows(candidate.headings[0]) and not self._is_picture_crop(candidate, preview.top)
         ]:
-            self._accept_if_clear(candidates)
+            self.columns = self._require_clear(path, candidates)
+            self.note = self._describe_overhang(self.columns)
+
+    def _is_picture_crop(self, columns: BoxColumns, headings: Sequence[str]) -> bool:
+        """Return whether this is Open-Sora-Plan's ``crop``, which removes subtitles and borders but selects nobody."""
+        is_open_sora_plan = columns.headings == ("crop",) and ("cut" in headings or "cap" in headings)
+        return is_open_sora_plan and self._infer_order(columns) is None
 
     def _find_single_column_boxes(self, headings: Sequence[str]) -> Iterator[BoxColumns]:
         """Yield the columns whose heading names a box, and whose cells mostly hold at least four numbers."""
@@ -206,10 +226,8 @@ class BoxColumnFinder:
             ):
                 yield BoxColumns((heading,), _ORDER_ALIASES.get(heading_match[1] or heading_match[2], ""))
 
-    def _accept_if_clear(self, candidates: Sequence[BoxColumns]) -> None:
-        """Set ``columns`` if there is exactly one candidate and its values are plausible. Otherwise say why not in
-        ``note``.
-        """
+    def _require_clear(self, path: Path, candidates: Sequence[BoxColumns]) -> BoxColumns:
+        """Return the only candidate, with its order. Raise :class:`UserError` if there are several, or it is doubtful."""
         first_candidate = candidates[0]
         columns = self._infer_order(first_candidate)
         if len(candidates) > 1:
@@ -217,6 +235,8 @@ class BoxColumnFinder:
                 f"{' and '.join(map(str, candidates))} could each be the box; "
                 f"choose one, as in {_format_box_options(first_candidate)}"
             )
+        elif columns is None and not self._list_readable_rows(first_candidate):
+            doubt = f"the values of {first_candidate} are not valid boxes in any order; fix them"
         elif columns is None:
             doubt = self._describe_unknown_order(first_candidate)
         elif not is_mostly_true(self._try_read_box(columns, row) for row in self._get_filled_rows(columns)):
@@ -229,13 +249,14 @@ class BoxColumnFinder:
                 f"{columns} may be percentages; divide them by 100 or, if they are pixels, add "
                 f"{_format_box_options(columns)}"
             )
-        elif not is_mostly_true(self._check_boxes_fit(columns, _MAX_OVERHANG)):
+        elif self._may_have_other_resolution(columns):
             doubt = f"{self._describe_overhang(columns)}, or add {_format_box_options(columns)}"
         else:
-            self.columns = columns
-            self.note = self._describe_overhang(columns)
-            return
-        self.note = f"no box is read, and the columns are kept only as labels: {doubt}"
+            return columns
+        label_options = " ".join(
+            format_column_option(heading, "label") for candidate in candidates for heading in candidate.headings
+        )
+        raise UserError(f"{path}: {doubt}. To use no box, add {label_options}")
 
     def _infer_order(self, columns: BoxColumns) -> BoxColumns | None:
         """Return ``columns`` with the order inferred from the values, or None if that is ambiguous.
@@ -247,11 +268,7 @@ class BoxColumnFinder:
         if columns.order or is_mostly_true(map(_KEY_VALUE_PATTERN.search, self._sample.texts(columns.headings[0]))):
             return columns
         variants = [replace(columns, order=order) for order in _ORDERS]
-        rows = [
-            row
-            for row in self._get_filled_rows(columns)
-            if any(self._try_read_box(variant, row) for variant in variants)
-        ]
+        rows = self._list_readable_rows(columns)
 
         # Orders that give the same boxes share a key. The last one written wins, so reversing prefers the first in
         # `_ORDERS`.
@@ -265,6 +282,12 @@ class BoxColumnFinder:
         # one of them.
         variants = list(variant_by_boxes.values())
         return variants[0] if rows and len(variants) == 1 and variants[0].order in ("xyxy", "xywh") else None
+
+    def _list_readable_rows(self, columns: BoxColumns) -> list[Row]:
+        """Return the previewed rows whose values form a box in some order."""
+        variants = [replace(columns, order=order) for order in _ORDERS]
+        rows = self._get_filled_rows(columns)
+        return [row for row in rows if any(self._try_read_box(variant, row) for variant in variants)]
 
     def _describe_unknown_order(self, columns: BoxColumns) -> str:
         """Return a message that asks the user to state the order of a single-column box."""
@@ -304,6 +327,17 @@ class BoxColumnFinder:
             size is None or (box[2] <= overhang * size[0] and box[3] <= overhang * size[1])
             for _, box, size in self._iter_boxes_with_frame_size(columns)
         ]
+
+    def _may_have_other_resolution(self, columns: BoxColumns) -> bool:
+        """Return whether any of the first boxes in pixels, or most of those in fractions, extend beyond their frames.
+
+        One box in pixels suffices, because those at the top left also fit if they were drawn on a larger frame.
+        """
+        are_fitting = self._check_boxes_fit(columns, _MAX_OVERHANG)
+        sizes = [size for _, _, size in self._iter_boxes_with_frame_size(columns)]
+        return not is_mostly_true(are_fitting) or any(
+            not fits and size != (1, 1) for fits, size in zip(are_fitting, sizes, strict=True)
+        )
 
     def _may_be_percent(self, columns: BoxColumns) -> bool:
         """Return whether the first boxes may be percentages: all values are at most 100, and all frames exceed 200 px a

@@ -18,6 +18,7 @@ from pathlib import Path
 
 from faceloom.errors import UserError
 from faceloom.ingest.lists.boxes import BOX_MEANINGS, BoxColumnFinder
+from faceloom.ingest.lists.frame_numbers import has_only_whole_numbers, is_vox_metadata
 from faceloom.ingest.lists.headings import (
     TimeColumn,
     format_column_option,
@@ -177,9 +178,8 @@ class ColumnLayout:
 
         # Find the box before the times, so that its columns are not mistaken for them.
         is_manifest = self.named.keys() >= {"dataset", "source_key"}
-        self.boxes = BoxColumnFinder(
-            self.given, [*self._top_headings, *self._nested_headings], preview, self.videos, of_manifest=is_manifest
-        )
+        free_headings = [*self._top_headings, *self._nested_headings]
+        self.boxes = BoxColumnFinder(path, self.given, free_headings, preview, self.videos, of_manifest=is_manifest)
         box_headings = self.boxes.columns.headings if self.boxes.columns else ()
         self._top_headings, self._nested_headings = (
             [heading for heading in group if heading not in box_headings]
@@ -384,6 +384,8 @@ class ColumnLayout:
                     f"{format_column_option(column.heading, self.given[column.heading])} is one time column too many; "
                     "use a span, or a start with an end or a duration"
                 )
+        if is_vox_metadata(self.sample.top) and has_only_whole_numbers(self.sample, self.times.values()):
+            self.times = {part: replace(column, unit=column.unit or "frame") for part, column in self.times.items()}
         self._refuse_unclear_units()
         self._refuse_split_times()
 

@@ -2,16 +2,17 @@
 
 The list's *layout* says what its columns mean. ``layout.times`` maps each *part* of a span (``start``, ``end``,
 ``duration`` or the whole ``span``) to the column that is used for it, whose ``unit`` is "" if none is stated.
-``layout.spare`` has the unused time columns, and ``layout.inferred`` the headings that were guessed to be times,
-without a known name or ``--column``. ``layout.named`` maps standard names, such as ``fps``, to headings.
+``layout.spare`` has the unused time columns. ``layout.named`` maps standard names, such as ``fps``, to headings.
 """
 
+import math
 import re
 from dataclasses import replace
 from functools import partial
 
 from faceloom.errors import UserError
 from faceloom.ingest.lists.columns import ColumnLayout
+from faceloom.ingest.lists.frame_numbers import find_row_in_frames, has_only_whole_numbers
 from faceloom.ingest.lists.headings import UNITS_PER_SECOND, TimeColumn, format_column_option
 from faceloom.ingest.lists.notation import (
     SLICE_PATTERN,
@@ -32,6 +33,7 @@ _CHECKED_ROWS = 32
 """How many rows are compared with the durations of their videos."""
 _WRONG_UNIT_FACTOR = 5
 """A time of more than this many times its video's duration is taken to be in another unit."""
+_LABEL_ADVICE = "keep each time column as a label with --column HEADING=label"
 
 Span = tuple[float, float | None]
 """``(start, end)`` in seconds. An end of None means the end of the video."""
@@ -81,75 +83,68 @@ class RowSpanReader:
         """Compare the spans of the first rows with their videos' durations, and return a warning or None.
 
         Raises:
-            UserError: If an inferred column without a unit holds whole numbers that are far too large to be seconds.
+            UserError: If times without a unit are whole numbers that may be frames or milliseconds.
         """
         layout = self._layout
         if not layout.times:
             return None
 
-        # Times without a unit are read as seconds. If they are all whole numbers, they may be frames or milliseconds
-        # instead.
-        unitless_columns = [column for column in layout.times.values() if not column.unit]
-        texts = [text for column in unitless_columns for text in preview.texts(column.heading)]
-        are_whole_numbers = bool(texts) and not any(re.search(r":|\.\d*[1-9]", text) for text in texts)
+        # A table that has separate columns of frames does not count frames in these columns too.
+        fps_heading = layout.named.get("fps")
+        if (
+            fps_heading
+            and all(column.unit != "frame" for column in layout.spare)
+            and (row_in_frames := find_row_in_frames(preview, layout.times.values(), fps_heading))
+        ):
+            raise UserError(
+                f"{layout.path}, line {row_in_frames.line}: the times are whole numbers beside a frame rate, so they "
+                f"may be frames or seconds; {self._format_unit_advice()}"
+            )
+
+        are_whole_numbers = has_only_whole_numbers(preview, layout.times.values())
+        warnings = (self._check_row(row, are_whole_numbers=are_whole_numbers) for row in preview.rows[:_CHECKED_ROWS])
+
+        # A later row may still show that the unit is wrong, so whole numbers are checked beyond the first warning.
+        return next(filter(None, list(warnings) if are_whole_numbers else warnings), None)
+
+    def _check_row(self, row: Row, *, are_whole_numbers: bool) -> str | None:
+        """Return a warning if a row's last span lies beyond its video. Raise :class:`UserError` if its unit is in doubt."""
+        try:
+            t0_s, t1_s = self.read_spans(row)[-1]
+        except BadCell:
+            return None
+        header = self._videos.header(row)
+        latest_s = t1_s or t0_s
+
+        # A known section from `yt-dlp --download-sections` does not have the duration of the whole video.
+        if not (duration_s := header.duration_s) or latest_s < duration_s or self._videos.list_sections(row):
+            return None
+
+        # A span that ends beyond its file, but is as long as it, says where the file was cut from.
+        place = f"{self._layout.path.name}:{row.line}"
+        is_origin = bool(t0_s) and latest_s > duration_s and abs(duration_s - (latest_s - t0_s)) < 1
+        if is_origin and self._videos.has_id(row):
+            return (
+                f"{place} is as long as its whole file; if the file is from yt-dlp --download-sections, put its "
+                f".info.json next to it (--write-info-json), or {_LABEL_ADVICE}"
+            )
+
+        message = f"{place} reaches {latest_s:g} s, but its video ends at {duration_s:.1f} s"
+        if are_whole_numbers and not is_origin and latest_s > duration_s + 1:
+            # As frames, the span would last a second or more.
+            may_be_frames = (latest_s - t0_s or t0_s) >= (header.fps or math.inf)
+            if may_be_frames or latest_s > _WRONG_UNIT_FACTOR * duration_s:
+                raise UserError(f"{message}, so the times may not be seconds; {self._format_unit_advice()}")
+        return f"{message}; if the videos are already trimmed, {_LABEL_ADVICE}" if t0_s >= duration_s else None
+
+    def _format_unit_advice(self) -> str:
+        """Return the options with which the user can state the unit of the time columns that have none."""
+        columns = [column for column in self._layout.times.values() if not column.unit]
         frame_options, ms_options, seconds_options = (
-            " ".join(format_column_option(column.heading, f"{column.part}_{unit}") for column in unitless_columns)
+            " ".join(format_column_option(column.heading, f"{column.part}_{unit}") for column in columns)
             for unit in ("frame", "ms", "s")
         )
-        unit_advice = f"for frames, add {frame_options}; for milliseconds, {ms_options}; for seconds, {seconds_options}"
-
-        has_compared = False
-        for row in preview.rows[:_CHECKED_ROWS]:
-            try:
-                t0_s, t1_s = self.read_spans(row)[-1]
-            except BadCell:
-                continue
-            duration_s = self._videos.header(row).duration_s
-            has_compared |= bool(duration_s)
-            latest_s = t1_s or t0_s
-
-            # The file is a known section from `yt-dlp --download-sections`, so its duration is not that of the whole
-            # video.
-            if self._videos.list_sections(row):
-                continue
-            # A span that ends beyond the file of a YouTube video, but is as long as it, suggests an undeclared section.
-            if (
-                duration_s
-                and t0_s
-                and latest_s > duration_s
-                and abs(duration_s - (latest_s - t0_s)) < 1
-                and self._videos.has_id(row)
-            ):
-                return (
-                    f"{layout.path.name}:{row.line} is as long as its whole file; if the file is from yt-dlp "
-                    "--download-sections, put its .info.json next to it (--write-info-json), or keep each time "
-                    "column as a label with --column HEADING=label"
-                )
-            if duration_s and (t0_s >= duration_s or (are_whole_numbers and latest_s > duration_s + 1)):
-                remedy = (
-                    unit_advice
-                    if are_whole_numbers
-                    else "if the videos are already trimmed, keep each time column as a label with --column "
-                    "HEADING=label"
-                )
-                message = (
-                    f"{layout.path.name}:{row.line} reaches {latest_s:g} s, "
-                    f"but its video ends at {duration_s:.1f} s; {remedy}"
-                )
-                if (
-                    are_whole_numbers
-                    and latest_s > _WRONG_UNIT_FACTOR * duration_s
-                    and any(column.heading in layout.inferred for column in unitless_columns)
-                ):
-                    raise UserError(message)
-                return message
-
-        if are_whole_numbers and "fps" in layout.named and not has_compared:
-            return (
-                f"{layout.path.name}: the times are whole numbers and were read as seconds, although the list has a "
-                f"frame rate; {unit_advice}"
-            )
-        return None
+        return f"for frames, add {frame_options}; for milliseconds, {ms_options}; for seconds, {seconds_options}"
 
     def _read_span(
         self, start_row: Row, start_column: TimeColumn | None, end_row: Row, end_column: TimeColumn | None

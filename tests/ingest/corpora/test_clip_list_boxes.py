@@ -1,7 +1,7 @@
 """A box in a list chooses the person. One that is doubtful or impossible is named, and never misread."""
 
 import json
-import shlex
+import re
 import shutil
 from dataclasses import replace
 
@@ -65,6 +65,7 @@ def clips_of(manifest):
         ("cx,cy,width,height", "160,180,320,360", "480,190,320,340"),
         ("bbox", '"[0, 0, 320, 360]"', '"[320, 20, 640, 360]"'),
         ("box", "0 0 320 360", "320 20 320 340"),
+        ("box", "0-0-320-360", "320-20-640-360"),
         ("crop_xwyh", "0 320 0 360", "320 320 20 340"),
         ("bbox", "\"{'x': 0, 'y': 0, 'w': 320, 'h': 360}\"", "x0=320 y0=20 x1=640 y1=360"),
     ],
@@ -98,12 +99,30 @@ def test_shares_are_nested_as_in_celebv_hq_whose_own_clips_are_already_cropped(t
         ("face_xyxy,crop_xyxy", "9 9 99 199,0 0 320 360", "could each be the box", (9, 9, 99, 199)),
     ],
 )
-def test_a_doubtful_box_stays_a_label_and_the_note_has_the_option_that_reads_it(table, header, row, said, meant):
-    boxes, _, note = read(table, header, row)
-    assert boxes == [None]
-    assert said in note
-    words = shlex.split(note[note.index("--column") :].partition(" for ")[0])
-    assert read(table, header, row, columns=words[1::2])[0] == [meant]
+def test_a_doubtful_box_is_refused_with_the_options_that_read_it_or_not(table, header, row, said, meant):
+    with pytest.raises(UserError, match=said) as refused:
+        read(table, header, row)
+    as_box, as_labels = str(refused.value).split("To use no box")
+    assert read(table, header, row, columns=re.findall(r"--column (\S+)", as_labels)) == ([None], [], "")
+    options = re.findall(r"--column ([^\s.]+)", as_box.partition(" for ")[0])
+    assert read(table, header, row, columns=options)[0] == [meant]
+
+
+def test_boxes_from_a_larger_frame_are_refused_even_if_some_of_them_fit(table):
+    with pytest.raises(UserError, match="line 3 extends beyond its video"):
+        read(table, "person,x1,y1,x2,y2", "host,0,0,640,360", "guest,640,0,1280,360")
+    assert read(table, "x1,y1,x2,y2", "0,0,320,360", "320,0,660,380")[0] == [LEFT, (320, 0, 660, 380)]
+
+
+@pytest.mark.parametrize("cell", ["0-0-0-0", '"[[0, 0, 320, 360], [320, 20, 640, 360]]"'])
+def test_values_that_are_no_box_are_refused_until_they_are_declared_as_labels(table, cell):
+    with pytest.raises(UserError, match=r"not valid boxes .*--column box=label"):
+        read(table, "box", cell)
+    assert read(table, "box", cell, columns=["box=label"]) == ([None], [], "")
+
+
+def test_the_crop_of_open_sora_plan_stays_a_label(table):
+    assert read(table, "cut,crop", '"[1, 4]","[0, 640, 0, 300]"') == ([None], [], "")
 
 
 @pytest.mark.parametrize(

@@ -115,11 +115,11 @@ LABELS = [
     ("duration_ms,total_time", "5000,5.0"),
     ("clip_start,clip_end", "61,66"),
     ("gender,emotion", "1,4"),
-    ("xmin,xmax,ymin,ymax", "10,90,20,80"),
+    ("xmin,xmax,ymin,ymax", "10,60,20,45"),
     ("scene,shot", "1,3"),
     ("start_date,end_date,timestamp", "2024-01-02,20240105,1700000000"),
     ("date,time,created", "2024-01-02,14:32:10,2024-01-02 14:32:10"),
-    ("age,format,box,shape", '19-30,9:16,1-2-3-4,"[480, 854]"'),
+    ("age,format,code,shape", '19-30,9:16,1-2-3-4,"[480, 854]"'),
     ("offset,conf,duration", "2,7.1,5.0"),
     ("in,out,ending", "yes,no,happy"),
     ("processing_time,caption", "1.2,open 9:00-17:00"),
@@ -182,11 +182,32 @@ def test_each_range_in_a_cell_is_a_clip(table, cell):
     assert spans(write(table, "timestamps", f'"{cell}"')) == [(1, 2), (3, 4)]
 
 
-def test_frames_that_were_read_as_seconds_get_a_warning_whose_remedy_works(table):
-    _, warning = found(write(table, "start,end,fps", "0,75,25", "50,125,25"), Notice)
-    assert spans(table, offered(warning.text)[:2]) == [(0, 3), (2, 5)]
-    assert len(found(table, Notice, offered(warning.text)[:2])) == 1
-    assert len(found(write(table, "start,end,fps", "1,4,25"), Notice)) == 1
+@pytest.mark.parametrize("lines", [("start,end,fps", "0,75,25", "50,125,25"), ("start,end", "0,75", "50,125")])
+def test_whole_numbers_that_may_be_frames_stop_the_command_and_both_remedies_work(table, lines):
+    with pytest.raises(UserError, match="for frames") as refused:
+        found(write(table, *lines))
+    options = offered(str(refused.value))
+    assert spans(table, options[:2]) == [(0, 3), (2, 5)]
+    assert len(found(table, Notice, options[:2])) == 1
+    assert spans(table, options[-2:]) == [(0, 75), (50, 125)]
+
+
+def test_a_later_row_shows_that_the_times_are_not_seconds(table):
+    with pytest.raises(UserError, match="list:3 reaches 4000 s"):
+        found(write(table, "start,end", "6,8", "1000,4000"))
+
+
+@pytest.mark.parametrize(
+    ("lines", "span", "num_notes"),
+    [
+        (("start,end,fps", "1,4,25"), (1, 4), 1),
+        (("start,end", "0,10"), (0, 10), 1),  # Ten frames would be no clip.
+        (("start,end", "61,66"), (61, 66), 2),  # The file was cut from there.
+    ],
+)
+def test_whole_numbers_that_can_only_be_seconds_are_read(table, lines, span, num_notes):
+    assert spans(write(table, *lines)) == [span]
+    assert len(found(table, Notice)) == num_notes
 
 
 @pytest.mark.parametrize("lines", [("start,end", "#N/A,#N/A"), ("start", "01:00:01:00")])
