@@ -41,6 +41,7 @@ from faceloom.video.interlacing.finding import (
 from faceloom.video.interlacing.repair import DecombPlan
 from faceloom.video.probe import FrameReader, Probe
 from faceloom.video.seeking import SAME_INSTANT_S
+from faceloom.video.stored_crop import StoredCropFilter
 
 _COMBED_SHARE_KEY = "combed_share"
 """The name of the statistic that holds the fraction of a part's frames whose letter is not ``.``."""
@@ -251,8 +252,10 @@ class _InterlacingWatcher:
             self._recent.clear()
             if self._letter_finder:
                 unwatched = range(index + 1, self._span.stop)
-                for frame_index, later_frame in FrameReader(probed).select_wanted_frames(
-                    chain([frame], remaining_frames), [*unwatched], {*unwatched}
+                # The reader has cropped the current frame already, so only the remaining ones need it.
+                frames = chain([frame], map(StoredCropFilter(probed.crop), remaining_frames))
+                for frame_index, later_frame in FrameReader(replace(probed, crop=None)).select_wanted_frames(
+                    frames, [*unwatched], {*unwatched}
                 ):
                     self._letter_finder.add(frame_index, sample_luma_columns(later_frame))
                 self._finish_examination(self._letter_finder.choose())

@@ -381,7 +381,7 @@ class FaceWork:
         if self._earlier is None:
             return AnalysisStore(clip.clip_id, source_checksum), None
         with attempts(self._config.storage):
-            tables, reuse = self._earlier.choose_build(clip).find(clip, source_checksum)
+            tables, reuse = self._earlier.choose_build(clip).find(clip, source_checksum, probed)
         return AnalysisStore(clip.clip_id, source_checksum, tables), reuse
 
     def _pop_analysis(self) -> list[ClipTables | None]:

@@ -12,7 +12,7 @@ source if it is remote, and keeps the latest copy and probe.
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property, lru_cache
 from pathlib import Path
 from typing import Any
@@ -76,6 +76,23 @@ class _SourceEvidence:
 
 
 @dataclass(frozen=True)
+class _LedgerPlace:
+    """Where the ledger row of an input clip is: its dataset, its block if that is known, and its id."""
+
+    root: Path
+    part: int | None
+    clip: str
+
+    def ignored_crop(self, probed: Probe) -> bool:
+        """Return whether the clip was curated without the crop that its file stores, as earlier versions did."""
+        if probed.crop is None:
+            return False
+        table = ClipTable(self.root, None if self.part is None else [self.part])
+        row = table.find([self.clip], ["width_px", "height_px"]).get(self.clip, {})
+        return bool(row.get("width_px")) and probed.was_read_uncropped(row["width_px"], row["height_px"])
+
+
+@dataclass(frozen=True)
 class CuratedSource:
     """The source of a curated clip, and the means to verify it. Without a checksum or traces, any file is accepted.
 
@@ -83,11 +100,13 @@ class CuratedSource:
         clip: Names the source, with its current paths.
         checksum: The checksum in the ledger. That of a separate audio file follows after a ``+``.
         traces: Other evidence of the source's identity, for a row without a checksum.
+        place: The clip's ledger row, which has the size at which its frames were read.
     """
 
     clip: Clip
     checksum: str | None = None
     traces: _SourceEvidence | None = None
+    place: _LedgerPlace | None = field(default=None, compare=False)
 
     def find_checksum(self) -> str | None:
         """Return the checksum from the ledger, or else from the stored analysis, where earlier releases kept it, or None."""
@@ -101,7 +120,7 @@ class CuratedSource:
         The errors of :meth:`LocalSource.path` and of probing are passed on.
 
         Raises:
-            SourceChangedError: If the file is not the one that was curated.
+            SourceChangedError: If the file is not the one that was curated, or was curated without its crop.
         """
         source = sources.open(self.clip)
         path = source.path(clock)
@@ -116,6 +135,11 @@ class CuratedSource:
                 if current_checksum != video_checksum:
                     raise SourceChangedError(f"{refusal}: its checksum differs; {RESTORE}")
             probed = sources.probe(path)
+            if self.place and self.place.ignored_crop(probed):
+                raise SourceChangedError(
+                    f"{self.clip.path} stores a crop, which was ignored when this dataset was built, so its samples may "
+                    "show what the crop hides; build into a new folder, with --reuse to keep the other videos' analysis"
+                )
             if not curated_checksum and self.traces and not self.traces.match(probed):
                 raise SourceChangedError(f"{refusal}: its frames differ; {RESTORE}")
             return probed
@@ -160,15 +184,14 @@ class SourceFinder:
         The row's paths must already be updated with :attr:`moves`.
         """
         clip = Clip(row["dataset"], row["source_key"], row["path"], audio_path=row["audio_path"])
+        clip_id = row["of_clip"] or row["clip_id"]
         traces = None
         if not row["file_checksum"] and part is not None:
             # Only a kept row has a sample. The row of a further sample names its input clip in ``of_clip``, which is
             # null in the clip's own row.
             sample = row["clip_id"] if row["outcome"] == "kept" else None
-            traces = _SourceEvidence(
-                self._root, part, row["of_clip"] or row["clip_id"], sample, self._config.sample_video.crf
-            )
-        return CuratedSource(clip, row["file_checksum"], traces)
+            traces = _SourceEvidence(self._root, part, clip_id, sample, self._config.sample_video.crf)
+        return CuratedSource(clip, row["file_checksum"], traces, _LedgerPlace(self._root, part, clip_id))
 
 
 class DuplicateSources:

@@ -15,6 +15,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
+from itertools import starmap
 from pathlib import Path
 
 import numpy as np
@@ -37,6 +38,7 @@ from faceloom.shards.side_tables.analysis import AnalysisError, BlockAnalysis, C
 from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, attempts
 from faceloom.storage.whole_files import read_bytes
+from faceloom.video.probe import Probe
 
 _FINGERPRINT_GROUPS_BY_FIELD = {
     "video.mp4": (),
@@ -148,11 +150,12 @@ class ReusableAnalysis:
         position = int(np.searchsorted(self.ids, numeric_id))
         return int(self.parts[position]) if position < len(self.ids) and self.ids[position] == numeric_id else None
 
-    def find(self, clip: Clip, source: str) -> tuple[ClipTables, ClipReuse]:
+    def find(self, clip: Clip, source: str, probed: Probe | None = None) -> tuple[ClipTables, ClipReuse]:
         """Load the stored analysis of ``clip``.
 
         Args:
             source: The checksum that the clip's file has now.
+            probed: The file's properties. An analysis that ignored its crop counts as that of a changed source.
 
         Returns:
             The analysis tables under the clip's current id, and a report. The tables are empty if nothing can be
@@ -168,6 +171,10 @@ class ReusableAnalysis:
         # had then.
         if PARTS.name in tables and set(tables[PARTS.name]["source"].to_pylist()) != {source}:
             return {}, ClipReuse(changed=True)
+        if probed and PARTS.name in tables:
+            sizes = zip(*tables[PARTS.name].select(["width", "height"]).to_pydict().values(), strict=True)
+            if any(starmap(probed.was_read_uncropped, sizes)):
+                return {}, ClipReuse(changed=True)
         renamed_tables = {
             name: rows.set_column(0, "clip_id", pa.repeat(clip.clip_id, len(rows))) for name, rows in tables.items()
         }

@@ -58,6 +58,7 @@ from faceloom.video.files.tags import read_tags
 from faceloom.video.frame_skipping import SPARING_CODEC, decode_chosen
 from faceloom.video.interlacing.repair import DecombPlan
 from faceloom.video.seeking import SAME_INSTANT_S, frames_from
+from faceloom.video.stored_crop import StoredCrop, StoredCropFilter, read_stored_crop
 
 
 class VideoConfig(Section):
@@ -150,8 +151,8 @@ class Probe:
     """The properties and frame times of a video file.
 
     Attributes:
-        width: The displayed width in pixels: after rotation, and with square pixels. If the size changes midway, this
-            and the height are those of the most frames.
+        width: The displayed width in pixels: after cropping and rotation, and with square pixels. If the size changes
+            midway, this and the height are those of the most frames.
         height: The displayed height in pixels.
         rotation_deg: The counter-clockwise rotation that turns a stored frame upright.
         pts_s: The presentation time of every frame in seconds, ``[N]``. The times are ascending, and need not start at 0.
@@ -198,10 +199,16 @@ class Probe:
     """For a photo, a function that reads its only frame at a given ``(width, height)``."""
     tags: dict[str, float] | None = None
     """The statistics that were derived from the file's metadata tags."""
+    crop: StoredCrop | None = None
+    """The margins that the container hides. A :class:`FrameReader` removes them from every frame."""
 
     def open(self) -> av.container.InputContainer:
         """Open the file, in salvage mode if it was probed that way."""
         return open_footage(self.path, salvage=self.packets is not None)
+
+    def was_read_uncropped(self, width: float, height: float) -> bool:
+        """Return whether a displayed size that a dataset has stored shows that the container's crop was ignored then."""
+        return self.crop is not None and (width, height) not in {(part.width, part.height) for part in self.parts}
 
     @property
     def fps(self) -> float:
@@ -385,6 +392,7 @@ def _probe_container(container: av.container.InputContainer, path: str, log: Ffm
         shown_packets = _drop_second_fields(shown_packets, stream)
     pts_s, timed = _compute_frame_times(shown_packets, stream, container.format.name)
     rotation, mirrored = read_orientation(stream, first_frame)
+    crop = read_stored_crop(container, stream)
 
     # Convert the size changes from packet indices to frame indices.
     sizes = {}
@@ -393,7 +401,7 @@ def _probe_container(container: av.container.InputContainer, path: str, log: Ffm
         if timed and packet_index:
             start = int(np.searchsorted(pts_s, (packets[packet_index].pts or 0) * float(stream.time_base or 0)))
         if start < len(pts_s) or not packet_index:
-            sizes[start] = size
+            sizes[start] = crop.apply_to_size(*size) if crop else size
     parts = tuple(_make_size_span(path, start, sizes[start], rotation) for start in sorted(sizes))
     width, height = _find_most_common_size(parts, len(pts_s))
     is_incomplete = _count_stored_frames(container, packets) < num_declared_frames
@@ -413,6 +421,7 @@ def _probe_container(container: av.container.InputContainer, path: str, log: Ffm
         joined=is_joined or (len(parts) > 1 and not size_finder.seekable),
         parts=parts,
         tags=read_tags(stream, first_frame, pts_s),
+        crop=crop,
         packets=damage_scanner.finish(
             pts_s, timed=timed, interlaced=first_frame.interlaced_frame, incomplete=is_incomplete
         )
@@ -566,7 +575,7 @@ KEPT_MIB = 384
 
 
 class FrameReader:
-    """Reads selected frames of a video, upright and at the size of its probe, without distorting them.
+    """Reads selected frames of a video, cropped, upright and at the size of its probe, without distorting them.
 
     Frames are decoded one after the other. Apart from those that are cached on request, only a few are in memory,
     however long the video is.
@@ -589,6 +598,7 @@ class FrameReader:
         self.watches_key = False
         """Whether the frame that is currently being watched is a key frame."""
         self._to_rgb = RgbConverter()
+        self._crop = StoredCropFilter(probed.crop)
         # Frames are cached in their decoded pixel format: 1.5 bytes per pixel for 8-bit 4:2:0, and twice that for 10
         # bits.
         self.bytes_per_px = av.VideoFormat(probed.pixel_format).padded_bits_per_pixel / 8
@@ -783,9 +793,10 @@ class FrameReader:
             assert stream is not None
             assert stream.time_base
             ticks = np.rint(self.probe.pts_s[indices] / float(stream.time_base)).astype(int).tolist()
-            yield from decode_chosen(
+            for index, frame in decode_chosen(
                 container, stream, dict(zip(indices, ticks, strict=True)), skippable_indices, seek=indices[0] > 0
-            )
+            ):
+                yield index, self._crop(frame)
 
     def decode_sequentially(
         self, indices: list[int], optional_indices: set[int], *, as_stored: bool = False
@@ -822,12 +833,12 @@ class FrameReader:
     def select_wanted_frames(
         self, decoded_frames: Iterator[av.VideoFrame], indices: list[int], optional_indices: set[int]
     ) -> Iterator[tuple[int, av.VideoFrame]]:
-        """Match decoded frames to the requested indices by their times, and yield ``(index, frame)``.
+        """Match decoded frames to the requested indices by their times, crop them, and yield ``(index, frame)``.
 
         A missing frame is replaced by the next one if that is at most one frame interval late.
 
         Args:
-            decoded_frames: The frames in presentation order.
+            decoded_frames: The uncropped frames in presentation order.
             indices: The frames to yield, ascending and without repeats.
             optional_indices: The frames that are left out if they are missing.
 
@@ -850,7 +861,7 @@ class FrameReader:
                 # and raises the error below.
                 while next_position < len(indices) and frame_time_s > times_s[next_position] - SAME_INSTANT_S:
                     if frame_time_s <= times_s[next_position] + 2 * self._half_frame_s:
-                        yield indices[next_position], frame
+                        yield indices[next_position], self._crop(frame)
                     elif indices[next_position] not in optional_indices:
                         break
                     next_position += 1

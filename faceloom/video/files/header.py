@@ -8,6 +8,7 @@ from pathlib import Path
 import av
 
 from faceloom.video.containers import open_footage
+from faceloom.video.stored_crop import read_stored_crop
 
 
 def read_display_size(path: str) -> tuple[float, float] | None:
@@ -18,8 +19,10 @@ def read_display_size(path: str) -> tuple[float, float] | None:
         with open_footage(path) as container:
             stream = container.streams.video[0]
             frame = next(container.decode(stream))  # the rotation is only available from a decoded frame
-            width = frame.width * float(stream.sample_aspect_ratio or 1)
-            height = frame.height
+            size = frame.width, frame.height, stream.sample_aspect_ratio
+            crop = read_stored_crop(container, stream)
+            stored_width, height, aspect = crop.apply_to_size(*size) if crop else size
+            width = stored_width * float(aspect or 1)
             return (height, width) if round(frame.rotation / 90) % 2 else (width, height)
     except (av.FFmpegError, OSError, ValueError, IndexError, StopIteration):
         return None

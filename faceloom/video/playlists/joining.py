@@ -38,6 +38,7 @@ from faceloom.video.playlists.assembled import create_scratch_container
 from faceloom.video.playlists.playlists import Playlist
 from faceloom.video.playlists.reading import ContentChecksum, Unusable
 from faceloom.video.playlists.segments import SegmentRun, copy_segment_runs
+from faceloom.video.stored_crop import make_crop_tag
 from faceloom.video.timeline import TICKS_PER_SECOND
 
 _TICK = Fraction(1, TICKS_PER_SECOND)
@@ -284,7 +285,7 @@ def _copy_video(spans: list[_VideoSpan], out: av.container.OutputContainer) -> I
 
 
 def _make_run_display_tag(run: SegmentRun) -> dict[str, str]:
-    """Return the metadata tag that preserves the rotation, pixel aspect ratio and colours of an MP4 run.
+    """Return the metadata tags that preserve the crop, rotation, pixel aspect ratio and colours of an MP4 run.
 
     Other runs get no tag, because a transport stream carries these properties in its packets.
     """
@@ -294,7 +295,7 @@ def _make_run_display_tag(run: SegmentRun) -> dict[str, str]:
             if (stream := find_video_stream(container)) and (
                 first_frame := next(frames_of(container, stream, as_stored=True), None)
             ):
-                return make_display_tag(stream, first_frame)
+                return make_display_tag(stream, first_frame) | make_crop_tag(container, stream)
     return {}
 
 
