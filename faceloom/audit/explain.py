@@ -38,6 +38,7 @@ from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.updates.differences import describe_differences
 from faceloom.host.messages.commands import quote_path
+from faceloom.ingest.joins.resolve import NAME_COLUMNS, resolve_video_name
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.contents.looking_up import ClipFinder, find_source_rows
 from faceloom.shards.dataset import TELEMETRY_FOLDER, DatasetRecord, index_path, part_name, tar_path
@@ -143,8 +144,8 @@ def explain(dataset: AnyPath, clip: str) -> Story:
     """Return everything that a dataset knows about one clip.
 
     Args:
-        clip: A clip id, a source key, ``dataset/key`` or the path of a video. The name of a video finds the clip of the
-            manifest, whereas an id can also name a further window.
+        clip: A clip id, or a video's name as in a user's table, such as its source key, ``dataset/key``, its path or
+            its YouTube id. The name of a video finds the clip of the manifest, whereas an id can also name a further window.
 
     Raises:
         UserError: If no clip matches, or if several do. In that case the message lists their names or ids.
@@ -279,6 +280,11 @@ def _find_single_row(
         UserError: If no row matches, or if several do.
     """
     rows = _find_rows(finder, dataset, clip_name)
+
+    # A file that exists, and that was not found by its path, is another file than any video with a similar name.
+    if not rows and not os.path.isfile(clip_name):  # noqa: PTH113 - a path object raises for a long name
+        source = resolve_video_name(clip_name, ClipTable(dataset).read(NAME_COLUMNS[1:]))
+        rows = _find_rows(finder, dataset, source) if source else []
     matches = [row for row in rows if row["clip_id"] == clip_name] or [
         row for row in rows if row.get("of_clip") is None
     ]

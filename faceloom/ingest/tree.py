@@ -27,11 +27,6 @@ from faceloom.storage.location import location
 from faceloom.storage.urls import is_remote
 from faceloom.tables.delimited import is_text
 
-YOUTUBE_NAME = re.compile(r"(?:.*[-\[])?([\w-]{11})\]?", re.ASCII | re.DOTALL)
-"""Matches a stem that ends with a YouTube id, which is group 1.
-
-The stem is ``ID``, or the default name from yt-dlp or youtube-dl: ``TITLE [ID]`` or ``TITLE-ID``.
-"""
 _NEEDS_PATH_JOIN_PATTERN = re.compile(r"/\.{0,2}/|:[:/]")
 """Finds what a path object may normalise or take for a protocol, so that joining strings would give a different result."""
 

@@ -80,7 +80,6 @@ def read_captions(root, text):
     [
         ("months", "dataset,source_key,{}\njan,001.mp4,a\nfeb,001.mp4,b", "a-b", ""),
         ("months", "Corpus,video,{}\nFeb,003.mp4,a\nFeb,001,b", "--b", "has the Corpus 'Feb', unlike 'jan/003.mp4'"),
-        ("months", "dataset,video,{}\njan,001.mp4,a\nmar,003.mp4,b", "a--", "has the dataset 'mar'"),
         (
             "months",
             "video,{}\n/old/feb/videos/001.mp4,a\n/old/feb/videos/003.mp4,b",
@@ -90,15 +89,12 @@ def read_captions(root, text):
         ("months", "video,{}\nD:\\feb\\raw2\\003.mp4,a\nD:\\jan\\raw2\\001.mp4,b", "b--", "different folder"),
         ("months", "folder,video,{}\n/old/feb/videos,001.mp4,a\n/old/feb/videos,003.mp4,b", "--a", "has the folder"),
         ("january", "video,{}\n/old/jan/videos/001.mp4,a\n/old/feb/videos/003.mp4,b", "a--", "different folder"),
-        ("january", "dataset,video,{}\njan,001.mp4,a\nfeb,001.mp4,b\nfeb,003.mp4,c", "a--", "2 rows without a match"),
-        ("parts", "video,{}\n/old/feb/part1/a.mp4,a\n/old/feb/part1/b.mp4,b", "-b", "different folder"),
+        ("january", "dataset,video,{}\njan,001.mp4,a\nfeb,001.mp4,b\nfeb,002.mp4,c", "a--", "has the dataset 'feb'"),
         ("actors", "actor,video,{}\nActor_02,001.mp4,a\nActor_02,002.mp4,b", "--a", "unlike 'set/Actor_01/002.mp4'"),
         ("actors", "folder,video,{}\nactor 1,001.mp4,a\nActor_03,002.mp4,b", "a--", "has the folder 'Actor_03'"),
-        ("named", "speaker,video,{}\nbob,a.mp4,a\nbob,b.mp4,b", "-b", "has the speaker 'bob'"),
         ("panel", "person,video,{}\nBob,panel.mp4,b", "-b", ""),
         ("panel", "person,video,{}\n,panel.mp4,a\nBob,panel.mp4,b", "ab", ""),
         # Nothing shows that these rows mean other videos.
-        ("january", "dataset,video,{}\nHDTF,001.mp4,a", "a--", "column 'dataset' was not used for 1 row: line 2"),
         (
             "january",
             "video,{}\n/mnt/old/001.mp4,a",
@@ -110,35 +106,22 @@ def read_captions(root, text):
         ("hosts", "speaker,video,{}\nbob,interview.mp4,a\nbob,speech.mp4,b", "ab", "'speaker' was not used for 1 row"),
         ("actors", "actor,video,{}\nActor_02,Actor_01/002.mp4,a", "-a-", "'actor' was not used"),
         ("actors", "who,video,{}\nActor_02,002.mp4,a", "-a-", "the column 'who' was not used"),
-        # A split that no video lies in is assigned by the table, unless each split has its own 001.mp4.
-        (
-            "train",
-            "dataset,video,{}\ntrain,001.mp4,a\ntest,002.mp4,b",
-            "ab",
-            "'dataset' was not used for 1 row: line 3",
-        ),
-        ("below_train", "dataset,video,{}\nTrain,a,a\nvalidation,b,b", "ab", "'dataset' was not used for 1 row"),
-        ("train", "dataset,video,{}\ntrain,001,a\ntest,001,b\ntest,002,c", "a-", "rename the column 'dataset'"),
+        # A dataset fits or it does not.
         ("splits", "dataset,video,{}\ntrain,001,a\ntest,002,b", "a--", "rename the column 'dataset'"),
-        ("train", "dataset,video,{}\ntrain,001,a\nHDTF,002,b", "a-", "rename the column 'dataset'"),
         # A file may move between disks, unless they stand for corpora or tell files apart.
         ("disks", "video,{}\n/mnt/disk2/set/b.mp4,b\n/mnt/disk2/set/c.mp4,c", "-bc", "was not used for 1 row: line 2"),
-        ("disk_each", "video,{}\n/mnt/disk2/videos/a.mp4,a\nb,b", "-b", "remove '/mnt/disk2/videos/' from the paths"),
-        ("disk_each", "folder,video,{}\n/mnt/disk2/videos,a,a\n/mnt/disk2/videos,b,b", "-b", "has the folder"),
         ("home_each", "video,{}\n/home/feb/a.mp4,a\n/home/feb/b.mp4,b", "-b", "different folder"),
         ("disk_namesakes", "video,{}\n/disk2/001.mp4,a\n/disk2/002.mp4,b", "--a", "different folder"),
         ("disk_namesakes", "folder,video,{}\ndisk2,001.mp4,a\ndisk2,002.mp4,b", "--a", "has the folder 'disk2'"),
         ("disk_keys", "folder,video,{}\ndisk2,001.mp4,a\ndisk2,002.mp4,b", "--a", "has the folder 'disk2'"),
-        # Other doubts do not hide an excluded row.
-        ("months", "dataset,video,{}\njan,3.mp4,a\nfeb,003.mp4,b\njan,001,c", "c--", "rename the column 'dataset'"),
         # Times.
         ("long", "video,start,end,{}\nlong,0,4,a", "a-", ""),
+        ("long", "video,start_s,end_s,{}\nlong,0,100,a", "aa", ""),
         ("long", "video,start,end,{}\nlong,0,4.2,a\nlong,4.2,8.6,b", "ab", ""),
         ("long", "video,start,end,{}\nlong,0,5,a", "a-", "1 sample matched no row"),
         ("long", "video,start,end,{}\nlong,,,a\nlong,4,,b", "ab", ""),
         ("long", "video,start,end,{}\nlong,0,8.6,a\nlong,4,8.3,b", "ab", ""),
         ("long", "video,start,end,{}\nlong,5,6,a\nlong,8.3,8.6,b", "-a", "1 row whose time range contains no sample"),
-        ("long", "video,start,end,{}\nlong,5,6,a\nlong,20,24,b", "-a", "starts at 20 s, but 'long.mp4' ends at 8.6 s"),
         ("long", "video;Start (ms);End (ms);{}\nlong;4000;8500;a", "-a", ""),
         ("long", "video,begin,duration,{}\nlong,0:04,4.5s,a", "-a", ""),
         ("long", "video,start_frame,end_frame,fps,{}\nlong,100,200,25,a", "-a", ""),
@@ -150,7 +133,6 @@ def read_captions(root, text):
         ("long", "video,duration,{}\nlong,3,a", "aa", ""),
         # Leading zeros.
         ("january", "video,{}\n1,a\n3.0,b\n10001,c", "abc", ""),
-        ("january", "video,{}\n1.mp4,a\n003,b", "-b-", "'001.mp4' in its leading zeros"),
         ("actors", "actor,video,{}\nActor_02,1,a", "--a", ""),
     ],
 )
@@ -161,6 +143,49 @@ def test_a_row_reaches_what_it_describes(make, ledger, text, expected, note):
     assert captions == "".join(value or "-" for value in column(root, "mine")) == expected
     for notes in (caption_notes, "\n".join(result.notes)):
         assert note in notes if note else not notes
+
+
+@pytest.mark.parametrize(
+    ("ledger", "text", "expected", "note"),
+    [
+        ("months", "dataset,video,{}\njan,001.mp4,a\nmar,003.mp4,b", "a--", "has the dataset 'mar'"),
+        ("january", "dataset,video,{}\njan,001.mp4,a\nfeb,001.mp4,b\nfeb,003.mp4,c", "a--", "has the dataset 'feb'"),
+        ("train", "dataset,video,{}\ntrain,001.mp4,a\ntest,002.mp4,b", "a-", "rename the column 'dataset'"),
+        ("below_train", "dataset,video,{}\nTrain,a,a\nvalidation,b,b", "a-", "rename the column 'dataset'"),
+        ("train", "dataset,video,{}\ntrain,001,a\ntest,001,b\ntest,002,c", "a-", "rename the column 'dataset'"),
+        ("train", "dataset,video,{}\ntrain,001,a\nHDTF,002,b", "a-", "rename the column 'dataset'"),
+        ("parts", "video,{}\n/old/feb/part1/a.mp4,a\n/old/feb/part1/b.mp4,b", "-b", "different folder"),
+        ("disk_each", "video,{}\n/mnt/disk2/videos/a.mp4,a\nb,b", "-b", "remove '/mnt/disk2/videos/' from the paths"),
+        ("disk_each", "folder,video,{}\n/mnt/disk2/videos,a,a\n/mnt/disk2/videos,b,b", "-b", "has the folder"),
+        ("named", "speaker,video,{}\nbob,a.mp4,a\nbob,b.mp4,b", "-b", "has the speaker 'bob'"),
+        ("long", "video,start,end,{}\nlong,5,6,a\nlong,20,24,b", "-a", "starts at 20 s, but 'long.mp4' ends at 8.6 s"),
+        ("january", "video,{}\n1.mp4,a\n003,b", "-b-", "'001.mp4' in its leading zeros"),
+    ],
+)
+def test_a_near_miss_gives_no_caption_and_is_never_skipped_as_unknown(make, ledger, text, expected, note):
+    root = make(ledger)
+    captions, notes = read_captions(root, text)
+    assert captions == expected
+    assert note in notes
+    with pytest.raises(UserError, match=note):
+        join_table(root, table(root, text.format("mine")), columns=["mine"], skip_unknown=True)
+
+
+def test_other_doubts_do_not_hide_an_excluded_row(make):
+    captions, notes = read_captions(make("months"), "dataset,video,{}\njan,3.mp4,a\nfeb,003.mp4,b\njan,001,c")
+    assert captions == "c--"
+    assert "rename the column 'dataset'" in notes
+
+
+@pytest.mark.parametrize("rows", ["HDTF,001.mp4,a", "feb,001.mp4,a", "x,001.mp4,a\ny,001.mp4,b", "feb,001,a\n,003,b"])
+def test_a_table_whose_datasets_never_fit_is_refused_until_the_column_is_renamed(make, rows):
+    root = make("january")
+    text = f"dataset,video,{{}}\n{rows}"
+    with pytest.raises(UserError, match="rename the column 'dataset'"):
+        read_captions(root, text)
+    with pytest.raises(UserError, match="rename the column 'dataset'"):
+        join_table(root, table(root, text.format("mine")), columns=["mine"], skip_unknown=True)
+    assert read_captions(root, f"origin,video,{{}}\n{rows.splitlines()[0]}")[0] == "a--"
 
 
 def write_two_folders(tmp_path, here, there, separator, *, has_namesake=False):
@@ -220,9 +245,9 @@ def test_a_row_of_another_folder_is_used_only_after_the_advised_change(tmp_path,
 
 def test_a_column_of_splits_called_dataset_is_not_dropped(make):
     path = table(root := make("train"), "video,dataset\n001.mp4,train\n002.mp4,test")
-    with pytest.raises(UserError, match="'dataset' is a column of the ledger"):
-        join_table(root, path)
-    join_table(root, path, columns=["dataset=split"])
+    with pytest.raises(UserError, match="rename the column 'dataset'"):
+        join_table(root, path, skip_unknown=True)
+    join_table(root, table(root, path.read_text().replace("dataset", "split")))
     assert column(root, "split") == ["train", "test"]
 
 
@@ -231,7 +256,8 @@ def test_a_column_of_splits_called_dataset_is_not_dropped(make):
     [
         ("long", "video,start,end,{}\nlong,0,4,a\nlong,0,4,b", "line 2; remove one of them"),
         ("long", "video,start_frame,{}\nlong,0,a\nlong,99,b", "'start_frame' is not used to distinguish rows"),
-        ("january", "dataset,video,{}\nx,001.mp4,a\ny,001.mp4,b", "'dataset' is not used to distinguish rows"),
+        ("january", "folder,video,{}\nx,001.mp4,a\ny,001.mp4,b", "'folder' is not used to distinguish rows"),
+        ("long", "video,start,end,{}\nlong,0,100,a", "line 2: the row reaches 100 s, .*start_frame and end_frame"),
         ("long", "video,start,end,{}\nlong,0,4,a\nlong,5,4,b", "line 3, column end: '4' is before"),
         ("long", "video,start,end,{}\nlong,0,4,a\nlong,4,late,b", "line 3, column end: 'late' is not a number"),
     ],
@@ -249,8 +275,9 @@ def test_a_list_with_datasets_adds_one_column(make):
     assert column(root, "exam") == [None, None, True]
 
 
-def test_a_caption_that_a_line_break_has_cut_is_named(make):
-    assert "line 3 has only one cell" in read_captions(make("january"), "video,{}\n001,A man\nsmiles.\n003,b")[1]
+def test_a_caption_that_a_line_break_has_cut_is_refused(make):
+    with pytest.raises(UserError, match=r"line 3: .*a line break has split"):
+        read_captions(make("january"), "video,{}\n001,A man\nsmiles.\n003,b")
 
 
 @pytest.mark.parametrize("text", ["001.mp4 1\r\n003.mp4 0\r\n", "001\t1\n003\t0", "1 1\n3 0"])

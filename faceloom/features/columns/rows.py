@@ -18,10 +18,12 @@ from typing import Any, NamedTuple
 from faceloom.errors import UserError
 from faceloom.ingest.joins.context import ContextColumns
 from faceloom.ingest.joins.entries import UserTableRow
+from faceloom.ingest.names import strip_name
 from faceloom.storage.file_kinds import VIDEO_SUFFIXES
 from faceloom.tables.caption_tables import NAME_HEADINGS, choose_name_headings, list_names
 from faceloom.tables.delimited import is_text, read_lines
 from faceloom.tables.tables import NoHeader, Table
+from faceloom.text.encoding import NotUnicode
 
 BARE = "name"
 """The heading that stands in for the one that a list lacks."""
@@ -38,11 +40,13 @@ class ParsedTable(NamedTuple):
         table: The table, or None for a bare list.
         entries: Its rows. The ``value`` of each is the tuple of its cells, in the order of ``table.others``.
         columns: The columns that narrow what the names mean, if the file has a header.
+        has_labels: Whether the file is a labelled list.
     """
 
     table: Table | None
     entries: list[UserTableRow]
     columns: ContextColumns | None = None
+    has_labels: bool = False
 
 
 class _TableWithoutHeader(Table):
@@ -68,7 +72,7 @@ def read_entries(path: Path, name: str) -> ParsedTable:
     with suppress(OSError):  # Opening it as a table reports the error.
         if path.is_file() and (names := _read_json_names(path)):
             return ParsedTable(
-                None, [UserTableRow(line, {BARE: text.strip()}, ()) for line, text in enumerate(names, 1)]
+                None, [UserTableRow(line, {BARE: strip_name(text)}, ()) for line, text in enumerate(names, 1)]
             )
     try:
         table = Table(path, {"clip_id": NAME_HEADINGS}, ["clip_id"], "--table", by_heading=True)
@@ -102,14 +106,16 @@ def split_off_labels(path: Path, name: str, lines: Sequence[UserTableRow]) -> Pa
         else:
             video, *label = [text] if _is_video_file(text) else text.rsplit(maxsplit=1)
         entries.append(UserTableRow(entry.line, {BARE: video}, ("true", "".join(label))))
-    return ParsedTable(_TableWithoutHeader(path, (name, f"{name}_label")), entries)
+    return ParsedTable(_TableWithoutHeader(path, (name, f"{name}_label")), entries, has_labels=True)
 
 
 def _read_list(path: Path, name: str) -> ParsedTable:
     """Read a text file without a header. It is a labelled list if a label follows the file name of any video."""
     entries = list(_iter_list_entries(path)) if path.is_file() else []
     texts = [entry.names[BARE] for entry in entries]
-    if not texts or not all(is_text(text) and "\0" not in text for text in texts):
+    if line := next((entry.line for entry in entries if not is_text(entry.names[BARE])), 0):
+        raise UserError(f"{path}, line {line}: {NotUnicode(line)}") from None
+    if not texts or any("\0" in text for text in texts):
         raise make_no_header_error(path) from None
     if any(
         _FILE_AND_LABEL_PATTERN.fullmatch(text) and not _is_video_file(text)
@@ -130,7 +136,9 @@ def _read_splits(table: Table) -> ParsedTable:
     pairs = [(video, split) for split, videos in lists.items() for video in videos]
     if not pairs or not all(type(video) in (str, int) for video, _ in pairs):
         raise make_no_header_error(table.path)
-    entries = [UserTableRow(line, {BARE: str(video).strip()}, (split,)) for line, (video, split) in enumerate(pairs, 1)]
+    entries = [
+        UserTableRow(line, {BARE: strip_name(str(video))}, (split,)) for line, (video, split) in enumerate(pairs, 1)
+    ]
     return ParsedTable(_TableWithoutHeader(table.path, ["split"]), entries)
 
 
@@ -167,5 +175,5 @@ def _iter_list_entries(path: Path) -> Iterator[UserTableRow]:
     """Yield an entry for each name in a text file, skipping empty lines and comments (``#`` and a space)."""
     for line, text in enumerate(read_lines(path), 1):
         # Strip the separators that a spreadsheet adds for its empty columns.
-        if (name := text.strip().strip(",;").strip()) and not name.startswith("# "):
+        if (name := strip_name(strip_name(text).strip(",;"))) and not name.startswith("# "):
             yield UserTableRow(line, {BARE: name}, ())

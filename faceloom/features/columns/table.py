@@ -23,11 +23,18 @@ from numpy.typing import NDArray
 from faceloom.curation.ledger import read_fragments
 from faceloom.errors import UserError
 from faceloom.features.columns.cells import MANGLED_ID_MESSAGE, is_mangled_id, parse_column, read_cell_text
+from faceloom.features.columns.hidden_names import refuse_videos_in_labels, refuse_videos_in_unknown_names
 from faceloom.features.columns.names import find_taken_columns, to_column_name
 from faceloom.features.columns.rows import make_no_header_error, read_entries, split_off_labels
 from faceloom.ingest.joins.entries import UnmatchedRow, UserTableRow
 from faceloom.ingest.joins.lookup import parse_clip_id
-from faceloom.ingest.joins.matching import RowMatcher, RowMatches, describe_unmatched_rows, list_ledger_columns
+from faceloom.ingest.joins.matching import (
+    RowMatcher,
+    RowMatches,
+    describe_unmatched_rows,
+    list_ledger_columns,
+    refuse_foreign_datasets,
+)
 from faceloom.runtime.runner import make_write_error
 from faceloom.shards.contents.clips import concat_ledger_rows
 from faceloom.shards.dataset import DatasetRecord, ledger_path
@@ -103,7 +110,7 @@ def join_table(
         columns: The columns to add, each as ``HEADING`` or ``HEADING=NAME``. The default is all that do not name the
             rows.
         texts: The headings of the columns that stay text, whatever they look like.
-        skip_unknown: Ignore the rows whose names match nothing in the dataset.
+        skip_unknown: Ignore the rows whose names match nothing in the dataset, not even nearly.
         replace: Overwrite other values that are stored under this name. It is not needed to add the values of new clips.
         plan: Only check the table, and store nothing.
 
@@ -119,7 +126,7 @@ def join_table(
     DatasetRecord.load_complete(root)
     with measure_lease(root, name) as lease:
         base = DatasetRecord.load_complete(root)
-        table, entries, context_columns = read_entries(path, name)
+        table, entries, context_columns, has_labels = read_entries(path, name)
 
         # Read the ledger block by block, without the rows that were *taken down* (removed for good), which must get no
         # values. *Recut* rows were replaced by rows with other ids, to apply a reviewer's cut.
@@ -142,10 +149,14 @@ def join_table(
         # If no line of a bare list even resembles a name, its lines may end with labels. Failing that, the file is
         # probably a table without a header.
         if table is None and _resembles_nothing(matches):
-            table, entries, _ = split_off_labels(path, name, entries)
+            table, entries, _, has_labels = split_off_labels(path, name, entries)
             matcher = RowMatcher(path, entries, ledger, is_recut=is_recut)
             if _resembles_nothing(matches := matcher.assign([()] * len(entries))):
                 raise make_no_header_error(path)
+        if has_labels:
+            refuse_videos_in_labels(path, entries, ledger)
+        refuse_foreign_datasets(path, matches)
+        refuse_videos_in_unknown_names(path, matches.missed, ledger)
         _refuse_unmatched_rows(root, path, matches, ledger["clip_id"], skip=skip_unknown)
 
         # A table with columns of values adds these. One that has only names adds a single column that is true for them.
@@ -336,8 +347,8 @@ def _refuse_unmatched_rows(
 
     Args:
         clip_ids: The ids of all rows of the ledger.
-        skip: Allow rows with unknown names, provided that some row matches. An ambiguous name, or an id that a
-            spreadsheet has mangled, is never skipped, because it may mean something that the dataset has.
+        skip: Allow rows with unknown names, provided that some row matches. An ambiguous name, a near miss, or an id
+            that a spreadsheet has mangled is never skipped, because it may mean something that the dataset has.
     """
 
     def make_error(miss: UnmatchedRow, reason: str) -> BadCell:
@@ -357,6 +368,11 @@ def _refuse_unmatched_rows(
             )
         if parse_clip_id(miss.name) in rounded_ids or is_mangled_id(miss.name, is_id=plain(miss.heading) == "clipid"):
             raise make_error(miss, MANGLED_ID_MESSAGE)
+
+    if near_misses := [miss for miss in unmatched_rows if miss.is_near_miss]:
+        count_remark = f" (rows like this: {len(near_misses):,})" * (len(near_misses) > 1)
+        reason = f"cannot be matched or skipped{count_remark}: it {near_misses[0].doubt}; otherwise remove the row"
+        raise make_error(near_misses[0], reason)
 
     if not skip or (matches.entry_of < 0).all():
         miss = next((unmatched for unmatched in unmatched_rows if unmatched.doubt), unmatched_rows[0])

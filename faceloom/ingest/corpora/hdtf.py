@@ -22,7 +22,8 @@ from faceloom.curation.manifest.entries import Entry, Ignored, LeftOut, Notice
 from faceloom.errors import UserError
 from faceloom.ingest.corpora.annotations import text_lines
 from faceloom.ingest.corpora.table import HDTF
-from faceloom.ingest.tree import YOUTUBE_NAME, Tree, read_tree
+from faceloom.ingest.names import YOUTUBE_NAME
+from faceloom.ingest.tree import Tree, read_tree
 from faceloom.storage.location import AnyPath, location
 
 SUBSETS = ("RD", "WDA", "WRA")

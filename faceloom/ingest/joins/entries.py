@@ -47,7 +47,8 @@ class UnmatchedRow(NamedTuple):
     Attributes:
         heading: The heading of the column that has the name.
         doubt: A clause that says what the name nearly matches and what the user should do, or an empty string.
-        is_excluded: A video has the name, but the row's dataset, folder or person is another.
+        excluded_by: If a video has the name, the kind of group in which the row differs from it.
+        is_near_miss: The row may well mean a video of the dataset, so it must not be skipped as unknown.
     """
 
     line: int
@@ -55,4 +56,5 @@ class UnmatchedRow(NamedTuple):
     name: str
     doubt: str = ""
     is_ambiguous: bool = False
-    is_excluded: bool = False
+    excluded_by: GroupKind | None = None
+    is_near_miss: bool = False

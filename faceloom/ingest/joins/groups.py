@@ -1,8 +1,8 @@
 """Decide whether a video is in the dataset, the folder or with the person that a row of a user's table states.
 
-Such a dataset, folder or person is called a *group*. Tables have their own words for groups: a column may say ``HDTF``
-where the dataset is called ``videos``, and a path may be that of another machine. So a word that does not fit a video
-*excludes* it only if there is evidence that the table and the dataset use the same words:
+Such a dataset, folder or person is called a *group*. A dataset fits a video or it does not. But tables have their own
+words for people, and a path may be that of another machine. So a folder or a person that does not fit a video *excludes*
+it only if there is evidence that the table and the dataset use the same words:
 
 - the word fits another video, or
 - another word of the same column fits this video, or
@@ -10,9 +10,8 @@ where the dataset is called ``videos``, and a path may be that of another machin
 
 Otherwise the word is *unconfirmed*: the video stays a candidate, and the user is told.
 
-Two kinds of words are unconfirmed despite such evidence, as long as the names do not need them to be unique. *Storage
-folders* (disks, machines and users' homes) change when files are moved. And a column ``dataset`` with ``train`` and
-``test`` often assigns videos to splits, wherever they lie.
+*Storage folders* (disks, machines and users' homes) change when files are moved. So they are unconfirmed despite such
+evidence, as long as the names do not need them to be unique.
 
 A video is identified by the index of its first row in the *ledger*, the table of per-clip results. Its *root* is the
 folder to which its source key is relative. A *label* is the name of a group after :func:`fold_label`.
@@ -28,7 +27,6 @@ from faceloom.ingest.joins.entries import GroupCell, GroupKind, UserTableRow
 from faceloom.ingest.joins.labels import (
     ABSOLUTE_PATH_PATTERN,
     COMMON_FOLDERS,
-    SPLIT_PATTERN,
     fold_label,
     list_portable_labels,
     list_telling_labels,
@@ -80,7 +78,8 @@ class GroupFilter:
         """Return the candidates that a cell does not exclude, and whether it is confirmed for them.
 
         Args:
-            trusts_folders: Whether a video's folders can exclude it. Otherwise only the people in the ledger can.
+            trusts_folders: Whether a video's folders can contradict the cell's folder or person. Otherwise only the
+                people in the ledger can.
         """
         labels = _list_cell_labels(cell)
         is_confirmed = False
@@ -88,6 +87,8 @@ class GroupFilter:
         # Most names fit one video, and dividing that is a waste if it is in the group.
         if len(candidates.videos) == 1 and self._list_video_labels(candidates.videos[0], cell.kind).issuperset(labels):
             return candidates, bool(labels)
+        if cell.kind == "dataset" and labels:
+            return self._divide(candidates, cell).get(labels[0], Candidates([])), True
 
         # A cell may hold several folders. Go outwards, because the outer ones of an absolute path may be another machine's.
         deciding_labels = self._list_deciding_labels_cached(cell)
@@ -109,24 +110,14 @@ class GroupFilter:
         return candidates, is_confirmed and labels[-1] in deciding_labels
 
     def _list_deciding_labels(self, cell: GroupCell) -> list[str]:
-        """Return the labels of a cell, without the storage folders and splits that must not exclude a video."""
+        """Return the labels of a cell, without the storage folders that must not exclude a video."""
         labels = _list_cell_labels(cell)
-        if cell.kind == "dataset":
-            return [label for label in labels if not self._is_assigned_split(label)]
         if cell.kind == "folder":
             folder = normalise_source_path(cell.text)
             storage_labels = set(list_telling_labels(folder)).difference(list_portable_labels(folder))
             if storage_labels and self._paths.is_storage_incidental(folder):
                 return [label for label in labels if label not in storage_labels or label in self._key_labels]
         return labels
-
-    def _is_assigned_split(self, label: str) -> bool:
-        """Return whether the label of a dataset is a split that the table assigns, and not one that videos come from."""
-        return (
-            SPLIT_PATTERN.fullmatch(label) is not None
-            and label not in self._known_labels["dataset"]
-            and not self._names_repeat_across_datasets
-        )
 
     def _divide(self, candidates: Candidates, cell: GroupCell) -> dict[str | None, Candidates]:
         """Return the candidates that each label in the cell's column fits, and under None those that none fits."""
@@ -184,16 +175,6 @@ class GroupFilter:
         return labels_by_heading
 
     @cached_property
-    def _names_repeat_across_datasets(self) -> bool:
-        """Whether the table has one name with different datasets, as if each of them had a ``0.mp4``."""
-        datasets_by_names: dict[tuple[str, ...], list[str]] = {}
-        for entry in self._entries:
-            datasets = [fold_label(cell.text) for cell in entry.context.groups if cell.kind == "dataset"]
-            if datasets and datasets_by_names.setdefault(tuple(entry.names.values()), datasets) != datasets:
-                return True
-        return False
-
-    @cached_property
     def _key_labels(self) -> set[str]:
         """The labels of all folders in the source keys."""
         return _collect_labels(self._index.key_folders)
@@ -210,12 +191,12 @@ class GroupFilter:
 
     @cached_property
     def _known_labels(self) -> dict[GroupKind, set[str]]:
-        """For each kind of group, the labels that fit any video."""
+        """For folders and for people, the labels that fit any video."""
         near_labels = _collect_labels(
             folder for place in self._index.places for folder in (place.dataset, place.key_folder)
         )
         all_labels = near_labels | self._datasets | _collect_labels(place.path_folder for place in self._index.places)
-        return {"dataset": all_labels, "folder": all_labels, "person": near_labels | self._people}
+        return {"folder": all_labels, "person": near_labels | self._people}
 
 
 def _collect_labels(folders: Iterable[str]) -> set[str]:

@@ -12,10 +12,6 @@ COMMON_FOLDERS = {
     *("download", "downloads", "input", "output"),
 }
 """The labels of folders that any corpus may have, and that therefore say nothing about which one a path is from."""
-SPLIT_PATTERN = re.compile(
-    r"(?:(?:pre)?train(?:ing|val)?|test(?:ing)?|val(?:id|idation)?|dev|eval(?:uation)?|h[eo]ldout)(?:set|split|data)?"
-)
-"""Matches the label of a dataset split."""
 _MOUNT_PATTERN = re.compile(
     r"""
     ^(?:[a-z]:)?

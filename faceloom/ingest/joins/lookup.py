@@ -13,7 +13,7 @@ from enum import IntEnum
 from functools import cache, cached_property
 from itertools import islice
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 import numpy as np
 import pyarrow as pa
@@ -23,8 +23,19 @@ from numpy.typing import NDArray
 from faceloom.ingest.joins.entries import GroupCell, UnmatchedRow, UserTableRow
 from faceloom.ingest.joins.groups import Candidates, GroupFilter
 from faceloom.ingest.joins.labels import ABSOLUTE_PATH_PATTERN, fold_label
-from faceloom.ingest.joins.roots import PathChecker, strip_key_folders
-from faceloom.ingest.joins.video_index import NUMBER_PATTERN, VideoIndex, loosen_name
+from faceloom.ingest.joins.near_misses import NearMissFinder
+from faceloom.ingest.joins.roots import PathChecker
+from faceloom.ingest.joins.video_index import NUMBER_PATTERN, VideoIndex
+from faceloom.ingest.names import (
+    YOUTUBE_ID_LENGTH,
+    choose_whole_videos,
+    expand_name,
+    has_mixed_case,
+    loosen_name,
+    normalise_name,
+    parse_youtube_id,
+    parse_youtube_path,
+)
 from faceloom.shards.format.source_identity import qualify_keys
 from faceloom.tables.caption_tables import crosses_splits, normalise_source_path
 from faceloom.text.cells import plain
@@ -39,6 +50,8 @@ _FOREIGN_PATH_PATTERN = re.compile(r"/|\w+:/|videos/")
 """Matches the start of a name whose leading folders may be those of another machine, and so may be dropped. Other names
 keep their folders: ``test/a.mp4`` does not mean ``a.mp4``.
 """
+NUMBER_LOOSENESS = 3
+"""The looseness of a match between a number and a name with leading zeros."""
 
 
 class MatchLevel(IntEnum):
@@ -55,9 +68,11 @@ class EntryMatch(NamedTuple):
     Attributes:
         number: The index of its ledger row. For a video, this is the video's first row.
         heading: The heading of the column whose name matched.
-        looseness: 0 for an exact match, 1 if the end of a path matches as it is spelt, 2 if it matches only when letter
-            case and video extensions are ignored, and 3 if it is a number that matches only with leading zeros.
+        looseness: 0 for an exact match, 1 for a YouTube id or if the end of a path matches as it is spelt, 2 if it matches
+            only when letter case and video extensions are ignored, 3 if it is a number that matches only with leading
+            zeros, and 4 if it is another file name with the same YouTube id.
         unconfirmed: The entry's groups that neither fit the video nor exclude it. An absolute path counts as a folder.
+        is_precut: The file holds just the entry's time span, so the times do not refer to the file.
     """
 
     level: MatchLevel
@@ -65,19 +80,28 @@ class EntryMatch(NamedTuple):
     heading: str
     looseness: int = 0
     unconfirmed: tuple[GroupCell, ...] = ()
+    is_precut: bool = False
 
 
 class _VideoMatches(NamedTuple):
     """The videos that a name and its groups may mean.
 
     Attributes:
-        excluded: If there are no videos, one that has the name, and the cell that excludes it.
+        excluded: If there are no videos, those that have the name, and the cell that excludes them.
     """
 
     videos: Sequence[int] = ()
     looseness: int = 0
     unconfirmed: tuple[GroupCell, ...] = ()
-    excluded: tuple[int, GroupCell] | None = None
+    excluded: tuple[Sequence[int], GroupCell] | None = None
+
+
+class _Miss(NamedTuple):
+    """An entry that matches no video, with the heading of its deciding name, and ``excluded`` as in _VideoMatches."""
+
+    entry: UserTableRow
+    heading: str
+    excluded: tuple[Sequence[int], GroupCell] | None
 
 
 def parse_clip_id(text: str) -> str | None:
@@ -103,9 +127,13 @@ class LedgerLookup:
         """The table's file name, preceded by the name of its folder."""
         self._sources = qualify_keys(ledger)
         self.video = np.asarray(pc.index_in(self._sources, self._sources), np.int64)
-        clip_ids = list(
-            {clip_id for entry in entries for name in entry.names.values() if (clip_id := parse_clip_id(name))}
-        )
+        self._normalised = {name: normalise_name(name) for entry in entries for name in entry.names.values()}
+        self._clip_ids = {
+            name: clip_id
+            for name, text in self._normalised.items()
+            if (clip_id := parse_clip_id(name) or (text != name and parse_clip_id(text)))
+        }
+        clip_ids = list(set(self._clip_ids.values()))
         rows = pc.index_in(pa.array(clip_ids, pa.string()), self.read("clip_id")).to_pylist()
         self._row_by_clip_id = {clip_id: row for clip_id, row in zip(clip_ids, rows, strict=True) if row is not None}
         self._plain_headings = {
@@ -144,37 +172,84 @@ class LedgerLookup:
             people_by_video[video].add(person)
         return dict(people_by_video)
 
-    def show(self, video: int, *, with_dataset: bool = False) -> str:
-        """Return the quoted key of an indexed video for a message. It includes the dataset if the key alone is ambiguous."""
-        key, qualified_key, _ = self.index.names[video]
-        return repr(qualified_key if with_dataset or len(self.index.by_key[loosen_name(key)]) > 1 else key)
-
-    def find(self, entry: UserTableRow) -> EntryMatch | UnmatchedRow:
-        """Return what the most specific name of an entry refers to, or the reason why it cannot be matched.
+    def find_all(self) -> list[EntryMatch | UnmatchedRow]:
+        """Return what the most specific name of each entry refers to, or the reason why it cannot be matched.
 
         If that name matches nothing, the entry's vaguer names are not tried. An id needs no groups to narrow it.
         """
+        results = list(map(self._find, self._entries))
+        if not any(isinstance(result, _Miss) for result in results):
+            return cast("list[EntryMatch | UnmatchedRow]", results)
+        finder = NearMissFinder(
+            self.index,
+            {
+                result.number
+                for result in results
+                if isinstance(result, EntryMatch) and result.level is MatchLevel.VIDEO
+            },
+            (
+                (self._normalised[entry.names[result.heading]], entry.context.groups)
+                for entry, result in zip(self._entries, results, strict=True)
+            ),
+        )
+        return [self._explain_miss(result, finder) if isinstance(result, _Miss) else result for result in results]
+
+    def find_by_youtube_id(self, name: str) -> list[int]:
+        """Return the whole videos that a normalised name stands for because of its YouTube id.
+
+        Any word of eleven characters has the form of an id. Unless it comes from a link or looks random, it must be the
+        whole name, and must not follow a dash in the file's name.
+        """
+        if (named := parse_youtube_path(name)) is None or named.is_cut or named.follows_dash:
+            return []
+        files = self.index.list_youtube_files(name)
+        if not has_mixed_case(named.youtube_id) and named.youtube_id not in self._linked_ids:
+            files = [(video, file) for video, file in files if name == named.youtube_id and not file.follows_dash]
+        return choose_whole_videos(files)
+
+    def _find(self, entry: UserTableRow) -> EntryMatch | UnmatchedRow | _Miss:
+        """Look up one entry. An :class:`UnmatchedRow` is returned only for an ambiguous name."""
         heading, is_key = self._choose_heading(entry)
         name = entry.names[heading]
-        if (row := self._row_by_clip_id.get(parse_clip_id(name) or "")) is not None:
+        if (row := self._row_by_clip_id.get(self._clip_ids.get(name, ""))) is not None:
             level = MatchLevel.CLIP if self._plain_headings[heading] == "ofclip" else MatchLevel.SAMPLE
             return EntryMatch(level, row, heading)
 
-        path = normalise_source_path(name)
+        path = self._normalised[name]
         matches = self._find_videos(path, heading, entry.context.groups, is_key=is_key)
+        if not matches.videos and (expanded_path := expand_name(path, self._table_folder)) != path:
+            matches = self._find_videos(expanded_path, heading, entry.context.groups, is_key=False)
         if len(videos := matches.videos) == 1:
             return EntryMatch(MatchLevel.VIDEO, videos[0], heading, matches.looseness, matches.unconfirmed)
         if videos:
-            examples = " and ".join(map(self.show, videos[:2])) + f" and {len(videos) - 2:,} more" * (len(videos) > 2)
-            doubt = f"matches {examples}; use one of these names"
+            examples = " and ".join(map(self.index.show, videos[:2]))
+            doubt = f"matches {examples}{f' and {len(videos) - 2:,} more' * (len(videos) > 2)}; use one of these names"
             return UnmatchedRow(entry.line, heading, name, doubt, is_ambiguous=True)
-        if matches.excluded:
-            doubt = self._describe_exclusion(heading, *matches.excluded)
-            return UnmatchedRow(entry.line, heading, name, doubt, is_excluded=True)
-        return UnmatchedRow(entry.line, heading, name, self._describe_near_miss(path))
+
+        # A download script may have cut the entry's time span out of the video, and put the times into the file's name.
+        if (span_s := entry.context.span_s) and parse_youtube_id(path):
+            for video, file in self.index.list_youtube_files(path):
+                if file.has_span(*span_s):
+                    return EntryMatch(MatchLevel.VIDEO, video, heading, 1, is_precut=True)
+        return _Miss(entry, heading, matches.excluded)
+
+    def _explain_miss(self, miss: _Miss, finder: NearMissFinder) -> UnmatchedRow:
+        """Return the unmatched row for an entry, with what its name resembles."""
+        entry, heading, excluded = miss
+        name = entry.names[heading]
+        path = expand_name(self._normalised[name], self._table_folder)
+        doubt, is_near_miss = finder.judge_exclusion(path, heading, *excluded) if excluded else finder.judge_name(path)
+        excluded_by = excluded[1].kind if excluded else None
+        return UnmatchedRow(entry.line, heading, name, doubt, excluded_by=excluded_by, is_near_miss=is_near_miss)
 
     def _choose_heading(self, entry: UserTableRow) -> tuple[str, bool]:
         """Return the heading of the name that decides what an entry means, and whether that is exactly a source key."""
+        if len(entry.names) == 1:
+            ((heading, name),) = entry.names.items()
+            return heading, self._plain_headings[heading] in _SOURCE_KEY_HEADINGS and self._is_key(
+                self._normalised[name]
+            )
+
         # A "kind" is a normalised heading. The order is reversed so that the first of two such headings wins.
         heading_by_kind = {self._plain_headings[heading]: heading for heading in reversed([*entry.names])}
         id_headings = [heading_by_kind[kind] for kind in _ID_HEADINGS if kind in heading_by_kind]
@@ -182,19 +257,21 @@ class LedgerLookup:
         known_id_headings = (
             column_heading
             for kind, column_heading in heading_by_kind.items()
-            if kind != "ofclip" and parse_clip_id(entry.names[column_heading]) in self._row_by_clip_id
+            if kind != "ofclip" and self._clip_ids.get(entry.names[column_heading]) in self._row_by_clip_id
         )
 
         # Choose the column that decides. The first choice is an id column with a well-formed id, followed by any column
         # other than ``of_clip`` with an id that the ledger has, by ``of_clip``, by an exact source key, and last by the
         # entry's first name.
         if not (
-            exact_headings := [heading for heading in id_headings if parse_clip_id(entry.names[heading])]
+            exact_headings := [heading for heading in id_headings if entry.names[heading] in self._clip_ids]
             or [*known_id_headings]
         ):
             if "ofclip" in heading_by_kind:
                 exact_headings = [heading_by_kind["ofclip"]]
-            elif key_headings := [heading for heading in key_headings if self._is_key(entry.names[heading])]:
+            elif key_headings := [
+                heading for heading in key_headings if self._is_key(self._normalised[entry.names[heading]])
+            ]:
                 # If the entry has both a source and a clip, the clip's id is mistyped. It must not stand for the whole
                 # source.
                 has_source_column = any(kind.startswith("source") for kind in heading_by_kind)
@@ -204,45 +281,10 @@ class LedgerLookup:
                     if has_source_column and self._plain_headings[column_heading] != "id"
                 ] or key_headings
         heading = (*exact_headings, *entry.names)[0]
-        return heading, heading in key_headings and self._is_key(entry.names[heading])
-
-    def _describe_exclusion(self, heading: str, video: int, cell: GroupCell) -> str:
-        """Return a clause that says why a row does not reach a video with its name, and how to match by the name alone.
-
-        Args:
-            heading: The heading of the name's column.
-            cell: The cell that excludes the video. For an absolute path, it holds the path's folder.
-        """
-        video_name = self.show(video, with_dataset=True)
-        if cell.heading != heading:
-            return (
-                f"has the {cell.heading} {cell.text!r}, unlike {video_name}; if it refers to that video, correct the "
-                f"cell, or rename the column {cell.heading!r} so that it is ignored"
-            )
-        root = strip_key_folders(cell.text, self.index.get_place(video).key_folder)
-        return (
-            f"is in a different folder from {video_name}; if the files have moved, remove {f'{root}/'!r} from the "
-            "paths to match by name alone"
-        )
-
-    def _describe_near_miss(self, name: str) -> str:
-        """Return a clause that helps the user to correct a normalised name that matches nothing, or an empty string."""
-        if name.rstrip("/").rpartition("/")[2].casefold() in self.index.key_folders:
-            return "is a folder; list its videos instead"
-        file_name = loosen_name(name.rpartition("/")[2])
-        if len(namesakes := self.index.by_end.get(file_name, [])) == 1:
-            return f"is in a different folder from {self.show(namesakes[0])}; if it refers to that video, use that name"
-        number_match = NUMBER_PATTERN.fullmatch(file_name)
-        if not namesakes and number_match and (near_videos := self.index.by_number.get(number_match[2])):
-            return (
-                f"differs from {self.show(near_videos[0])} in its leading zeros; if it refers to that video, use "
-                "that name"
-            )
-        return ""
+        return heading, heading in key_headings and self._is_key(self._normalised[entry.names[heading]])
 
     def _has_key(self, name: str) -> bool:
-        """Return whether ``name``, after normalisation, is exactly the source key of a video."""
-        name = normalise_source_path(name)
+        """Return whether a normalised name is exactly the source key of a video."""
         return any(self.index.names[video][0] == name for video in self.index.by_key.get(loosen_name(name), ()))
 
     def _find_videos(self, name: str, heading: str, groups: Sequence[GroupCell], *, is_key: bool) -> _VideoMatches:
@@ -262,7 +304,7 @@ class LedgerLookup:
             unconfirmed = []
             for cell, remaining, is_confirmed in self._iter_filters(candidates, name, heading, groups):
                 if not remaining.videos:
-                    excluded = excluded or (candidates.videos[0], cell)
+                    excluded = excluded or (candidates.videos, cell)
                     break
                 candidates = remaining
                 unconfirmed += [cell] * (not is_confirmed)
@@ -286,7 +328,7 @@ class LedgerLookup:
             # A name with all its folders needs no others. And a person may be a guest in the folder of somebody else,
             # which is the likelier reading if the name is enough to identify a video.
             is_located = is_absolute or ("/" in name and self._is_key(name))
-            trusts_folders = cell.kind == "dataset" or not is_located
+            trusts_folders = not is_located
             if cell.kind == "person" and trusts_folders:
                 trusts_folders = self._names_repeat or loosen_name(name).isdigit()
             candidates, is_confirmed = self._groups.filter_by_cell(candidates, cell, trusts_folders=trusts_folders)
@@ -317,6 +359,15 @@ class LedgerLookup:
         """
         index = self.index
 
+        # An id means every file that has it, so ``ID.mp4`` is no better a match than ``TITLE [ID].mp4``.
+        if (
+            len(name) == YOUTUBE_ID_LENGTH
+            and not is_key
+            and has_mixed_case(name)
+            and len(videos := self.find_by_youtube_id(name)) > 1
+        ):
+            yield Candidates(videos), 1
+
         # Keys are relative to an unknown folder, so try each tail of ``TABLE_FOLDER/name`` as a key, longest first. The
         # shortest tail is the whole name, unless the name's leading folders may be those of another machine.
         tails = [name]
@@ -338,6 +389,8 @@ class LedgerLookup:
             yield drop_other_splits(index.by_end.get(loosen_name(name), ()))
 
         def matches_spelling(video: int) -> bool:
+            if f"/{index.names[video][0]}".endswith(f"/{name}"):  # This usual case is much quicker to check.
+                return True
             forms = (form for video_name in index.names[video] for form in (video_name, video_name.rpartition(".")[0]))
             return any(f"/{form}".endswith(f"/{name}") or name.endswith(f"/{form}") for form in forms)
 
@@ -353,7 +406,14 @@ class LedgerLookup:
             and not number_match[1]
             and (videos := drop_other_splits(index.by_number.get(number_match[2], ())))
         ):
-            yield Candidates(videos), 3
+            yield Candidates(videos), NUMBER_LOOSENESS
+        if videos := self.find_by_youtube_id(name):
+            yield Candidates(videos), 1 if len(name) == YOUTUBE_ID_LENGTH else 4
+
+    @cached_property
+    def _linked_ids(self) -> set[str]:
+        """The YouTube ids that the table has as links."""
+        return {text for name, text in self._normalised.items() if "youtu" in name and "youtu" not in text}
 
     @cached_property
     def _groups(self) -> GroupFilter:
@@ -381,4 +441,5 @@ class LedgerLookup:
         sources = pa.table(
             {name: self.read(name).take(videos).fill_null("") for name in ("dataset", "source_key", "path")}
         )
-        return VideoIndex(videos, sources, (name for entry in self._entries for name in entry.names.values()))
+        names = set(self._normalised.values())
+        return VideoIndex(videos, sources, names | {expand_name(name, self._table_folder) for name in names})

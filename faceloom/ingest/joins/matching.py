@@ -7,7 +7,7 @@ sample, whose ``of_clip`` names the clip. Only rows whose ``outcome`` is ``kept`
 An entry can name a sample by its id, a whole clip by an id in the column ``of_clip``, or a video by its path or *source
 key* (the video's name in the ledger). Names of videos are matched leniently, and narrowed by the entry's *groups*: its
 dataset, folder and person. An entry that still fits several videos is reported and not used. With a time span, or with
-one of several people, an entry is about an *excerpt* of its video. The folder ``_table_rows`` has these steps.
+one of several people, an entry is about an *excerpt* of its video.
 """
 
 import math
@@ -23,6 +23,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from faceloom.errors import UserError
 from faceloom.arrow.flags import to_numpy_mask
 from faceloom.host.messages.plural import pluralize
 from faceloom.ingest.joins.context import ContextColumns
@@ -68,11 +69,13 @@ class RowMatches:
         entry_of: For each ledger row, the index of the entry that applies to it, or -1.
         missed: The entries that matched nothing or were ambiguous, sorted by line.
         notes: Further messages for the user.
+        has_fitting_dataset: Whether any entry that states a dataset has matched a video.
     """
 
     entry_of: Indices
     missed: list[UnmatchedRow]
     notes: list[str]
+    has_fitting_dataset: bool
 
 
 def list_ledger_columns(entries: Sequence[UserTableRow], *, has_recut_rows: bool = False) -> list[str]:
@@ -122,7 +125,7 @@ class RowMatcher:
         self._is_recut = is_recut
         self._lookup = LedgerLookup(path, entries, ledger)
         self._is_kept = to_numpy_mask(pc.equal(self._lookup.read("outcome"), "kept"))
-        results = list(map(self._lookup.find, entries))
+        results = self._lookup.find_all()
         self._unknown_rows = [result for result in results if isinstance(result, UnmatchedRow)]
         self._matches = {index: result for index, result in enumerate(results) if isinstance(result, EntryMatch)}
         self._video_matches = {
@@ -161,7 +164,10 @@ class RowMatcher:
         entry_of, notes = self._apply_precedence(entry_by_level, excerpt_entry)
         notes += self._describe_excerpts(entry_by_excerpt, excerpt_entry, is_grazed & (entry_of < 0))
         notes += self._describe_unused_columns()
-        return RowMatches(entry_of, sorted(unmatched_rows), notes)
+        has_fitting_dataset = any(
+            cell.kind == "dataset" for index in self._video_matches for cell in self._entries[index].context.groups
+        )
+        return RowMatches(entry_of, sorted(unmatched_rows, key=lambda row: row.line), notes, has_fitting_dataset)
 
     @cached_property
     def _spans(self) -> LedgerSpans:
@@ -169,12 +175,21 @@ class RowMatcher:
         return read_ledger_spans(self._lookup.ledger, self._lookup.video)
 
     @cached_property
+    def _stated_spans_s(self) -> dict[int, tuple[float, float]]:
+        """The time span of each entry that names a video and has times, unless the file was cut to these times."""
+        return {
+            index: span_s
+            for index, match in self._video_matches.items()
+            if (span_s := self._entries[index].context.span_s) and not match.is_precut
+        }
+
+    @cached_property
     def _trimmed_entries(self) -> list[int]:
         """The entries whose times say where their file was cut from a longer video, as published corpora often do.
 
         Such an entry is the only one with times for its video, is as long as that video, and ends after it.
         """
-        spans_s = {index: span_s for index in self._video_matches if (span_s := self._entries[index].context.span_s)}
+        spans_s = self._stated_spans_s
         num_spans_by_video = Counter(video for video, _ in {(self._matches[i].number, s) for i, s in spans_s.items()})
         trimmed_entries = []
         for index, (start_s, end_s) in spans_s.items():
@@ -189,21 +204,27 @@ class RowMatcher:
     def _late_entries(self) -> dict[int, UnmatchedRow]:
         """The entries whose times begin after their video has ended, by index, each with the reason to report.
 
-        Such times are probably frames, or positions in another file. The entry counts as unmatched, because a list of
+        Such times are probably frames, or positions in another file. The entry counts as a near miss, because a list of
         test videos must not lose a row with only a note.
         """
         trimmed_entries = set(self._trimmed_entries)
         late_entries = {}
-        for index, match in self._video_matches.items():
-            entry = self._entries[index]
-            if (span_s := entry.context.span_s) is None or index in trimmed_entries:
+        for index, span_s in self._stated_spans_s.items():
+            if index in trimmed_entries:
                 continue
-            if span_s[0] > (video_s := self._spans.video_s[match.number]) + _TRIMMING_TOLERANCE_S:
+            entry = self._entries[index]
+            match = self._matches[index]
+            video_s = float(self._spans.video_s[match.number])
+            if self._columns and (problem := self._columns.find_unit_problem(span_s, video_s)):
+                raise UserError(f"{self._path}, line {entry.line}: {problem}")
+            if span_s[0] > video_s + _TRIMMING_TOLERANCE_S:
                 doubt = (
-                    f"starts at {span_s[0]:g} s, but {self._lookup.show(match.number)} ends at {video_s:.1f} s; write "
+                    f"starts at {span_s[0]:g} s, but {self._lookup.index.show(match.number)} ends at {video_s:.1f} s; write "
                     "the times in seconds, or rename the time columns to match the whole video"
                 )
-                late_entries[index] = UnmatchedRow(entry.line, match.heading, entry.names[match.heading], doubt)
+                late_entries[index] = UnmatchedRow(
+                    entry.line, match.heading, entry.names[match.heading], doubt, is_near_miss=True
+                )
         return late_entries
 
     @cached_property
@@ -218,7 +239,7 @@ class RowMatcher:
             person = ""
             if match.level is MatchLevel.VIDEO:
                 context = self._entries[index].context
-                span_s = None if index in trimmed_entries else context.span_s
+                span_s = None if index in trimmed_entries else self._stated_spans_s.get(index)
                 person = self._find_person(match.number, context.groups) if context.groups else ""
             entries_by_target[_Target(match.level, match.number, span_s, person)].append(index)
         return entries_by_target
@@ -259,12 +280,12 @@ class RowMatcher:
                 unused_headings += self._unused_headings
                 advice = _advise_on_conflict(unused_headings if match.level is MatchLevel.VIDEO else [])
                 raise BadCell(self._path, entry.line, *cell, f"{reason} line {best_entry.line}; {advice}")
-            video_name = self._lookup.show(match.number)
+            video_name = self._lookup.index.show(match.number)
             is_tie = match.looseness == best_match.looseness
             hint = (
                 f"matches {video_name}, and so does {best_name!r} in line {best_entry.line}; keep only the correct row"
             )
-            unmatched_rows.append(UnmatchedRow(entry.line, match.heading, name, hint, is_tie))
+            unmatched_rows.append(UnmatchedRow(entry.line, match.heading, name, hint, is_tie, is_near_miss=True))
 
             # The first conflicting entry that is as exact as the best one also makes the best one unusable.
             if is_unambiguous and is_tie:
@@ -420,7 +441,7 @@ class RowMatcher:
             yield (
                 f"the {cell.kind} in the column {heading!r} was not used for {format_row_count(len(unconfirmed))}: "
                 f"line {self._entries[index].line} has {cell.text!r}, and was matched to "
-                f"{self._lookup.show(self._matches[index].number, with_dataset=True)} by its name alone"
+                f"{self._lookup.index.show(self._matches[index].number, with_dataset=True)} by its name alone"
             )
 
     def list_context_headings(self) -> set[str]:
@@ -440,11 +461,21 @@ def _advise_on_conflict(unused_headings: Sequence[str]) -> str:
     )
 
 
+def refuse_foreign_datasets(path: Path, matches: RowMatches) -> None:
+    """Raise :class:`BadCell` if a table has the names of the ledger's videos, but only ever with other datasets.
+
+    Such a table may be about other footage, or may have its own word for this dataset, and nothing shows which.
+    """
+    miss = next((row for row in matches.missed if row.excluded_by == "dataset"), None)
+    if miss and not matches.has_fitting_dataset:
+        raise BadCell(path, miss.line, miss.heading, miss.name, f"{miss.doubt} (no row's dataset fits)")
+
+
 def describe_unmatched_rows(unmatched_rows: Sequence[UnmatchedRow]) -> Iterator[str]:
     """Yield one message for each kind of unmatched row, with their number and an example."""
     rows_by_kind = defaultdict[tuple[bool, bool, bool], list[UnmatchedRow]](list)
     for row in unmatched_rows:
-        rows_by_kind[row.is_ambiguous, row.is_excluded, bool(row.doubt)].append(row)
+        rows_by_kind[row.is_ambiguous, bool(row.excluded_by), bool(row.doubt)].append(row)
     for (is_ambiguous, *_), (example, *other_rows) in sorted(rows_by_kind.items(), reverse=True):
         kind = "with an ambiguous name" if is_ambiguous else "without a match in the dataset"
         row_count_text = format_row_count(len(other_rows) + 1)

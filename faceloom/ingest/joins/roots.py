@@ -19,7 +19,8 @@ from faceloom.ingest.joins.labels import (
     list_portable_labels,
     list_telling_labels,
 )
-from faceloom.ingest.joins.video_index import VideoIndex, loosen_name
+from faceloom.ingest.joins.video_index import VideoIndex
+from faceloom.ingest.names import loosen_name
 from faceloom.tables.caption_tables import normalise_source_path
 
 

@@ -15,11 +15,20 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.storage.file_kinds import VIDEO_SUFFIXES
+from faceloom.curation.manifest.audio_files import UNMERGED_SUFFIX_PATTERN
+from faceloom.ingest.names import (
+    YOUTUBE_ID_LENGTH,
+    YoutubeFile,
+    loosen_name,
+    parse_youtube_path,
+    parse_youtube_stem,
+)
 from faceloom.tables.caption_tables import normalise_source_path
 
 NUMBER_PATTERN = re.compile(r"(0*)([0-9]+)(?:\.0)?")
 """Matches a name that is a whole number, also as pandas writes a float. The groups are its leading zeros and the rest."""
+_ID_SUFFIX_LENGTH = len(" []") + YOUTUBE_ID_LENGTH
+"""The number of characters that yt-dlp appends to a video's title."""
 
 
 class VideoPlace(NamedTuple):
@@ -36,12 +45,12 @@ class VideoPlace(NamedTuple):
 
 
 class VideoIndex:
-    """Lookup tables for the videos whose file name occurs in a table. To stay small, they omit all others.
+    """Lookup tables for the videos whose file names resemble those in a table. To stay small, they omit all others.
 
     Args:
         videos: The index of each video's first ledger row.
         sources: The ``dataset``, ``source_key`` and ``path`` of each of these videos, as strings without nulls.
-        table_names: The names in the user's table.
+        table_names: The normalised names in the user's table.
 
     Attributes:
         names: For each indexed video: its source key, the key prefixed with its dataset, and its path.
@@ -56,12 +65,15 @@ class VideoIndex:
         self.by_key = defaultdict[str, list[int]](list)
         self.by_end = defaultdict[str, list[int]](list)
         self.by_number = defaultdict[str, list[int]](list)
-        endings = {loosen_name(normalise_source_path(name)) for name in table_names}
+        endings = set(map(loosen_name, table_names))
         endings |= {ending.rstrip("/").rpartition("/")[2] for ending in endings}
         numbers = {number_match[2] for ending in endings if (number_match := NUMBER_PATTERN.fullmatch(ending))}
         depths = {ending.count("/") + 1 for ending in endings}
 
-        may_be_named = pc.or_(*(_may_be_named(sources[name], endings, numbers) for name in ("source_key", "path")))
+        key_files, path_files = (_split_off_files(sources[name])[1] for name in ("source_key", "path"))
+        may_be_named = _may_be_named(key_files, endings, numbers)
+        if not path_files.equals(key_files):
+            may_be_named = pc.or_(may_be_named, _may_be_named(path_files, endings, numbers))
         rows = zip(*sources.filter(may_be_named).to_pydict().values(), strict=True)
         for video, (dataset, raw_key, raw_path) in zip(videos[np.asarray(may_be_named)].tolist(), rows, strict=True):
             key = normalise_source_path(raw_key)
@@ -73,6 +85,44 @@ class VideoIndex:
                 self.by_number[stem.lstrip("0") or "0"].append(video)
             for ending in endings.intersection(_iter_endings((qualified_key, path), depths)):
                 self.by_end[ending].append(video)
+
+    def show(self, video: int, *, with_dataset: bool = False) -> str:
+        """Return the quoted key of an indexed video for a message. It includes the dataset if the key alone is ambiguous."""
+        key, qualified_key, _ = self.names[video]
+        return repr(qualified_key if with_dataset or len(self.by_key[loosen_name(key)]) > 1 else key)
+
+    def list_youtube_files(self, name: str) -> list[tuple[int, YoutubeFile]]:
+        """Return the videos whose file names have the same YouTube id as a normalised name from the table."""
+        if (named := parse_youtube_path(name)) is None:
+            return []
+        files = self._files_by_id.get(named.youtube_id, [])
+
+        # The clips that were cut from one video are different footage. And two names may end with the same word.
+        if named.is_cut or named.follows_dash:
+            return [(video, file) for video, file in files if not file.is_cut and not file.follows_dash]
+        return files
+
+    def list_similar_videos(self, file_name: str) -> list[int]:
+        """Return the videos whose file names differ from a loose one only in separators, or in what yt-dlp appends."""
+        return self._by_similar_name.get(_unify_separators(file_name), [])
+
+    @cached_property
+    def _files_by_id(self) -> dict[str, list[tuple[int, YoutubeFile]]]:
+        files_by_id = defaultdict[str, list[tuple[int, YoutubeFile]]](list)
+        for video, (key, _, path) in self.names.items():
+            if file := parse_youtube_path(path) or parse_youtube_path(key):
+                files_by_id[file.youtube_id].append((video, file))
+        return files_by_id
+
+    @cached_property
+    def _by_similar_name(self) -> dict[str, list[int]]:
+        videos_by_name = defaultdict[str, list[int]](list)
+        for key, videos in self.by_key.items():
+            stem = _unify_separators(UNMERGED_SUFFIX_PATTERN.sub("", key.rpartition("/")[2]))
+            videos_by_name[stem] += videos
+            if stem.endswith("]") and stem[-_ID_SUFFIX_LENGTH:].startswith("_["):
+                videos_by_name[stem[:-_ID_SUFFIX_LENGTH]] += videos
+        return videos_by_name
 
     @cached_property
     def max_key_segments(self) -> int:
@@ -114,10 +164,9 @@ class VideoIndex:
         return list(map(normalise_source_path, self._sources["dataset"].unique().to_pylist()))
 
 
-def loosen_name(name: str) -> str:
-    """Return ``name`` case-folded, and without its extension if that is a video's."""
-    stem, dot, extension = (name := name.casefold()).rpartition(".")
-    return stem if dot + extension in VIDEO_SUFFIXES else name
+def _unify_separators(name: str) -> str:
+    """Return a name with underscores in place of its spaces and dashes."""
+    return name.replace(" ", "_").replace("-", "_")
 
 
 def _iter_endings(paths: Iterable[str], depths: Iterable[int]) -> Iterator[str]:
@@ -135,16 +184,30 @@ def _split_off_files(paths: pa.ChunkedArray) -> tuple[pa.ChunkedArray, pa.Chunke
     return pc.utf8_slice_codeunits(pc.list_element(pairs, 0), 1), pc.list_element(pairs, 1)
 
 
-def _may_be_named(paths: pa.ChunkedArray, endings: set[str], numbers: set[str]) -> pa.ChunkedArray:
-    """Return a mask that includes each path whose loose file name is one of the endings, or a number with leading zeros.
+def _may_be_named(files: pa.ChunkedArray, endings: set[str], numbers: set[str]) -> pa.ChunkedArray:
+    """Return a mask that includes each file name that matches or resembles one of the loose endings or the numbers.
 
     This spares most videos the slow loop in Python. Arrow folds case in another way, so names beyond ASCII always pass.
     """
-    files = pc.ascii_lower(pc.utf8_trim(_split_off_files(paths)[1], '"'))
+    files = pc.ascii_lower(pc.utf8_trim(files, '"'))
     stems = pc.list_element(pc.split_pattern(files, ".", max_splits=1, reverse=True), 0)
-    known_endings = pa.array([ending for ending in endings if ending.isascii() and "/" not in ending], pa.string())
-    known_numbers = pa.array([number.lstrip("0") for number in numbers], pa.string())
+    file_names = {ending for ending in endings if "/" not in ending}
+    comparisons = [(files, file_names), (stems, file_names)]
+    if numbers:
+        comparisons.append((pc.utf8_ltrim(stems, "0"), {number.lstrip("0") for number in numbers}))
+
+    if pc.any(pc.match_substring(stems, ".f")).as_py():
+        stems = pc.replace_substring_regex(stems, UNMERGED_SUFFIX_PATTERN.pattern, "")
+    similar_stems = pc.replace_substring(pc.replace_substring(stems, " ", "_"), "-", "_")
+    similar_names = set(map(_unify_separators, file_names))
+    comparisons.append((similar_stems, similar_names))
+    if pc.any(pc.ends_with(stems, "]")).as_py():
+        comparisons.append((pc.utf8_slice_codeunits(similar_stems, 0, -_ID_SUFFIX_LENGTH), similar_names))
+    if youtube_ids := {file.youtube_id for file in map(parse_youtube_stem, file_names) if file}:
+        comparisons.append((pc.utf8_slice_codeunits(stems, 0, YOUTUBE_ID_LENGTH), youtube_ids))
+        comparisons.append((pc.utf8_slice_codeunits(pc.utf8_rtrim(stems, "]"), -YOUTUBE_ID_LENGTH), youtube_ids))
+
     mask = pc.invert(pc.string_is_ascii(files))
-    for names, known in ((files, known_endings), (stems, known_endings), (pc.utf8_ltrim(stems, "0"), known_numbers)):
-        mask = pc.or_(mask, pc.is_in(names, known))
+    for names, known_names in comparisons:
+        mask = pc.or_(mask, pc.is_in(names, pa.array(filter(str.isascii, known_names), pa.string())))
     return mask

@@ -6,7 +6,6 @@ or CelebV-HQ has already cut.
 """
 
 import os
-import re
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -19,7 +18,8 @@ from faceloom.errors import UserError
 from faceloom.ingest.lists.elsewhere import MisplacedFileFinder
 from faceloom.ingest.lists.notation import TIMECODE_PATTERN
 from faceloom.ingest.lists.sections import DownloadedSection, read_section, shift_span
-from faceloom.ingest.tree import YOUTUBE_NAME, Tree, read_tree
+from faceloom.ingest.names import YoutubeFile, choose_whole_videos, parse_youtube_id, parse_youtube_stem
+from faceloom.ingest.tree import Tree, read_tree
 from faceloom.runtime.subprocesses import SubprocessPool
 from faceloom.storage.location import location
 from faceloom.storage.urls import is_remote
@@ -27,14 +27,6 @@ from faceloom.tables.cell_values import file_path
 from faceloom.tables.json_rows import KEY_HEADING
 from faceloom.tables.tables import BadCell, Row
 
-_YOUTUBE_PATTERN = re.compile(
-    r"([\w-]{11})|(?:https?://)?(?:\w+\.)?(?:youtu\.be/|youtube\.com/(?:watch\?(?:.*&)?v=|shorts/|embed/|live/))"
-    r"([\w-]{11})(?:[?&#/].*)?",
-    re.ASCII,
-)
-"""Matches a bare YouTube id (group 1), or a link that contains one (group 2)."""
-_TALKVID_NAME_PATTERN = re.compile(r"([\w-]{11})_(?:\d+|NA)_(\d+\.\d{3})_(\d+\.\d{3})", re.ASCII)
-"""Matches the stem that TalkVid's script gives a clip, ``ID_NUMBER_START_END``. The groups are the id, start and end."""
 _INFO_SUFFIX = ".info.json"
 _DEADLINE_S = 60.0
 """How many seconds reading one header may take."""
@@ -98,19 +90,15 @@ class RowVideoFinder:
             return path, t0_s, t1_s
 
         # There is no whole video, so look for a clip that a dataset's download script has already cut.
-        youtube_id = _parse_youtube_id(row.text(self._heading))
+        youtube_id = parse_youtube_id(row.text(self._heading))
         if not youtube_id:
             raise row.bad(self._heading, self.elsewhere.explain_absence())
 
-        # TalkVid's clips are listed under the id plus a slash. Their names end with the start and the end, in seconds
-        # with three decimals.
-        for path in self._videos_by_name.get(f"{youtube_id}/", ()):
-            start, end = map(float, path.stem.split("_")[-2:])
-            if t1_s is not None and max(abs(start - t0_s), abs(end - t1_s)) < 0.002:
+        key = row.cells.get(KEY_HEADING)
+        for path, file in self._files_by_id.get(youtube_id, ()):
+            # TalkVid's script puts the times into a clip's name, and CelebV-HQ's names a clip after the row's key.
+            if file.has_span(t0_s, t1_s) or path.stem == key:
                 return path, 0.0, None
-        key = str(row.cells.get(KEY_HEADING))  # CelebV-HQ's script names a clip after the row's key.
-        if key.startswith(youtube_id) and key in self._videos_by_name:
-            return self._videos_by_name[key][0], 0.0, None
         raise row.bad(self._heading, "has no video; put or link it below the folder of the list, as YOUTUBE_ID.mp4")
 
     def list_sections(self, row: Row) -> dict[Path, DownloadedSection]:
@@ -118,8 +106,8 @@ class RowVideoFinder:
 
         A row with a path gives {}, because its times already refer to that file.
         """
-        youtube_id = _parse_youtube_id(row.text(self._heading))
-        files = self._videos_by_name.get(youtube_id, []) if youtube_id else []
+        youtube_id = parse_youtube_id(row.text(self._heading))
+        files = self._list_whole_videos(youtube_id)
         info_paths = {
             file: path
             for file in files
@@ -130,7 +118,7 @@ class RowVideoFinder:
 
     def has_id(self, row: Row) -> bool:
         """Return whether the row names its video by a YouTube id or link."""
-        return _parse_youtube_id(row.text(self._heading)) is not None
+        return parse_youtube_id(row.text(self._heading)) is not None
 
     def is_found(self, row: Row) -> bool:
         """Return whether the row's whole video, or a section of it, was found."""
@@ -146,7 +134,7 @@ class RowVideoFinder:
         Raises:
             BadCell: If the cell is empty, invalid or ambiguous.
         """
-        if self._find_whole_video(row) or _parse_youtube_id(row.text(self._heading)):
+        if self._find_whole_video(row) or parse_youtube_id(row.text(self._heading)):
             return None
         return row.read(self._heading, lambda text: file_path(text, self._folder))
 
@@ -189,7 +177,7 @@ class RowVideoFinder:
         text = row.text(self._heading)
         if not text:
             raise row.bad(self._heading, "is empty; enter the video's path")
-        youtube_id = _parse_youtube_id(text)
+        youtube_id = parse_youtube_id(text)
 
         # The cell is a path, or a bare id. A bare id may also be the complete name of a file.
         if youtube_id in (None, text):
@@ -199,7 +187,7 @@ class RowVideoFinder:
                 return path if row.read(self._heading, lambda _: self._find_file(path)) else None
             if self._is_remote_file(youtube_id, path) if is_remote(path) else os.path.isfile(path):  # noqa: PTH113
                 return path
-        matches = self._videos_by_name.get(youtube_id or "", [])
+        matches = self._list_whole_videos(youtube_id)
         if len(matches) > 1:
             raise row.bad(self._heading, "is the YouTube id of several videos; keep one below the folder of the list")
         return matches[0] if matches else None
@@ -212,7 +200,11 @@ class RowVideoFinder:
         """
         if self._tree is None or not self._tree.videos:
             return path.is_file()
-        return youtube_id not in self._videos_by_name and youtube_id in self._annotation_keys
+        return not self._list_whole_videos(youtube_id) and youtube_id in self._annotation_keys
+
+    def _list_whole_videos(self, youtube_id: str | None) -> list[Path]:
+        """Return the files below the list's folder that a YouTube id stands for. There are none without an id."""
+        return choose_whole_videos(self._files_by_id.get(youtube_id, ())) if youtube_id else []
 
     @cached_property
     def _tree(self) -> Tree | None:
@@ -222,7 +214,7 @@ class RowVideoFinder:
         """
         try:
             return read_tree(
-                self._folder, annotation=lambda name: _parse_youtube_id(name) == name or name.endswith(_INFO_SUFFIX)
+                self._folder, annotation=lambda name: parse_youtube_id(name) == name or name.endswith(_INFO_SUFFIX)
             )
         except UserError:  # A web server need not list its files.
             return None
@@ -238,17 +230,14 @@ class RowVideoFinder:
         return frozenset(PurePosixPath(key).name for key in self._annotation_keys)
 
     @cached_property
-    def _videos_by_name(self) -> dict[str, list[Path]]:
-        """The videos below the list's folder, by stem and by YouTube id. TalkVid's clips are only under their id plus a
-        slash.
-        """
-        videos_by_name = defaultdict(list)
+    def _files_by_id(self) -> dict[str, list[tuple[Path, YoutubeFile]]]:
+        """The videos and clips below the list's folder whose names have a YouTube id, by that id."""
+        files_by_id = defaultdict(list)
         if (tree := self._tree) is None:
             return {}
         for key in tree.videos:
-            stem = PurePosixPath(key).stem
-            id_match = YOUTUBE_NAME.fullmatch(stem)
-            talkvid_match = _TALKVID_NAME_PATTERN.fullmatch(stem)
+            if (file := parse_youtube_stem(PurePosixPath(key).stem)) is None:
+                continue
             # A key is the relative path in composed Unicode (NFC), with an archive written as a folder. `renamed` has
             # the real path where that differs. If it differs by more than the Unicode form, the file is listed under
             # its key.
@@ -256,15 +245,8 @@ class RowVideoFinder:
             path = self._folder / (relative_path if normalise_nfc(relative_path) == key else key)
             if normalise_nfc(relative_path) != key:
                 self._packed[path] = tree.locate(key)
-            for name in {f"{talkvid_match[1]}/"} if talkvid_match else {stem, id_match[1] if id_match else stem}:
-                videos_by_name[name].append(path)
-        return dict(videos_by_name)
-
-
-def _parse_youtube_id(text: str) -> str | None:
-    """Return the id if the text is a YouTube link or has the form of an id, and None otherwise."""
-    id_match = _YOUTUBE_PATTERN.fullmatch(text)
-    return (id_match[1] or id_match[2]) if id_match else None
+            files_by_id[file.youtube_id].append((path, file))
+        return dict(files_by_id)
 
 
 def _read_header(path: Path) -> Header:

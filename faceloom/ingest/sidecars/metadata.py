@@ -23,6 +23,7 @@ from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.ingest.lists.elsewhere import TABLE_FOLDER_PATTERN, MisplacedFileFinder
 from faceloom.ingest.lists.headings import has_only_time_words, parse_time_heading, parse_time_unit
+from faceloom.ingest.names import YoutubeFile, choose_whole_videos, has_mixed_case, parse_youtube_id, parse_youtube_path
 from faceloom.ingest.sidecars.folders import INFO_JSON_SUFFIX, FootageFolders, split_video_path
 from faceloom.ingest.sidecars.unused import UnusedFiles
 from faceloom.storage.archives.names import split_member_path
@@ -276,7 +277,7 @@ class MetadataCaptions:
 
         # Most names that match no video can be ruled out by their stem alone.
         if hash(file_name) not in self._stem_hashes and hash(file_name.rpartition(".")[0]) not in self._stem_hashes:
-            return None
+            return self._find_by_youtube_id(name) if root and table.startswith(f"{root}/") else None
 
         parts = name.split("/")
         is_absolute = bool(re.match(r"[/~]|\w+:/", name))
@@ -318,6 +319,23 @@ class MetadataCaptions:
 
         # Each split, such as train or test, may have its own `0.mp4`, so reject a match in another split.
         return None if video and crosses_splits(table.removeprefix(root), name, video.removeprefix(root)) else video
+
+    def _find_by_youtube_id(self, name: str) -> str | None:
+        """Return the only listed video that a YouTube id or link stands for, or None."""
+        youtube_id = parse_youtube_id(name)
+        if youtube_id is None or (youtube_id == name and not has_mixed_case(name)):
+            return None
+        videos = choose_whole_videos(self._files_by_youtube_id.get(youtube_id, ()))
+        return videos[0] if len(videos) == 1 else None
+
+    @cached_property
+    def _files_by_youtube_id(self) -> dict[str, list[tuple[str, YoutubeFile]]]:
+        """The listed videos whose file names have a YouTube id, by that id."""
+        files_by_id: dict[str, list[tuple[str, YoutubeFile]]] = {}
+        for video in self._list_videos():
+            if file := parse_youtube_path(video):
+                files_by_id.setdefault(file.youtube_id, []).append((video, file))
+        return files_by_id
 
     @cached_property
     def _stem_hashes(self) -> set[int]:

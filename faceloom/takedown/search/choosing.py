@@ -42,6 +42,7 @@ from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.flags import to_numpy_mask
 from faceloom.duplicates.groups import clip_of
 from faceloom.errors import UserError
+from faceloom.ingest.joins.resolve import resolve_exact_video_name
 from faceloom.people.ids import is_person_id
 from faceloom.shards.format.source_identity import format_sources, match_source_name
 from faceloom.shards.format.tracks import get_track_ids
@@ -141,6 +142,9 @@ class TakedownSelection:
                     is_match |= mask_equal(qualify_names(self._ledger, columns[0]), name)
                 if kind == "source":
                     is_match = self._resolve_source_name(name, is_match)
+                    if not is_match.any() and (source := resolve_exact_video_name(name, self._ledger)):
+                        is_named = mask_equal(qualify_names(self._ledger, "source_key"), source)
+                        is_match = self._resolve_source_name(source, is_named)
                     is_match |= self._expand_to_same_bytes(is_match)
                     is_match |= find_same_content(self._ledger, is_match)
                 self._choose_rows(is_match, kind)
