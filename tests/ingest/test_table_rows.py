@@ -318,5 +318,7 @@ def test_an_id_reaches_the_samples_that_have_replaced_it_in_a_cut(tmp_path, head
 
 def test_a_test_list_whose_times_are_frames_is_refused(make):
     root = make("long")
-    with pytest.raises(UserError, match=r"line 2.* starts at 25 s, but 'long\.mp4' ends at 8\.6 s; write the times in"):
+    with pytest.raises(UserError, match=r"line 2.* reaches 200 s, but its video ends at 8\.6 s.*start_frame"):
         join_table(root, table(root, "video,start,end,split\nlong,25,200,test"), columns=["split"])
+    with pytest.raises(UserError, match=r"line 2.* starts at 25 s, but 'long\.mp4' ends at 8\.6 s; write the times in"):
+        join_table(root, table(root, "video,start,end,split\nlong,25,40,test"), columns=["split"])

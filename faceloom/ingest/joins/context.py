@@ -12,7 +12,12 @@ from itertools import chain, islice
 from faceloom.errors import UserError
 from faceloom.ingest.joins.entries import GroupCell, GroupKind, RowContext
 from faceloom.ingest.joins.video_index import VideoIndex
-from faceloom.ingest.lists.frame_numbers import find_row_in_frames, has_only_whole_numbers, is_vox_metadata
+from faceloom.ingest.lists.frame_numbers import (
+    WRONG_UNIT_FACTOR,
+    find_row_in_frames,
+    has_only_whole_numbers,
+    is_vox_metadata,
+)
 from faceloom.ingest.lists.headings import (
     UNITS_PER_SECOND,
     TimeColumn,
@@ -65,6 +70,12 @@ _NUM_INSPECTED_ROWS = 1000
 """How many rows at the start of a table are inspected to decide what its columns hold."""
 
 
+def _format_unit_advice(parts: Collection[str]) -> str:
+    """Return the advice to state the unit in the headings of these parts of a span."""
+    frame_headings, second_headings = (" and ".join(f"{part}_{unit}" for part in parts) for unit in ("frame", "s"))
+    return f"rename the columns to {frame_headings} (with a column fps), or to {second_headings}"
+
+
 class ContextColumns:
     """The columns of one table that narrow what its names mean.
 
@@ -86,6 +97,7 @@ class ContextColumns:
         self._fps_heading = next((heading for heading in headings if plain(heading) in _FPS_HEADINGS), None)
         self._preview = ColumnPreview(headings, first_rows)
         self._times = self._settle_units(self._choose_times(headings), headings)
+        self._are_whole_numbers = has_only_whole_numbers(self._preview, self._times.values())
         self.time_headings = [column.heading for column in self._times.values()]
         self._other_headings = [
             heading for heading in headings if heading not in (*self._kind_by_heading, *self.time_headings)
@@ -101,6 +113,16 @@ class ContextColumns:
             if not isinstance(row.cells.get(heading), list | dict) and (text := get_cell_text(row, heading))
         )
         return RowContext(groups, self._read_span(row) if self._times else None)
+
+    def find_unit_problem(self, span_s: tuple[float, float], video_s: float) -> str | None:
+        """Return why a row's times cannot be seconds in a video of this duration, or None if they may be."""
+        latest_s = span_s[1] if math.isfinite(span_s[1]) else span_s[0]
+        if self._are_whole_numbers and latest_s > WRONG_UNIT_FACTOR * video_s:
+            return (
+                f"the row reaches {latest_s:g} s, but its video ends at {video_s:.1f} s, so the times may not be "
+                f"seconds; {_format_unit_advice(self._times)}"
+            )
+        return None
 
     def list_unused(self, matched_headings: Collection[str], index: VideoIndex) -> list[str]:
         """Return the headings of the other columns that might say which footage a row means.
@@ -159,12 +181,9 @@ class ContextColumns:
             and not has_frames
             and (row := find_row_in_frames(self._preview, times.values(), self._fps_heading))
         ):
-            frame_headings, second_headings = (
-                " and ".join(f"{part}_{unit}" for part in times) for unit in ("frame", "s")
-            )
             raise UserError(
                 f"{row.table.path}, line {row.line}: the times are whole numbers beside a frame rate, so they may be "
-                f"frames or seconds; rename the columns to {frame_headings}, or to {second_headings}"
+                f"frames or seconds; {_format_unit_advice(times)}"
             )
         return times
 

@@ -23,8 +23,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from faceloom.errors import UserError
 from faceloom.arrow.flags import to_numpy_mask
+from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.ingest.joins.context import ContextColumns
 from faceloom.ingest.joins.entries import GroupCell, UnmatchedRow, UserTableRow

@@ -8,6 +8,8 @@ from faceloom.ingest.lists.notation import parse_rough_time, parse_time_ranges
 from faceloom.ingest.lists.sample import ColumnPreview, get_cell_text
 from faceloom.tables.tables import Row
 
+WRONG_UNIT_FACTOR = 5
+"""A time of more than this many times its video's duration is taken to be in another unit."""
 _VOX_HEADINGS = {"start", "end", "bbox", "fps", "width", "height", "partition"}
 _WHOLE_NUMBER_PATTERN = re.compile(r"\+?\d+(?:[.,]0*)?")
 _FRAME_RATE_PATTERN = re.compile(r"(\d+(?:[.,]\d+)?)(?:/([1-9]\d*))?")

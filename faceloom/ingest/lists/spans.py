@@ -12,7 +12,7 @@ from functools import partial
 
 from faceloom.errors import UserError
 from faceloom.ingest.lists.columns import ColumnLayout
-from faceloom.ingest.lists.frame_numbers import find_row_in_frames, has_only_whole_numbers
+from faceloom.ingest.lists.frame_numbers import WRONG_UNIT_FACTOR, find_row_in_frames, has_only_whole_numbers
 from faceloom.ingest.lists.headings import UNITS_PER_SECOND, TimeColumn, format_column_option
 from faceloom.ingest.lists.notation import (
     SLICE_PATTERN,
@@ -31,8 +31,6 @@ _MAYBE_THOUSANDS_PATTERN = re.compile(r"[1-9]\d{0,2}\.\d{3}")
 """Matches a number such as ``1.500``, whose point may separate thousands."""
 _CHECKED_ROWS = 32
 """How many rows are compared with the durations of their videos."""
-_WRONG_UNIT_FACTOR = 5
-"""A time of more than this many times its video's duration is taken to be in another unit."""
 _LABEL_ADVICE = "keep each time column as a label with --column HEADING=label"
 
 Span = tuple[float, float | None]
@@ -133,7 +131,7 @@ class RowSpanReader:
         if are_whole_numbers and not is_origin and latest_s > duration_s + 1:
             # As frames, the span would last a second or more.
             may_be_frames = (latest_s - t0_s or t0_s) >= (header.fps or math.inf)
-            if may_be_frames or latest_s > _WRONG_UNIT_FACTOR * duration_s:
+            if may_be_frames or latest_s > WRONG_UNIT_FACTOR * duration_s:
                 raise UserError(f"{message}, so the times may not be seconds; {self._format_unit_advice()}")
         return f"{message}; if the videos are already trimmed, {_LABEL_ADVICE}" if t0_s >= duration_s else None
 
