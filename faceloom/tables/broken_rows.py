@@ -44,7 +44,9 @@ class RowBreakChecker:
                 f"a quote joins {len(lines)} lines into one cell, although they look like separate rows; put quotes "
                 "around each value that contains a quote, and write that quote twice"
             )
-        is_spaced = lines[0].partition(self._separator)[2].startswith(" ")
+        if not any(character.isalnum() for cell in cells for character in cell):  # a rule, or Markdown's code fence
+            return None
+        is_spaced = not lines[0].startswith('"') and lines[0].partition(self._separator)[2].startswith(" ")
         if self._is_fragment(cells, is_spaced=is_spaced):
             return (
                 "this line seems to be part of a row that a line break has split; put quotes around values that "

@@ -259,7 +259,7 @@ class Table:
                     f"{self.path}, line {line}: a quote is not closed, or text follows a closing quote; inside a "
                     "quoted value, write each quote twice"
                 )
-            if any(cells) and (problem := checker.find_problem(cells, table.row_lines)):
+            if problem := checker.find_problem(cells, table.row_lines):
                 raise UserError(f"{self.path}, line {line}: {problem}")
             has_too_few_cells = self._full and len(cells) < width and any(cells)
             if has_too_few_cells or any(cells[width:]):

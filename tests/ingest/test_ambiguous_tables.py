@@ -22,6 +22,7 @@ AMBIGUOUS = {
     "first column": ("caption,video\nShe sits\nin a car,a.mp4\n", 2, SPLIT),
     "carriage return": ("video,caption\na.mp4,She sits\rin a car\nb.mp4,x\n", 3, SPLIT),
     "paragraphs": ("video\tcaption\na.mp4\tShe sits.\n\nShe smiles.\n", 4, SPLIT),
+    "a rule": ("video,caption\na.mp4,She sits.\n---\nShe smiles.\n", 4, SPLIT),
     "one word": ("video,caption\na.mp4,She sits\nsmiling\n", 3, SPLIT),
     "a comma in the rest": ("video,caption\na.mp4,She sits\nin a car, smiling\n", 3, SPLIT),
     "a link": ("video,caption\na.mp4,She sits\nhttps://example.org/talk\n", 3, SPLIT),
@@ -69,12 +70,19 @@ def test_every_command_names_the_line_and_the_cause_and_stores_nothing(folder, r
     assert not (folder / "m.parquet").exists()
     assert not read_captions(dataset, 0)
 
-    project = Published(folder.parent / "build", folder)
+    project = Published(folder.parent, folder)
     captions, report = project.read({})
     assert captions == [None] * 3
     assert f"not used: metadata.csv: line {line}" in report
     with pytest.raises(UserError, match=cause):
         project.read({}, "metadata.csv")
+
+
+def test_a_test_list_in_a_code_page_is_refused_with_its_line(folder, run):
+    names = save(folder / "test.txt", "a.mp4\ncafé.mp4\n".encode("cp1252"))
+    code, _, message = run("measure", folder.parent / "dataset", "--table", names, "--skip-unknown")
+    assert code == 2
+    assert "line 2: it is not Unicode text, or it is damaged; save it as UTF-8" in " ".join(message.split())
 
 
 def test_a_batch_of_pairs_gets_the_same_message(tmp_path):
@@ -91,6 +99,8 @@ def test_a_batch_of_pairs_gets_the_same_message(tmp_path):
         ("video,caption\nanna,A man\nmy talk,\n", [["anna", "A man"], ["my talk", ""]]),
         ("video,caption\na.mp4,A man\nmy talk,A boy\n", [["a.mp4", "A man"], ["my talk", "A boy"]]),
         ("video,caption\na.mp4,A man\nb.mp4, A boy\n", [["a.mp4", "A man"], ["b.mp4", "A boy"]]),
+        ('video,caption\na.mp4,A man\n"Berg, Anna",x\n', [["a.mp4", "A man"], ["Berg, Anna", "x"]]),
+        ("video,caption\na.mp4,A man\n```\n", [["a.mp4", "A man"], ["```"]]),
         ("video,start\na.mp4,5\nmy talk\n", [["a.mp4", "5"], ["my talk"]]),
         ('video,caption\na.mp4,"A man, old,\nsits, smiling"\n', [["a.mp4", "A man, old,\nsits, smiling"]]),
         ('video,caption\nabcdefghijk,"He\nconfidently, talks"\n', [["abcdefghijk", "He\nconfidently, talks"]]),
