@@ -20,6 +20,7 @@ from urllib.parse import unquote
 
 from faceloom.storage.storage_errors import scrubbed
 from faceloom.storage.urls import is_remote
+from faceloom.text.encoding import detect_encoding
 from faceloom.video.playlists.reading import Unusable, is_file, read_ahead, read_file
 
 MAX_TEXT_BYTES = 16 << 20
@@ -217,8 +218,7 @@ class Playlist:
         self._bytes_left -= len(data)
         if self._bytes_left < 0:
             raise Unusable(f"has more than {MAX_TEXT_BYTES >> 20} MiB of playlists")
-        is_utf16 = data.startswith((b"\xff\xfe", b"\xfe\xff"))  # as PowerShell saves text
-        text = data.decode("utf-16" if is_utf16 else "utf-8-sig", "replace")
+        text = data.decode(detect_encoding(data), "replace")
         if not re.search(r"(?i)#EXT-X-(TARGETDURATION|STREAM-INF|MEDIA-SEQUENCE|ENDLIST)", text):
             raise NotVideo("is not a video file but a playlist of separate files; list those files instead")
         lines = []
