@@ -54,7 +54,8 @@ def read_stored_crop(container: av.container.InputContainer, stream: av.VideoStr
             description = container.dumps_format()
         stream_text = description.partition(f"\n  Stream #0:{stream.index}")[2].partition("\n  Stream #")[0]
         match = re.search(rf"^ +Frame Cropping: {_MARGINS}", stream_text, re.MULTILINE | re.IGNORECASE)
-    return crop if match and any(crop := StoredCrop(*map(int, match.groups()))) else None
+    crop = StoredCrop(*map(int, match.groups())) if match else None
+    return crop if crop and any(crop) else None
 
 
 def make_crop_tag(container: av.container.InputContainer, stream: av.VideoStream) -> dict[str, str]:

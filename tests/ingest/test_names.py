@@ -147,7 +147,16 @@ def test_an_id_reaches_a_cut_clip_only_with_its_times(tmp_path):
 
 
 @pytest.mark.parametrize(
-    "name", ["SECOND.mp4", "second.mov", "deep.mp4", "/elsewhere/second.mp4", "interview01", f"Another [{ID}].mp4"]
+    "name",
+    [
+        "SECOND.mp4",
+        "second.mov",
+        "./second.mp4",
+        "deep.mp4",
+        "/elsewhere/second.mp4",
+        "interview01",
+        f"Another [{ID}].mp4",
+    ],
 )
 def test_a_takedown_accepts_no_name_that_another_file_may_have(tmp_path, run, name):
     root = write_dataset(tmp_path)

@@ -38,7 +38,7 @@ class _Suspect(NamedTuple):
 
 def refuse_videos_in_labels(path: Path, entries: Sequence[UserTableRow], ledger: pa.Table) -> None:
     """Raise :class:`BadCell` if a label in a labelled list is or contains the name of one of the ledger's videos."""
-    suspects = {}
+    suspects: dict[str, _Suspect] = {}
     for entry in entries:
         label = cast(tuple[str, str], entry.value)[1]
 

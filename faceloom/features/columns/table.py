@@ -156,8 +156,8 @@ def join_table(
         if has_labels:
             refuse_videos_in_labels(path, entries, ledger)
         refuse_foreign_datasets(path, matches)
-        refuse_videos_in_unknown_names(path, matches.missed, ledger)
         _refuse_unmatched_rows(root, path, matches, ledger["clip_id"], skip=skip_unknown)
+        refuse_videos_in_unknown_names(path, matches.missed, ledger)
 
         # A table with columns of values adds these. One that has only names adds a single column that is true for them.
         owner_by_column = find_taken_columns(root, base, name)

@@ -11,7 +11,7 @@ import pyarrow as pa
 from faceloom.errors import UserError
 from faceloom.ingest.joins.entries import UnmatchedRow, UserTableRow
 from faceloom.ingest.joins.lookup import EntryMatch, LedgerLookup
-from faceloom.ingest.names import normalise_name, parse_youtube_id, remove_invisible
+from faceloom.ingest.names import parse_youtube_id, remove_invisible
 from faceloom.shards.format.source_identity import qualify_keys
 
 NAME_COLUMNS = ("clip_id", "dataset", "source_key", "path")
@@ -33,7 +33,7 @@ def resolve_video_name(name: str, ledger: pa.Table) -> str | None:
     if isinstance(result, EntryMatch):
         return str(qualify_keys(ledger.slice(result.number, 1))[0])
     if result.doubt:
-        raise UserError(f"{name} {result.doubt}")
+        raise UserError(f"no processed video has exactly the name {name}; it {result.doubt}")
     return None
 
 
@@ -48,11 +48,11 @@ def resolve_exact_video_name(name: str, ledger: pa.Table) -> str | None:
     """
     lookup = _make_lookup([name], ledger)
     index = lookup.index
-    text = remove_invisible(normalise_name(name))
+    text = remove_invisible(name)
     videos = [video for video, names in index.names.items() if text in map(remove_invisible, names)]
-    if not videos and parse_youtube_id(text) and lookup.find_by_youtube_id(text):
+    if not videos and (youtube_id := parse_youtube_id(text)) and lookup.find_by_youtube_id(youtube_id):
         # Count clips and unmerged streams as well, because removing only the whole video would leave them behind.
-        videos = [video for video, _ in index.list_youtube_files(text)]
+        videos = [video for video, _ in index.list_youtube_files(youtube_id)]
     if len(videos) > 1:
         choices = ", ".join(index.show(video, with_dataset=True) for video in videos)
         raise UserError(f"{name} matches {len(videos)} videos; pass one or more of {choices}")
