@@ -184,7 +184,7 @@ class SourceFinder:
         The row's paths must already be updated with :attr:`moves`.
         """
         clip = Clip(row["dataset"], row["source_key"], row["path"], audio_path=row["audio_path"])
-        clip_id = row["of_clip"] or row["clip_id"]
+        clip_id = row.get("of_clip") or row["clip_id"]
         traces = None
         if not row["file_checksum"] and part is not None:
             # Only a kept row has a sample. The row of a further sample names its input clip in ``of_clip``, which is
