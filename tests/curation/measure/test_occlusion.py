@@ -10,7 +10,7 @@ from faceloom.curation.measure.occlusion import OcclusionConfig, occluded, skin_
 from faceloom.landmarks.geometry import CanonicalFace, read_geometry
 from faceloom.landmarks.landmarker import Face
 
-CONFIG = OcclusionConfig()
+CONFIG = OcclusionConfig(max_occluded_share=0.2)
 HAND = (198, 150, 125)
 
 

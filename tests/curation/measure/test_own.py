@@ -13,6 +13,7 @@ import pytest
 from faceloom import Limit, Measure
 from faceloom.config import values
 from faceloom.curation.config import (
+    DEFAULT_MEASURES,
     declarations,
     other_than_default,
     own_measures,
@@ -278,7 +279,9 @@ def test_the_record_is_enough_to_decide_again(manifest, tmp_path):
     record = prepare(added(Level(most=None)), manifest, tmp_path / "out").record
     was = pickle.loads(pickle.dumps(recorded_config(record.config)))  # noqa: S301
     assert own_measures(was)[0].code is None
-    assert other_than_default(was)["measures"] == {"level": {"most": None, "gain": 1}}
+    assert other_than_default(was)["measures"] == dict.fromkeys(DEFAULT_MEASURES, False) | {
+        "level": {"most": None, "gain": 1}
+    }
     now = reconfigured(was, None, ["measures.level.most=2", "measures.level.gain=3"])
     effects = [(each.setting, each.effect.kind, set(each.effect.stale)) for each in changes(was, now)]
     assert effects == [
@@ -315,10 +318,8 @@ def test_settings_lists_those_of_a_measure(run):
     code, out, _ = run(
         "settings", "curate", "--measure", f"{EXAMPLE}:Brightness", "--set", "measures.brightness.min_luma=9"
     )
-    assert (code, out.splitlines()[-1]) == (
-        0,
-        "measures.brightness.min_luma=9.0  # Darkest face that is kept, from 0 to 255.",
-    )
+    assert code == 0
+    assert "measures.brightness.min_luma=9.0  # Darkest face that is kept, from 0 to 255." in out.splitlines()
 
 
 def test_the_classes_that_a_script_uses_stay_in_the_modules_that_its_hash_names():

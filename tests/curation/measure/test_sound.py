@@ -45,5 +45,13 @@ def test_the_option_fix_sync_sets_the_setting(run: Run, tmp_path: Path, monkeypa
 
     monkeypatch.setattr(preflight, "prepare_plan", prepare)
     for option in ([], ["--set=character.each=false"], ["--set=character.each=false", "--fix-sync"]):
-        run("curate", "--manifest", tmp_path / "m.parquet", "--out", tmp_path / "dataset", *option)
+        run(
+            "curate",
+            "--manifest",
+            tmp_path / "m.parquet",
+            "--out",
+            tmp_path / "dataset",
+            "--set=face.encoder=none",
+            *option,
+        )
     assert asked == [True, False, True]

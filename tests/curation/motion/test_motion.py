@@ -174,7 +174,7 @@ QUIET = {
 LIMITS = {
     "head_range_deg": 8.0,
     "mouth_aspect_range": 0.18,
-    "lip_gap_range_cm": 0.8,
+    "lip_gap_range_cm": 0.6,
     "jaw_open_range": 0.31,
     "expression_activity": 0.045,
 }
