@@ -485,25 +485,27 @@ def _mark_window_rejections(decisions: Decisions, config: CurationConfig) -> Fla
 
 
 def _is_any_window_rule_looser(statistics: Columns, old_config: CurationConfig, config: CurationConfig) -> bool:
-    """Return whether a rule on windows is on under both configurations, and now more lenient towards some row."""
+    """Return whether a rule on windows is now off, or more lenient towards some row."""
     return any(rule.scope == "window" for rule in find_looser_rules(statistics, old_config, config))
 
 
 def find_looser_rules(statistics: Columns, old_config: CurationConfig, config: CurationConfig) -> Iterator[Rule]:
     """Yield the rules that are more lenient towards at least one row under ``config`` than under ``old_config``.
 
-    A rule that is off under either configuration has no margin to compare, and is not yielded.
+    These include a rule that was switched off, or whose measure was removed, if it applied to any row.
     """
     changed_settings = {change.setting for change in changes(old_config, config)}
-    for rule in rules_under(config):
-        rule_settings = settings_in(rule.value) | settings_in(rule.threshold)
-        if (
-            changed_settings & rule_settings
-            and np.greater(
-                _compute_margin(rule, statistics, config), _compute_margin(rule, statistics, old_config)
-            ).any()
-        ):
-            yield rule
+    new_rules = {rule.name: rule for rule in rules_under(config)}
+    for old_rule in rules_under(old_config):
+        rule = new_rules.get(old_rule.name)
+        if rule is None or changed_settings & (settings_in(rule.value) | settings_in(rule.threshold)):
+            # A rule that is off passes every value, so its margin is infinite.
+            margin: Number = np.inf
+            if rule is not None:
+                is_off = np.isnan(evaluate(rule.threshold, statistics, config))
+                margin = np.where(is_off, np.inf, _compute_margin(rule, statistics, config))
+            if np.greater(margin, _compute_margin(old_rule, statistics, old_config)).any():
+                yield old_rule
 
 
 def _compute_margin(rule: Rule, statistics: Columns, config: CurationConfig) -> Number:

@@ -187,6 +187,14 @@ def test_a_window_that_was_not_recorded_may_pass_where_a_rule_asks_for_less() ->
     assert not asked(decided(yaw_p95_deg=60.0, windows=1.0), ("motion.max_yaw_deg", 50)).other_window.any()
 
 
+@pytest.mark.parametrize(("old", "new", "is_looser"), [(30, None, True), (None, 30, False), (30, 30, False)])
+def test_a_rule_that_is_switched_off_lets_another_window_pass(old, new, is_looser) -> None:
+    """The recorded window still fails `yaw`, but the two others may have failed only `profile`."""
+    ledger = table_of([decided(until="window", yaw_p95_deg=60.0, yaw_p10_deg=10.0, windows=3.0)])
+    configs = (with_settings(("motion.max_held_yaw_deg", limit)) for limit in (old, new))
+    assert what_if(ledger, *configs).other_window.tolist() == [is_looser]
+
+
 def test_a_kept_clip_whose_window_fails_now_may_have_another_that_passes() -> None:
     assert asked(decided(yaw_p95_deg=30.0, windows=3.0), ("motion.max_yaw_deg", 20)).other_window.all()
     assert not asked(decided(yaw_p95_deg=30.0, windows=1.0), ("motion.max_yaw_deg", 20)).other_window.any()
