@@ -133,11 +133,22 @@ def curate(
                 )
             console.print("\n".join(repair_lines), highlight=False, soft_wrap=True)
 
-        # Clips are retried in a *revision*, whose new results replace their old ones. Without any, there is none.
+        # Failed clips and changed files are processed in a *revision*, whose new results replace their old ones.
         failed_clips = find_failed_clips(out, open_manifest(manifest), limit) if retry_failed else []
         curation_plan = prepare_plan(
             settings, manifest, out, limit, all_statistics, revision=plan_revision(out, clips=failed_clips)
         )
+
+        # The plan has checked the output, so its ledger can now be compared with the files.
+        if curation_plan.done:
+            from faceloom.builder.sources.run import find_changed_sources
+
+            changed_sources, change_notes = find_changed_sources(out, open_manifest(manifest), limit)
+            for note in change_notes:
+                console.print(note, highlight=False, markup=False, soft_wrap=True)
+            if changed_sources:
+                revision = plan_revision(out, changed_sources, failed_clips)
+                curation_plan = prepare_plan(settings, manifest, out, limit, all_statistics, revision=revision)
         for note in plan_notes(curation_plan, settings):
             console.print(f"note: {note}", highlight=False, soft_wrap=True)
         if curation_plan.finished and not plan:

@@ -21,6 +21,7 @@ from faceloom.builder.request import BuildRequest
 from faceloom.builder.steps.curate import run_curation_step
 from faceloom.curation import run as running
 from faceloom.curation.ledger import Decision, read_ledger
+from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.pipeline import contents
 from faceloom.curation.pipeline.fetch import read_checksum
 from faceloom.curation.planning.lengths import LengthReader
@@ -492,6 +493,54 @@ def test_curate_tries_failed_clips_again(studio, run, tmp_path, monkeypatch):
         studio.decided = []
         code, _, error = run(*command, *(f"--set={each}" for each in SETTINGS), *flags)
         assert (code, studio.decided) == (0, decided), error
+
+
+@pytest.fixture
+def curate(studio, run, tmp_path, monkeypatch):
+    """``curate(*flags)`` continues a finished ``studio.dataset``, and returns the decided keys and the output."""
+    monkeypatch.setattr("faceloom.runtime.cluster.connect", lambda _: {"CPU": 2.0})
+    studio.dataset = tmp_path / "curated"
+
+    def command(*flags, code=0):
+        studio.decided, studio.read = [], []
+        manifest = tmp_path / "listed.parquet"
+        write_manifest([Clip("talks", path.name, str(path)) for path in sorted(studio.footage.iterdir())], manifest)
+        settings = (f"--set={each}" for each in SETTINGS)
+        found_code, output, error = run("curate", "--manifest", manifest, "--out", studio.dataset, *settings, *flags)
+        assert found_code == code, error
+        return studio.decided, output + error
+
+    assert command()[0] == ABC
+    return command
+
+
+@pytest.mark.parametrize("seconds", [4, 5], ids=["same size", "other size"])
+def test_curate_decides_other_bytes_again_and_not_a_new_date(studio, curate, seconds):
+    assert (curate()[0], studio.read) == ([], [])
+    studio.put("a.mp4", "a")
+    studio.put("b.mp4", "x", seconds)
+
+    assert curate("--plan")[0] == curate("--limit", 1)[0] == []
+    decided, output = curate()
+    assert (decided, "b.mp4: the file has changed" in output) == (["b.mp4"], True)
+    assert studio.rows("file_checksum") == sorted(
+        read_checksum(Clip("", "", str(studio.footage / name)), StorageConfig()) for name in ABC
+    )
+    assert curate()[0] == []
+
+
+def test_curate_keeps_out_a_changed_file_that_was_taken_down(studio, curate, run):
+    assert run("takedown", studio.dataset, "--source", "a.mp4")[0] == 0
+    studio.put("a.mp4", "x", 5)
+    assert (curate()[0], studio.rows()) == ([], ["b.mp4", "c.mp4"])
+
+
+def test_curate_refuses_another_folder_with_the_same_names_but_not_a_copy(studio, curate, tmp_path):
+    studio.footage = shutil.copytree(studio.footage, tmp_path / "other")
+    assert curate()[0] == []
+    for name in ABC:
+        studio.put(name, "x", 5)
+    assert "different videos with the same names" in curate(code=2)[1]
 
 
 def test_a_second_cut_names_the_videos_that_only_the_first_has(studio, tmp_path):

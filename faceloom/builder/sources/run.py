@@ -70,6 +70,7 @@ from faceloom.ingest.changes.tables import (
     to_bool_mask,
 )
 from faceloom.shards.dataset import DatasetRecord, Revision
+from faceloom.shards.format.commits import is_newer_than_block
 from faceloom.shards.side_tables.receipts import KeptOut, Receipt, read_receipts
 from faceloom.shards.side_tables.sources import PATH_COLUMNS, SCHEMA, SOURCES_NAME, read_sources, strip_audio_checksums
 from faceloom.storage.whole_files import write_table
@@ -157,7 +158,7 @@ def compare_sources(
     # Sources beyond ``--limit`` get a null stamp, which makes :func:`find_changed` skip them.
     to_check = with_columns(listed, revision=revision_numbers, stamp=null_unless(is_within_limit, listed["stamp"]))
     is_changed, is_unreadable = find_changed(dataset, to_check, curated_rows, last_seen, checksum_reader)
-    _refuse_namesakes(request, listed["path"], get_latest_paths(curated_rows, last_seen), is_changed, is_within_limit)
+    _refuse_namesakes(dataset, listed["path"], get_latest_paths(curated_rows, last_seen), is_changed, is_within_limit)
     is_barred = _find_barred(
         KeptOut.of(receipts), manifest, with_columns(curated_rows, source=listed["source"]), is_changed
     )
@@ -218,6 +219,46 @@ def compare_sources(
             part.manifest.path: listed["source"].filter(np.isin(listed["given"], part.sources)) for part in parts
         },
     )
+
+
+def find_changed_sources(dataset: Path, manifest: Manifest, limit: int | None) -> tuple[list[int], list[str]]:
+    """Return the hashes of the sources that ``curate`` must process again because their files have changed, and notes.
+
+    ``curate`` stores no listing. So a file is compared with its checksum only if its size differs, or if it is local and
+    newer than its block. Sources that have failed are left to ``--retry-failed``.
+
+    Args:
+        limit: The number of clips at the start of the manifest to check, or None for all.
+
+    Raises:
+        UserError: If unrelated videos would replace curated ones.
+    """
+    curated = read_curated_sources(dataset, read_revisions(dataset))
+    if not len(curated):
+        return [], []
+    listed = list_sources(manifest)
+    curated = with_columns(look_up_sources(curated, listed["source"]), source=listed["source"])
+    is_checked = (np.asarray(listed["row"]) < manifest.count(limit)) & to_bool_mask(pc.invert(curated["failed"]))
+    is_checked &= to_bool_mask(listed["stamp"].is_valid())
+
+    # Make up a last listing in which only the suspect files have another stamp.
+    is_suspect = to_bool_mask(pc.not_equal(listed["size"], parse_sizes(curated["checksum"])))
+    for column in PATH_COLUMNS:
+        is_open = is_checked & ~is_suspect & to_bool_mask(listed[column].is_valid())
+        files = zip(
+            listed[column].filter(is_open).to_pylist(), curated["part"].filter(is_open).to_pylist(), strict=True
+        )
+        is_suspect[is_open] = [is_newer_than_block(path, dataset, part) for path, part in files]
+    last_seen = look_up_sources(SCHEMA.empty_table(), listed["source"])
+    last_seen = with_columns(last_seen, stamp=null_unless(~is_suspect, listed["stamp"]))
+
+    to_check = with_columns(listed, revision=last_seen["revision"], stamp=null_unless(is_checked, listed["stamp"]))
+    is_changed, is_unreadable = find_changed(dataset, to_check, curated, last_seen, SourceChecksumReader())
+    _refuse_namesakes(dataset, listed["path"], curated["path"], is_changed, is_checked)
+    is_barred = _find_barred(KeptOut.of(read_receipts(dataset)), manifest, curated, is_changed)
+    is_changed &= ~is_barred
+    lines = _describe_changes(listed, is_changed, is_barred, is_unreadable, can_restore=False)
+    return listed["source"].filter(is_changed).to_pylist(), [*lines]
 
 
 def describe_missing_files(request: BuildRequest) -> list[str]:
@@ -332,7 +373,7 @@ def _rename_sources(
 
 
 def _refuse_namesakes(
-    request: BuildRequest, paths: pa.ChunkedArray, old_paths: pa.ChunkedArray, is_changed: Flags, is_within_limit: Flags
+    dataset: Path, paths: pa.ChunkedArray, old_paths: pa.ChunkedArray, is_changed: Flags, is_within_limit: Flags
 ) -> None:
     """Raise :class:`UserError` if the footage looks like another folder whose files merely have the same names.
 
@@ -347,7 +388,7 @@ def _refuse_namesakes(
     folders = (pc.replace_substring_regex(column, "[^/]+$", "") for column in (paths, old_paths))
     if to_bool_mask(pc.not_equal(*folders)).all() and (stamp_paths(old_paths)["size"] != MISSING_SIZE).all():
         raise UserError(
-            f"{request.dataset} already has different videos with the same names, such as {old_paths[0]} for "
+            f"{dataset} already has different videos with the same names, such as {old_paths[0]} for "
             f"{paths[0]}; to add the new ones, pass a folder that contains both; to replace the old ones, move them "
             "away"
         )
@@ -459,17 +500,21 @@ def _note_unread_photos(request: BuildRequest, listing: pa.Table) -> pa.Table:
     )
 
 
-def _describe_changes(listed: pa.Table, is_changed: Flags, is_barred: Flags, is_unreadable: Flags) -> Iterator[str]:
+def _describe_changes(
+    listed: pa.Table, is_changed: Flags, is_barred: Flags, is_unreadable: Flags, *, can_restore: bool = True
+) -> Iterator[str]:
     """Yield notes on the listed sources whose files have changed, or may have.
 
     Args:
         is_changed: The changed sources that are curated again.
         is_barred: The changed sources that are not curated again, because of a takedown.
         is_unreadable: The sources whose files could not be read to find out.
+        can_restore: Whether the command has the option ``--restore``.
     """
     yield from format_source_note(
         listed.filter(is_changed),
-        "the file has changed, and is processed again; its earlier samples are excluded, unless you pass --restore KEY",
+        "the file has changed, and is processed again; its earlier samples are excluded"
+        + (", unless you pass --restore KEY" if can_restore else ""),
     )
     yield from format_source_note(
         listed.filter(is_barred),
