@@ -164,6 +164,15 @@ def test_builds_with_different_triggers_are_joined_only_with_a_choice(studio, tm
     assert (code, "different values of --trigger" in told) == (2, True)
 
 
+@pytest.mark.parametrize(
+    ("command", "option"),
+    [("shards repack", "--where"), ("export-clips", "--where"), ("measure", "--table"), ("captions", "--table")],
+)
+def test_a_second_condition_or_table_is_refused_and_not_used_in_place_of_the_first(studio, command, option):
+    code, told = studio.run(command, option, "first", option, "second")
+    assert (code, f"{option} was passed 2 times" in told) == (2, True)
+
+
 def test_arguments_without_an_effect_get_a_note(studio, capsys):
     build(studio, settings={"window.stride": 7, "flow.scale": 0.5}, quiet=False)
     notes = [line.split()[1] for line in capsys.readouterr().err.splitlines() if "no effect" in line]
