@@ -39,6 +39,7 @@ from faceloom.host.gpu.old_gpus import is_old_gpu
 from faceloom.host.launchers import detect_launcher
 from faceloom.host.messages.advice import format_next
 from faceloom.host.messages.commands import format_command
+from faceloom.lineage.outdated import refuse_missed_takedowns
 from faceloom.lineage.recording import record_run
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.loader import resume
@@ -176,6 +177,7 @@ def _train_in_group(job: Job, world: World) -> bool:
         # Check that all ranks have the same code, and can use the run's folders.
         check_ranks(job, world, cleanup)
         failure_watch.connect()
+        run_on_rank_zero(world, partial(refuse_missed_takedowns, filter(None, [*job.data, job.held_out])))
 
         run = _TrainingRun(_fit_to_gpus(job, world), world, failure_watch)
         state_writer.renew()  # Write the state again, because a new run's folder has only just been created.

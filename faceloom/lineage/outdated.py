@@ -1,19 +1,54 @@
-"""Describe what has changed in the originals of a repack since it was made.
+"""Describe what has changed in the originals of a repack since it was made, and refuse one that missed a takedown.
 
 A *repack* is a dataset whose samples were copied from another. Its *originals* are that dataset and, in turn, that
 dataset's originals, back to the *build* that was made from footage. A *takedown* removes somebody's footage from a
 dataset.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import pyarrow.compute as pc
 
+from faceloom.errors import UserError
+from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
 from faceloom.lineage.originals import ID_DIGITS, UNREADABLE, find_originals, list_original_states
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.reading.gaps import TakedownGaps
+
+
+def refuse_missed_takedowns(roots: Iterable[Path]) -> None:
+    """Raise :class:`UserError` if one of the datasets still has samples that were taken down from one of its originals.
+
+    A dataset or an original that cannot be read is skipped, because :func:`describe_outdated` reports it.
+    """
+    for root in roots:
+        try:
+            record = DatasetRecord.load(root)
+            originals = find_originals(root, record)
+            counts = {path: _count_taken_down(root, record, path, original) for path, original in originals.items()}
+        except UNREADABLE:
+            continue
+        for path, count in reversed(counts.items()):
+            if count:
+                raise UserError(
+                    f"{root} still has {pluralize(count, 'sample that was', 'samples that were', grouped=True)} taken "
+                    f"down from {path}; run: {format_command('takedown', path, root)}"
+                )
+
+
+def _count_taken_down(root: Path, record: DatasetRecord, original_root: Path, original: DatasetRecord) -> int:
+    """Return how many of the samples that training reads from a repack were deleted from its original by a takedown."""
+    if not original.removals:
+        return 0
+    ids = SampleTable(root, record).read(["clip_id"])["clip_id"]
+    stored_ids = SampleTable(original_root, original).read(["clip_id"], "stored")["clip_id"]
+
+    # A repair can lose samples too, so a missing one counts only if a takedown has recorded its id.
+    missing_ids = ids.filter(pc.invert(pc.is_in(ids, stored_ids)))
+    return sum(map(TakedownGaps(original.removals).is_removed, missing_ids.to_pylist()))
 
 
 def describe_outdated(root: Path) -> str | None:

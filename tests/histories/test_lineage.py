@@ -1,11 +1,13 @@
 """A build knows the runs of its repacks and their branches, and a run knows what its data was made from."""
 
 import json
+import shlex
 import shutil
 from pathlib import Path
 
 import pytest
 
+from faceloom.errors import UserError
 from faceloom.evaluation.held_out.inputs import write_inputs
 from tests.histories.runs import TRAINABLE, take_down, train_briefly
 from tests.histories.studio import Studio, takes_below
@@ -152,10 +154,33 @@ def test_a_run_says_how_its_repack_is_outdated(talks):
     changes = "1 sample was dropped, replaced or excluded, 2 samples were given another licence, 2 samples were added;"
     assert f"packs/a is outdated: in {talks.dataset}, {changes}" in train_briefly("second", training)
 
-    talks.run("takedown", "--source", "a.mp4")
+    take_down_unseen(talks, "a.mp4")
     make_released(talks)
     assert "the build that packs/a was repacked from was not found" in train_briefly("third", training)
-    assert "2 samples were taken down" in train_briefly("fourth", training.rename("beside the build"))
+    with pytest.raises(UserError, match="2 samples that were taken down"):
+        train_briefly("fourth", training.rename("beside the build"))
+
+
+def take_down_unseen(studio, source):
+    """Take a video down while the repacks are on a disk that is not mounted."""
+    away = Path("packs").rename("away")
+    studio.run("takedown", "--source", source)
+    away.rename("packs")
+
+
+def test_a_repack_that_missed_a_takedown_is_refused_until_it_is_cleaned(talks):
+    whole, unaffected = repack(talks, "whole"), repack(talks, "b", "b")
+    take_down_unseen(talks, "a.mp4")
+
+    with pytest.raises(UserError, match="2 samples that were taken down") as refusal:
+        train_briefly(RUN, whole)
+    assert not RUN.exists()
+    train_briefly(BRANCH, unaffected)
+
+    dataset, *arguments = shlex.split(str(refusal.value).rpartition("run: faceloom takedown ")[2])
+    assert talks.run("takedown", *arguments, dataset=dataset)[0] == 0
+    assert takes_below(whole) == {2, 3}
+    train_briefly(RUN, whole)
 
 
 def test_a_damaged_lineage_stops_no_run_and_leaves_a_takedown_incomplete(talks):
