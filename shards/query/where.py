@@ -42,7 +42,7 @@ def select_ids(table: SampleTable, where: str, scope: Scope = "training") -> pa.
         if (relation_rows := table.sources.relations) is None:
             for name in relations.COLUMNS:
                 if mentions_columns(where, [name]) and not (name == "copy_of" and has_file(table.root, COPIES_NAME)):
-                    logger.warning("%s is null until duplicates have been detected; %s", name, remedy)
+                    raise UserError(f"{name} is null until duplicates have been detected; {remedy}")
         elif get_base_checksum(relation_rows) != table.record.checksum:
             raise UserError(f"{table.root} has changed since duplicates were last detected; {remedy}")
 

@@ -98,11 +98,12 @@ def test_people_are_held_out_with_their_copies(two: tuple[Path, Path], tmp_path:
     assert sorted(sides, key=sorted) == [{"0.mp4", "1.mp4"}, {"2.mp4", "3.mp4"}]
 
 
-def test_what_nobody_has_looked_for_is_not_taken_for_nothing(tmp_path: Path, run: Run, caplog) -> None:
+def test_what_nobody_has_looked_for_is_not_taken_for_nothing(tmp_path: Path, run: Run) -> None:
     root = dataset(tmp_path / "set", {0: clip(np.random.default_rng(0)), 1: clip(np.random.default_rng(1))})
     assert ask(root, "SELECT copy_of, person_group FROM ledger").rows == ((None, None),) * 2
-    assert repack(root, tmp_path / "all", 9, where="copy_of IS NULL").samples == 2
-    assert "null until duplicates have been detected; run: faceloom copies" in caplog.text
+    for column in ("copy_of", "person_group"):
+        with pytest.raises(UserError, match=f"{column} is null until duplicates .*; run: faceloom copies"):
+            repack(root, tmp_path / "all", 9, where=f"{column} IS NULL")
     with pytest.raises(UserError, match=r"not been searched .*; run: faceloom copies"):
         repack(root, tmp_path / "new", 9, hold_out_people=0.5)
     code, told, error = run("copies", root)
