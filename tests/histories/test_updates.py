@@ -1,5 +1,7 @@
 """Updates that the random histories do not draw."""
 
+import pytest
+
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, append_decisions
 from tests.histories.studio import find_vectors
 
@@ -40,3 +42,18 @@ def test_the_vectors_follow_growth_repair_repack_reuse_and_a_takedown(studio, tm
     for dataset in datasets:
         studio.check_search(2, dataset)
         assert studio.run("verify", dataset=dataset)[0] == 0
+
+
+@pytest.mark.parametrize("grows", [False, True])
+def test_the_export_follows_the_selected_people_in_a_build_without_a_trainer(studio, grows):
+    studio.put("a", 0)
+    studio.put("b", 2)
+    studio.build()
+    people = {take: person for take, _, person in studio.trained("person")}
+    if grows:
+        studio.put("c", 3)
+
+    studio.build(target=None, frames=None, size=None, person=[people[0]])
+    assert studio.exported() == studio.trained() == [(0, "plain")]
+    studio.build(target=None, frames=None, size=None, person=["all"])
+    assert studio.exported()[:2] == [(0, "plain"), (2, "plain")]

@@ -118,7 +118,8 @@ def run_export_step(setup: BuildSetup, report_progress: Callable[[int, int], Non
         setup.print_lines(_repair_existing_export(request.dataset))
     if request.target is None:
         remove_leftover_precuts(request.dataset)
-        return ExportSummary(None, [*sync_existing_export(request.dataset, request.address), *_describe_lag(request)])
+        lines = sync_existing_export(request.dataset, request.address, selects_people=bool(request.person))
+        return ExportSummary(None, [*lines, *_describe_lag(request)])
     assert options is not None
 
     # If a new export is refused before it has stored a clip, it is removed again. `CAPTION` is the default text for
@@ -216,11 +217,14 @@ def _was_recut(dataset: Path, record: DatasetRecord, checksum: str) -> bool:
     )
 
 
-def sync_existing_export(dataset: Path, address: str | None) -> list[str]:
+def sync_existing_export(dataset: Path, address: str | None, *, selects_people: bool = False) -> list[str]:
     """Update the export of an earlier run during a build without ``--for``, and return the lines to print.
 
-    Added footage alone does not cause any clip to be cut. Clips are cut only if the dataset has review decisions, and
-    the export either covers the whole dataset or would lose clips to a recut.
+    Added footage alone does not cause any clip to be cut. Clips are cut only if the dataset has review decisions or
+    people are selected, and the export either covers the whole dataset or would lose clips to a recut.
+
+    Args:
+        selects_people: Whether the build has ``--person``, so that the export must lose everybody else.
     """
     from faceloom.takedown.erasure.beside import BuildOutputs
 
@@ -236,12 +240,12 @@ def sync_existing_export(dataset: Path, address: str | None) -> list[str]:
 
     # The first branch resumes the export with its saved options. That cannot cut for a paired target, because the pairs
     # are not saved. The second branch cuts nothing: the scope "review" applies takedowns, dropped samples and changed
-    # captions, but not changes to the near-duplicates or the choice of people.
-    if may_cut and (dataset / DECISIONS_NAME).exists() and not export_record.target.paired:
+    # captions, and "all" also changes to the near-duplicates and the choice of people.
+    if may_cut and (selects_people or (dataset / DECISIONS_NAME).exists()) and not export_record.target.paired:
         summary, *notes = finish_export(plan_resumed_export(dataset, export), address, unchanged="")
     else:
         with Lease(lease_path(export), "export"):
-            changes = sync_with_dataset(dataset, export, "review")
+            changes = sync_with_dataset(dataset, export, "all" if selects_people else "review")
         summary = changes.format_summary()
         notes = list(changes.iter_notes(export_record.target))
     return [f"{export}: {summary}"] * bool(summary) + notes
@@ -312,7 +316,7 @@ def _cut_as_recorded(plan: ExportPlan, address: str | None) -> None:
 
 
 def _describe_lag(request: BuildRequest) -> list[str]:
-    """Return a note if the export of an earlier run lacks samples or does not follow ``--person``, or else an empty list."""
+    """Return a note if the export of an earlier run may lack samples, or else an empty list."""
     from faceloom.takedown.erasure.beside import BuildOutputs
 
     dataset = request.dataset
@@ -320,8 +324,8 @@ def _describe_lag(request: BuildRequest) -> list[str]:
         return []
     record = read_record(folder)
     if record.complete and record.dataset == DatasetRecord.load(dataset).checksum:
-        if request.person:
-            return [f"note: {folder} does not reflect this selection of people yet; repeat the command that created it"]
+        if request.person and record.target.paired:
+            return [f"note: {folder} lacks any newly selected people; repeat the command that created it"]
         return []
     return [
         (
