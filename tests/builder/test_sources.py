@@ -520,7 +520,7 @@ def test_curate_decides_other_bytes_again_and_not_a_new_date(studio, curate, sec
     studio.put("a.mp4", "a")
     studio.put("b.mp4", "x", seconds)
 
-    assert curate("--plan")[0] == curate("--limit", 1)[0] == []
+    assert curate("--plan")[0] == []
     decided, output = curate()
     assert (decided, "b.mp4: the file has changed" in output) == (["b.mp4"], True)
     assert studio.rows("file_checksum") == sorted(

@@ -169,7 +169,8 @@ def test_builds_with_different_triggers_are_joined_only_with_a_choice(studio, tm
     [("shards repack", "--where"), ("export-clips", "--where"), ("measure", "--table"), ("captions", "--table")],
 )
 def test_a_second_condition_or_table_is_refused_and_not_used_in_place_of_the_first(studio, command, option):
-    code, told = studio.run(command, option, "first", option, "second")
+    required = {"shards repack": ["--out", "packed"], "export-clips": ["--for", "musubi"]}.get(command, [])
+    code, told = studio.run(command, *required, option, "first", option, "second")
     assert (code, f"{option} was passed 2 times" in told) == (2, True)
 
 
