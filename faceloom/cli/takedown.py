@@ -5,7 +5,7 @@ user to do. It uses these terms:
 
 - A *source* is an input video. A *lane* is one face tracked through one shot, and a *track* is a lane that has samples.
 - An *unsure* track is removed although it may show somebody else. A *doubtful* track stays although it may show the
-  person, but is kept out of exports and training.
+  person or have their voice, but is kept out of exports and training.
 - *Unsearched* footage could not be searched for the person. *Unexplained* folders have files that no row accounts for.
 - *Derivatives* were made from a dataset: exports for other trainers, training runs, and further datasets.
 - The *stored analysis* is a dataset's cache of shots, faces and landmarks.
@@ -14,7 +14,7 @@ user to do. It uses these terms:
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain
+from itertools import chain, islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -40,16 +40,12 @@ _UNRESOLVED_NOUNS = {
     "derivatives": ("folder not cleaned", "folders not cleaned"),
     "unsearched": ("video not searched", "videos not searched"),
     "doubtful": ("doubtful track", "doubtful tracks"),
+    "links": ("linked file", "linked files"),
     "unexplained": ("folder with unexplained files", "folders with unexplained files"),
 }
 """The singular and plural for each kind of problem that :meth:`TakedownPlan.count_unresolved` counts."""
 _RELATIONS = {"second cut": "build that reuses", "origin": "build reused by", "run": "training run on"}
 """How a derivative relates to its dataset, for those stored kinds whose name does not explain itself."""
-_VOICE_REMINDER = (
-    "the person's voice and transcribed speech, which the remaining samples of these videos may contain; --source "
-    "removes those samples too"
-)
-"""What the user must still remove if other samples stay in a source from which a person is removed."""
 _UNREACHABLE_PLACES = (
     "the original footage, including files inside archives, and any other manifests, video lists and tables of pairs",
     "other audit pages and contact sheets",
@@ -128,17 +124,19 @@ def takedown(
     everywhere: Annotated[
         bool,
         typer.Option(
-            "--everywhere",
+            "--everywhere/--no-everywhere",
             help="Also remove the footage from everything that was made from these datasets: exports, repacks, "
-            "builds with --reuse, and training runs.",
+            "builds with --reuse, and training runs. If this is turned off, the takedown is incomplete until they are "
+            "cleaned.",
         ),
-    ] = False,
+    ] = True,
     checked: Annotated[
         bool,
         typer.Option(
             "--checked",
             help="A takedown warns about footage that it could not search for the person, such as videos that failed to "
-            "process. Check that footage yourself, then pass this option to record that you found nothing to remove.",
+            "process. Check that footage yourself, then pass this option to record that you found nothing to remove. "
+            "It also records that you have deleted the hard links that an earlier takedown listed.",
         ),
     ] = False,
 ) -> None:
@@ -148,6 +146,8 @@ def takedown(
 
     Without --source, --person, --licence, --same-person-as or --track, the command repeats earlier takedowns: footage that
     was taken down in one of the listed datasets is deleted from the others too.
+
+    The exit code is 1 if the takedown is incomplete. The last lines of the output then say what is left to do.
     """
     from faceloom.takedown.derivatives.reach import TakedownReach
     from faceloom.takedown.derivatives.takedown import TakedownPlan
@@ -173,16 +173,23 @@ def takedown(
                 for findings in takedown_plan.findings.found
             ]
         )
-        return
-    lines += [f"receipt: {root / receipt}" for root, receipt in receipts.items()]
-    if not plan and not lines:
+    else:
+        lines += [f"receipt: {root / receipt}" for root, receipt in receipts.items()]
+        _print_summary(takedown_plan, lines, is_dry_run=plan)
+    if not plan and takedown_plan.count_unresolved():
+        raise typer.Exit(1)
+
+
+def _print_summary(takedown_plan: "TakedownPlan", lines: list[str], *, is_dry_run: bool) -> None:
+    """Print the ``lines`` about what was changed, followed by what is left for the user to do."""
+    if not is_dry_run and not lines:
         lines.append("nothing to do: this footage was already taken down")
     lines += [
         "Faceloom cannot clean the following, so remove these yourself:",
         *(f"  {place}" for place in _list_unreachable_places(takedown_plan.findings.found)),
     ]
-    lines += _iter_verdict_lines(takedown_plan, is_dry_run=plan)
-    if plan:
+    lines += _iter_verdict_lines(takedown_plan, is_dry_run=is_dry_run)
+    if is_dry_run:
         lines.append("nothing was changed; to remove the footage, run the same command without --plan")
     _print_lines(lines)
 
@@ -194,7 +201,8 @@ def _print_lines(lines: Iterable[str]) -> None:
 
 
 def _findings_as_json(takedown_plan: "TakedownPlan", findings: "Found", receipt: str | None) -> dict[str, object]:
-    """Return the JSON entry of one dataset. Its ``left``, ``unexplained`` and ``complete`` describe the whole takedown.
+    """Return the JSON entry of one dataset. Its ``left``, ``unexplained``, ``links`` and ``complete`` describe the
+    whole takedown.
 
     ``left`` lists the derivatives that the user must still deal with, and ``runs`` the dataset's training runs that
     have, or may have, used the removed samples.
@@ -213,6 +221,7 @@ def _findings_as_json(takedown_plan: "TakedownPlan", findings: "Found", receipt:
             for derivative in takedown_plan.left
         ],
         "unexplained": [{"path": str(path), "problem": problem} for path, problem in takedown_plan.unexplained.items()],
+        "links": [link.model_dump() for link in takedown_plan.links],
         "complete": not takedown_plan.count_unresolved(),
     }
 
@@ -237,6 +246,10 @@ def _iter_dataset_lines(takedown_plan: "TakedownPlan", findings: "Found", *, is_
             _iter_track_lines(findings, is_dry_run=is_dry_run), _iter_person_lines(findings, is_dry_run=is_dry_run)
         )
     )
+    for name in findings.namesakes[:_MAX_LISTED]:
+        yield f"  {name} stays, because it is another file than the one of this name that is taken down"
+    if original := takedown_plan.copied_from.get(findings.root):
+        yield f"  this is a copy of {original}; to clean that and what was made from it, add it to the command"
     if findings.analysed:
         yield (
             "  also covers the stored analysis of "
@@ -255,6 +268,8 @@ def _iter_dataset_lines(takedown_plan: "TakedownPlan", findings: "Found", *, is_
 
 def _iter_verdict_lines(takedown_plan: "TakedownPlan", *, is_dry_run: bool) -> Iterator[str]:
     """Yield the closing lines: the affected training runs, what may still hold the footage, and whether anything is left."""
+    from faceloom.takedown.links import describe_links
+
     if takedown_plan.runs:
         yield "these training runs used some of the samples, and their checkpoints keep what they learned:"
         yield from dict.fromkeys(f"  {run.path}" for run in takedown_plan.runs)
@@ -270,13 +285,22 @@ def _iter_verdict_lines(takedown_plan: "TakedownPlan", *, is_dry_run: bool) -> I
         advice = (
             "; add them to the command"
             if any(derivative.is_upstream for derivative in unnamed_derivatives)
-            else "; add them to the command, or pass --everywhere"
+            else "; add them to the command, or omit --no-everywhere"
         )
         yield f"these folders may still contain the footage{advice if unnamed_derivatives else ''}:"
         for derivative in takedown_plan.left:
             relation = _RELATIONS.get(derivative.entry.kind, f"{derivative.entry.kind} of")
             origin_text = f"a build reused by {derivative.origin}" if derivative.entry.through else derivative.origin
             yield f"  {derivative.path}: {derivative.problem or f'{relation} {origin_text}'}"
+    if links := takedown_plan.links:
+        advice = "" if all(link.target for link in links) else ", with --checked if they were hard links"
+        yield (
+            "these files keep the footage behind links; delete them or add their dataset to the command, then run it "
+            f"again{advice}:"
+        )
+        yield from (f"  {line}" for line in islice(describe_links(links), _MAX_LISTED))
+        if len(links) > _MAX_LISTED:
+            yield f"  and {pluralize(len(links) - _MAX_LISTED, 'more file')}, which --json lists"
     yield from (f"warning: {path}: {problem}" for path, problem in takedown_plan.unexplained.items())
     if "unsearched" in takedown_plan.count_unresolved():
         yield (
@@ -380,12 +404,7 @@ def _list_unreachable_places(all_findings: Sequence["Found"]) -> list[str]:
         "if the bucket has versioning enabled: all old object versions under {0} and of the files next to it, "
         "including {0}/next"
     )
-
-    # `shares_audio` means that samples stay in a file that loses footage, so their audio may have the removed person's
-    # voice.
-    voice_reminders = [_VOICE_REMINDER] if any(findings.shares_audio for findings in all_findings) else []
     return [
-        *voice_reminders,
         *(old_versions_template.format(findings.root) for findings in all_findings if is_remote(findings.root)),
         *_UNREACHABLE_PLACES,
     ]

@@ -20,10 +20,14 @@ from pathlib import Path
 from faceloom.lineage.originals import (
     UNREADABLE,
     DatasetsByPath,
+    find_datasets,
     find_linked_datasets,
     link_repack,
+    list_original_states,
+    list_state_ids,
     read_derivatives_by_kind,
 )
+from faceloom.lineage.ownership import find_other_owner
 from faceloom.lineage.uses import LINEAGE_FILE, RUN_RECORD_FILE, read_stored_uses, read_uses, write_uses
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.derivatives import Derivative, register_derivative
@@ -59,7 +63,7 @@ def adopt_derivatives(root: Path) -> None:
     """
     # Link each repack back to the dataset that lists it, and register the repacks of repacks with ``root`` too.
     for dataset in (family := [resolve(root), *find_repacks(root)]):
-        for repack, record in find_linked_datasets(dataset, "repack").items():
+        for repack, record in _find_own_repacks(dataset).items():
             with suppress(*UNREADABLE):
                 # If the repack is already linked to a dataset with this id, keep that link, so that a backup cannot
                 # take it over.
@@ -82,18 +86,42 @@ def find_repacks(root: Path) -> list[Path]:
     """Return the folders of the existing repacks of the dataset ``root``, followed by their repacks, and so on."""
     family = [resolve(root)]
     for dataset in family:
-        family.extend(path for path in find_linked_datasets(dataset, "repack") if path not in family)
+        family.extend(path for path in _find_own_repacks(dataset) if path not in family)
     return family[1:]
 
 
+def list_run_sources(run: Path) -> list[Path]:
+    """Return the folders that a training run has recorded for its datasets. Raise one of :data:`UNREADABLE` if it
+    cannot be read.
+    """
+    return [place for use in read_uses(run) for place in use.places]
+
+
+def _find_own_repacks(root: Path) -> DatasetsByPath:
+    """Return the existing repacks that a dataset has recorded, except those that were not made from it."""
+    repacks: DatasetsByPath = {}
+    for entry in read_derivatives_by_kind(root, "repack"):
+        with suppress(*UNREADABLE):
+            record = DatasetRecord.load(root)
+            for path, repack in find_datasets(entry.list_candidate_paths(root), [entry.dataset_id]).items():
+                is_descendant = not list_state_ids(record).isdisjoint(list_original_states(repack.config))
+                if is_descendant and not find_other_owner(root, record, entry, path):
+                    repacks[path] = repack
+    return repacks
+
+
 def _find_runs(root: Path) -> set[Path]:
-    """Return the folders of the training runs that are registered with a dataset and still exist."""
+    """Return the folders of the existing training runs that are registered with a dataset, and not just with the
+    dataset of which it is a copy.
+    """
     runs = set()
     for entry in read_derivatives_by_kind(root, "run"):
         with suppress(*UNREADABLE):
-            runs.update(
-                [place for place in entry.list_candidate_paths(root) if RUN_RECORD_FILE in file_names(place)][:1]
-            )
+            for run in [place for place in entry.list_candidate_paths(root) if RUN_RECORD_FILE in file_names(place)][
+                :1
+            ]:
+                if not find_other_owner(root, DatasetRecord.load(root), entry, run, list_run_sources(run)):
+                    runs.add(run)
     return runs
 
 

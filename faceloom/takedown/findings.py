@@ -25,7 +25,7 @@ import pyarrow as pa
 
 from faceloom.duplicates.groups import clip_of
 from faceloom.host.messages.plural import pluralize
-from faceloom.shards.side_tables.receipts import Receipt
+from faceloom.shards.side_tables.receipts import LinkedFile, Receipt
 from faceloom.takedown.erasure.analysis import ClipIdsByBlock
 from faceloom.takedown.erasure.decisions import RemainingDecisions
 from faceloom.takedown.erasure.lanes import StoredLane
@@ -82,16 +82,14 @@ class Found:
     """The number of tracks that stay in the sources which lose a single track."""
     tracks: tuple[TrackSummary, ...] = ()
     """All tracks, including those that stay, of the sources that were named or that lose a single track."""
-    shares_audio: bool = False
-    """Whether samples stay in a file that loses something for a reason other than its licence. Their audio may have the
-    removed person's voice.
-    """
+    namesakes: tuple[str, ...] = ()
+    """The sources that stay, because they only share their name with a video that is removed."""
     analysed: ClipIdsByBlock = field(default_factory=dict)
     """The clips that lose their stored analysis, including clips that stay in the ledger."""
     lanes: tuple[StoredLane, ...] = ()
     """The lanes to remove: those in which the people were recognised, and the doubtful ones that have no samples."""
     doubts: tuple[DoubtfulTrack, ...] = ()
-    """The tracks that stay, but may show the removed people."""
+    """The tracks that stay, but may show the removed people or have their voices."""
     unsearched: tuple[str, ...] = ()
     """Warnings about the footage that could not be searched, and may still show the people."""
     reviewed: RemainingDecisions | None = None
@@ -103,6 +101,8 @@ class Found:
     """The keys for this dataset's receipt. If None, those of :class:`Findings` are used."""
     runs: tuple[str, ...] = ()
     """The training runs that used the removed samples, for the receipt, as the names of their files in ``derivatives/``."""
+    links: tuple[LinkedFile, ...] = ()
+    """The links behind which the removed footage may stay, for the receipt."""
     stray_parts: Mapping[str, Sequence[int]] = field(default_factory=dict)
     """The parts (blocks of clips) that each layer loses whole, because its record does not account for their samples."""
 
@@ -180,6 +180,7 @@ class Found:
             "decisions": self.decisions,
             "other_tracks": self.other_tracks,
             "sources": [vars(source) for source in self.sources],
+            "namesakes": self.namesakes,
             "tracks": [track.as_json() | {"removed": self.loses(track)} for track in self.tracks],
             "lanes_without_samples": [lane.as_json() for lane in self.bare_lanes],
             "unsure": [track.as_json() for track in self.unsure],
@@ -221,3 +222,5 @@ class Findings:
     """The receipts of the same request, which exist if it was carried out before or was interrupted. For an empty
     request, these are all receipts of the datasets that the user has named.
     """
+    keys_without_checksums: frozenset[str] = frozenset()
+    """Those of ``keys`` that stand for videos whose checksums are unknown."""

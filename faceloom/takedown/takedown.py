@@ -9,7 +9,7 @@ Other terms:
 
 - A *source* is a video or photo. The *ledger* has one row per clip, and one per further sample.
 - A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. A *doubtful* track stays, but
-  may show the removed person.
+  may show the removed person or have their voice.
 - A *cut* is one build of some footage, and a *repack* is a dataset made of another's samples. A *copy* is the same
   footage in another file.
 - The *analysis* holds the shots, faces and landmarks that curation has stored. The *catalogue* is a cache of the
@@ -33,6 +33,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.arrow.changed_columns import with_columns
 from faceloom.curation.card.card import update_card
 from faceloom.duplicates.groups import find_relations, read_relations
 from faceloom.errors import UserError
@@ -79,7 +80,7 @@ from faceloom.takedown.findings import Findings, Found, Request
 from faceloom.takedown.rows import mask_equal, mask_kept, qualify_names, read_ledger
 from faceloom.takedown.search.choosing import TakedownSelection
 from faceloom.takedown.search.contents import recover_content_keys
-from faceloom.takedown.search.doubts import IN_CROP_REASON, MAY_BE_PERSON_REASON, DoubtfulTrack, find_doubtful_tracks
+from faceloom.takedown.search.doubts import IN_CROP_REASON, MAY_BE_PERSON_REASON, find_doubtful_tracks
 from faceloom.takedown.search.emptied import (
     choose_leftover_lanes,
     close_leftover_sources,
@@ -87,18 +88,21 @@ from faceloom.takedown.search.emptied import (
     read_leftover_lanes,
 )
 from faceloom.takedown.search.identity import spare_colliding_tracks
-from faceloom.takedown.search.namesakes import refuse_namesakes
+from faceloom.takedown.search.namesakes import refuse_ambiguous_people, refuse_namesakes
 from faceloom.takedown.search.other_cuts import SURE_MATCH, TRACK_MARK, CrossCutMatcher, split_by_tables
 from faceloom.takedown.search.people_shown import TrackSummary, list_source_tracks
 from faceloom.takedown.search.recognised import (
     RecognisedLanes,
     add_lane_names,
+    distinguish_lane_names,
     find_lane_row_ids,
     has_face_embeddings,
     recognise_people,
     to_stored_lanes,
 )
 from faceloom.takedown.search.unsearched import SearchGap, find_alias_gaps, find_search_gaps, recall_search_gaps
+from faceloom.takedown.search.videos import VideoIdentities
+from faceloom.takedown.search.voices import find_lanes_with_voice
 from faceloom.takedown.survey import TakedownSurvey
 from faceloom.takedown.withholding import plan_withholding
 
@@ -147,7 +151,7 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
         derived: Those of the datasets that the user did not name. They need no ``faceloom copies`` of their own.
 
     Raises:
-        UserError: If a dataset cannot be read or is passed twice, if a source's name is ambiguous, or if the request is
+        UserError: If a dataset cannot be read or is passed twice, if a name is ambiguous, or if the request is
             empty and nothing was ever taken down. Also if a name matches nothing, unless the request was made before or
             an unfinished run may still reach it.
     """
@@ -174,7 +178,10 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
         taken_before = _add_recovered_content_keys(taken_before, roots, receipts_by_dataset, ledger, derived)
 
     # Choose what the request names, and then the same tracks in other cuts, their copies, and the replaced rows.
-    selection = TakedownSelection(ledger, taken_before)
+    refuse_ambiguous_people(ledger, roots, request.persons)
+    named_indices = [index for index, root in enumerate(roots) if root not in derived]
+    videos = VideoIdentities(surveys, ledger, receipts_by_dataset, named_indices, is_repeat=not request)
+    selection = TakedownSelection(ledger, taken_before, videos)
 
     # ``in_work`` returns the record of an unfinished run that is adding clips, if there is one.
     finished_flags = [record.in_work(root).complete for root, record in zip(roots, records, strict=True)]
@@ -189,7 +196,13 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
     matcher = CrossCutMatcher(surveys, ledger, receipts_by_dataset, earlier_receipts)
     taken_down_tracks = [selection.list_tracks(dataset_index, "taken down") for dataset_index in range(len(roots))]
     people, known_persons = recognise_people(
-        roots, request.persons, selection.find_listed_tracks(request.persons), earlier_keys, taken_down_tracks, matcher
+        roots,
+        request.persons,
+        selection.find_listed_tracks(request.persons),
+        earlier_keys,
+        taken_down_tracks,
+        matcher,
+        videos,
     )
 
     # A row keeps the first reason that it gets, so the order of these steps matters.
@@ -197,10 +210,12 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
         request, known_persons | {name for name, person_receipts in receipts_by_person.items() if person_receipts}
     )
     missing += _choose_tracks_and_people(selection, request, surveys, people, derived)
-    refuse_namesakes(ledger, selection.why, {index: roots[index] for index in original_indices})
-    people = _choose_tracks_in_other_cuts(roots, people, selection, "track", matcher)
+    refuse_namesakes(
+        ledger, selection.why, {index: roots[index] for index in named_indices if not videos.originals[index]}
+    )
+    people = _choose_tracks_in_other_cuts(roots, people, selection, "track", matcher, videos)
     _choose_copies(selection, roots)
-    people = _choose_tracks_in_other_cuts(roots, people, selection, "copy", matcher)
+    people = _choose_tracks_in_other_cuts(roots, people, selection, "copy", matcher, videos)
     selection.add_replaced()
 
     # A source whose block was emptied has no ledger row, and is known only by its lanes.
@@ -226,13 +241,29 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
     named_source_rows = selection.get_named_source_rows()
     neighbouring_samples = selection.get_neighbouring_samples()
     remaining_by_dataset = [selection.get_remaining_rows(dataset_index) for dataset_index in range(len(roots))]
-    doubts_by_dataset = _plan_doubts(roots, people, remaining_by_dataset, earlier_keys)
     keys = selection.collect_keys(request).union(
         selection.collect_content_keys(surveys),
         leftover_keys,
         taken_before.keys,
         *(recognised.keys for recognised in people),
     )
+    keys_without_checksums = keys & selection.collect_keys_without_checksums().union(
+        leftover_keys, taken_before.keys_without_checksums
+    )
+    doubts_by_dataset = []
+    for dataset_index, (root, rows) in enumerate(zip(roots, remaining_by_dataset, strict=True)):
+        samples = rows.filter(mask_kept(rows))
+        spared_keys = videos.spared_keys[dataset_index] | selection.spare_namesakes(dataset_index, keys)[0]
+        neighbours = neighbouring_samples.filter(pc.field("root") == dataset_index)
+        heard = find_lanes_with_voice(root, samples, neighbours, KeptOut((keys | earlier_keys.keys) - spared_keys))
+        own_keys = KeptOut(earlier_keys.keys - spared_keys)
+        doubts_by_dataset.append(tuple(find_doubtful_tracks(root, people[dataset_index], samples, own_keys, heard)))
+
+    # The user's earlier answers about doubtful tracks count only if they were about the same people.
+    is_new = not earlier_receipts or any(
+        key_of("lane", lane.name) not in earlier_keys.keys for recognised in people for lane in recognised.theirs
+    )
+    doubts_by_dataset = plan_withholding(roots, doubts_by_dataset, is_new=is_new)
 
     # Add the marks. A ``beside`` key remembers a track whose crop may include the person, which cannot be worked out
     # again once their lanes are gone.
@@ -250,18 +281,35 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
         in_dataset = pc.field("root") == dataset_index
         dataset_earlier_keys = KeptOut.of(receipts_by_dataset[dataset_index]).keys
         tracks = _list_tracks_of_sources(root, named_source_rows.filter(in_dataset))
-        analysed = _find_analysis_to_remove(survey, in_dataset, keys, dataset_earlier_keys, get_affected_rows)
+        spared_keys, namesakes = selection.spare_namesakes(dataset_index, keys)
+        own_keys = keys - spared_keys
+        analysed = _find_analysis_to_remove(survey, in_dataset, own_keys, dataset_earlier_keys, get_affected_rows)
 
         dataset_removed_rows = removed_rows.filter(in_dataset)
         lanes = tuple(people[dataset_index].lanes_to_remove)
         lanes += tuple(
-            lane for lane in choose_leftover_lanes(leftovers_by_dataset[dataset_index], keys) if lane not in lanes
+            lane for lane in choose_leftover_lanes(leftovers_by_dataset[dataset_index], own_keys) if lane not in lanes
         )
         doubts = doubts_by_dataset[dataset_index]
 
+        # Programs that know nothing of review decisions read the tars of a repack, so it loses the doubtful tracks that
+        # its original keeps for the user to decide on. They get no keys, so a later repack can have them again.
+        if survey.record.repacked and doubts:
+            kept_tracks = {
+                doubt.lane.track
+                for index in videos.originals[dataset_index]
+                if not records[index].repacked
+                for doubt in doubts_by_dataset[index]
+            }
+            is_doubtful = pc.is_in(get_track_ids(remaining_rows), pa.array(kept_tracks, pa.string()))
+            doubtful_rows = remaining_rows.filter(is_doubtful)
+            doubtful_rows = with_columns(doubtful_rows, why=pa.repeat("doubtful", len(doubtful_rows)))
+            dataset_removed_rows = pa.concat_tables([dataset_removed_rows, doubtful_rows])
+            doubts = tuple(doubt for doubt in doubts if doubt.lane.track not in kept_tracks)
+
         # Disable the keys of track ids that mean another track, which stays, in this dataset. ``drops`` are new review
         # decisions that keep the doubtful tracks out of exports and training.
-        dataset_keys = spare_colliding_tracks(keys, remaining_rows)
+        dataset_keys = spare_colliding_tracks(own_keys, remaining_rows) | {SPARED + key for key in spared_keys}
         drops = [doubt.drop for doubt in doubts if doubt.drop]
         taken_down = KeptOut(dataset_keys | dataset_earlier_keys)
         reviewed = find_remaining_decisions(
@@ -286,7 +334,7 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
             rows=dataset_removed_rows,
             other_tracks=len(other_tracks.filter(in_dataset)),
             tracks=tracks,
-            shares_audio=bool(len(neighbouring_samples.filter(in_dataset))),
+            namesakes=tuple(namesakes),
             analysed=analysed,
             lanes=lanes,
             doubts=doubts,
@@ -296,7 +344,7 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
             stray_parts=find_stray_parts(survey, dataset_removed_rows),
         )
         findings_by_dataset.append(dataset_found.with_gaps(gaps))
-    return Findings(request, tuple(findings_by_dataset), keys, same_request_receipts)
+    return Findings(request, tuple(findings_by_dataset), keys, same_request_receipts, keys_without_checksums)
 
 
 def _find_repeated_receipts(
@@ -362,13 +410,14 @@ def _add_recovered_content_keys(
     for dataset_index, root in enumerate(roots):
         if root not in derived and any(receipt.complete is None for receipt in receipts_by_dataset[dataset_index]):
             remaining_rows = taken_before.without(ledger.filter(pc.field("root") == dataset_index))
-            taken_before = KeptOut(taken_before.keys.union(recover_content_keys(root, remaining_rows)))
+            taken_before = KeptOut.join([taken_before, KeptOut(frozenset(recover_content_keys(root, remaining_rows)))])
     return taken_before
 
 
 def _join_keys(receipts: Sequence[Receipt]) -> KeptOut:
-    """Return the union of the receipts' keys, with the track keys enabled again that the prefix :data:`SPARED` disables."""
-    return KeptOut(frozenset(key.removeprefix(SPARED) for receipt in receipts for key in receipt.keys))
+    """Return the union of the receipts' keys, with the keys enabled again that the prefix :data:`SPARED` disables."""
+    joined = KeptOut.of(receipts)
+    return KeptOut(frozenset(key.removeprefix(SPARED) for key in joined.keys), joined.keys_without_checksums)
 
 
 def _choose_tracks_and_people(
@@ -419,6 +468,7 @@ def _choose_tracks_in_other_cuts(
     selection: TakedownSelection,
     why: str,
     matcher: CrossCutMatcher,
+    videos: VideoIdentities,
 ) -> list[RecognisedLanes]:
     """Find the tracks that are chosen for the reason ``why`` in other cuts of their footage, and choose the sure matches.
 
@@ -444,7 +494,9 @@ def _choose_tracks_in_other_cuts(
     )
 
     # A lane's grade is 0 if it meets no mark, and :data:`SURE_MATCH` if it shows a marked face and nobody else.
-    grades = split_by_tables(tables, matcher.mark_and_match(TRACK_MARK, tables, is_chosen))
+    grades = split_by_tables(
+        tables, matcher.mark_and_match(TRACK_MARK, distinguish_lane_names(tables, videos), is_chosen)
+    )
     updated_people = []
     for dataset_index, (recognised, table, dataset_grades) in enumerate(zip(people, tables, grades, strict=True)):
         selection.add_found_tracks(dataset_index, table["track"].filter(dataset_grades == SURE_MATCH), why)
@@ -459,31 +511,6 @@ def _choose_tracks_in_other_cuts(
             else recognised
         )
     return updated_people
-
-
-def _plan_doubts(
-    roots: Sequence[Path],
-    people: Sequence[RecognisedLanes],
-    remaining_by_dataset: Sequence[pa.Table],
-    earlier_keys: KeptOut,
-) -> list[tuple[DoubtfulTrack, ...]]:
-    """Return the doubtful tracks of each dataset, each with a ``drop`` if it must be newly kept out of training.
-
-    Tracks that the user has restored are left out, unless the people have a lane that no earlier receipt knows.
-
-    Args:
-        people: The recognised lanes of each dataset.
-        remaining_by_dataset: The ledger rows that stay in each dataset.
-        earlier_keys: The receipt keys of the takedowns that this one continues.
-    """
-    is_new_person = any(
-        key_of("lane", lane.name) not in earlier_keys.keys for recognised in people for lane in recognised.theirs
-    )
-    doubts_by_dataset = [
-        find_doubtful_tracks(root, recognised, remaining_rows.filter(mask_kept(remaining_rows)), earlier_keys)
-        for root, recognised, remaining_rows in zip(roots, people, remaining_by_dataset, strict=True)
-    ]
-    return plan_withholding(roots, doubts_by_dataset, is_new=is_new_person)
 
 
 def _list_tracks_of_sources(root: Path, rows: pa.Table) -> tuple[TrackSummary, ...]:
@@ -591,6 +618,9 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
         dataset_findings.root: list_catalogue_tables(dataset_findings.root) for dataset_findings in findings.found
     }
     for dataset_findings in findings.found:
+        keys = findings.keys if dataset_findings.keys is None else dataset_findings.keys
+        # A receipt without any checksum need not list the keys that have none.
+        keys_without_checksums = keys & findings.keys_without_checksums if KeptOut(keys).knows("size") else frozenset()
         receipt = Receipt(
             when=_now(),
             reason=reason,
@@ -598,7 +628,9 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
             clips=dataset_findings.clips,
             samples=dataset_findings.samples,
             files=(),
-            keys=tuple(sorted(findings.keys if dataset_findings.keys is None else dataset_findings.keys)),
+            keys=tuple(sorted(keys)),
+            keys_without_checksums=tuple(sorted(keys_without_checksums)),
+            links=dataset_findings.links,
             decisions=dataset_findings.decisions,
             removed_decisions=() if dataset_findings.reviewed is None else dataset_findings.reviewed.removed,
             complete=False,  # It stays False until the dataset's derivatives are cleaned too.
@@ -640,7 +672,9 @@ def take_down(findings: Findings, reason: str) -> dict[Path, str]:
                 dataset_findings.reviewed,
                 dataset_findings.survey,
             )
-        elif kept_out(dataset_findings.root).find_lacking(findings.keys):
+        elif (own := kept_out(dataset_findings.root)).find_lacking(keys) or not own.keys_without_checksums.issuperset(
+            keys_without_checksums
+        ):
             write_receipt(dataset_findings.root, receipt)
         else:
             continue

@@ -14,6 +14,7 @@ from fnmatch import fnmatchcase
 from logging import getLogger
 from pathlib import Path
 from typing import Literal
+from urllib.parse import urlsplit
 
 from pydantic import Field
 
@@ -21,7 +22,7 @@ from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.format.record import SealedRecord
 from faceloom.storage.location import location
-from faceloom.storage.urls import is_remote
+from faceloom.storage.urls import is_remote, is_url
 from faceloom.storage.whole_files import file_names, make_folder, read_bytes, resolve, write_atomic
 
 logger = getLogger(__name__)
@@ -48,7 +49,9 @@ class Derivative(SealedRecord):
     blocks: int | None = None
     """For a training run, the number of blocks (groups of clips) that the dataset had when the run began."""
     owner: str | None = Field(None, exclude_if=lambda owner: owner is None)
-    """For an export, the path from the export to its dataset, which distinguishes that dataset from copies of it."""
+    """The path back to the dataset that wrote this entry, which distinguishes that dataset from copies of it. It is
+    absolute if either is remote. Releases up to 0.7.0 stored it only for exports.
+    """
     through: str | None = Field(None, exclude_if=lambda through: through is None)
     """If this was made from an origin of the dataset, the file name of that origin's entry. Such an entry counts only
     when the origin is gone.
@@ -60,8 +63,7 @@ class Derivative(SealedRecord):
     ) -> "Derivative":
         """Create the entry with which the dataset ``root`` points to the folder ``out``."""
         relative = None if is_remote(root) or is_remote(out) else os.path.relpath(resolve(out), resolve(root))
-        path_to_dataset = str(resolve(root)) if relative is None else os.path.relpath(resolve(root), resolve(out))
-        owner = path_to_dataset if kind == "export" else None
+        owner = str(resolve(root)) if relative is None else os.path.relpath(resolve(root), resolve(out))
         return cls(
             kind=kind, path=str(resolve(out)), relative=relative, dataset_id=dataset_id, blocks=blocks, owner=owner
         )
@@ -79,9 +81,32 @@ class Derivative(SealedRecord):
     def list_candidate_paths(self, root: Path) -> list[Path]:
         """Return the paths at which the derivative may be now: first the one relative to ``root``, if any, then the
         absolute one.
+
+        The entries of somebody else's dataset must not make this machine contact a server. So a URL is returned only if
+        it is in the dataset's own bucket, or if the entry was written while the dataset was where it is now.
         """
         relative_paths = [] if self.relative is None or is_remote(root) else [resolve(resolve(root) / self.relative)]
+        if (self.owner or "").rstrip("/") != str(resolve(root)).rstrip("/") and not _is_near(self.path, root):
+            return relative_paths
         return [*dict.fromkeys([*relative_paths, location(self.path)])]
+
+    def locate_owner(self, root: Path, path: Path) -> Path | None:
+        """Return the folder of the dataset that wrote this entry, or None if it is unknown or on another server.
+
+        Args:
+            root: The dataset that has the entry, which may be a copy.
+            path: Where the derivative is today.
+        """
+        if self.owner is None:
+            return None
+        if self.relative is not None:
+            return resolve(resolve(path) / self.owner)
+        return resolve(location(self.owner)) if _is_near(self.owner, root) else None
+
+
+def _is_near(path: str, root: Path) -> bool:
+    """Return whether ``path`` is on this machine, or in the same bucket or on the same server as ``root``."""
+    return not is_url(path) or (is_remote(root) and urlsplit(path)[:2] == urlsplit(str(root))[:2])
 
 
 def register_derivative(root: Path, derivative: Derivative, *, replaces: bool = True) -> None:

@@ -32,7 +32,7 @@ from pydantic import Field
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.format.inventory import add_to_inventory, read_dataset_file, read_inventory
-from faceloom.shards.format.record import SealedRecord
+from faceloom.shards.format.record import Record, SealedRecord
 from faceloom.shards.side_tables.people import make_lane_keys
 from faceloom.shards.side_tables.people_of_samples import iter_people_batches
 from faceloom.storage.archives.names import split_member_path
@@ -43,7 +43,7 @@ from faceloom.storage.whole_files import file_names, make_folder, write_atomic
 RECEIPT_FILES = "[!.]*.json"
 """The glob pattern of the receipts in their folder."""
 SPARED = "spared-"
-"""The prefix that disables the key of a track, because the same id means another track in this dataset."""
+"""The prefix that disables a key, because the same name or id means other footage in this dataset."""
 COLUMNS = (
     *("clip_id", "of_clip", "dataset", "source_key", "duplicate_of", "person_id", "may_show", "licence", "track"),
     "file_checksum",
@@ -56,6 +56,22 @@ set in the row of a clip's further sample, and is the id of that clip. ``person_
 a separate audio file, if there is one.
 """
 PERSON_COLUMNS = "person_id", "may_show"
+
+
+class LinkedFile(Record):
+    """A file that a takedown has replaced or deleted, but whose old content stays because it was a link.
+
+    Attributes:
+        path: The absolute path of the link.
+        bytes: The size of the old content.
+        target: The absolute path to which a symbolic link led, or None for a hard link.
+        inode: The inode of a hard link, by which the other ones can be found.
+    """
+
+    path: str
+    bytes: int
+    target: str | None = Field(None, exclude_if=lambda target: target is None)
+    inode: int | None = Field(None, exclude_if=lambda inode: inode is None)
 
 
 class Receipt(SealedRecord):
@@ -85,7 +101,7 @@ class Receipt(SealedRecord):
     """Whether the command ended with nothing in ``left``. It is None in the receipts of released versions."""
     left: Mapping[str, int] = Field({}, exclude_if=lambda left: not left)
     """The counts of what remains to be done, under these keys: ``derivatives`` that were not reached, ``unsearched``
-    places, ``doubtful`` tracks, and folders with ``unexplained`` files.
+    places, ``doubtful`` tracks, folders with ``unexplained`` files, and ``links``.
     """
     unsearched: tuple[str, ...] = Field((), exclude_if=lambda keys: not keys)
     """The keys of the places that were not searched for the person. The person's embeddings are gone, so no later
@@ -101,6 +117,10 @@ class Receipt(SealedRecord):
     """
     origins: tuple[str, ...] = Field((), exclude_if=lambda paths: not paths)
     """The reused builds that may still hold the footage. If such a build is gone, what was made from it is listed too."""
+    links: tuple[LinkedFile, ...] = Field((), exclude_if=lambda links: not links)
+    """The links behind which removed footage stays."""
+    keys_without_checksums: tuple[str, ...] = Field((), exclude_if=lambda keys: not keys)
+    """Those of ``keys`` that stand for videos whose checksums are unknown, although the receipt has those of others."""
 
     @property
     def name(self) -> str:
@@ -124,7 +144,7 @@ def key_of(kind: str, name: str) -> str:
     - ``beside``: a track that stays, but whose crop may show the person.
     - ``archive``: an archive of footage, named by its path.
 
-    For more kinds, see :func:`make_content_keys`, and ``identity.py`` and ``other_cuts.py`` in ``faceloom/_takedown``.
+    For more kinds, see :func:`make_content_keys`, and ``identity.py`` and ``other_cuts.py`` of the takedown's search.
     """
     return f"{kind}:{hashlib.blake2b(name.encode(), digest_size=16, person=kind.encode()).hexdigest()}"
 
@@ -167,12 +187,12 @@ class KeptOut:
 
     keys: frozenset[str]
     keys_without_checksums: frozenset[str] = frozenset()
-    """Those of the keys whose receipt cannot recognise any video by its bytes."""
+    """Those of the keys whose receipt cannot recognise their video by its bytes."""
 
     @classmethod
     def of(cls, receipts: Iterable[Receipt]) -> "KeptOut":
         """Collect the keys of ``receipts``."""
-        parts = (cls(frozenset(receipt.keys)) for receipt in receipts)
+        parts = (cls(frozenset(receipt.keys), frozenset(receipt.keys_without_checksums)) for receipt in receipts)
         return cls.join(part if part.knows("size") else cls(part.keys, part.keys) for part in parts)
 
     @classmethod

@@ -23,7 +23,9 @@ from pathlib import Path
 from faceloom.errors import UserError
 from faceloom.exports.record import RECORD, read_record
 from faceloom.host.messages.commands import format_command
-from faceloom.lineage.recording import find_repacks
+from faceloom.lineage.originals import list_original_states, list_state_ids
+from faceloom.lineage.ownership import find_other_owner, read_source_entries
+from faceloom.lineage.recording import find_repacks, list_run_sources
 from faceloom.lineage.uses import RUN_RECORD_FILE
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.format.build_folder import (
@@ -44,6 +46,9 @@ from faceloom.storage.whole_files import file_names, read_bytes, remove_files, r
 from faceloom.takedown.derivatives.runs import find_run_samples
 
 _ORPHAN_PROBLEM = "its dataset no longer exists, so a takedown cannot clean it; delete it"
+_UNCONFIRMED_PROBLEM = (
+    "it does not record that it was made from {}; if it was, add it to the command; to stop tracking it, run: {}"
+)
 
 
 @dataclass(frozen=True)
@@ -54,7 +59,8 @@ class LocatedDerivative:
         origin: The dataset that has the entry.
         path: Where the derivative is today, unless there is a problem.
         problem: A message that says why a takedown cannot clean it, or an empty string.
-        is_gone: Whether it was found at none of its possible paths.
+        is_gone: Whether it was found at none of its possible paths, or the folder there does not confirm the entry.
+        owner: The dataset from which it was really made, if ``origin`` is only a copy of that.
     """
 
     origin: Path
@@ -62,6 +68,7 @@ class LocatedDerivative:
     path: Path
     problem: str = ""
     is_gone: bool = False
+    owner: Path | None = None
     is_ahead: bool = False
     """Whether this export has blocks that its dataset lacks, as when that is an older backup. A takedown would remove
     all clips of these blocks from the export.
@@ -74,25 +81,10 @@ class LocatedDerivative:
 
     @property
     def is_upstream(self) -> bool:
-        """Whether this is a build that the dataset has reused, or was made from such a build. ``--everywhere`` leaves
-        these alone.
+        """Whether this is a build that the dataset has reused, or was made from such a build. A takedown cleans
+        these only if they are named.
         """
         return self.entry.kind == "origin" or self.entry.through is not None
-
-    def find_owner(self) -> Path | None:
-        """Return the dataset that this export really belongs to, if ``origin`` is only a copy of that. Otherwise return
-        None.
-        """
-        # Only an export's entry has an ``owner``. It is the path from the export to its dataset, or the dataset's
-        # absolute path if either is remote. A copy of the dataset has the same entry, which still leads to the real
-        # one.
-        if (owner_path := self.entry.owner) is None:
-            return None
-        with suppress(UserError, OSError):
-            owner = resolve(location(owner_path) if self.entry.relative is None else resolve(self.path) / owner_path)
-            if owner != resolve(self.origin) and read_record(self.path).is_from_dataset(DatasetRecord.load(owner)):
-                return owner
-        return None
 
 
 def find_derivatives(root: Path, record: DatasetRecord, named: Sequence[Path]) -> Iterator[LocatedDerivative]:
@@ -103,7 +95,7 @@ def find_derivatives(root: Path, record: DatasetRecord, named: Sequence[Path]) -
     takedown can clean them.
 
     Args:
-        named: The datasets that the user has named. A repack or second cut that has moved may be one of them.
+        named: The folders that the user has named. A repack or second cut that has moved may be one of them.
     """
     derivatives = []
     for file in list_derivative_files(root):
@@ -116,9 +108,12 @@ def find_derivatives(root: Path, record: DatasetRecord, named: Sequence[Path]) -
             continue
         # Look among the named datasets only if the id is distinctive. A second cut with the same settings has the id of
         # `root`, and so that of its backups.
-        derivatives.append(
-            locate_derivative(root, record, entry, () if entry.dataset_id in (None, record.id) else named)
-        )
+        is_distinctive = entry.dataset_id not in (None, record.id)
+        extra_paths = [path for path in named if is_distinctive or str(resolve(path)) == entry.path]
+        derivative = locate_derivative(root, record, entry, extra_paths)
+        is_named = resolve(derivative.path) in map(resolve, named)
+        is_exempt = derivative.problem or derivative.is_upstream or is_named
+        derivatives.append(derivative if is_exempt else _check_ownership(derivative, record))
 
     # ``through`` is None for the dataset's own derivatives, so these are always yielded.
     located_names = {derivative.entry.name for derivative in derivatives if not derivative.problem}
@@ -144,9 +139,10 @@ def record_origin(root: Path, origin: Path) -> None:
         if kind == "run":
             kind = "evaluation"
             path = path / "validation"
-        if derivative.problem in ("", _ORPHAN_PROBLEM) and resolve(path) != resolve(root) and file_names(path):
+        is_usable = derivative.problem in ("", _ORPHAN_PROBLEM) and not derivative.owner
+        if is_usable and resolve(path) != resolve(root) and file_names(path):
             inherited_entry = Derivative.from_output(root, kind, path, entry.dataset_id)
-            register_derivative(root, inherited_entry.model_copy(update={"through": origin_entry.name, "owner": None}))
+            register_derivative(root, inherited_entry.model_copy(update={"through": origin_entry.name}))
 
 
 def locate_derivative(
@@ -171,17 +167,41 @@ def locate_derivative(
                         and bool(read_record(path).find_stale_parts(record))
                     )
                     return LocatedDerivative(root, entry, path, is_ahead=is_ahead)
+        path = location(entry.path)
     except (UserError, OSError, ValueError) as error:
         return LocatedDerivative(root, entry, path, f"it cannot be read: {getattr(error, 'strerror', None) or error}")
     command = format_command("verify", root, "--forget", DERIVATIVES_FOLDER)
     remedy = f"if it has moved, add its new path to the command; to stop tracking it, run: {command}"
-    return LocatedDerivative(
-        root,
-        entry,
-        entry.list_candidate_paths(root)[-1],
-        f"it is no longer there, or is on another machine; {remedy}",
-        is_gone=True,
-    )
+    problem = f"it is no longer there, or is on another machine; {remedy}"
+    if path not in entry.list_candidate_paths(root):
+        problem = (
+            f"its URL was not opened, because it may have been recorded for another dataset; if it is yours, add it to "
+            f"the command; to stop tracking it, run: {command}"
+        )
+    return LocatedDerivative(root, entry, path, problem, is_gone=True)
+
+
+def _check_ownership(derivative: LocatedDerivative, record: DatasetRecord) -> LocatedDerivative:
+    """Return a located derivative with its ``owner``, or with a ``problem`` if it does not confirm its entry.
+
+    Anybody can write an entry, so it is never enough to make a takedown change another dataset.
+
+    Args:
+        record: The record of the dataset that has the entry.
+    """
+    root = derivative.origin
+    path = derivative.path
+    if derivative.is_dataset:
+        states = list_state_ids(record)
+        is_confirmed = not states.isdisjoint(list_original_states(DatasetRecord.load(path).config)) or any(
+            source.dataset_id in states or resolve(root) in source.list_candidate_paths(path)
+            for source in read_source_entries(path)
+        )
+        if not is_confirmed:
+            problem = _UNCONFIRMED_PROBLEM.format(root, format_command("verify", root, "--forget", DERIVATIVES_FOLDER))
+            return replace(derivative, problem=problem, is_gone=True)
+    sources = list_run_sources(path) if derivative.entry.kind == "run" else ()
+    return replace(derivative, owner=find_other_owner(root, record, derivative.entry, path, sources))
 
 
 def find_own_export(root: Path, record: DatasetRecord) -> Iterator[LocatedDerivative]:
@@ -254,7 +274,10 @@ def _prune_entries(root: Path, only_paths: Collection[str] | None = None) -> lis
         except UserError:
             path_by_stale_file[file] = str(file)
             continue
-        if locate_derivative(root, record, entry).is_gone:
+        derivative = locate_derivative(root, record, entry)
+        if entry.kind in ("repack", "second cut") and not (derivative.problem or derivative.is_upstream):
+            derivative = _check_ownership(derivative, record)
+        if derivative.is_gone:
             path_by_stale_file[file] = entry.path
     remove_files([file for file, path in path_by_stale_file.items() if only_paths is None or path in only_paths])
     return list(dict.fromkeys(path_by_stale_file.values()))

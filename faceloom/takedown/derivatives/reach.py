@@ -4,8 +4,9 @@ A *takedown* removes footage or a person, and leaves a *receipt* in each dataset
 its *derivatives*, such as exports (clips for another trainer), training runs and *repacks* (datasets made of its
 samples). Starting from the folders that the user has named, these entries are followed recursively.
 
-A backup of a dataset has the same id and entries as the dataset itself, so several datasets may claim one export. The
-export must follow only one of them, or it could lose clips that an older backup lacks.
+A copy of a dataset has the same id and entries as the dataset itself. An entry is followed only from the dataset that
+the derivative was made from, unless that no longer exists. Several backups may then claim one export, which must follow
+only one of them, or it could lose clips that an older backup lacks.
 
 A located derivative has these attributes:
 
@@ -28,7 +29,7 @@ from faceloom.errors import UserError
 from faceloom.exports.record import read_record
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.side_tables.derivatives import DERIVATIVES_FOLDER, Derivative, register_derivative
-from faceloom.shards.side_tables.receipts import KeptOut, kept_out, read_receipts
+from faceloom.shards.side_tables.receipts import read_receipts
 from faceloom.storage.whole_files import remove_files, resolve
 from faceloom.takedown.derivatives.finding import (
     LocatedDerivative,
@@ -42,9 +43,6 @@ from faceloom.takedown.derivatives.finding import (
 _AHEAD_PROBLEM = (
     "it contains clips that are unknown to {}; add the newer dataset to the command, or add this export, which "
     "removes all of those clips"
-)
-_OTHER_OWNER_PROBLEM = (
-    "it belongs to {}, which is missing some takedowns of its copy {}; add the first dataset to the command too"
 )
 
 
@@ -68,7 +66,10 @@ class TakedownReach:
         """The datasets to search, starting with the named ones."""
         self.made: list[LocatedDerivative] = []
         """All derivatives, and their derivatives in turn, whether the takedown reaches them or not."""
+        self.copied_from: dict[Path, Path] = {}
+        """For each searched dataset that is a copy, the dataset whose derivatives it lists. These are left alone."""
         self._everywhere = everywhere
+        self._named = list(named)
         self._named_paths = set(map(resolve, named))
         """The resolved paths of the named folders, their held-out halves, and the exports beside the searched datasets."""
         self._new_locations: list[tuple[LocatedDerivative, LocatedDerivative | None]] = []
@@ -98,43 +99,15 @@ class TakedownReach:
             and (self._everywhere or resolve(derivative.path) in self._named_paths)
         )
 
-    def spare_exports(self, digest: str) -> None:
-        """Exclude the unnamed exports that would lose more than was requested, by giving them a ``problem``.
-
-        That applies if an export is reached through a copy of its dataset, and the copy has had other takedowns that
-        the export's own dataset has not.
-
-        Args:
-            digest: The hash of the present request.
-        """
-        for index, derivative in enumerate(self.made):
-            if (
-                self.covers(derivative)
-                and resolve(derivative.path) not in self._named_paths
-                and (owner := derivative.find_owner())
-            ):
-                other_keys = KeptOut.of(
-                    receipt for receipt in read_receipts(derivative.origin) if receipt.request != digest
-                )
-                if kept_out(owner).find_lacking(other_keys.keys):
-                    self.made[index] = replace(
-                        derivative, problem=_OTHER_OWNER_PROBLEM.format(owner, derivative.origin)
-                    )
-
     def rank(self, derivative: LocatedDerivative) -> tuple[int, ...]:
         """Return a sort key by which an export chooses among the copies of its dataset that know it. It follows the
         lowest.
 
-        In this order, it prefers a dataset that has all its blocks, its own dataset to a copy, one with the checksum
-        that it has recorded, and one with fewer receipts.
+        In this order, it prefers a dataset that has all its blocks, one with the checksum that it has recorded, and one
+        with fewer receipts.
         """
         has_other_checksum = read_record(derivative.path).dataset != self._load_record(derivative.origin).checksum
-        return (
-            derivative.is_ahead,
-            derivative.find_owner() is not None,
-            has_other_checksum,
-            len(read_receipts(derivative.origin)),
-        )
+        return derivative.is_ahead, has_other_checksum, len(read_receipts(derivative.origin))
 
     def record_new_locations(self) -> None:
         """Record the paths of the named derivatives that have moved or were unknown, and delete the entries of their
@@ -156,7 +129,7 @@ class TakedownReach:
         self.datasets += held_out_paths
         self._named_paths.update(held_out_paths)
 
-        named_datasets = list(self.datasets)
+        named = [*self._named, *held_out_paths]
         pending_datasets = list(self.datasets)
         visited_paths = set()
         while pending_datasets:
@@ -170,16 +143,21 @@ class TakedownReach:
             # named.
             own_exports = list(find_own_export(root, self._load_record(root)))
             self._named_paths.update(resolve(derivative.path) for derivative in own_exports if root in self.datasets)
-            for derivative in (*own_exports, *find_derivatives(root, self._load_record(root), named_datasets)):
+            for derivative in (*own_exports, *find_derivatives(root, self._load_record(root), named)):
+                if derivative.owner:
+                    if root in self.datasets:
+                        self.copied_from[root] = derivative.owner
+                    continue
                 is_spared = derivative.is_ahead and resolve(derivative.path) not in self._named_paths
                 self.made.append(replace(derivative, problem=_AHEAD_PROBLEM.format(root)) if is_spared else derivative)
-                if not derivative.is_dataset or derivative.problem:
+                if derivative.problem:
                     continue
 
-                # A derived dataset that is not at a recorded path has moved, and was found among the named ones.
+                # A derivative that is not at a recorded path has moved, and was found among the named folders.
                 if resolve(derivative.path) not in derivative.entry.list_candidate_paths(root):
+                    entry = derivative.entry
                     moved_entry = Derivative.from_output(
-                        root, derivative.entry.kind, derivative.path, derivative.entry.dataset_id
+                        root, entry.kind, derivative.path, entry.dataset_id, entry.blocks
                     )
                     self._new_locations.append(
                         (
@@ -189,6 +167,9 @@ class TakedownReach:
                             derivative,
                         )
                     )
+
+                if not derivative.is_dataset:
+                    continue
 
                 # Always follow a derived dataset's entries, so that its derivatives can be reported. It is searched
                 # only with ``everywhere``, and only if the dataset that it was made from is searched too.

@@ -20,7 +20,7 @@ from faceloom.shards.reading.gaps import TakedownGaps
 from faceloom.shards.schema import CLIP_ID
 from faceloom.shards.side_tables.derivatives import DRIVEN_BY_SEPARATOR
 from faceloom.shards.side_tables.receipts import Receipt
-from faceloom.storage.whole_files import file_names, files_below, resolve
+from faceloom.storage.whole_files import file_names, files_below, is_temporary, resolve
 
 
 @dataclass(frozen=True)
@@ -103,4 +103,8 @@ def list_removed_sample_files(folder: Path, record: DatasetRecord, removed_rows:
             name in removed_ids or earlier_removals.is_removed(name) for name in names
         )
 
-    return [file for file in files_below(folder) if names_removed_sample(file.stem.split(DRIVEN_BY_SEPARATOR))]
+    def get_stem(file: Path) -> str:
+        # A killed writer leaves `.NAME.SUFFIX.TOKEN.faceloom-tmp`.
+        return file.name[1:].rsplit(".", 3)[0] if is_temporary(file) else file.stem
+
+    return [file for file in files_below(folder) if names_removed_sample(get_stem(file).split(DRIVEN_BY_SEPARATOR))]

@@ -9,7 +9,8 @@ A receipt is marked as complete if none of the following is left:
 - Derivatives that were not reached, and may hold the footage.
 - Folders with *unexplained* files, which no row accounts for.
 - *Gaps*: footage that could not be searched for the person, and that the user has not checked by hand.
-- *Doubtful* tracks: samples of one face in one shot that stay, but may show the person.
+- *Doubtful* tracks: samples of one face in one shot that stay, but may show the person or have their voice.
+- *Links*: files that were replaced, but whose content stays behind a symbolic or hard link.
 
 The *reach* says which ``datasets`` are searched, lists all their derivatives in ``made``, and tells with ``covers``
 whether one is cleaned. A derivative's attribute ``origin`` is the dataset that has recorded it, which is not the same
@@ -33,7 +34,7 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.lineage.recording import adopt_derivatives
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import layer_command
-from faceloom.shards.side_tables.receipts import KeptOut, Receipt, kept_out, key_of, read_receipts
+from faceloom.shards.side_tables.receipts import KeptOut, LinkedFile, Receipt, kept_out, key_of, read_receipts
 from faceloom.storage.archives.index import remove_indexes
 from faceloom.storage.replacing import RECEIPTS_FOLDER
 from faceloom.storage.whole_files import remove_files, resolve
@@ -42,7 +43,9 @@ from faceloom.takedown.derivatives.finding import LocatedDerivative
 from faceloom.takedown.derivatives.reach import TakedownReach
 from faceloom.takedown.derivatives.runs import TrainingRunSamples, find_run_samples, list_removed_sample_files
 from faceloom.takedown.erasure.beside import BuildOutputs
+from faceloom.takedown.erasure.temporaries import remove_all_temporaries
 from faceloom.takedown.findings import Found, Request
+from faceloom.takedown.links import AffectedFiles, find_links, is_left
 from faceloom.takedown.takedown import find, surely_lacks, take_down
 
 _EVALUATION_PROBLEM = (
@@ -60,8 +63,8 @@ class TakedownPlan:
 
     Args:
         named: The folders that the user has named.
-        checked: Whether the user has looked through all footage that could not be searched, and through the unexplained
-            files of exports.
+        checked: Whether the user has looked through all footage that could not be searched and through the unexplained
+            files of exports, and has dealt with the hard links that an earlier run has named.
 
     Attributes:
         findings: What is to be removed from each dataset, without the gaps that the user has checked.
@@ -77,8 +80,6 @@ class TakedownPlan:
             for derivative in reach.made
             if derivative.entry.kind == "run"
         }
-        if request:
-            reach.spare_exports(request.digest)
         self._is_checked = checked
         self.unexplained: dict[Path, str] = {}
         """The reached folders whose files do not agree with their rows, each with the remedy. It is filled by
@@ -140,12 +141,21 @@ class TakedownPlan:
             for derivative in filter(reach.covers, reach.made)
             if self._names_removed_person(derivative)
         ]
+        self.links = self._find_links()
+        """The links behind which removed footage stays. :meth:`carry_out` drops those that it did not have to replace."""
+        self.copied_from = {
+            copy: original
+            for copy, original in reach.copied_from.items()
+            if original not in map(resolve, reach.datasets)
+        }
+        """For each dataset that is a copy, its original, unless that is cleaned too."""
 
     def count_unresolved(self) -> dict[str, int]:
         """Count what keeps the takedown from being complete, as in ``Receipt.left``. The result is empty if nothing does."""
         counts = {
             "derivatives": len(self.left),
             "unexplained": len(self.unexplained),
+            "links": len(self.links),
             "unsearched": sum(
                 len(gap.sources) or 1 for dataset_findings in self.findings.found for gap in dataset_findings.gaps
             ),
@@ -172,6 +182,7 @@ class TakedownPlan:
             replace(
                 dataset_findings,
                 runs=tuple(run.entry.name for run in self.runs if run.origin == dataset_findings.root),
+                links=self.links,
             )
             for dataset_findings in self.findings.found
         )
@@ -179,6 +190,8 @@ class TakedownPlan:
         with ExitStack() as leases:
             for outputs in self.outputs:
                 leases.enter_context(outputs.lease_export())
+            for folder in (*self._found_by_dataset, *(outputs.export for outputs in self.outputs if outputs.export)):
+                remove_all_temporaries(folder)
             self._reach.record_new_locations()
 
             # Add the missing links between each dataset, its repacks and the training runs on them.
@@ -211,7 +224,25 @@ class TakedownPlan:
 
         _remove_archive_indexes()
         self.unexplained = dict(self._find_unexplained())
+        self.links = tuple(filter(is_left, self.links))
         return dict(self._finalise_receipts()) | receipts, lines
+
+    def _find_links(self) -> tuple[LinkedFile, ...]:
+        """Return the links among the files that will be replaced or deleted, and those of earlier takedowns.
+
+        Those of other requests count too, because what stays behind a link may also hold the present footage.
+        """
+        affected = {
+            root: AffectedFiles(found, self._load_record(root)) for root, found in self._found_by_dataset.items()
+        }
+        files = [*self.videos, *(file for each in affected.values() for file in each.iter_in_dataset())]
+        for outputs in self.outputs:
+            if self._found_by_dataset[outputs.dataset].changes:
+                files += filter(None, (outputs.manifest, outputs.audit, outputs.sheet))
+            if outputs.export:
+                files += affected[outputs.dataset].iter_in_export(outputs.export)
+        earlier_links = (link for root in affected for receipt in read_receipts(root) for link in receipt.links)
+        return find_links(files, [link for link in earlier_links if link.target or not self._is_checked])
 
     def _describe_deleted_parts(self) -> Iterator[str]:
         """Yield a line for each layer (group of sample fields) that has lost whole parts, with the command that makes
@@ -283,12 +314,16 @@ class TakedownPlan:
             )
         )
         for root in self._found_by_dataset:
-            for receipt in self._list_receipts(root):
-                update: dict[str, object] = {"checked": tuple(sorted(self._checked_keys[root].union(receipt.checked)))}
-                # Record leftovers only in a receipt of this very request, because those of a wider request may not
-                # concern it.
-                if receipt.request == self._request.digest or not unresolved_counts:
-                    update |= {"complete": not unresolved_counts, "left": unresolved_counts, "origins": origins}
+            continued_receipts = self._list_receipts(root)
+            for receipt in read_receipts(root):
+                update: dict[str, object] = {"links": tuple(link for link in receipt.links if link in self.links)}
+                if receipt in continued_receipts:
+                    checked_keys = tuple(sorted(self._checked_keys[root].union(receipt.checked)))
+                    update |= {"checked": checked_keys, "links": self.links}
+                    # Record leftovers only in a receipt of this very request, because those of a wider request may not
+                    # concern it.
+                    if receipt.request == self._request.digest or not unresolved_counts:
+                        update |= {"complete": not unresolved_counts, "left": unresolved_counts, "origins": origins}
                 if receipt.complete is not None and (updated_receipt := receipt.model_copy(update=update)) != receipt:
                     updated_receipt.write(root / RECEIPTS_FOLDER / receipt.name)
                     yield root, f"{RECEIPTS_FOLDER}/{receipt.name}"

@@ -60,6 +60,7 @@ from faceloom.takedown.rows import (
 from faceloom.takedown.search.contents import find_same_content, list_content_keys
 from faceloom.takedown.search.identity import find_same_tracks, find_taken_down, list_track_keys
 from faceloom.takedown.search.namesakes import find_copies, look_up_relations
+from faceloom.takedown.search.videos import VideoIdentities
 from faceloom.takedown.survey import TakedownSurvey
 
 _RECOGNISED = "recognised"
@@ -85,18 +86,27 @@ class TakedownSelection:
         ledger: The rows of all datasets, as ``read_ledger`` returns them.
         taken_before: The keys of earlier takedowns. The rows that match them are chosen from the start, with the reason
             ``taken down``.
+        videos: Tells apart the videos that have the same name in different datasets.
 
     Attributes:
         why: The reason for removing each row, or an empty string if the row stays.
     """
 
-    def __init__(self, ledger: pa.Table, taken_before: KeptOut) -> None:
+    def __init__(self, ledger: pa.Table, taken_before: KeptOut, videos: VideoIdentities) -> None:
         self._ledger = ledger
+        self._videos = videos
+        self._video_ids = videos.add_video_numbers(qualify_names(ledger, "source_key"), ledger)
+        """Identifies each row's video. Unlike the name of its source, it differs between namesakes."""
         self._before = taken_before
         """The keys of earlier takedowns."""
         self._dataset_indices = ledger["root"].to_numpy()
         self.why = np.full(len(ledger), "", dtype=object)
         self._was_taken_down = find_taken_down(ledger, taken_before)
+        for index, spared_keys in enumerate(videos.spared_keys):
+            if not spared_keys.isdisjoint(taken_before.keys):
+                in_dataset = self._dataset_indices == index
+                own_keys = KeptOut(taken_before.keys - spared_keys)
+                self._was_taken_down[in_dataset] = find_taken_down(ledger.filter(in_dataset), own_keys)
         self.why[self._was_taken_down] = "taken down"
         self._loses_lane = np.zeros(len(ledger), bool)
         """Marks the own row of each clip that loses a lane, whether or not the row itself is removed."""
@@ -106,11 +116,12 @@ class TakedownSelection:
     def find_listed_tracks(self, persons: Sequence[str]) -> pa.Array:
         """Return the track id of each row whose ``person_id`` from the user's list is one of ``persons``.
 
-        A name may be written with or without its ``DATASET/`` prefix.
+        A name may be written with or without its ``DATASET/`` prefix. The ids have the numbers of their videos added.
         """
         names = pa.array(persons, pa.string())
         columns = self._ledger["person_id"], qualify_names(self._ledger, "person_id")
-        return get_track_ids(self._ledger.filter(pc.or_(*(pc.is_in(column, names) for column in columns))))
+        rows = self._ledger.filter(pc.or_(*(pc.is_in(column, names) for column in columns)))
+        return self._videos.add_video_numbers(pa.chunked_array([get_track_ids(rows)]), rows).combine_chunks()
 
     def add_named(self, request: Request, known_persons: Collection[str]) -> list[str]:
         """Choose the rows of the sources, persons and licences that ``request`` names.
@@ -141,6 +152,7 @@ class TakedownSelection:
                     is_match |= mask_equal(qualify_names(self._ledger, columns[0]), name)
                 if kind == "source":
                     is_match = self._resolve_source_name(name, is_match)
+                    is_match = self._videos.drop_namesakes(is_match)
                     is_match |= self._expand_to_same_bytes(is_match)
                     is_match |= find_same_content(self._ledger, is_match)
                 self._choose_rows(is_match, kind)
@@ -200,7 +212,8 @@ class TakedownSelection:
         wanted_ids = pa.array(rows, pa.string())
         is_named = pc.or_(pc.is_in(clip_ids, wanted_ids), pc.is_in(get_track_ids(self._ledger), wanted_ids)).to_numpy()
         self._choose_rows(find_same_tracks(self._ledger, is_named & (self._dataset_indices == root)), _RECOGNISED)
-        self._loses_lane |= pc.is_in(clip_ids, pa.array([lane.clip_id for lane in lanes], pa.string())).to_numpy()
+        has_lane = pc.is_in(clip_ids, pa.array([lane.clip_id for lane in lanes], pa.string())).to_numpy()
+        self._loses_lane |= has_lane & mask_same_id(self._video_ids, has_lane & (self._dataset_indices == root))
 
     def list_tracks(self, root: int, why: str) -> pa.Array:
         """Return the track id of each row that is chosen for the reason ``why`` in the dataset with the index ``root``."""
@@ -310,12 +323,10 @@ class TakedownSelection:
         """Choose the replaced rows of the sources that lose anything, because they may show the same face under other
         ids.
         """
-        source_loses_something = mask_same_id(
-            qualify_names(self._ledger, "source_key"), self._mask_affected() & (self.why != "licence")
-        )
+        source_loses_something = mask_same_id(self._video_ids, self._mask_affected() & (self.why != "licence"))
         self._choose_rows(source_loses_something & self._ledger["replaced"].to_numpy(), _REPLACED)
         # Replaced rows keep their old licence when it is corrected, so the request's licence may not have matched them.
-        source_is_unlicensed = mask_same_id(qualify_names(self._ledger, "source_key"), self.why == "licence")
+        source_is_unlicensed = mask_same_id(self._video_ids, self.why == "licence")
         self._choose_rows(source_is_unlicensed & self._ledger["replaced"].to_numpy(), "licence")
 
     def collect_keys(self, request: Request) -> frozenset[str]:
@@ -397,6 +408,16 @@ class TakedownSelection:
                 ledger, is_affected, is_affected & self._mask_removed_sources(), self._mask_removed_files()
             )
         )
+
+    def collect_keys_without_checksums(self) -> frozenset[str]:
+        """Return the keys that would stand for the names of the affected videos whose checksums are unknown."""
+        return self._videos.list_keys_without_checksums(self._mask_affected() & (self.why != "licence"))
+
+    def spare_namesakes(self, root: int, keys: frozenset[str]) -> tuple[frozenset[str], list[str]]:
+        """Return those of ``keys`` that would hit another video in the dataset with the index ``root``, and the names
+        of these videos.
+        """
+        return self._videos.spare_keys(root, keys, self._before.keys, self._mask_affected(), self.why == "")
 
     def list_other_tracks(self) -> pa.Table:
         """Return a table of the ``root`` and ``track`` of each track whose samples stay in a file that loses a single
@@ -564,8 +585,7 @@ class TakedownSelection:
 
     def _mask_removed_sources(self) -> npt.NDArray[np.bool_]:
         """Return a mask of the chosen rows of sources that keep no current row, except the rows chosen for their licence."""
-        sources = qualify_names(self._ledger, "source_key")
-        source_stays = mask_same_id(sources, (self.why == "") & ~self._ledger["replaced"].to_numpy())
+        source_stays = mask_same_id(self._video_ids, (self.why == "") & ~self._ledger["replaced"].to_numpy())
         return np.asarray((self.why != "") & (self.why != "licence") & ~source_stays, bool)
 
     def _mask_removed_files(self) -> npt.NDArray[np.bool_]:
@@ -574,13 +594,12 @@ class TakedownSelection:
         A list may use only a time span of a file. So the source must have been named, or its rows must reach both the
         start and the end of the file.
         """
-        sources = qualify_names(self._ledger, "source_key")
         in_removed_source = self._mask_removed_sources()
 
         # ``t0_s`` and ``t1_s`` bound a clip within its file. A null ``t1_s`` means that it runs to the end.
         end_masks = self._ledger["t0_s"].to_numpy() == 0, self._ledger["t1_s"].is_null().to_numpy()
         is_covered = np.all(
-            [mask_same_id(sources, in_removed_source & reaches_end) for reaches_end in end_masks], axis=0
+            [mask_same_id(self._video_ids, in_removed_source & reaches_end) for reaches_end in end_masks], axis=0
         )
         return np.asarray(in_removed_source & (is_covered | (self.why == "source")), bool)
 
@@ -590,8 +609,12 @@ class TakedownSelection:
 
     def _expand_to_same_bytes(self, rows: npt.NDArray[np.bool_]) -> npt.NDArray[np.bool_]:
         """Expand a mask to all rows of the same sources, and of the files that ``duplicate_of`` says have the same bytes."""
-        sources, duplicate_of = (qualify_names(self._ledger, name) for name in ("source_key", "duplicate_of"))
-        original_sources = pc.coalesce(duplicate_of, sources)
+        ledger = self._ledger
+        is_duplicate = qualify_names(ledger, "duplicate_of").is_valid()
+        originals = with_columns(
+            ledger, source_key=pc.if_else(is_duplicate, ledger["duplicate_of"], ledger["source_key"])
+        )
+        original_sources = self._videos.add_video_numbers(qualify_names(originals, "source_key"), originals)
         return np.asarray(pc.is_in(original_sources, original_sources.filter(pa.array(rows)).unique()).to_numpy(), bool)
 
 

@@ -1,8 +1,9 @@
 """Find the *doubtful* tracks, which stay in a dataset after a person is taken down although they may show that person.
 
 A *lane* is one face tracked through one shot, and a *track* is a lane that has samples. A track is doubtful if its face
-may be the person's, or if it shows somebody else but its crop may include the person. The user must decide about each
-one. The *ledger* is the table of per-clip results, and ``part`` is the number of the block of clips that holds a row.
+may be the person's, or if it shows somebody else but its crop or its audio may include the person. The user must decide
+about each one. The *ledger* is the table of per-clip results, and ``part`` is the number of the block of clips that
+holds a row.
 """
 
 from collections import defaultdict
@@ -29,6 +30,8 @@ MAY_BE_PERSON_REASON = "may be the person"
 """The reason for doubting a track whose own face may be the person's."""
 IN_CROP_REASON = "the person may be in the crop"
 """The reason for doubting a track whose crop may include the person."""
+HEARD_REASON = "the person's voice may be heard"
+"""The reason for doubting a track with speech from a video that loses somebody."""
 _MIN_OVERLAP_S = 0.05
 """Two lanes count as visible at the same time if they overlap by more than this many seconds."""
 
@@ -38,7 +41,7 @@ class DoubtfulTrack:
     """A track that may show the removed person, and about which the user must decide.
 
     Attributes:
-        why: :data:`MAY_BE_PERSON_REASON` or :data:`IN_CROP_REASON`.
+        why: :data:`MAY_BE_PERSON_REASON`, :data:`IN_CROP_REASON` or :data:`HEARD_REASON`.
         drop: A new review decision that keeps the track out of exports and training until then, if one is needed.
     """
 
@@ -53,11 +56,15 @@ class DoubtfulTrack:
 
 
 def find_doubtful_tracks(
-    root: Path, recognised: RecognisedLanes, remaining_samples: pa.Table, earlier_keys: KeptOut
+    root: Path,
+    recognised: RecognisedLanes,
+    remaining_samples: pa.Table,
+    earlier_keys: KeptOut,
+    heard: Sequence[StoredLane],
 ) -> list[DoubtfulTrack]:
     """Return the doubtful tracks of the dataset ``root``, sorted by source and time.
 
-    A track that is doubtful for both reasons gets :data:`MAY_BE_PERSON_REASON`.
+    A track that is doubtful for several reasons gets the first of those that :class:`DoubtfulTrack` lists.
 
     Args:
         recognised: The dataset's lanes that show the person (``theirs``), that may do so (``doubtful``), and the table
@@ -65,6 +72,7 @@ def find_doubtful_tracks(
         remaining_samples: The ledger rows of the samples that stay, with the column ``part``.
         earlier_keys: The receipt keys of earlier takedowns of the same people, which remember the tracks that had them
             in the crop.
+        heard: The lanes in whose audio the person may be heard.
     """
     remaining_lanes = recognised.people.filter(
         pc.is_in(recognised.people["track"], get_track_ids(remaining_samples), skip_nulls=True)
@@ -75,7 +83,8 @@ def find_doubtful_tracks(
     # name the tracks that it found.
     in_crop_lanes = [*to_stored_lanes(remaining_lanes.filter(earlier_keys.among("beside", remaining_lanes["track"])))]
     in_crop_lanes += _iter_lanes_with_person_in_crop(root, recognised.theirs, remaining_lanes, remaining_samples)
-    doubt_by_track = {
+    doubt_by_track = {lane.track: DoubtfulTrack(lane, HEARD_REASON) for lane in heard}
+    doubt_by_track |= {
         lane.track: DoubtfulTrack(lane, why)
         for why, lanes in ((IN_CROP_REASON, in_crop_lanes), (MAY_BE_PERSON_REASON, recognised.doubtful))
         for lane in lanes

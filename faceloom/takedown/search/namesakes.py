@@ -1,4 +1,4 @@
-"""Keep a takedown from confusing *namesakes*: different videos that have the same name in two builds.
+"""Keep a takedown from confusing *namesakes*: different videos, or people, that have the same name.
 
 The builds of ``jan/videos`` and ``feb/videos`` may both have a source ``videos/001.mp4``, whose clips then have the
 same ids too. Only the checksums of the files tell them apart.
@@ -23,10 +23,14 @@ import pyarrow.compute as pc
 from faceloom.arrow.flags import Flags, to_numpy_mask
 from faceloom.arrow.nulls import null_where
 from faceloom.errors import UserError
+from faceloom.people.reviewing import apply_people_decisions
+from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.format.source_identity import pair_with_checksums, qualify_keys
 from faceloom.shards.format.tracks import get_track_ids
+from faceloom.shards.side_tables.people import read_people
+from faceloom.shards.side_tables.receipts import PERSON_COLUMNS
 from faceloom.shards.side_tables.relations import concat_relations, read_relations_table
-from faceloom.takedown.rows import join_columns, mask_same_id
+from faceloom.takedown.rows import join_columns, mask_same_id, qualify_names
 from faceloom.takedown.search.identity import find_track_id_collisions
 
 
@@ -64,13 +68,14 @@ def find_copies(ledger: pa.Table, rows: Flags, relations: Sequence[pa.Table]) ->
 def refuse_namesakes(ledger: pa.Table, reasons: npt.NDArray[np.object_], originals: Mapping[int, Path]) -> None:
     """Raise :class:`UserError` if a source is about to be removed together with an unrelated namesake.
 
-    The namesake cannot simply be spared, because every dataset gets the same receipt, and a receipt bars names and ids.
+    Nothing says which of them the user means.
     Two sources are related if they have a version of the file or some footage in common, as a build and its backup do.
     For ``--same-person-as``, it is enough that they may show the same person.
 
     Args:
         reasons: The reason for removing each row, or an empty string if the row stays.
-        originals: The datasets that the user has named and that are not repacks, by their value of ``root``.
+        originals: The datasets that the user has named and that were not copied from another of them, by their value
+            of ``root``.
     """
     is_named = np.isin(reasons, ("source", "same person")) & np.isin(ledger["root"], list(originals))
     if len(originals) < 2 or not is_named.any():
@@ -98,6 +103,29 @@ def refuse_namesakes(ledger: pa.Table, reasons: npt.NDArray[np.object_], origina
                     f"{name} refers to different videos in {originals[first]} and in {originals[second]}; pass only "
                     "the dataset that you mean, or run the command once for each"
                 )
+
+
+def refuse_ambiguous_people(ledger: pa.Table, roots: Sequence[Path], persons: Sequence[str]) -> None:
+    """Raise :class:`UserError` if several lists of clips use one of the names ``persons`` for different people.
+
+    They are the same person if ``people.parquet`` gives them one id, as after a reviewer has merged them.
+    """
+    for name in persons:
+        choices = set[str]()
+        tracks = set[str]()
+        for column in PERSON_COLUMNS:
+            rows = ledger.filter(pc.equal(ledger[column], name))
+            choices.update(qualify_names(rows, column).to_pylist())
+            tracks.update(get_track_ids(rows).to_pylist())
+        if len(choices) > 1 and not any(_is_one_person(root, choices, tracks) for root in roots):
+            raise UserError(f"--person {name} matches several people; pass one or more of {', '.join(sorted(choices))}")
+
+
+def _is_one_person(root: Path, names: set[str], tracks: set[str]) -> bool:
+    """Return whether the dataset has some of ``tracks`` from the list of each ``DATASET/NAME``, all of one person."""
+    people = apply_people_decisions(read_people(root), read_decisions(root))
+    people = people.filter(pc.is_in(people["track"], pa.array(tracks, pa.string())))
+    return len(people["person"].unique()) == 1 and len(people["dataset"].unique()) == len(names)
 
 
 def _find_best_copies(ledger: pa.Table, relations: pa.Table) -> pa.Table:

@@ -50,6 +50,7 @@ from faceloom.takedown.search.other_cuts import (
     CrossCutMatcher,
     split_by_tables,
 )
+from faceloom.takedown.search.videos import VideoIdentities
 
 _Mask = npt.NDArray[np.bool_]
 _LANE_COLUMNS = [lane_field.name for lane_field in fields(StoredLane)]
@@ -91,15 +92,17 @@ def recognise_people(
     earlier_keys: KeptOut,
     taken_down_tracks: Sequence[pa.Array],
     matcher: CrossCutMatcher,
+    videos: VideoIdentities,
 ) -> tuple[list[RecognisedLanes], set[str]]:
     """Find the lanes that show the requested people, or may show them, in each dataset.
 
     Args:
         names: The ids or names of the people.
-        listed_tracks: The tracks that have one of these names in the user's list of clips.
+        listed_tracks: The tracks that have one of these names in the user's list of clips, with their video numbers.
         earlier_keys: The receipt keys of earlier takedowns of these people.
         taken_down_tracks: For each dataset, the tracks that it loses because of earlier keys alone.
         matcher: Finds the lanes in other builds of their footage. It receives their marks.
+        videos: Tells apart the videos that have the same name, and whose lanes may have the same names too.
 
     Returns:
         The result for each dataset, and those of ``names`` that some lane has.
@@ -111,6 +114,15 @@ def recognise_people(
     views_by_dataset = [_read_people_views(root) if needs_search else [SCHEMA.empty_table()] for root in roots]
     tables = [add_lane_names(_concat_views(views)) for views in views_by_dataset]
     people = pa.concat_tables(tables)
+    distinct_tables = distinguish_lane_names(tables, videos)
+    lane_names = pa.concat_tables(distinct_tables)["name"]
+
+    def mask_earlier(kind: str) -> _Mask:
+        masks = (
+            KeptOut(earlier_keys.keys - spared_keys).among(kind, table["name"])
+            for table, spared_keys in zip(tables, videos.spared_keys, strict=True)
+        )
+        return np.concatenate(list(masks))
 
     # Find the people's own lanes. All masks run over the lanes of all datasets.
     mask_by_name = {
@@ -119,17 +131,22 @@ def recognise_people(
     }
     is_named = np.logical_or.reduce([np.zeros(len(people), bool), *mask_by_name.values()])
     is_named |= _expand_to_same_value(people["person_name"], is_named)  # A name may have spread to several people.
-    is_listed = _mask_among(people["track"], listed_tracks)
+    is_listed = np.concatenate(
+        [
+            _mask_among(videos.add_video_numbers(table["track"], table, index), listed_tracks)
+            for index, table in enumerate(tables)
+        ]
+    )
     # Another build of the footage may have the same lanes under another person id.
-    is_requested = _expand_to_same_value(people["name"], is_named | is_listed)
-    is_theirs = is_requested | earlier_keys.among("lane", people["name"])
+    is_requested = _expand_to_same_value(lane_names, is_named | is_listed)
+    is_theirs = is_requested | mask_earlier("lane")
     # A lane that is the only one, or that the list names, was not found by comparing faces. It counts as sure below.
     is_only_lane = len(people["name"].filter(is_theirs).unique()) == 1
-    grades = matcher.mark_and_match(PERSON_MARK, tables, is_theirs)
+    grades = matcher.mark_and_match(PERSON_MARK, distinct_tables, is_theirs)
     is_theirs |= grades == SURE_MATCH
 
     # Doubt the other lanes of everybody who has one of these lanes, or a likely match of one.
-    was_doubtful = earlier_keys.among("doubtful", people["name"])
+    was_doubtful = mask_earlier("doubtful")
     is_doubtful = _expand_to_same_value(people["person"], is_theirs | (grades == LIKELY_MATCH))
     if earlier_keys.knows("lane") and not earlier_keys.knows(PERSON_MARK):
         # The receipts have lanes but no marks, so they come from a released version.
@@ -139,13 +156,21 @@ def recognise_people(
 
     # Follow the doubts into other builds. A lane that only matches a mark leaves none itself, or the doubt would creep
     # from shot to shot.
-    leaves_mark = _expand_to_same_value(people["name"], is_doubtful) & ~is_theirs & (grades == 0)
-    is_doubtful |= matcher.mark_and_match(DOUBT_MARK, tables, leaves_mark) > 0
-    is_doubtful = _expand_to_same_value(people["name"], is_doubtful | was_doubtful | (grades > 0)) & ~is_theirs
+    leaves_mark = _expand_to_same_value(lane_names, is_doubtful) & ~is_theirs & (grades == 0)
+    is_doubtful |= matcher.mark_and_match(DOUBT_MARK, distinct_tables, leaves_mark) > 0
+    is_doubtful = _expand_to_same_value(lane_names, is_doubtful | was_doubtful | (grades > 0)) & ~is_theirs
 
     is_sure = np.asarray(people["sure"]) | is_listed | is_only_lane
     recognised = _split_by_dataset(tables, is_theirs, is_doubtful, is_sure)
     return recognised, {name for name, mask in mask_by_name.items() if mask.any()}
+
+
+def distinguish_lane_names(tables: Sequence[pa.Table], videos: VideoIdentities) -> list[pa.Table]:
+    """Return the lanes of each dataset with a ``name`` that differs between videos which only share their name."""
+    return [
+        with_columns(table, name=videos.add_video_numbers(table["name"], table, index))
+        for index, table in enumerate(tables)
+    ]
 
 
 def _concat_views(views: Sequence[pa.Table]) -> pa.Table:

@@ -1,0 +1,187 @@
+"""Find the footage that stays behind symbolic and hard links when a takedown replaces or deletes files.
+
+A *takedown* removes footage or a person, and leaves a *receipt*. Replacing a file changes only its name in the folder:
+the target of a symbolic link keeps the old bytes, and so do the file's other hard links. Those may belong to another
+dataset, so a takedown names them and does not change them. The receipt remembers them, because the link is gone when
+the command is repeated.
+
+A *part* is the files of one block of clips, and a *still* is a single image of a person.
+"""
+
+import os
+import re
+import tarfile
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from functools import cached_property
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.host.messages.commands import quote_path
+from faceloom.shards.catalogue.tables import CATALOGUE_FOLDER
+from faceloom.shards.dataset import SHARD_FOLDER, TELEMETRY_FOLDER, DatasetRecord
+from faceloom.shards.decisions.decisions import DECISIONS_NAME
+from faceloom.shards.decisions.stills import read_stills
+from faceloom.shards.reading.gaps import TakedownGaps
+from faceloom.shards.side_tables.analysis import ANALYSIS_FOLDER
+from faceloom.shards.side_tables.people import PEOPLE_NAME
+from faceloom.shards.side_tables.receipts import LinkedFile
+from faceloom.storage.urls import is_remote
+from faceloom.storage.whole_files import file_names, files_below, resolve
+from faceloom.takedown.findings import Found
+from faceloom.takedown.rows import mask_kept, qualify_names
+
+_PART_PATTERN = re.compile(r"part-([0-9]+)\.")
+_ID_PATTERN = re.compile(r"(?<![0-9a-f])[0-9a-f]{16}(?![0-9a-f])")
+_LIST_SUFFIXES = (".json", ".jsonl", ".csv", ".txt")
+
+
+class AffectedFiles:
+    """Predicts which local files of a dataset and its exports hold something that a takedown removes.
+
+    The prediction errs towards too many files. :func:`is_left` later tells which of them were replaced.
+    """
+
+    def __init__(self, found: Found, record: DatasetRecord) -> None:
+        self._found = found
+        self._sample_parts = set(found.rows["part"].filter(mask_kept(found.rows)).to_pylist())
+        self._parts = {*found.rows["part"].to_pylist(), *(lane.part for lane in found.lanes)}
+        self._earlier = TakedownGaps([removal.model_copy(update={"doubtful": ()}) for removal in record.removals])
+
+    def iter_in_dataset(self) -> Iterator[Path]:
+        """Yield the affected files of the dataset."""
+        found = self._found
+        if is_remote(found.root) or not (self._parts or found.analysed or found.decisions or found.stray_parts):
+            return
+        yield from (found.root / name for name in (PEOPLE_NAME, DECISIONS_NAME))
+        parts_by_folder = {
+            SHARD_FOLDER: self._sample_parts.union(*found.stray_parts.values()),
+            ANALYSIS_FOLDER: self._parts.union(found.analysed),
+        }
+        for folder, file in _iter_nested_files(found.root):
+            if folder == CATALOGUE_FOLDER or (folder == TELEMETRY_FOLDER and ".jsonl" in file.name):
+                yield file
+            elif part := _PART_PATTERN.match(file.name):
+                if int(part[1]) in parts_by_folder.get(folder, self._parts):
+                    yield file
+            elif file.stem in self._ids:
+                yield file
+
+    def iter_in_export(self, export: Path) -> Iterator[Path]:
+        """Yield the affected files of an export. Its tars and lists are read only if they are links."""
+        if is_remote(export):
+            return
+        for name in file_names(export):
+            if (file := export / name).suffix in _LIST_SUFFIXES and self._has_linked_id(file, _read_ids):
+                yield file
+        for _, file in _iter_nested_files(export):
+            if file.suffix == ".tar":
+                if self._has_linked_id(file, _read_member_ids):
+                    yield file
+            elif part := _PART_PATTERN.match(file.name):
+                if int(part[1]) in self._sample_parts:
+                    yield file
+            elif any(map(self._is_removed, _ID_PATTERN.findall(file.name))):
+                yield file
+
+    @cached_property
+    def _ids(self) -> set[str]:
+        """The ids of the removed rows, and of the stills from the sources that lose anything."""
+        found = self._found
+        sources = {*qualify_names(found.rows, "source_key").to_pylist()}
+        sources.update(f"{lane.dataset}/{lane.source_key}" for lane in found.lanes)
+        stills = read_stills(found.root)
+        is_affected = pc.is_in(qualify_names(stills, "source_key"), pa.array(sources, pa.string()))
+        return {*found.rows["clip_id"].to_pylist(), *stills["still_id"].filter(is_affected).to_pylist()}
+
+    def _is_removed(self, sample_id: str) -> bool:
+        """Return whether a sample or still is removed now, or a sample was removed before."""
+        return sample_id in self._ids or self._earlier.is_removed(sample_id)
+
+    def _has_linked_id(self, file: Path, read_ids: Callable[[Path], Iterable[str]]) -> bool:
+        """Return whether ``file`` is a link that has the id of a removed sample, or one that cannot be read."""
+        if not any(_describe_link(file)):
+            return False
+        try:
+            return any(map(self._is_removed, read_ids(file)))
+        except (OSError, tarfile.TarError):
+            return True
+
+
+def find_links(files: Iterable[Path], earlier: Sequence[LinkedFile]) -> tuple[LinkedFile, ...]:
+    """Return the links behind which data will stay if ``files`` are replaced, and the ``earlier`` ones that still hide some.
+
+    A link does not count if its target, or all its other hard links, are among the files too.
+    """
+    paths = {resolve(file.parent) / file.name for file in files if not is_remote(file)}
+    links = [link for path in sorted(paths) for link in _describe_link(path)]
+    num_reached = Counter[tuple[int, int]]()
+    cleaned_files = set()
+    for path in paths if links or earlier else ():
+        with suppress(OSError):
+            status = path.lstat()
+            num_reached[status.st_dev, status.st_ino] += 1
+            if num_reached[status.st_dev, status.st_ino] == status.st_nlink:
+                cleaned_files.add((status.st_ino, status.st_size))
+    return tuple(
+        link
+        for link in dict.fromkeys([*filter(is_left, earlier), *links])
+        if (Path(link.target) not in paths if link.target else (link.inode, link.bytes) not in cleaned_files)
+    )
+
+
+def is_left(link: LinkedFile) -> bool:
+    """Return whether a link was replaced or deleted, and its data may still be there.
+
+    Nothing can tell when the other hard links of a file are gone, so these always count.
+    """
+    if link in _describe_link(Path(link.path)):
+        return False
+    try:
+        # A target that a takedown has cleaned since then is smaller.
+        return link.target is None or Path(link.target).stat().st_size == link.bytes
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    except OSError:
+        return True
+
+
+def describe_links(links: Sequence[LinkedFile]) -> Iterator[str]:
+    """Yield a line for each link that says where the data stays. Tars and videos come first."""
+    for link in sorted(links, key=lambda link: not link.path.endswith((".tar", ".mp4"))):
+        if link.target:
+            yield f"{link.target}: the target of the symbolic link {link.path}"
+        else:
+            mount = next(filter(os.path.ismount, Path(link.path).parents), Path("/"))
+            command = f"find {quote_path(mount)} -xdev -inum {link.inode} -size {link.bytes}c"
+            yield f"other hard links of {link.path}; to list them, run: {command}"
+
+
+def _describe_link(path: Path) -> Iterator[LinkedFile]:
+    """Yield an entry if ``path`` is a symbolic link to a file, and one if that file has other hard links."""
+    with suppress(OSError):
+        if path.is_file():
+            status = path.stat()
+            if path.is_symlink():
+                yield LinkedFile(path=str(path), bytes=status.st_size, target=str(resolve(path)))
+            if status.st_nlink > 1:
+                yield LinkedFile(path=str(path), bytes=status.st_size, inode=status.st_ino)
+
+
+def _iter_nested_files(root: Path) -> Iterator[tuple[str, Path]]:
+    """Yield each file in a subfolder of ``root``, after the name of the topmost one, which may be a link."""
+    return ((name, file) for name in file_names(root) for file in files_below(root / name))
+
+
+def _read_ids(file: Path) -> list[str]:
+    """Return everything in a text file that looks like a sample's id."""
+    return _ID_PATTERN.findall(file.read_text("utf-8", errors="replace"))
+
+
+def _read_member_ids(file: Path) -> list[str]:
+    """Return the sample ids in the names of a tar's members."""
+    with tarfile.open(file) as tar:
+        return _ID_PATTERN.findall(" ".join(tar.getnames()))

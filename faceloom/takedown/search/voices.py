@@ -1,0 +1,90 @@
+"""Find the tracks that stay after a takedown, but in whose audio the removed person may be heard.
+
+A *takedown* removes footage or a person, and leaves a *receipt* with hashed *keys*. A *lane* is one face tracked
+through one shot, and a *track* is a lane that has samples. All samples of a video share its audio, so a listener's
+sample has the words of the speaker. The *ledger* is the table of per-clip results, and ``part`` is the number of the
+block of clips that holds a row.
+"""
+
+from collections.abc import Iterator
+from itertools import groupby
+from pathlib import Path
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from faceloom.shards.dataset import index_path, tar_path
+from faceloom.shards.decisions.places import iter_ledger_fragments, read_sample_spans
+from faceloom.shards.format.tracks import get_track_ids
+from faceloom.shards.index import DamageError, read_field, read_index
+from faceloom.shards.schema import decode_field
+from faceloom.shards.side_tables.people import read_people
+from faceloom.shards.side_tables.receipts import KeptOut
+from faceloom.takedown.erasure.lanes import StoredLane
+from faceloom.takedown.rows import qualify_names
+from faceloom.takedown.search.recognised import add_lane_names, to_stored_lanes
+
+
+def find_lanes_with_voice(root: Path, samples: pa.Table, neighbours: pa.Table, keys: KeptOut) -> list[StoredLane]:
+    """Return the lanes with speech whose video loses somebody, or has lost somebody in a takedown that is repeated.
+
+    Args:
+        samples: The ledger rows of the samples that stay in the dataset ``root``.
+        neighbours: Those of them whose video loses somebody now.
+        keys: The receipt keys of the takedown, and of the earlier ones that it continues.
+    """
+    names = qualify_names(samples, "source_key")
+    is_neighbour = pc.is_in(samples["clip_id"], neighbours["clip_id"].combine_chunks())
+    # A video that is removed for its licence gets a `lost` key too, and may have returned under another licence.
+    kinds = {"partial": samples["file_checksum"], "closed": names} | ({} if keys.knows("licence") else {"lost": names})
+    for kind, column in kinds.items():
+        values = column.unique().drop_null()
+        is_neighbour = pc.or_(is_neighbour, pc.is_in(column, values.filter(keys.among(kind, values))))
+    samples = samples.filter(is_neighbour)
+    samples = samples.filter(pc.is_in(samples["clip_id"], pa.array(_iter_ids_with_speech(root, samples), pa.string())))
+    if not len(samples):
+        return []
+
+    people = read_people(root)
+    lanes = to_stored_lanes(add_lane_names(people.filter(pc.is_in(people["track"], get_track_ids(samples)))))
+    known_tracks = pa.array([lane.track for lane in lanes], pa.string())
+    return [*lanes, *_make_lanes(root, samples.filter(pc.invert(pc.is_in(get_track_ids(samples), known_tracks))))]
+
+
+def _iter_ids_with_speech(root: Path, samples: pa.Table) -> Iterator[str]:
+    """Yield the ids of the samples that have audio, unless curation has measured that nobody speaks in it."""
+    rows = samples.select(["part", "clip_id"]).sort_by("part").to_pylist()
+    for part, part_rows in groupby(rows, lambda row: row["part"]):
+        ids = {row["clip_id"] for row in part_rows}
+        ((_, fragment),) = iter_ledger_fragments(root, ["clip_id", "speech_share"], [part])
+        if "speech_share" in fragment.column_names:
+            ids.difference_update(fragment.filter(pc.field("speech_share") == 0)["clip_id"].to_pylist())
+        try:
+            index = read_index(index_path(root, part))
+            for sample in ids:
+                meta = decode_field("meta.json", read_field(tar_path(root, part), index.entry(sample, "meta.json")))
+                if meta["audio"] == "kept":
+                    yield sample
+        except (DamageError, KeyError):  # Damage must neither stop a takedown nor hide anything from it.
+            yield from ids
+
+
+def _make_lanes(root: Path, samples: pa.Table) -> Iterator[StoredLane]:
+    """Yield a lane for each track of ``samples``, for a dataset that has not identified its people."""
+    spans = read_sample_spans(root, sorted(samples["part"].unique().to_pylist()))
+    spans = spans.filter(pc.is_in(spans["clip_id"], samples["clip_id"].combine_chunks())).sort_by("track")
+    for track, track_rows in groupby(spans.to_pylist(), lambda row: row["track"]):
+        rows = list(track_rows)
+        yield StoredLane(
+            name=track,
+            clip_id=rows[0]["clip_id"],
+            part=rows[0]["part"],
+            dataset=rows[0]["dataset"],
+            source_key=rows[0]["source_key"],
+            lane=0,
+            t0_s=min(row["t0_s"] or 0.0 for row in rows),
+            t1_s=max(row["t1_s"] or 0.0 for row in rows),
+            face=rows[0]["face"],
+            track=track,
+            sure=False,
+        )
