@@ -22,6 +22,7 @@ import os
 import tempfile
 from collections import Counter
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
@@ -1116,7 +1117,8 @@ def _check_writable(out: Path) -> None:
         if is_remote(out):
             probe_file = out / ".faceloom-write-probe"
             write_atomic(probe_file, b"")
-            probe_file.unlink(missing_ok=True)  # Another command may be running the same check.
+            with suppress(PermissionError):  # The credentials may allow writing but not deleting.
+                probe_file.unlink(missing_ok=True)  # Another command may be running the same check.
         else:
             # Use a file without a name, because others may be reading or copying the dataset, and so that a killed
             # process leaves nothing behind.

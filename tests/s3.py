@@ -15,6 +15,8 @@ from s3fs import S3FileSystem
 from werkzeug.serving import BaseWSGIServer, WSGIRequestHandler, make_server
 
 BUCKET = "footage"
+PREFIX = "talks [v2]"
+"""A folder for tests of storage. As a pattern, its name would match ``talks v`` and not itself."""
 ACCESS_KEY, SECRET_KEY = "AKIAFACELOOMTESTS000", "0123456789abcdefSECRETabcdef012345678901"
 
 

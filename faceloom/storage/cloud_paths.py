@@ -11,17 +11,13 @@ from typing import Any
 from upath.implementations import cloud
 
 from faceloom.storage.guard import GuardedFileSystem
+from faceloom.storage.literal_paths import LiteralPath
 
 
-class _GuardedCloudPath(cloud.CloudPath):
+class _GuardedCloudPath(LiteralPath, cloud.CloudPath):
     """A cloud path whose requests go through a :class:`GuardedFileSystem`."""
 
     __slots__ = ()
-
-    def __new__(cls, *_: Any, **__: Any) -> Any:
-        # Bypass UPath, which insists on the class in its registry. The user's own paths share that registry, so these
-        # classes are not entered in it.
-        return object.__new__(cls)
 
     @classmethod
     def _fs_factory(cls, urlpath: str, protocol: str, storage_options: Mapping[str, Any]) -> Any:

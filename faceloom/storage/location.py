@@ -6,7 +6,7 @@ reads and lists local and remote files. :mod:`faceloom.storage.transfers` moves 
 
 import os
 from pathlib import Path
-from typing import cast
+from typing import Any, cast
 
 from faceloom.errors import UserError
 from faceloom.storage.archives.names import split_member_path
@@ -17,7 +17,7 @@ AnyPath = str | os.PathLike[str]
 
 
 def location(text: AnyPath) -> Path:
-    """Convert a string from a user or a manifest to a path. A path object is returned as it is.
+    """Convert a string from a user or a manifest to a path. A path object keeps its storage options.
 
     Without a protocol, or with ``file://``, the result is a plain ``Path``. With any other protocol it is a ``UPath``,
     which has the interface of ``Path`` but is not a subclass. It is typed as a ``Path``, and :func:`is_remote` tells
@@ -28,6 +28,10 @@ def location(text: AnyPath) -> Path:
         UserError: For a protocol that is unknown or whose package is missing, for a chained URL, and for a URL with a
             password or a signature, because credentials must come from the environment.
     """
+    if hasattr(text, "storage_options") and is_remote(cast(Path, text)):  # This is a ``UPath``.
+        from faceloom.storage.literal_paths import make_literal  # Imported late, because local paths do not need it.
+
+        return cast(Path, make_literal(cast(Any, text)))
     if not isinstance(text, str):
         return Path(text) if not hasattr(text, "iterdir") and isinstance(text, os.PathLike) else cast(Path, text)
     if archive_and_member := split_member_path(text):

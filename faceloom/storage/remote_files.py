@@ -103,7 +103,7 @@ def copy_file(path: Path, target: Path) -> None:
 
 
 def delete_file(path: Path) -> None:
-    """Delete a remote file if it exists. Unlike ``unlink``, this raises ``OSError`` if S3 refuses."""
+    """Delete a remote file if it exists, in one request. Raise ``OSError`` if the storage refuses."""
     system, key = split_remote_path(path)
     with suppress(FileNotFoundError):
         transfers.current().run(f"deleting {path}", lambda: system.rm_file(key))

@@ -5,6 +5,7 @@ last process removes its link, and what a killed process leaves is removed like 
 writes the copy keeps it locked meanwhile, and marks it as complete by making it read-only.
 """
 
+import glob
 import os
 import stat
 from collections.abc import Callable, Iterator
@@ -30,7 +31,9 @@ def ensure_shared_copy(scratch: Scratch, name: str, make: Callable[[Path], None]
         # The parent holds the scratch folders of all processes. Under its lock, either link to another's copy, or
         # create the file and lock it as its writer.
         with _lock_folder(scratch.folder.parent):
-            is_linked = any(_try_link(other_copy, local_path) for other_copy in scratch.folder.parent.glob(f"*/{name}"))
+            is_linked = any(
+                _try_link(other_copy, local_path) for other_copy in scratch.folder.parent.glob(f"*/{glob.escape(name)}")
+            )
             descriptor = os.open(local_path, os.O_RDONLY | os.O_CREAT, 0o600)
             if not is_linked:
                 with suppress(OSError):  # Without locks, others link only to a complete copy.

@@ -65,11 +65,12 @@ def parse_path(text: str) -> Path:
     from upath import UPath  # Imported late, because local paths do not need it.
 
     from faceloom.storage.cloud_paths import PATH_CLASS_BY_PROTOCOL
+    from faceloom.storage.literal_paths import make_literal
 
     # Object stores get Faceloom's own path classes, whose requests survive outages.
     if protocol_match[1] in PATH_CLASS_BY_PROTOCOL:
         return cast(Path, PATH_CLASS_BY_PROTOCOL[protocol](text, protocol=protocol, **options))
-    return cast(Path, UPath(text, **options))
+    return cast(Path, make_literal(UPath(text, **options)))
 
 
 def file_system(url: str) -> tuple[Any, str]:

@@ -45,7 +45,7 @@ def open_reader(name, *, needs_split=False):
         return DataLoader(stream, **workers), stream
     code = re.findall(r"```python\n(.*?)```", Path("export/README.md").read_text(), re.DOTALL)[1]
     code = code.replace("/path/to/this/folder", "export").replace("1000", "6")
-    exec(f"from glob import glob; import webdataset\n{code}", names := {})  # noqa: S102
+    exec(f"from glob import escape, glob; import webdataset\n{code}", names := {})  # noqa: S102
     return DataLoader(names["clips"].map(number), **workers), None
 
 

@@ -159,7 +159,9 @@ def test_mistakes_name_their_fix(folder, monkeypatch):
 def test_the_first_line_of_an_exports_readme_works_with_more_workers_than_tars(folder, monkeypatch):
     line = re.search(r"clips = (webdataset.*)", (folder / "export/README.md").read_text())[1]
     exec(
-        f"from glob import glob; import webdataset; clips = {line}".replace("/path/to/this/folder", f"{folder}/export"),
+        f"from glob import escape, glob; import webdataset; clips = {line}".replace(
+            "/path/to/this/folder", f"{folder}/export"
+        ),
         names := {},
     )
     seen = []

@@ -29,7 +29,7 @@ from faceloom.storage.location import location
 from faceloom.storage.transfers import StorageConfig, TooLarge, attempts, download, read_bytes, walk_remote_files
 from faceloom.storage.urls import is_remote
 from faceloom.video.files.remote_length import read_remote_duration_s
-from tests.s3 import BUCKET, Endpoint
+from tests.s3 import BUCKET, PREFIX, Endpoint
 from tests.videos import add_video
 
 
@@ -271,8 +271,8 @@ def test_a_replaced_archive_is_noticed(name: str, s3: Endpoint) -> None:
     versions = set()
     for seed in (1, 2):
         Path(name).write_bytes(data := PACKERS[name]({"a": noise(20_000, seed)}))
-        s3.client().put_object(Bucket=BUCKET, Key=name, Body=data)
-        for archive in (name, f"s3://{BUCKET}/{name}"):
+        s3.client().put_object(Bucket=BUCKET, Key=f"{PREFIX}/{name}", Body=data)
+        for archive in (name, f"s3://{BUCKET}/{PREFIX}/{name}"):
             assert read_bytes(location(f"{archive}!/a")) == noise(20_000, seed)
             versions |= {(archive, member.version) for member in index.read_index(archive).list_members()}
     assert len(versions) == 4
@@ -295,17 +295,17 @@ def test_listing_lengths_and_copies_fetch_little_more_than_of_loose_files(frames
     objects = {f"loose/{key}": data for key, data in files.items()} | {name: PACKERS[name](files) for name in names}
     client, fetched = s3.client(), dict.fromkeys(["loose", *names], 0)
     for key, data in objects.items():
-        client.put_object(Bucket=BUCKET, Key=key, Body=data)
+        client.put_object(Bucket=BUCKET, Key=f"{PREFIX}/{key}", Body=data)
 
     def count(request: Any, _: object) -> None:
-        key = request.line.removeprefix(f"GET /{BUCKET}/")
+        key = request.line.removeprefix(f"GET /{BUCKET}/{PREFIX}/")
         first, last = request.environ.get("HTTP_RANGE", "0-").removeprefix("bytes=").split("-")
         fetched[key.partition("/")[0]] += len(objects[key][int(first) : int(last) + 1 if last else None])
 
     config = StorageConfig(scratch=str(Path.cwd()))
     with s3.fault(rf"GET /{BUCKET}/\w", count), attempts(config), closing(LengthReader(config, 60, 300)) as reader:
         for folder in ("loose", *(f"{name}!" for name in names)):
-            root = location(f"s3://{BUCKET}/{folder}")
+            root = location(f"s3://{BUCKET}/{PREFIX}/{folder}")
             assert len(list(walk_remote_files(root))) == len(files)
             clips = [Clip("d", key, str(root / key)) for key in files if key.endswith("mp4")]
             assert reader.lengths(clips) == pytest.approx([frames / 25] * 3)

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -33,7 +34,7 @@ from faceloom.video.files.length import read_local_duration_s
 from tests import s3 as faults
 from tests import videos
 from tests.runtime.test_lease import elsewhere
-from tests.s3 import BUCKET
+from tests.s3 import BUCKET, PREFIX
 from tests.waiting import reserved_port, wait_for
 
 AWAY = faults.error("503 Service Unavailable", "ServiceUnavailable")
@@ -52,11 +53,11 @@ def root(s3, monkeypatch):
     monkeypatch.setattr("faceloom.runtime.jobs.lease._SETTLE_S", 0)
     monkeypatch.setattr("faceloom.runtime.jobs.lease.held_leases", [])
     monkeypatch.setattr(S3FileSystem, "retries", 1)
-    folder = location(f"s3://{BUCKET}/set")
+    folder = location(f"s3://{BUCKET}/{PREFIX}")
     monkeypatch.setattr(s3fs.core, "CUSTOM_ERROR_HANDLER", lambda _: False)
     client = s3.client()
     for name in "ab":
-        client.put_object(Bucket=BUCKET, Key=f"set/{name}", Body=name.encode())
+        client.put_object(Bucket=BUCKET, Key=f"{PREFIX}/{name}", Body=name.encode())
     with attempts(StorageConfig(tries=2)):
         yield folder
 
@@ -106,7 +107,7 @@ def test_every_way_to_ask_waits_and_gets_the_true_answer(s3, root, fault):
             with outage(s3, fault) as said:
                 assert ask() == answer
             assert ("renew the credentials" in said[0]) == (fault is EXPIRED)
-    assert s3.objects("set/")["c"] == b"c"
+    assert s3.objects(f"{PREFIX}/")["c"] == b"c"
 
 
 def test_slow_tries_are_not_repeated_before_the_pause(s3, root, monkeypatch):
@@ -117,7 +118,7 @@ def test_slow_tries_are_not_repeated_before_the_pause(s3, root, monkeypatch):
 
 def test_the_end_of_the_wait_passes_every_handler(s3, root):
     with (
-        pytest.raises(UserError, match=r"storage\.wait_s.*set/a"),
+        pytest.raises(UserError, match=rf"storage\.wait_s.*{re.escape(PREFIX)}/a"),
         running(root, wait_s=0.1),
         s3.fault("", faults.hang_up),
         suppress(Exception),
@@ -147,7 +148,7 @@ def test_ctrl_c_also_ends_the_wait_of_other_threads(s3, root):
     ],
 )
 def test_one_bad_object_is_no_outage(s3, root, tmp_path, fault, advice):
-    with running(root, wait_s=0), s3.fault("set/a", fault):
+    with running(root, wait_s=0), s3.fault(re.escape(f"{PREFIX}/a"), fault):
         download(root / "b", tmp_path / "b")
         with pytest.raises(OSError, match=advice):
             download(root / "a", tmp_path / "a")
@@ -178,7 +179,7 @@ def test_nobody_waits_at_the_start_of_a_run_or_outside_one(s3, root, fault, advi
             Lease(root / "driver.json", "curate"),
         ):
             pass
-    assert s3.lines == ["GET /footage/set/driver.json"]
+    assert s3.lines == [f"GET /footage/{PREFIX}/driver.json"]
 
 
 @pytest.mark.parametrize("source", ["file", "process"])
@@ -215,9 +216,9 @@ def test_a_reader_of_lengths_that_has_timed_out_in_an_outage_is_asked_again(s3, 
 
 def take_over(s3, has_ended):
     client = s3.client()
-    client.put_object(Bucket=BUCKET, Key="set/driver.json", Body=OTHER)
+    client.put_object(Bucket=BUCKET, Key=f"{PREFIX}/driver.json", Body=OTHER)
     if has_ended:
-        client.delete_object(Bucket=BUCKET, Key="set/driver.json")
+        client.delete_object(Bucket=BUCKET, Key=f"{PREFIX}/driver.json")
 
 
 def untouched(has_ended):
@@ -234,7 +235,7 @@ def test_a_lease_is_taken_checked_and_released_across_outages(s3, root):
         assert read_holder(lease.path).renewals == 1
         with outage(s3, AWAY):
             held.close()
-    assert s3.objects("set/").keys() == {"a", "b"}
+    assert s3.objects(f"{PREFIX}/").keys() == {"a", "b"}
 
 
 @pytest.mark.parametrize("has_ended", [False, True])
@@ -252,7 +253,7 @@ def test_a_write_that_has_waited_does_not_overwrite_a_second_driver(s3, root, ha
             write_bytes(root / "a", b"late")
         with pytest.raises(UserError, match="taken over"):
             (root / "b").unlink()
-    assert s3.objects("set/") == untouched(has_ended)
+    assert s3.objects(f"{PREFIX}/") == untouched(has_ended)
 
 
 @pytest.mark.parametrize("has_ended", [False, True])
@@ -264,7 +265,7 @@ def test_a_renewal_that_arrives_late_does_not_either(s3, root, has_ended):
             pytest.raises(UserError, match="taken over"),
         ):
             lease.check()
-    assert s3.objects("set/") == untouched(has_ended)
+    assert s3.objects(f"{PREFIX}/") == untouched(has_ended)
 
 
 def test_a_lease_is_renewed_without_conditional_writes_and_says_what_is_waited_for(s3, root):
@@ -302,7 +303,7 @@ def new_worker(monkeypatch):
 def test_a_worker_leaves_the_waiting_to_its_driver_if_it_has_one(s3, root, new_worker):
     with running(root), new_worker(), s3.fault("", EXPIRED), pytest.raises(OutageError) as met, suppress(Exception):
         (root / "a").is_file()
-    assert str(met.value).startswith("reading footage/set/a: ExpiredToken")
+    assert str(met.value).startswith(f"reading footage/{PREFIX}/a: ExpiredToken")
     with new_worker(), s3.fault("", EXPIRED), pytest.raises(PermissionError):
         read_bytes(root / "a")
 
@@ -349,7 +350,7 @@ def test_a_worker_between_two_tries_does_not_overwrite_a_second_driver(s3, root,
     with running(root), Lease(root / "driver.json", "curate", renew_s=3600) as lease, new_worker():
         s3.lines.clear()
         write_bytes(root / "a", b"a")
-        assert s3.lines == ["PUT /footage/set/a"], "a fresh lease costs no request"
+        assert s3.lines == [f"PUT /footage/{PREFIX}/a"], "a fresh lease costs no request"
         with s3.fault("^PUT", AWAY, times=1), pytest.raises(OutageError, match="no longer belongs to this run"):
             write_bytes(root / "a", b"late")
-    assert s3.objects("set/") == untouched(has_ended)
+    assert s3.objects(f"{PREFIX}/") == untouched(has_ended)

@@ -24,7 +24,7 @@ from tests import videos
 from tests.animation.exports import save_export
 from tests.conftest import Run
 from tests.curation.ledgers import decided, write_whole_dataset
-from tests.s3 import BUCKET, Endpoint
+from tests.s3 import BUCKET, PREFIX, Endpoint
 
 NOTE = b"mine"
 is_note = begins_with(b"ours")
@@ -149,12 +149,19 @@ def test_what_a_command_made_it_makes_anew(files: Path, run: Run, monkeypatch: p
 
 
 def test_behind_a_url_it_is_the_same(run: Run, s3: Endpoint) -> None:
-    s3.client().put_object(Bucket=BUCKET, Key="talks/a.mp4", Body=b"video")
-    command = ("ingest", "folder", "--root", "s3://footage/talks", "--out", "s3://footage/m.parquet")
+    s3.client().put_object(Bucket=BUCKET, Key=f"{PREFIX}/talks/a.mp4", Body=b"video")
+    command = (
+        "ingest",
+        "folder",
+        "--root",
+        f"s3://footage/{PREFIX}/talks",
+        "--out",
+        f"s3://footage/{PREFIX}/m.parquet",
+    )
     assert [run(*command)[0] for _ in range(2)] == [0, 0]
-    s3.client().put_object(Bucket=BUCKET, Key="m.parquet", Body=NOTE)
+    s3.client().put_object(Bucket=BUCKET, Key=f"{PREFIX}/m.parquet", Body=NOTE)
     code, _, error = run(*command)
-    assert (code, "s3://footage/m.parquet exists and was not written by this command" in error) == (2, True)
+    assert (code, f"s3://footage/{PREFIX}/m.parquet exists and was not written by this command" in error) == (2, True)
 
 
 def test_the_manifest_is_not_the_list_of_exclusions(files: Path, run: Run, monkeypatch: pytest.MonkeyPatch) -> None:

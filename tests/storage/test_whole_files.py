@@ -21,7 +21,7 @@ from faceloom.storage.whole_files import (
     remove_temporaries,
     write_atomic,
 )
-from tests.s3 import Endpoint, error
+from tests.s3 import PREFIX, Endpoint, error
 
 
 def test_a_file_is_created_and_replaced(tmp_path: Path) -> None:
@@ -76,26 +76,26 @@ def test_folders_are_made_with_their_parents(tmp_path: Path) -> None:
 
 
 def test_a_remote_file_is_uploaded_when_it_is_whole_and_not_before(s3: Endpoint, tmp_path: Path) -> None:
-    path = location("s3://footage/set/shards/part-00000.base.tar")
+    path = location(f"s3://footage/{PREFIX}/shards/part-00000.base.tar")
     make_folder(path.parent)
     with attempts(StorageConfig(scratch=str(tmp_path))):
         write_atomic(path, lambda stream: stream.write(b"first"))
 
         def half(stream: BinaryIO) -> None:
             stream.write(b"ha")
-            assert s3.objects() == {"set/shards/part-00000.base.tar": b"first"}
+            assert s3.objects() == {f"{PREFIX}/shards/part-00000.base.tar": b"first"}
             raise KeyboardInterrupt
 
         with pytest.raises(KeyboardInterrupt):
             write_atomic(path, half)
-        assert s3.objects() == {"set/shards/part-00000.base.tar": b"first"}
+        assert s3.objects() == {f"{PREFIX}/shards/part-00000.base.tar": b"first"}
         write_atomic(path, b"second")
-    assert s3.objects() == {"set/shards/part-00000.base.tar": b"second"}
+    assert s3.objects() == {f"{PREFIX}/shards/part-00000.base.tar": b"second"}
     assert [file for file in tmp_path.rglob("*") if file.is_file()] == []
 
 
 def test_remote_files_are_read_in_order_and_listed_by_name(s3: Endpoint) -> None:
-    folder = location("s3://footage/set")
+    folder = location(f"s3://footage/{PREFIX}")
     assert file_names(folder) == set()
     paths = [folder / f"{number:03}" for number in range(70)]
     for number, path in enumerate(paths):
@@ -108,7 +108,7 @@ def test_remote_files_are_read_in_order_and_listed_by_name(s3: Endpoint) -> None
 
 
 def test_a_remote_folder_cannot_be_moved_and_holds_no_temporaries(s3: Endpoint) -> None:
-    folder = location("s3://footage/set")
+    folder = location(f"s3://footage/{PREFIX}")
     write_atomic(folder / ".file.0badcafe.faceloom-tmp", b"somebody else's")
     assert remove_temporaries(folder) == []
     with pytest.raises(UserError, match="choose a local folder"):
@@ -118,15 +118,15 @@ def test_a_remote_folder_cannot_be_moved_and_holds_no_temporaries(s3: Endpoint) 
 def test_a_remote_folder_is_listed_with_one_request_for_each_page(s3, monkeypatch):
     names = ["part-00002.parquet", "part-100000.parquet", "a b+ü%20"]
     for name in ("", "below/file", *names):
-        s3.client().put_object(Bucket="footage", Key=f"set/{name}", Body=b"12")
-    folder = location("s3://footage/set")
+        s3.client().put_object(Bucket="footage", Key=f"{PREFIX}/{name}", Body=b"12")
+    folder = location(f"s3://footage/{PREFIX}")
     s3.lines.clear()
     assert file_names(folder) == {"below", *names}
     assert file_sizes(folder) == dict.fromkeys(names, 2)
     assert part_tables(folder) == [folder / name for name in names[:2]]
     assert part_numbers(folder) == [2, 100000]
     assert file_names(folder / "missing") == file_names(folder / names[0]) == set()
-    assert file_names(folder.parent) == {"set"}
+    assert file_names(folder.parent) == {PREFIX}
     assert len(s3.lines) == 7
     monkeypatch.setenv("MOTO_S3_DEFAULT_MAX_KEYS", "2")
     assert set(files_below(folder)) == {folder / name for name in ("below/file", *names)}
@@ -135,10 +135,10 @@ def test_a_remote_folder_is_listed_with_one_request_for_each_page(s3, monkeypatc
 
 @pytest.mark.parametrize("refusals", [0, 1])
 def test_a_moved_file_is_downloaded_only_if_the_storage_does_not_copy(s3, refusals):
-    folder = location("s3://footage/set")
+    folder = location(f"s3://footage/{PREFIX}")
     write_atomic(folder / "new", b"12")
     with s3.fault("PUT", error("403 Forbidden", "AccessDenied"), times=refusals):
         for _ in range(2):
             move_file(folder / "new", folder / "old")
-    assert s3.count("GET /footage/set/new") == refusals
-    assert s3.objects() == {"set/old": b"12"}
+    assert s3.lines.count(f"GET /footage/{PREFIX}/new") == refusals
+    assert s3.objects() == {f"{PREFIX}/old": b"12"}

@@ -46,11 +46,11 @@ Arrays have one row per frame. Landmarks are in the clip's pixel coordinates, an
 in which no face was detected.
 
 ```python
-from glob import glob
+from glob import escape, glob
 import datasets, webdataset
 
-clips = webdataset.WebDataset(sorted(glob("/path/to/this/folder/shards/*.tar")), shardshuffle=100, empty_check=False, \
-nodesplitter=webdataset.split_by_node).decode()
+clips = webdataset.WebDataset(sorted(glob(escape("/path/to/this/folder") + "/shards/*.tar")), \
+shardshuffle=100, empty_check=False, nodesplitter=webdataset.split_by_node).decode()
 clips = datasets.load_dataset("/path/to/this/folder", split="train", streaming=True)
 ```
 
@@ -60,7 +60,7 @@ For distributed training in any framework, sample the tar files at random, and l
 number of clips per epoch:
 
 ```python
-tars = sorted(glob("/path/to/this/folder/shards/*.tar"))
+tars = sorted(glob(escape("/path/to/this/folder") + "/shards/*.tar"))
 clips = webdataset.WebDataset(tars, resampled=True, shardshuffle=False, nodesplitter=None).decode().with_epoch(1000)
 ```
 
