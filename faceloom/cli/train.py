@@ -1,7 +1,7 @@
 """``faceloom train`` and ``faceloom export``: train a model on datasets, and write it for other programs.
 
-A *rank* is one training process. ``train`` runs a single rank in this process, of which torchrun may start several, or
-launches the ranks on a cluster with ``--ray``. Other terms:
+A *rank* is one training process. ``train`` runs a single rank in this process, of which torchrun may start several. It
+launches the ranks on this machine with ``--workers``, and on a cluster with ``--ray``. Other terms:
 
 - A *run* is a training folder. Its *record* stores the config and the datasets, so that ``--resume`` needs neither.
 - A *stage* is a phase of training with its own trained parameters. A *rehearsal* briefly tries every stage.
@@ -67,7 +67,7 @@ def train(
             "--held-out",
             metavar="DATASET",
             parser=locate_dataset,
-            help="A separate build or dataset to validate on. It is not used for training.",
+            help="A separate build or dataset to validate on. Its footage is excluded from training.",
         ),
     ] = None,
     resume: Annotated[
@@ -103,7 +103,9 @@ def train(
     workers: Annotated[
         int | None,
         typer.Option(
-            min=1, help="With --ray, the number of ranks. Default: one per GPU in the cluster, or 1 without GPUs."
+            min=1,
+            help="The number of training processes (ranks), each with its own GPU. Without --ray, they run on this machine. "
+            "Default: 1, or with --ray one per GPU in the cluster.",
         ),
     ] = None,
     address: RayAddress = None,
@@ -148,7 +150,8 @@ def train(
 
     With --config lora, this fine-tunes a trained model with a LoRA adapter, for which one GPU is enough.
     With --config preview, it trains a small model on a CPU, to check whether a dataset teaches lip motion.
-    To use several GPUs, pass --ray, or start `torchrun -m faceloom.training` with the same options.
+    To use several GPUs of this machine, pass --workers.
+    For several machines, pass --ray, or start `torchrun -m faceloom.training` with the same options.
     On SIGTERM or Ctrl-C, the run saves a checkpoint and exits with code 143 or 130. With --ray, it exits without saving.
     """
     from faceloom.shards.dataset import RECORD_NAME
@@ -178,14 +181,16 @@ def train(
     data = data or [location(root) for root in run_record.get("data", ())]
     settings = _load_settings(source, overrides or (), data, (run_record or find_start_record(start)).get("config", {}))
     if not on_ray:
-        # `--workers 1` needs no note, because one rank is what runs without --ray anyway.
-        warn_ignored_options({"--workers": None if workers == 1 else workers, "--address": address}, "--ray")
-        workers = None
+        # Under torchrun or Slurm, the launcher has already chosen the number of ranks.
+        ignored_workers = workers if "RANK" in os.environ and workers != 1 else None
+        warn_ignored_options({"--workers": ignored_workers, "--address": address}, "--ray")
+        if ignored_workers or workers == 1:
+            workers = None
     if plan and os.environ.get("LOCAL_RANK", "0") != "0":  # Under torchrun, print the plan once per machine.
         return
 
     # A plan with `--gpus` is for hypothetical hardware, so this machine's idle GPUs do not matter.
-    if not on_ray and not (plan and gpus):
+    if not on_ray and not workers and not (plan and gpus):
         _warn_about_idle_gpus(settings, context)
     if plan:
         if gpus and workers not in (None, gpus):
@@ -193,6 +198,8 @@ def train(
         # A plan needs no `--out`, so "run" stands in for it. The False says that this is not a rehearsal.
         job = Job(settings, data, out or "run", held_out, resume and out is not None, False, start, hold_out_people)
         cluster = (address or os.environ.get("RAY_ADDRESS") or "local") if on_ray else None
+        if workers and not on_ray:
+            cluster = "local"
         _print_plan(job, _survey_hardware(job, cluster, workers, out, bool(gpus)), gpus, gpu, mfu)
         return
     warn_ignored_options({"--gpus": gpus, "--gpu": gpu, "--mfu": mfu}, "--plan")
@@ -201,8 +208,10 @@ def train(
     if not data or out is None:
         raise UserError("faceloom train needs --data DATASET and --out RUN; only --plan works without them")
     from faceloom.training.rehearsal import make_rehearsal_job
+    from faceloom.training.runs.split import refuse_validating_on_data
 
     job = Job(settings, tuple(data), out, held_out, resume, start=start, hold_out_people=hold_out_people)
+    refuse_validating_on_data(job)
     if rehearse:
         job = make_rehearsal_job(job)
     if on_ray:
@@ -212,6 +221,11 @@ def train(
         launch(job, address, workers)
         if not rehearse:
             typer.echo(next(describe_status(read_status(job.out))))
+    elif workers:
+        from faceloom.training.local_launch import launch_local_ranks
+
+        if exit_code := launch_local_ranks(workers, _list_passed_options(context)):
+            raise typer.Exit(exit_code)
     else:
         _train_as_rank(job)
 
@@ -253,7 +267,7 @@ def _warn_about_idle_gpus(settings: "TrainConfig", context: typer.Context | None
     """Print a note on the first rank if this process, or the launcher that started it, leaves GPUs idle.
 
     Args:
-        context: The parsed command line, from which a torchrun command is suggested. It is None if :func:`train` was
+        context: The parsed command line, from which another command is suggested. It is None if :func:`train` was
             called from Python.
     """
     from faceloom.training.distributed.gpus import describe_idle_gpus, list_visible_gpu_specs, read_world_sizes
@@ -299,7 +313,7 @@ def _survey_hardware(
     """Return the number of ranks that the run would get, the GPU that limits it, and any reason why it could not start.
 
     Args:
-        cluster: The address of the Ray cluster, ``local`` for a new one on this machine, or None without ``--ray``.
+        cluster: The address of the Ray cluster, ``local`` for new ranks on this machine, or None if this process is a rank.
         workers: The value of ``--workers``.
         is_hypothetical: Whether ``--gpus`` sets the number of GPUs to plan for. On this machine, all visible GPUs are
             then considered, and their number is not checked.
@@ -348,7 +362,8 @@ def _print_plan(
     from faceloom.training.estimates.fit import check_stages_fit, resolve_train_config
     from faceloom.training.estimates.missing import list_missing_models, replace_absent_models
     from faceloom.training.estimates.plan import plan
-    from faceloom.training.runs.split import resolve_run_split
+    from faceloom.training.left_out import LeftOutSamples
+    from faceloom.training.runs.split import refuse_validating_on_data, resolve_run_split
     from faceloom.training.runs.towers import check_towers
 
     def warn(fault: object) -> None:
@@ -380,10 +395,14 @@ def _print_plan(
         if job.data and not missing_data:
             # `drawn` holds the samples on each side of a split that was just made for a new run.
             drawn_split = split.drawn if (split := resolve_run_split(job)) else None
-            for line in describe_data(resolved_config, job.data, job.held_out, drawn_split):
+            refuse_validating_on_data(job)
+            left_out = LeftOutSamples.from_job(job, drawn_split)
+            for line in filter(None, [*(drawn_split.notes if drawn_split else ()), left_out.note]):
                 typer.echo(line)
-            check_data_opens(job, resolved_config)
-            if note := describe_people(job, split):
+            for line in describe_data(resolved_config, job.data, job.held_out, left_out.data):
+                typer.echo(line)
+            check_data_opens(job, resolved_config, left_out)
+            if note := describe_people(job, split, left_out):
                 typer.echo(f"note: {note}")
 
             # Check that the datasets and the starting weights use the same SigLIP model, without downloading any.

@@ -16,7 +16,11 @@ _TRAIN_BATCH_FILE = "train.sbatch"
 
 @dataclass(frozen=True)
 class RankLauncher:
-    """A way of starting the ranks of a training run. The kind ``process`` is a plain ``faceloom train``, with one rank."""
+    """A way of starting the ranks of a training run.
+
+    The kind ``process`` is a plain ``faceloom train``, with one rank. ``torchrun`` on one node stands for
+    ``faceloom train --workers``, which uses torchrun.
+    """
 
     kind: Literal["process", "torchrun", "ray", "slurm"] = "process"
     ranks: int | None = 1
@@ -72,22 +76,22 @@ def format_train_command(launcher: RankLauncher, *words: object) -> str:
         default_arguments = (f"--nodes={launcher.nodes}", f"--ntasks-per-node={ranks_per_node}", _TRAIN_BATCH_FILE)
         return format_sbatch_command(launcher.sbatch or default_arguments, *words)
 
-    ranks_per_node, remainder = divmod(launcher.ranks or 1, launcher.nodes)
-    program = "torchrun"
-    options: list[object] = ["--standalone"]
-    if launcher.nodes > 1:
-        # Without this variable, a node that replaces a lost one cannot join.
-        program = "TORCH_DISABLE_SHARE_RDZV_TCP_STORE=1 torchrun"
+    if launcher.nodes == 1:
+        return format_command("train", "--workers", launcher.ranks or 1, *words)
 
-        # HEAD is a placeholder for the user to replace. 29500 is PyTorch's usual port, and IPv6 hosts need brackets.
-        host = launcher.address or "HEAD"
-        endpoint = f"[{host}]:29500" if ":" in host else f"{host}:29500"
-        options = ["--nnodes", launcher.nodes, "--rdzv-backend", "c10d", "--rdzv-endpoint", endpoint]
-        options += ["--rdzv-id", "faceloom", "--max-restarts", 3]
-    options += [
+    # Without this variable, a node that replaces a lost one cannot join.
+    program = "TORCH_DISABLE_SHARE_RDZV_TCP_STORE=1 torchrun"
+
+    # HEAD is a placeholder for the user to replace. 29500 is PyTorch's usual port, and IPv6 hosts need brackets.
+    host = launcher.address or "HEAD"
+    endpoint = f"[{host}]:29500" if ":" in host else f"{host}:29500"
+    ranks_per_node, remainder = divmod(launcher.ranks or 1, launcher.nodes)
+    options: list[object] = [
+        *("--nnodes", launcher.nodes, "--rdzv-backend", "c10d", "--rdzv-endpoint", endpoint),
+        *("--rdzv-id", "faceloom", "--max-restarts", 3),
         "--nproc-per-node",
         "gpu" if remainder else ranks_per_node,  # If the nodes differ, let each start one rank per GPU.
-        *_get_shutdown_timeout_option(),
+        *list_shutdown_timeout_option(),
         "-m",
         "faceloom.training",
     ]
@@ -96,7 +100,11 @@ def format_train_command(launcher: RankLauncher, *words: object) -> str:
 
 def advise_ranks_per_node(num_ranks: int) -> str:
     """Return the option with which the launcher of this process would start ``num_ranks`` ranks on each node."""
-    return f"sbatch --ntasks-per-node {num_ranks}" if _is_slurm_task() else f"torchrun --nproc-per-node {num_ranks}"
+    if _is_slurm_task():
+        return f"sbatch --ntasks-per-node {num_ranks}"
+    if os.environ.get("GROUP_WORLD_SIZE") == "1":
+        return format_command("train", "--workers", num_ranks)
+    return f"torchrun --nproc-per-node {num_ranks}"
 
 
 def format_address_option(address: str | None) -> tuple[str, ...]:
@@ -115,7 +123,7 @@ def list_usable_ranks(gpus: int, size: int, micro: int, replicas: int = 1) -> li
     return [ranks for ranks in range(replicas, gpus + 1, replicas) if not size % (micro * ranks)]
 
 
-def _get_shutdown_timeout_option() -> list[str]:
+def list_shutdown_timeout_option() -> list[str]:
     """Return the torchrun option that gives ranks time for a last checkpoint, or an empty list if this version lacks it.
 
     Without the option, torchrun kills the ranks 30 s after a signal.

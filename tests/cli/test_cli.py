@@ -135,7 +135,6 @@ ONE = ("animate", "--checkpoint", "model", "--portrait", "a.png", "--driving", "
     [
         ((*TRAIN, "--gpus", "2"), "--gpus has no effect without --plan"),
         ((*TRAIN, "--gpus", "2", "--gpu", "H100"), "--gpus and --gpu have no effect without --plan"),
-        ((*TRAIN, "--workers", "2"), "--workers has no effect without --ray"),
         ((*TRAIN, "--workers", "1", "--address", "host:1"), "--address has no effect without --ray"),
         ((*ONE, "--address", "host:1"), "--address has no effect without --batch"),
         ((*ONE, "--log-file", "log"), "--log-file has no effect without --batch"),
@@ -153,6 +152,12 @@ def test_an_option_without_effect_is_told_with_what_gives_it_one_and_the_command
     assert (code, out, error.splitlines()) == (2, "", [f"note: {told}", "error: at work"])
 
 
+def test_a_rank_of_another_launcher_starts_no_further_ranks(run, monkeypatch):
+    monkeypatch.setenv("RANK", "0")
+    monkeypatch.setattr("faceloom.training.run.train", lambda _: True)
+    assert run(*TRAIN, "--workers", "2") == (0, "", "note: --workers has no effect without --ray\n")
+
+
 def test_a_plan_is_for_as_many_gpus_as_the_run_has_workers(run, monkeypatch):
     def plan(_settings, gpus, kind, mfu, **_):
         raise UserError(f"{gpus} × {kind} at {mfu}")
@@ -161,7 +166,7 @@ def test_a_plan_is_for_as_many_gpus_as_the_run_has_workers(run, monkeypatch):
     assert "32 × A800" in run("train", "--plan", "--ray", "--workers", "32")[2]
     assert "32 × A800" in run("train", "--plan", "--gpus", "32")[2]
     assert "1 × H100 at 0.3" in run("train", "--plan", "--gpu", "H100", "--mfu", "0.3")[2]
-    assert "1 × A800" in run("train", "--plan", "--workers", "32")[2]
+    assert "32 × A800" in run("train", "--plan", "--workers", "32")[2]
     told = run("train", "--plan", "--ray", "--gpus", "1", "--workers", "32")[2]
     assert "note: this plan is for --gpus 1; --workers 32 has no effect on it" in told
     assert "error: 1 × A800" in told

@@ -1,5 +1,6 @@
 """``faceloom train`` by its true commands: alone, by torchrun and on Ray, told to stop and killed."""
 
+import ipaddress
 import json
 import os
 import re
@@ -195,11 +196,46 @@ def test_a_rank_of_torchrun_that_is_killed_ends_the_job_which_goes_on_from_its_l
     checkpoint = latest_checkpoint(out / "checkpoints")
     assert checkpoint is not None
     assert 2 <= checkpoint.step < STEPS
-    assert suggest_resume(out).startswith("torchrun --standalone --nproc-per-node 2 ")
+    assert suggest_resume(out).startswith("faceloom train --workers 2 ")
 
     faceloom(*arguments(settings, dataset, out), "--resume", environment=ONE_THREAD)
 
     assert_same_training(out, undisturbed, exactly=False)
+
+
+def list_listening_addresses(command: psutil.Process) -> set[tuple[str, int]]:
+    """The host and port of each listening socket of ``command`` and its descendants."""
+    addresses = set()
+    with suppress(psutil.NoSuchProcess):
+        for process in [command, *command.children(recursive=True)]:
+            with suppress(psutil.Error):
+                addresses |= {tuple(each.laddr) for each in process.net_connections() if each.status == "LISTEN"}
+    return addresses
+
+
+def test_workers_on_one_machine_listen_only_on_loopback_and_save_when_they_are_stopped(
+    settings: Path, dataset: Path, undisturbed: Path, tmp_path: Path
+) -> None:
+    out, log = tmp_path / "run", tmp_path / "log"
+    addresses = set()
+
+    def has_begun() -> bool:
+        addresses.update(list_listening_addresses(command))
+        return bool(reported(out)) or not lives(command)
+
+    with started(log, "faceloom", *arguments(settings, dataset, out), "--workers", "2") as command:
+        wait_for(has_begun, TIMEOUT_S)
+        assert ranks(command).keys() == {"0", "1"}, log.read_text()
+        command.terminate()
+        assert command.wait(TIMEOUT_S) == 128 + signal.SIGTERM, log.read_text()
+    assert len(addresses) >= 3, "the store and each rank's gloo listen"
+    assert [address for address in addresses if not ipaddress.ip_address(address[0]).is_loopback] == []
+    assert latest_checkpoint(out / "checkpoints").step == max(reported(out))
+    assert suggest_resume(out).startswith("faceloom train --workers 2 ")
+
+    train_here(settings, dataset, out, resume=True)
+    assert_same_training(out, undisturbed, exactly=False)
+    assert "GLOO_SOCKET_IFNAME" not in os.environ, "a later run of this process may be on several machines"
 
 
 def ranks(torchrun: psutil.Process) -> dict[str, psutil.Process]:

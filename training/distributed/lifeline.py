@@ -20,6 +20,7 @@ from contextlib import suppress
 from dataclasses import asdict
 from typing import BinaryIO
 
+from faceloom.training.distributed.loopback import LOOPBACK_ADDRESS, is_on_one_machine
 from faceloom.training.distributed.parallel import World
 from faceloom.training.distributed.together import run_on_rank_zero
 from faceloom.training.failure import RankFailure
@@ -79,9 +80,10 @@ class Lifeline:
 
     def _listen(self) -> tuple[str, int, str]:
         """Start accepting the other ranks. Return the host name, the port, and the token by which they are recognised."""
-        has_ipv6 = socket.has_dualstack_ipv6()
+        address = LOOPBACK_ADDRESS if is_on_one_machine(self._world.world) else ""
+        has_ipv6 = not address and socket.has_dualstack_ipv6()
         family = socket.AF_INET6 if has_ipv6 else socket.AF_INET
-        server = socket.create_server(("", 0), family=family, backlog=self._world.world, dualstack_ipv6=has_ipv6)
+        server = socket.create_server((address, 0), family=family, backlog=self._world.world, dualstack_ipv6=has_ipv6)
         port = server.getsockname()[1]
         token = secrets.token_hex(16)
         threading.Thread(target=self._accept_ranks, args=(server, token), name="lifeline", daemon=True).start()
@@ -105,9 +107,10 @@ class Lifeline:
 
     def _connect(self, host: str, port: int, token: str) -> None:
         """Connect to rank 0, or warn if that is impossible. Training does not depend on it."""
+        # The launcher's address for rank 0 is known to work, whereas its host name may not resolve here.
+        address = LOOPBACK_ADDRESS if is_on_one_machine(self._world.world) else os.environ.get("MASTER_ADDR", host)
         try:
-            # The launcher's address for rank 0 is known to work, whereas its host name may not resolve here.
-            connection = socket.create_connection((os.environ.get("MASTER_ADDR", host), port), _CONNECT_TIMEOUT_S)
+            connection = socket.create_connection((address, port), _CONNECT_TIMEOUT_S)
         except OSError as error:
             logger.warning(
                 "%s (rank %d) cannot reach port %d of %s: %s; it may notice the failure of another rank only after "

@@ -31,6 +31,12 @@ from faceloom.host.launchers import advise_ranks_per_node
 from faceloom.training.config import ParallelConfig
 from faceloom.training.distributed.dividing import check_replicas
 from faceloom.training.distributed.greeting import choose_gloo_interface, meet_ranks
+from faceloom.training.distributed.loopback import (
+    LOOPBACK_ADDRESS,
+    is_on_one_machine,
+    restore_interface,
+    use_loopback_interface,
+)
 from faceloom.training.distributed.norms import exempt_norms_from_autocast
 from faceloom.training.distributed.selective import KeptActivations, apply_activation_checkpointing
 from faceloom.training.distributed.state import parameter_name
@@ -63,7 +69,8 @@ def start(config: ParallelConfig) -> World:
     :func:`finish`.
 
     The ranks come from the environment variables of ``torchrun``, or from an existing process group. Without
-    either, this process is the only rank. GPU tensors are exchanged through NCCL, and CPU tensors through gloo.
+    either, this process is the only rank. GPU tensors are exchanged through NCCL, and CPU tensors through gloo. If all
+    ranks are on one machine, they listen only on loopback.
 
     Raises:
         UserError: If ranks are missing after ``init_timeout_s`` or cannot communicate, if the rendezvous port is in
@@ -97,6 +104,7 @@ def finish() -> None:
     """Disconnect from the other ranks. No communication may be pending, because NCCL waits until all ranks call this."""
     if dist.is_initialized():
         dist.destroy_process_group()
+    restore_interface()
 
 
 def parallelize(
@@ -211,20 +219,28 @@ def _init_process_group(device: torch.device, timeout_s: float) -> None:
     """
     backend = "cpu:gloo,cuda:nccl" if device.type == "cuda" else "gloo"
     timeout = timedelta(seconds=timeout_s)
+    num_ranks = int(os.environ["WORLD_SIZE"]) if "RANK" in os.environ else 1
+    is_local = is_on_one_machine(num_ranks)
+    if is_local:
+        use_loopback_interface()
     if "RANK" not in os.environ:
         dist.init_process_group(backend, store=HashStore(), rank=0, world_size=1, timeout=timeout)
         return
 
     rank = int(os.environ["RANK"])
-    num_ranks = int(os.environ["WORLD_SIZE"])
-    host = os.environ["MASTER_ADDR"]
+    host = LOOPBACK_ADDRESS if is_local else os.environ["MASTER_ADDR"]
     port = int(os.environ["MASTER_PORT"])
     # Rank 0 serves the rendezvous store, unless torchrun already serves one for its workers.
     is_store_server = rank == 0 and os.environ.get("TORCHELASTIC_USE_AGENT_STORE") != "True"
     try:
+        # The store would listen on all interfaces, whatever the host, unless it is given a socket.
+        listener = socket.create_server((host, port)).detach() if is_local and is_store_server else None
+
         # Open the store directly, because torch's own rendezvous cannot say which ranks are missing.
-        store: Store = TCPStore(host, port, num_ranks, is_store_server, timeout, wait_for_workers=False)
-    except RuntimeError as error:
+        store: Store = TCPStore(
+            host, port, num_ranks, is_store_server, timeout, wait_for_workers=False, master_listen_fd=listener
+        )
+    except (RuntimeError, OSError) as error:
         if is_store_server:
             raise UserError(_describe_server_error(host, port, error)) from error
         raise UserError(

@@ -28,20 +28,23 @@ def read_torchrun(command):
     """What torchrun itself makes of ``command``."""
     variables, _, words = command.partition("torchrun ")
     config, _, arguments = config_from_args(parse_args(shlex.split(words)))
-    assert variables.split() == ["TORCH_DISABLE_SHARE_RDZV_TCP_STORE=1"] * (config.max_nodes > 1)
-    endpoint = config.rdzv_endpoint if config.max_nodes > 1 else ""
-    return config.max_nodes, config.nproc_per_node, endpoint, arguments[arguments.index("-m") + 1 :]
+    assert variables.split() == ["TORCH_DISABLE_SHARE_RDZV_TCP_STORE=1"]
+    return config.max_nodes, config.nproc_per_node, config.rdzv_endpoint, arguments[arguments.index("-m") + 1 :]
 
 
-@pytest.mark.parametrize(("nodes", "endpoint"), [(1, ""), (4, "gpu-0:29500")])
-def test_torchrun_gets_its_nodes_and_ranks_again(folder, run, monkeypatch, nodes, endpoint):
+@pytest.mark.parametrize("nodes", [1, 4])
+def test_torchrun_gets_its_nodes_and_ranks_again(folder, run, monkeypatch, nodes):
     for name, value in {"GROUP_WORLD_SIZE": nodes, "LOCAL_WORLD_SIZE": 8, "MASTER_ADDR": "gpu-0"}.items():
         monkeypatch.setenv(name, str(value))
     monkeypatch.setenv("OMP_NUM_THREADS", "1")  # torchrun would set it
     write_run(folder, detect_launcher(8 * nodes))
     told = run("status", folder)[1]
     label, _, command = told.splitlines()[-1].partition(": ")
-    assert read_torchrun(command) == (nodes, 8, endpoint, ["faceloom.training", "--out", str(folder), "--resume"])
+    words = ["--out", str(folder), "--resume"]
+    if nodes == 1:
+        assert shlex.split(command) == ["faceloom", "train", "--workers", "8", *words]
+    else:
+        assert read_torchrun(command) == (nodes, 8, "gpu-0:29500", ["faceloom.training", *words])
     assert ("on each of its 4 nodes" in label, "note:" in told) == (nodes == 4, False)
 
 
@@ -88,7 +91,7 @@ def test_slurm_gets_its_resources_and_batch_file_again(folder, run, enter_job, s
 
 
 @pytest.mark.parametrize(
-    ("nodes", "start"), [(4, "sbatch --nodes=4 --ntasks-per-node=2 train.sbatch "), (1, "torchrun ")]
+    ("nodes", "start"), [(4, "sbatch --nodes=4 --ntasks-per-node=2 train.sbatch "), (1, "faceloom train --workers 8 ")]
 )
 def test_a_released_record_of_torchrun_on_one_node_means_slurm_if_the_ranks_had_several(folder, nodes, start):
     launcher = {"kind": "torchrun", "ranks": 8, "address": None, "nodes": 1}
@@ -101,7 +104,11 @@ def test_a_released_record_of_torchrun_on_one_node_means_slurm_if_the_ranks_had_
 
 @pytest.mark.parametrize(
     ("variables", "option"),
-    [(SLURM_RANK, "sbatch --ntasks-per-node 4"), (TORCHRUN_RANK, "torchrun --nproc-per-node 4")],
+    [
+        (SLURM_RANK, "sbatch --ntasks-per-node 4"),
+        (TORCHRUN_RANK, "torchrun --nproc-per-node 4"),
+        (TORCHRUN_RANK | {"GROUP_WORLD_SIZE": 1}, "faceloom train --workers 4"),
+    ],
 )
 def test_fewer_ranks_per_node_are_asked_of_the_launcher_in_use(enter_job, variables, option):
     enter_job(variables)

@@ -150,7 +150,7 @@ def test_the_papers_run_on_one_of_eight_gpus_is_told_all_before_anything_is_ther
     models = ("--set", "model.init=/no/CogVideoX", "--set", "codec.vae_model=/no/vae")
     code, told, warned = run("train", "--plan", "--data", "talks", "--held-out", "others", *models)
     assert (code, "days on 1 × NVIDIA A800-SXM4-80GB" in told) == (0, True)
-    assert re.search(r"uses 1 of 8 GPUs; to use all, run: torchrun .*--nproc-per-node 8 .*/no/vae", warned)
+    assert re.search(r"uses 1 of 8 GPUs; to use all, run: faceloom train --workers 8 .*/no/vae", warned)
     # 5.7 billion parameters of 16 bytes, and 36 GiB besides.
     assert re.search(r"stage joint cannot fit: .* 84\.\d of them .* has 80\.0 GiB; it would fit on 4 GPUs", warned)
     missing = re.findall(r"^missing: .*?(/no/\w+|talks|others)", told, re.MULTILINE)
@@ -163,8 +163,13 @@ def test_a_run_names_the_command_that_uses_idle_gpus(run, smi, monkeypatch):
     monkeypatch.setattr(running, "train", lambda each: not jobs.append(each))
     given = ("--config", "tiny.yaml", "--data", "a b", "--data", "c", "--out", "run", "--set", "seed=3", "--resume")
     words = shlex.split(run("train", *given)[2].partition("to use all, run: ")[2])
-    under_torchrun(monkeypatch, *[words[words.index("--nproc-per-node") + 1]] * 2)
-    assert run("train", *words[words.index("faceloom.training") + 1 :]) == (0, "", "")
+    launches = []
+    monkeypatch.setattr("faceloom.training.local_launch.launch_local_ranks", lambda *launch: launches.append(launch))
+    assert run(*words[1:]) == (0, "", "")
+    ((num_ranks, rank_words),) = launches
+    assert num_ranks == 8
+    under_torchrun(monkeypatch, num_ranks, num_ranks)
+    assert run("train", *rank_words) == (0, "", "")
     assert jobs[0] == jobs[1]
 
 
@@ -176,7 +181,9 @@ def test_a_run_names_the_command_that_uses_idle_gpus(run, smi, monkeypatch):
         (8, None, ("--ray",), 8, None),
         (8, None, ("--ray", "--workers", 2), 2, "uses 2 of 8 GPUs; to use all, set --workers 8"),
         (8, None, ("--ray", "--workers", 16), 16, "the cluster has 8 GPUs; add nodes, or set --workers 8"),
-        (6, None, (), 1, "uses 1 of 6 GPUs; to use 4, run: torchrun"),
+        (6, None, (), 1, "uses 1 of 6 GPUs; to use 4, run: faceloom train --workers 4"),
+        (8, None, ("--workers", 8), 8, None),
+        (8, None, ("--workers", 2), 2, "uses 2 of 8 GPUs; to use all, set --workers 8"),
         (6, (4, 4), (), 4, "uses 4 of 6 GPUs; batch.size 16 cannot be divided"),
         (8, (16, 8), (), 16, None),
         (8, (4, 2), (), 4, "uses 4 of 16 GPUs; to use all, start torchrun with --nproc-per-node 8"),
