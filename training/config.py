@@ -325,7 +325,7 @@ class CheckpointConfig(Section):
     towards ``keep``, and is replaced by the next one. The same applies to the checkpoint that is saved when a run is
     stopped."""
     keep: int = Field(3, ge=2)
-    """Number of recent checkpoints to keep, in addition to the last one of each stage. The minimum is 2, so that one
+    """Number of recent checkpoints to keep, in addition to every one that ended a stage. The minimum is 2, so that one
     remains if the other is corrupted."""
     asynchronous: bool = True
     """Write checkpoints in the background while training continues. This needs as much host memory as the checkpoint's

@@ -5,7 +5,7 @@ weights. A *stage* is a phase of training, and the *origin* is the checkpoint of
 data *plan* is the order in which a run reads its samples.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -39,10 +39,12 @@ class Course:
     Attributes:
         start: The checkpoint of another run to load. It is None if there is none, or once this run has saved its own.
         notes: Messages for the user.
+        stage_ends: The steps at which the stages end, and at which they ended before they were extended.
     """
 
     start: Checkpoint | None
     notes: tuple[str, ...]
+    stage_ends: frozenset[int]
 
 
 def resolve_loss_weight(job: Job) -> WeightConfig:
@@ -116,7 +118,24 @@ def claim_run_folder(job: Job, record: Mapping[str, Any], plan: Plan) -> Course:
         notes.append(f"changed for the remaining steps: {'; '.join(changed_lines)}")
     history = {key: value for key, value in {STARTED_FROM_KEY: origin, _CHANGES_KEY: changes}.items() if value}
     claim(job.out, {**record, **history}, job.resume, position)
-    return Course(start, tuple(notes))
+    return Course(start, tuple(notes), frozenset(_iter_stage_ends(record["deciding"]["stages"], changes)))
+
+
+def _iter_stage_ends(stages: Sequence[SettingsTree], changes: Sequence[SettingsTree]) -> Iterator[int]:
+    """Yield the steps at which the stages end, and those at which a stage had ended when it was extended.
+
+    Args:
+        changes: The changes in the run's record. Their lines have the same form in all releases.
+    """
+    first_step = 0
+    for stage in stages:
+        for change in changes:
+            # The stage had ended if its former number of steps is the number that it had taken by then.
+            line_start = f"stages.{stage['name']}.steps: {change['step'] - first_step} → "
+            if any(line.startswith(line_start) for line in change["changed"]):
+                yield change["step"]
+        first_step += stage["steps"]
+        yield first_step
 
 
 def find_start_checkpoint(job: Job) -> Path | None:

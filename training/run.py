@@ -209,11 +209,9 @@ class _TrainingRun:
         self._launcher = job.launcher or detect_launcher(world.world)
 
         # Rank 0 decides for all which samples are left out, because a reviewer may drop a clip while the ranks start.
-        self._left_out = run_on_rank_zero(world, partial(LeftOutSamples.from_job, job))
-
         # `drawn` is set only if the split was just made. A resumed run's saved lists already include its split.
-        if new_split := split.drawn if split else None:
-            self._left_out = replace(self._left_out, data=new_split.data, held_out=new_split.held_out)
+        new_split = split.drawn if split else None
+        self._left_out = run_on_rank_zero(world, partial(LeftOutSamples.from_job, job, new_split))
 
         # Check all stages, and that every rank sees the same samples.
         self._resumed_digest = run_on_rank_zero(world, partial(_read_resumed_digest, job))
@@ -274,6 +272,7 @@ class _TrainingRun:
         world = self._world
         out = self._job.out
         total_steps = sum(stage.steps for stage in config.stages)
+        self._checkpoints.stage_ends = self._course.stage_ends
         checkpoint = self._checkpoints.find_resumable() or self._course.start
         position = Position() if checkpoint is None else Position.of(checkpoint.facts)
         check_disk_space(self._checkpoints, config, self._checkpoint_bytes, position, world)

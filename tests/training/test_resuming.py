@@ -91,6 +91,22 @@ def test_an_extended_run_ends_like_one_that_was_long_from_the_start(dataset, who
     assert capfd.readouterr().out.count("changed for the remaining steps") == 1
 
 
+def test_every_checkpoint_that_ended_a_stage_outlives_its_extensions(dataset, run, whole) -> None:
+    """Checkpoints do not say that they ended a stage, so this also holds for those of earlier releases."""
+    for steps in (4, 8):
+        assert train(short(dataset, run, FIRST, SECOND | {"steps": steps}, checkpoint={"every": 1, "keep": 2}))
+    assert sorted(int(path.name[5:]) for path in (run / "checkpoints").iterdir()) == [2, 4, 6, 9, 10]
+    for path in (whole / "checkpoints/step-00000004").iterdir():
+        assert (run / path.relative_to(whole)).read_bytes() == path.read_bytes()
+
+
+def test_the_checkpoint_at_which_an_unfinished_stage_was_extended_is_not_kept(dataset, run) -> None:
+    shutil.rmtree(run / "checkpoints/step-00000004")
+    for steps in (4, 6):
+        assert train(short(dataset, run, FIRST, SECOND | {"steps": steps}, checkpoint={"every": 1, "keep": 2}))
+    assert sorted(int(path.name[5:]) for path in (run / "checkpoints").iterdir()) == [2, 6, 7, 8]
+
+
 @pytest.mark.parametrize(
     ("stages", "line"),
     [

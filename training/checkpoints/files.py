@@ -165,6 +165,8 @@ class Checkpoints:
         """The error message of the last finished save, or None if it succeeded."""
         self._loaded: Path | None = None
         """The path of the checkpoint that was loaded last, which is exempt from deletion."""
+        self.stage_ends: frozenset[int] = frozenset()
+        """The steps at which a stage ends or once ended. Their checkpoints are never deleted, even if they look damaged."""
         self._damaged_paths: set[Path] = set()
         """Checkpoints with a wrong checksum. They count as absent until they are written again."""
         self._verified_checkpoint: Checkpoint | None = None
@@ -350,7 +352,7 @@ class Checkpoints:
         """Write and commit a checkpoint. Return the error message, or None on success. All ranks succeed or fail
         together.
         """
-        target = self.folder / f"step-{step:08d}"
+        target = self._get_path(step)
         staging_folder = _get_temporary_path(target) if self.scratch is None else self.scratch.file()
         try:
             # There is nothing to write if rank 0, whose result is the first, finds that this checkpoint already exists.
@@ -436,8 +438,12 @@ class Checkpoints:
         except (OSError, _UnreadableError) as error:
             logger.warning("an old checkpoint could not be deleted: %s", error)
 
+    def _get_path(self, step: int) -> Path:
+        """Return the folder of the checkpoint of a step."""
+        return self.folder / f"step-{step:08d}"
+
     def _delete_old_checkpoints(self) -> None:
-        """Delete old checkpoints, except for the one that was loaded and the last one of each stage.
+        """Delete old checkpoints, except for the loaded one, the last one of each stage, and those of :attr:`stage_ends`.
 
         A checkpoint is old if ``checkpoint.keep`` regular ones are newer. An interim one is old as soon as any complete
         checkpoint is newer.
@@ -445,6 +451,7 @@ class Checkpoints:
         num_kept = 0
         has_newer = False
         seen_stages = set()
+        exempt_paths = {self._loaded, *map(self._get_path, self.stage_ends)}
 
         # The folders come newest first, so the first checkpoint that is seen of a stage is its last one. A damaged or
         # incomplete folder never counts as kept, and is deleted once enough newer ones are.
@@ -455,7 +462,7 @@ class Checkpoints:
             if checkpoint is not None:
                 seen_stages.add(checkpoint.facts.get("stage"))
             if num_kept == self._config.keep or (is_interim and has_newer):
-                if path != self._loaded and not is_last_of_stage:
+                if path not in exempt_paths and not is_last_of_stage:
                     _discard(path, _get_temporary_path(path))
             elif checkpoint is not None:
                 num_kept += not is_interim

@@ -15,6 +15,7 @@ import socket
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from itertools import accumulate
 from pathlib import Path
 from typing import Any
 
@@ -101,8 +102,9 @@ def check_disk_space(
         remedy = "free some space"
         is_checking_rank = world.first
         next_bytes = remaining_sizes[0]
+        former_ends = checkpoints.stage_ends.difference(accumulate(stage.steps for stage in config.stages))
         peak_bytes = _count_peak_bytes(config, checkpoint_bytes) - (
-            _count_saved_bytes(folder) if is_checking_rank else 0
+            _count_saved_bytes(folder, former_ends) if is_checking_rank else 0
         )
     else:
         # Checkpoints go to remote storage. Each machine holds its ranks' part of one checkpoint until that is uploaded,
@@ -229,12 +231,17 @@ def _count_peak_bytes(config: TrainConfig, checkpoint_bytes: Sequence[int]) -> i
     )
 
 
-def _count_saved_bytes(folder: Path) -> int:
-    """Return the total size of the complete checkpoints in ``folder``, or 0 if it cannot be read."""
+def _count_saved_bytes(folder: Path, excluded_steps: frozenset[int]) -> int:
+    """Return the total size of the complete checkpoints in ``folder``, or 0 if it cannot be read.
+
+    Args:
+        excluded_steps: The steps whose checkpoints stay in addition to the peak, and are not counted.
+    """
     with suppress(OSError, UserError):
         return sum(
             file["bytes"]
             for checkpoint in filter(None, map(read_if_complete, list_checkpoint_folders(folder)))
+            if checkpoint.step not in excluded_steps
             for file in checkpoint.files.values()
         )
     return 0
