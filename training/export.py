@@ -19,6 +19,7 @@ import json
 import os
 import secrets
 import shutil
+import stat
 import warnings
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -221,6 +222,7 @@ def _create_folder_atomically(out: Path) -> Iterator[Path]:
     try:
         make_folder(staging_folder)
         yield staging_folder
+        _apply_umask(staging_folder)
         _flush_folder(staging_folder)
         move_folder(staging_folder, out.absolute())
     except (OSError, SafetensorError) as error:
@@ -498,6 +500,18 @@ def _make_random_inputs(model: PortraitModel) -> dict[str, Tensor]:
 def _write_json(path: Path, value: Mapping[str, Any]) -> None:
     """Write a mapping to a file as indented JSON."""
     path.write_text(json.dumps(value, indent=2) + "\n", "utf-8")
+
+
+def _apply_umask(folder: Path) -> None:
+    """Give everything below a newly created folder the permissions of a new file or folder.
+
+    safetensors writes files that only their owner can read, and copies keep the permissions of their originals.
+    """
+    # The folder's mode shows the umask or the default ACL. Reading the umask itself would change it for all threads.
+    folder_mode = stat.S_IMODE(folder.stat().st_mode)
+    for path in folder.rglob("*"):
+        with contextlib.suppress(OSError):  # Some file systems, such as FAT and mounted buckets, have no permissions.
+            path.chmod(folder_mode if path.is_dir() else folder_mode & 0o666)
 
 
 def _flush_folder(folder: Path) -> None:

@@ -36,6 +36,7 @@ from faceloom.landmarks.topology import BELOW_NOSE_TIP, EYES, MOUTH_CORNERS
 from faceloom.shards.reading.local_copy import local_model
 from faceloom.shards.schema import FACE_DIM, FACE_SIZE, FACE_TOKENS
 from faceloom.weights import hub
+from faceloom.weights.permissions import check_readable
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -463,6 +464,7 @@ def find_model_folder(model: str) -> Path:
     if folder is None or not (folder / "config.json").is_file():
         reason = "neither a folder that contains a model nor the id of a model in the local Hugging Face cache"
         raise UserError(f"{_MODEL_KEY}: {model!r} is {reason}\n{_format_advice(model)}")
+    check_readable(folder)
     return folder
 
 

@@ -29,6 +29,7 @@ from faceloom.errors import UserError
 from faceloom.video.audio.hearing import iter_voice_blocks
 from faceloom.weights import hub
 from faceloom.weights.models import file_sha256, model_path
+from faceloom.weights.permissions import check_readable
 
 CPU_MODEL = "openai/whisper-small"
 GPU_MODEL = "openai/whisper-large-v3-turbo"
@@ -186,6 +187,7 @@ class Transcription(Measure):
             return _KNOWN_PARAMETER_COUNTS[self.model]
         num_parameters = 0
         for file in hub.weights_in(self._fetch_model_folder()):
+            check_readable(file)
             try:
                 with safe_open(file, "np") as tensors:
                     num_parameters += sum(math.prod(tensors.get_slice(name).get_shape()) for name in tensors.keys())  # noqa: SIM118

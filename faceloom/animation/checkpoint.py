@@ -45,6 +45,7 @@ from faceloom.training.networks.pretrained import CONFIG, Weights, find_part, re
 from faceloom.training.run_folder import BASE, CHECKPOINT_RECORD, CHECKPOINTS, EXPORT_RECORD, FROM_RELEASE_KEY
 from faceloom.training.run_folder import RECORD as RUN_RECORD
 from faceloom.weights.models import file_sha256
+from faceloom.weights.permissions import check_readable
 
 SIGLIP = str(FaceConfig.model_fields["siglip_model"].default)
 """The Hugging Face id of the default SigLIP model, which the paper uses."""
@@ -330,6 +331,7 @@ def _resolve_checkpoint_folder(checkpoint: str | Path) -> Path:
     """Return the local folder of a checkpoint, or raise :class:`UserError` that says what the argument names instead."""
     checkpoint = local_model(str(checkpoint))
     path = Path(checkpoint)
+    check_readable(path / RUN_RECORD)
     if (path / RUN_RECORD).is_file() and (path / CHECKPOINTS).is_dir():
         raise UserError(
             f"{path} is a training run; export one of its checkpoints with `faceloom export "

@@ -24,6 +24,7 @@ from faceloom.fingerprint import fingerprint
 from faceloom.shards.side_tables.caption_cleaning import REFUSAL_MESSAGE_PREFIX, is_refusal, unwrap_reply
 from faceloom.shards.video import decode_video
 from faceloom.weights import hub
+from faceloom.weights.permissions import check_readable
 
 _PROMPT_TEMPLATE = (
     "These pictures are frames of one video, in their order. Describe it in one or two sentences, as a caption to train a "
@@ -193,6 +194,7 @@ def find_model(model: str) -> tuple[str, Path]:
         UserError: If it is neither, or cannot be downloaded.
     """
     if Path(model).is_dir():
+        check_readable(Path(model))
         return Path(model).resolve().name, Path(model)
     remedy = "pass its folder, or the --endpoint that serves it"
     try:

@@ -38,6 +38,7 @@ def load_state_dict(file: Path) -> dict[str, torch.Tensor]:
     """
     tensors: dict[str, torch.Tensor]
     if Path(file).suffix == ".safetensors":
+        Path(file).open("rb").close()  # safetensors would report a file that may not be read as missing.
         try:
             return load_file(file)
         except SafetensorError as error:

@@ -3,6 +3,7 @@ import os
 import shutil
 from dataclasses import replace
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 import torch
@@ -249,6 +250,40 @@ def test_the_guider_is_a_whole_autoencoder_around_the_trained_encoder(from_base,
     assert torch.equal(guider.pop(name), vae.pop(name) + 1)
     assert_equal(guider, vae)
     assert any(name.startswith("decoder.") for name in guider)
+
+
+@pytest.mark.parametrize(("layout", "umask"), [("release", 0o002), ("diffusers", 0o022), ("diffusers", 0o077)])
+def test_all_files_follow_the_umask(from_base, tmp_path, layout, umask):
+    former_umask = os.umask(umask)
+    try:
+        export(from_base, layout, tmp_path / "out")
+    finally:
+        os.umask(former_umask)
+    modes = {(path.is_dir(), path.stat().st_mode & 0o777) for path in (tmp_path / "out").rglob("*")}
+    assert modes == {(True, 0o777 & ~umask), (False, 0o666 & ~umask)}
+
+
+@pytest.mark.parametrize(
+    "name", ["transformer/diffusion_pytorch_model.safetensors", "transformer/config.json", "transformer", "."]
+)
+def test_weights_that_may_not_be_read_are_not_called_missing(stand_in, name):
+    # Root may read everything, so it reads as another user, who has no access to pytest's own folders.
+    user = os.geteuid()
+    with TemporaryDirectory(dir="/tmp") as folder:
+        Path(folder).chmod(0o755)
+        export(stand_in, "diffusers", out := Path(folder, "out"))
+        find_checkpoint(out)
+        (out / name).chmod(0)
+        os.seteuid(user or 65534)
+        try:
+            with pytest.raises(UserError, match=f"cannot read {out}/.*: permission denied; ask its owner"):
+                find_checkpoint(out)
+        finally:
+            os.seteuid(user)
+            (out / name).chmod(0o755)
+        (out / "transformer/diffusion_pytorch_model.safetensors").unlink()
+        with pytest.raises(UserError, match="is missing diffusion_pytorch_model"):
+            find_checkpoint(out)
 
 
 def test_the_vae_is_copied_byte_by_byte(from_base, tmp_path):

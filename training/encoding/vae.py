@@ -20,6 +20,7 @@ from faceloom.shards.reading.local_copy import local_model
 from faceloom.training.config import CodecConfig
 from faceloom.training.encoding.latents import CELL, CHANNELS, STRIDE, bfloat16_bits, check_frames, check_latents
 from faceloom.weights import hub
+from faceloom.weights.permissions import check_readable
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -210,6 +211,8 @@ def load_vae(model: str, dtype: Literal["fp32", "bf16"], key: str = "codec.vae_m
             output_loading_info=True,
         )
     except (OSError, RuntimeError, ValueError) as error:
+        for folder in (Path(model), Path(model) / "vae"):
+            check_readable(folder)
         reason = " ".join(line.strip() for line in str(error).splitlines()[:2])  # the first line may be only a heading
         raise UserError(f"{key}: cannot load {model!r}: {reason}\n{_format_remedy(model, key)}") from error
     for problem, names in (

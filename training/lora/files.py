@@ -11,6 +11,7 @@ from torch import Tensor
 from faceloom.errors import UserError
 from faceloom.training.config import LoraConfig
 from faceloom.training.lora.layers import make_peft_config, make_peft_kwargs
+from faceloom.weights.permissions import check_readable
 
 _PEFT_WEIGHTS_FILE = "adapter_model.safetensors"
 _MODEL_AFFIXES = ("transformer.", ".default.weight")
@@ -42,6 +43,7 @@ def write_adapter(folder: Path, config: LoraConfig, weights: Mapping[str, Tensor
 
 def read_adapter(folder: Path) -> dict[str, Tensor]:
     """Read an adapter's weights, named as in our model. Raise :class:`UserError` if their file is missing or unreadable."""
+    check_readable(folder / _PEFT_WEIGHTS_FILE)
     try:
         return _replace_affixes(load_file(folder / _PEFT_WEIGHTS_FILE), _PEFT_AFFIXES, _MODEL_AFFIXES)
     except (OSError, SafetensorError) as error:

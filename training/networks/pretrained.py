@@ -16,7 +16,9 @@ from safetensors import SafetensorError, safe_open
 from faceloom.errors import UserError
 from faceloom.shards.reading.local_copy import local_model
 from faceloom.storage.location import AnyPath, location
+from faceloom.storage.urls import is_remote
 from faceloom.weights import hub
+from faceloom.weights.permissions import check_readable
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -73,6 +75,7 @@ def find_part(model: str, part: str) -> Path | None:
     """
     # A remote folder is downloaded here, and replaced with the path of its local copy.
     model = local_model(model)
+    check_readable(Path(model) / part / CONFIG)
     if (Path(model) / part / CONFIG).is_file():
         return Path(model) / part
     # Planning a run needs only the configuration, so a download without weights counts too.
@@ -94,6 +97,8 @@ def read_json(path: AnyPath) -> dict[str, Any]:
     try:
         value = json.loads(path.read_text("utf-8"))
     except OSError as error:
+        if not is_remote(path):
+            check_readable(path)
         raise UserError(f"cannot read {path}: {error.strerror}; download or copy the checkpoint again") from None
     except ValueError as error:
         raise UserError(f"{path} is not valid JSON: {error}; download or copy the checkpoint again") from None
@@ -137,6 +142,7 @@ class Weights:
 
     def _open(self, file: Path, framework: Literal["np", "pt"]) -> Any:
         """Open a safetensors file. Raise :class:`UserError` if it is missing or unreadable."""
+        check_readable(file)
         try:
             return safe_open(file, framework=framework)
         except FileNotFoundError:
