@@ -27,9 +27,9 @@ from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.contents.presence import forget_lost_files
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.decisions.sample_captions import CAPTION_FROM_LABEL, parse_label_caption
+from faceloom.shards.derivation.layer_work import read_stored_field, refuse_unreadable_shard
 from faceloom.shards.format.inventory import add_to_inventory
-from faceloom.shards.index import DamageError, Entry, read_field, read_index
-from faceloom.shards.schema import decode_field
+from faceloom.shards.index import DamageError, Entry, read_index
 from faceloom.shards.side_tables.caption_cleaning import REFUSAL_MESSAGE_PREFIX, clean_stored_caption
 from faceloom.shards.side_tables.caption_origins import BUILD_SOURCE_PREFIX, is_placeholder_source
 from faceloom.shards.side_tables.captions import (
@@ -70,7 +70,8 @@ def request_caption(source: CaptionSource, sample: Sample) -> CaptionAnswer:
     try:
         return CaptionAnswer(sample.clip_id, source.caption(sample))
     except UserError as error:
-        return CaptionAnswer(sample.clip_id, failure=Failure.of(error, "caption", of_item=True))
+        cause = error.__cause__ if isinstance(error.__cause__, DamageError) else error
+        return CaptionAnswer(sample.clip_id, failure=Failure.of(cause, "caption", of_item=True))
 
 
 class CaptionFailureCounter:
@@ -209,8 +210,9 @@ class DatasetCaptioning:
         """Hold an answer until its part is saved, and log it if it is a failure.
 
         Raises:
-            UserError: If the source has failed too often.
+            UserError: If the sample's shard could not be read, or if the source has failed too often.
         """
+        refuse_unreadable_shard(self._root, answer.failure)
         if answer.text:
             self._texts[answer.clip_id] = answer.text
         fault = self._failures.count(answer)
@@ -295,9 +297,9 @@ def _read_sample_field(root: str, part: int, entries: Mapping[str, Entry], name:
         entries: The index entries of the sample's fields, by name.
     """
     try:
-        return decode_field(name, read_field(tar_path(location(root), part), entries[name]))
+        return read_stored_field(tar_path(location(root), part), entries[name])
     except (DamageError, KeyError, ValueError) as error:
-        raise _make_damage_error(root, error) from None
+        raise _make_damage_error(root, error) from error
 
 
 def _make_damage_error(root: Path | str, error: Exception) -> UserError:

@@ -31,7 +31,7 @@ from faceloom.runtime.scheduler.crew import copy_procedure_for_node
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 from faceloom.shards.derivation.layer_ledger import write_fragment
 from faceloom.shards.derivation.layer_plan import LayerPlan, begun, find_sealed_parts, has_parts, list_layer_files
-from faceloom.shards.derivation.layer_work import BaseSample, Encoded
+from faceloom.shards.derivation.layer_work import BaseSample, Encoded, refuse_unreadable_shard
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.writer import write_layer
 from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_record_path
@@ -121,6 +121,11 @@ class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
     def make_failed_result(self, sample: BaseSample, failure: Failure) -> Encoded:
         """Return the outcome of a sample that has failed."""
         return Encoded(sample.clip_id, failure)
+
+    def decided(self, item: BaseSample, result: Encoded, /) -> None:
+        """Log a failed sample. Raise :class:`UserError` if its shard could not be read."""
+        refuse_unreadable_shard(self.output, result.failure)
+        super().decided(item, result)
 
     def commit(self, part: int, results: list[Encoded], payloads: list[ray.ObjectRef]) -> ray.ObjectRef:
         """Start the task that writes ``part``, and return a reference to its result, the size of the tar in bytes."""

@@ -11,11 +11,14 @@ from typing import Any
 import av
 import numpy as np
 
+from faceloom.errors import UserError
+from faceloom.host.messages.commands import quote_path
 from faceloom.runtime.failures import Failure, message_of
 from faceloom.shards.dataset import tar_path
 from faceloom.shards.index import DamageError, Entry, read_field
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH, decode_field
 from faceloom.shards.video import decode_video
+from faceloom.storage.storage_errors import reason
 
 
 @dataclass(frozen=True)
@@ -52,10 +55,32 @@ def read_source(root: Path, sample: BaseSample) -> dict[str, Any]:
     """Read and decode the fields that a sample's ``entries`` list, and return them by name.
 
     Raises:
-        DamageError: If the tar does not hold what the index lists.
+        DamageError: If the tar cannot be read, or does not hold what the index lists.
     """
     tar = tar_path(root, sample.part)
-    return {entry.field: decode_field(entry.field, read_field(tar, entry)) for entry in sample.entries}
+    return {entry.field: read_stored_field(tar, entry) for entry in sample.entries}
+
+
+def read_stored_field(tar: Path, entry: Entry) -> Any:
+    """Read and decode one field. Raise :class:`DamageError` if its bytes cannot be read, whatever the reason."""
+    try:
+        data = read_field(tar, entry)
+    except OSError as error:
+        raise DamageError(f"{tar} cannot be read: {reason(error)}") from error
+    return decode_field(entry.field, data)
+
+
+def refuse_unreadable_shard(root: Path, failure: Failure | None) -> None:
+    """Raise :class:`UserError` if a sample has failed because its bytes could not be read.
+
+    That says nothing about the sample: its tar may be in the middle of a copy, or be repaired later. A stored failure
+    would outlast the problem, so the run must stop before it commits the part.
+    """
+    if failure is not None and failure.error == DamageError.__name__:
+        raise UserError(
+            f"{failure.message}; run the same command again once the file is readable, which keeps the finished "
+            f"blocks; to see what is damaged and how to repair it, run: faceloom verify {quote_path(root)}"
+        )
 
 
 def whole_video(data: bytes) -> np.ndarray:
@@ -75,7 +100,7 @@ def failed(root: Path, sample: BaseSample, stage: str, error: Exception) -> Enco
     # Leave out the path of the dataset, which changes when the dataset is copied.
     message = message_of(error).replace(f"{root}/", "")
 
-    # `of_item` says that the sample is certainly to blame, and not the worker. That holds for damaged bytes and for a
-    # video that cannot be decoded.
+    # `of_item` says that the worker is not to blame. That holds for unreadable bytes, which end the run, and for a video
+    # that cannot be decoded.
     failure = Failure.of(error, stage, message, of_item=isinstance(error, DamageError | av.FFmpegError))
     return Encoded(sample.clip_id, failure)

@@ -1,9 +1,9 @@
-"""Record the jobs that work on a dataset, and warn readers of a build whose last steps are missing.
+"""Record the jobs that work on a dataset, and keep readers from a build whose last steps are missing.
 
 A *job* is a whole command. Its state is in the file ``NAME.unfinished``, which stays unless the command finishes. A
 *build* is a run of ``faceloom build``, which marks its dataset as complete after curation. Its *last steps* then add
-captions, and find the people and the near-duplicates ("copies") that training leaves out. A dataset can be read before
-they have run, so readers get a warning.
+captions, and find the people and the near-duplicates ("copies") that training leaves out. Until they have run, the
+dataset would serve samples that must not be trained on, so new readers are refused.
 
 A dataset's *checksum* is that of its record, ``dataset.json``. It changes when a run that adds clips has finished its
 curation, and does not cover the results of the last steps.
@@ -12,7 +12,6 @@ curation, and does not cover the results of the last steps.
 from collections.abc import Iterable, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
-from logging import getLogger
 from pathlib import Path
 from typing import Any
 
@@ -28,8 +27,6 @@ from faceloom.storage.storage_errors import scrubbed
 from faceloom.storage.urls import file_system
 from faceloom.storage.versions import read_change_stamps
 
-logger = getLogger(__name__)
-
 BUILD_JOB_NAME = "build"
 _ANY_CHECKSUM = "any"
 """The value of ``whole`` in a job's state once the last steps are done, whatever the dataset's checksum is."""
@@ -43,8 +40,8 @@ class BuildJob(JobLease):
     """The job of a build, or of an update that a review starts.
 
     The key ``whole`` of its state holds the checksum that the dataset had when it last lacked no step. While clips are
-    being added, readers still see that version of the dataset, and need no warning. The value is None if there is no
-    such version or the last steps have begun, and :data:`_ANY_CHECKSUM` after them.
+    being added, readers still see that version of the dataset, and may use it. The value is None if there is no
+    such version or its choice of samples is about to change, and :data:`_ANY_CHECKSUM` after the last steps.
 
     The base class writes ``update_state`` with the next renewal of the job file, and ``save_state`` at once. It calls
     :meth:`inherit` if it finds the file of an unfinished job.
@@ -62,13 +59,19 @@ class BuildJob(JobLease):
             if (record := DatasetRecord.load(dataset)).complete and not was_left_unfinished(dataset):
                 self.update_state(whole=record.checksum)
 
-    def begin_last_steps(self) -> None:
-        """Record that the last steps are pending, so that readers warn from now on."""
-        self.save_state(whole=None)
+    def begin_last_steps(self, *, may_deselect: bool) -> None:
+        """Record that the last steps are pending.
+
+        Args:
+            may_deselect: Whether they may exclude samples of a dataset that has not changed. If not, it stays readable.
+        """
+        if may_deselect:
+            self.update_state(whole=None)
+        self.save_state()
 
     def end_last_steps(self) -> None:
-        """Record that readers need no longer warn, because the remaining steps change nothing that they read."""
-        self.update_state(whole=_ANY_CHECKSUM)
+        """Record that the dataset may be read, because the remaining steps change nothing that readers get."""
+        self.save_state(whole=_ANY_CHECKSUM)
 
     def inherit(self, state: Mapping[str, Any]) -> None:
         """Take over ``whole`` from the state of an unfinished earlier job, unless that job had completed its last steps."""
@@ -89,6 +92,11 @@ def make_layer_job(dataset: Path, command: str, name: str, record: Path) -> Abst
     return JobLease(job_path(dataset, name), command, partial(read_change_stamps, [record]))
 
 
+def get_measure_job_name(measure: str) -> str:
+    """Return the name of the job that a measure has while a command replaces several measures."""
+    return f"measure-{measure}"
+
+
 def was_left_unfinished(dataset: Path) -> bool:
     """Return whether an earlier release, which recorded no job, stopped the build of a complete dataset after curation.
 
@@ -106,11 +114,11 @@ def was_left_unfinished(dataset: Path) -> bool:
     return False
 
 
-def warn_of_missing_steps(dataset: Path | str, checksum: str) -> None:
-    """Log a warning if the build of ``dataset`` has not run its last steps.
+def refuse_unfinished_build(dataset: Path | str, checksum: str) -> None:
+    """Raise :class:`UserError` if the build of ``dataset`` has not run its last steps.
 
     Args:
-        dataset: A path, or a string with any fsspec URL. For a URL, this costs one request and raises nothing.
+        dataset: A path, or a string with any fsspec URL. For a URL, this costs one request, whose failure is ignored.
         checksum: The dataset's current checksum.
     """
     data = None
@@ -128,10 +136,8 @@ def warn_of_missing_steps(dataset: Path | str, checksum: str) -> None:
     else:  # A power failure may leave the file empty, and some web servers send a page for any name.
         is_missing = data == b"" or ("://" not in str(dataset) and was_left_unfinished(Path(dataset)))
     if is_missing:
-        logger.warning(
-            "%s: the build has not finished its last steps, so the samples may include duplicates and people who "
-            "were not selected, and captions may be missing; wait for the build, or run it again (see: faceloom "
-            "status %s)",
-            scrubbed(str(dataset)),
-            scrubbed(quote_path(dataset)),
+        raise UserError(
+            f"{scrubbed(str(dataset))}: the build has not finished its last steps, so the samples may include duplicates "
+            "and people who were not selected, and captions may be missing; wait for the build, or run it again (see: "
+            f"faceloom status {scrubbed(quote_path(dataset))})"
         )

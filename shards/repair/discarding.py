@@ -25,7 +25,7 @@ from faceloom.shards.format.inventory import remove_from_inventory
 from faceloom.shards.format.layer_files import list_stored_layers
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.format.record import SealedRecord
-from faceloom.shards.format.unfinished import BUILD_JOB_NAME
+from faceloom.shards.format.unfinished import BUILD_JOB_NAME, get_measure_job_name
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_ledger_path, layer_names, layer_record_path
 from faceloom.shards.schema import BASE_LAYER
 from faceloom.shards.side_tables.analysis import ANALYSIS_FOLDER, parse_analysis_part, remove_analysis
@@ -87,8 +87,9 @@ def discard_layer_or_measure(root: Path, name: str) -> None:
     if folder == MEASURES_FOLDER:
         with measure_lease(root, item_name):
             _remove_folder_or_raise(root / name)
+            remove_ended_job(job_path(root, get_measure_job_name(item_name)))
 
-            # The search vectors are the only measure that `faceloom add` makes, and thus the only one with a job file.
+            # The search vectors are the only measure that `faceloom add` makes, whose job is named like a layer's.
             if item_name == SEARCH_MEASURE:
                 remove_ended_job(job)
         return

@@ -106,7 +106,7 @@ def test_a_plan_tells_what_is_to_do_and_writes_nothing(base: Path) -> None:
     assert tree(base) == before
 
 
-def test_a_damaged_sample_is_one_failed_row_and_no_other_is_lost(base: Path, tmp_path: Path) -> None:
+def test_a_damaged_shard_stops_the_run_and_loses_no_sample_once_it_is_restored(base: Path, tmp_path: Path) -> None:
     root = tmp_path / "dataset"
     shutil.copytree(base, root)
     video = read_index(index_path(root, 0)).entry(KEPT[1], "video.mp4")
@@ -116,19 +116,14 @@ def test_a_damaged_sample_is_one_failed_row_and_no_other_is_lost(base: Path, tmp
         stream.seek(video.offset + 1000)
         stream.write(bytes([byte[0] ^ 1]))
 
-    told = faceloom("encode", root).stdout
+    assert f"{KEPT[1]}.video.mp4 is damaged" in faceloom("encode", root, exit_code=2).stderr
+    assert not (root / "layers/latents/part-00000.parquet").exists()
 
-    assert "2 encoded, 1 failed" in told
-    assert f"{KEPT[1]}.video.mp4 is damaged" in told
+    shutil.copy(tar_path(base, 0), tar_path(root, 0))
+    assert "3 encoded, 0 failed" in faceloom("encode", root).stdout
     rows = read_outcomes(root, "latents", 3).to_pylist()
-    assert [(row["clip_id"], row["outcome"], row["stage"], row["error"]) for row in rows] == [
-        (KEPT[0], "encoded", None, None),
-        (KEPT[1], "failed", "read", "DamageError"),
-        (KEPT[2], "encoded", None, None),
-    ]
-    dataset = ShardedDataset(root, [f"latents/{MOMENTS_FIELD}"])
-    assert (len(dataset), dataset.excluded_count) == (2, 1)
-    assert [dataset[i]["__key__"] for i in range(2)] == [KEPT[0], KEPT[2]]
+    assert [(row["clip_id"], row["outcome"]) for row in rows] == [(clip_id, "encoded") for clip_id in KEPT]
+    assert [sample["__key__"] for sample in ShardedDataset(root, [f"latents/{MOMENTS_FIELD}"])] == list(KEPT)
 
 
 @pytest.fixture

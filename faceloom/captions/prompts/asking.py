@@ -26,6 +26,7 @@ from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import get_always_left_out_ids
+from faceloom.shards.derivation.layer_work import refuse_unreadable_shard
 from faceloom.shards.side_tables.caption_origins import (
     BUILD_SOURCE_PREFIX,
     CAPTIONER_FAILED_SUFFIX,
@@ -122,7 +123,12 @@ class SampleCaptioningWork:
             yield part, list(self._attach_frames(part, samples, finder))
 
     def take(self, answer: CaptionAnswer) -> None:
-        """Hold an answer until its part is saved. Raise :class:`UserError` if the captioner has failed too often."""
+        """Hold an answer until its part is saved.
+
+        Raises:
+            UserError: If the sample's shard could not be read, or if the captioner has failed too often.
+        """
+        refuse_unreadable_shard(self._root, answer.failure)
         self._answers[answer.clip_id] = answer.text
         old_caption = next(
             part_captions[answer.clip_id] for part_captions in self.open.values() if answer.clip_id in part_captions

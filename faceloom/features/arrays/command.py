@@ -5,7 +5,7 @@ that records the state of a command, and stays if the command is interrupted, or
 """
 
 from collections.abc import Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, ExitStack, nullcontext
 from functools import partial
 from pathlib import Path
 
@@ -16,6 +16,7 @@ from faceloom.errors import UserError
 from faceloom.features.arrays.plan import OwnLayerPlan
 from faceloom.features.arrays.report import describe_outcomes, describe_plan
 from faceloom.features.arrays.run import OwnLayerRunner
+from faceloom.features.replacing import make_replacement_job
 from faceloom.runtime import logs
 from faceloom.runtime.cluster import connect
 from faceloom.runtime.nodes import foreseen
@@ -51,31 +52,36 @@ def run_own_layer_plans(
             bring_to_node(dict.fromkeys(plan.declared.models, f"layers.{plan.name}"))
             plan.declared.fetch()
 
-    for plan in plans:
-        if plan.finished:
-            print_line(f"nothing to do: {plan.dataset} already has {plan.name}")
+    with ExitStack() as held_jobs:
+        for plan in plans:
+            if plan.finished:
+                print_line(f"nothing to do: {plan.dataset} already has {plan.name}")
+                if not plan_only:
+                    # An earlier run may have been killed just before its end, leaving its job and an outdated card.
+                    with _start_job(plan, held_jobs):
+                        update_arrays_in_card(plan.dataset)
+                _report_outcomes(plan, console, ())
+                continue
+
+            resources = foreseen.predict_total_resources(address) if plan_only else connect(address)
+            fitted_plan = plan.with_default_gpus(resources)
+            num_workers = fitted_plan.count_workers(resources)
+            print_line("\n".join(describe_plan(fitted_plan, num_workers)))
             if not plan_only:
-                # An earlier run may have been killed just before its end, leaving its job and an outdated card.
-                with _make_job(plan):
-                    update_arrays_in_card(plan.dataset)
-            _report_outcomes(plan, console, ())
-            continue
-
-        resources = foreseen.predict_total_resources(address) if plan_only else connect(address)
-        fitted_plan = plan.with_default_gpus(resources)
-        num_workers = fitted_plan.count_workers(resources)
-        print_line("\n".join(describe_plan(fitted_plan, num_workers)))
-        if not plan_only:
-            _run_plan(fitted_plan, num_workers, console, log_file)
+                _run_plan(fitted_plan, num_workers, console, log_file, held_jobs)
 
 
-def _make_job(plan: OwnLayerPlan) -> AbstractContextManager[object]:
-    """Return the job of the command that adds a layer."""
+def _start_job(plan: OwnLayerPlan, held_jobs: ExitStack) -> AbstractContextManager[object]:
+    """Return the context in which to add a layer. With ``--replace``, its job lasts until ``held_jobs`` is closed."""
     layer = plan.record.layer
+    if plan.replaces:
+        return nullcontext(held_jobs.enter_context(make_replacement_job(plan.dataset, "add", layer, plan.replaces)))
     return make_layer_job(plan.dataset, "add", layer, layer_record_path(plan.dataset, layer))
 
 
-def _run_plan(plan: OwnLayerPlan, num_workers: int, console: Console, log_file: Path | None) -> None:
+def _run_plan(
+    plan: OwnLayerPlan, num_workers: int, console: Console, log_file: Path | None, held_jobs: ExitStack
+) -> None:
     """Compute the remaining parts of one layer on the connected cluster, list it in the dataset card, and summarise it."""
     root = plan.dataset
     layer = plan.record.layer
@@ -85,7 +91,7 @@ def _run_plan(plan: OwnLayerPlan, num_workers: int, console: Console, log_file: 
     ):
         if plan.discards:
             discard_layer_or_measure(root, f"{LAYERS_FOLDER}/{layer}")
-        with _make_job(plan):
+        with _start_job(plan, held_jobs):
             with progress_display(console, f"adding {plan.name}") as report_progress:
                 runner = OwnLayerRunner(plan, num_workers, report_progress)
                 runner.run()

@@ -22,6 +22,7 @@ from faceloom.errors import UserError
 from faceloom.features.arrays.values import check_declaration, count_bytes
 from faceloom.features.columns.plan import make_measuring_config
 from faceloom.features.layers.plan import compute_pool_size
+from faceloom.features.replacing import was_replaced
 from faceloom.fingerprint import fingerprint
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.derivation.layer_plan import LayerPlan, begun, finished_base, has_parts, resumed
@@ -57,6 +58,7 @@ class OwnLayerPlan(LayerPlan):
         done: The numbers of the parts that are already committed.
         discards: Whether what is stored under the layer's name must be deleted first.
         has_samples: Whether the committed parts hold any sample.
+        replaces: With ``--replace``, the names of all layers of the command.
     """
 
     config: CurationConfig
@@ -66,6 +68,7 @@ class OwnLayerPlan(LayerPlan):
     done: frozenset[int]
     discards: bool = False
     has_samples: bool = False
+    replaces: tuple[str, ...] = ()
 
     @property
     def declared(self) -> DeclaredMeasure:
@@ -110,7 +113,8 @@ def plan_own_layers(
     Args:
         source: The value of ``--config``.
         overrides: The values of ``--set``.
-        may_replace: Discard a stored layer of the same name, unless it is an unfinished run of the same version.
+        may_replace: Discard a stored layer of the same name, unless it is an unfinished run of the same version, or
+            an interrupted run of the same command has made it.
 
     Raises:
         UserError: If the dataset is unfinished, a layer or a setting is invalid, or another version of a layer is stored.
@@ -137,7 +141,9 @@ def plan_own_layers(
         arrays_gib = _COPIES_IN_WORKER * count_bytes(layer.arrays.values()) / 2**30
         declared = replace(declared, memory_gib=declared.memory_gib + arrays_gib)
         layer_config = attach_measures(config, {name: values(layer)}, [declared])
-        plans.append(_plan_layer(dataset, base, layer_config, may_replace=may_replace))
+        is_replaced = may_replace and was_replaced(dataset, OWN_PREFIX + name, names)
+        plan = _plan_layer(dataset, base, layer_config, may_replace=may_replace, is_replaced=is_replaced)
+        plans.append(replace(plan, replaces=tuple(names) if may_replace else ()))
     return plans
 
 
@@ -174,8 +180,14 @@ def _load_settings(source: str | None, overrides: Sequence[str]) -> tuple[Curati
     return workers_config, settings
 
 
-def _plan_layer(dataset: Path, base: DatasetRecord, config: CurationConfig, *, may_replace: bool) -> OwnLayerPlan:
-    """Plan the layer that is attached to ``config``, and keep the parts that earlier runs of it have committed."""
+def _plan_layer(
+    dataset: Path, base: DatasetRecord, config: CurationConfig, *, may_replace: bool, is_replaced: bool
+) -> OwnLayerPlan:
+    """Plan the layer that is attached to ``config``, and keep the parts that earlier runs of it have committed.
+
+    Args:
+        is_replaced: Whether an interrupted run of the same command has already replaced the stored layer.
+    """
     declaration = own_measures(config)[0].declaration
     layer = OWN_PREFIX + declaration.name
     layer_config = declaration.model_dump(mode="json", include={*_FINGERPRINTED_FIELDS})
@@ -201,7 +213,8 @@ def _plan_layer(dataset: Path, base: DatasetRecord, config: CurationConfig, *, m
                 f"{dataset} has another version of the layer {declaration.name} ({changes}); undo the change, or "
                 f"{how_to_replace(layer)}"
             )
-        if may_replace and (stored_record.complete if stored_record else has_parts(dataset, layer)):
+        is_kept = is_replaced and stored_record is not None and _has_samples(dataset, stored_record)
+        if may_replace and not is_kept and (stored_record.complete if stored_record else has_parts(dataset, layer)):
             return fresh_plan
         record, done_parts = resumed(dataset, base, stored_record, record, how_to_replace(layer))
     except UserError:  # The stored layer may also be damaged, or belong to another dataset.

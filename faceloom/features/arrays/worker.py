@@ -47,7 +47,8 @@ class _OwnLayerWork:
         try:
             with attempts(self._storage):
                 window = StoredWindow(self._root, sample)
-                results = self._layer(window)
+                with window.expose_read_errors():
+                    results = self._layer(window)
             if results is not None:
                 fields = encode_arrays(self._layer, results, window.length)
             outcome = Encoded(sample.clip_id, is_skipped=fields is None)

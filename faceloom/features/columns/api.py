@@ -8,6 +8,7 @@ lists the blocks of clips that are still to be measured. A measure with ``has_ve
 """
 
 from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
@@ -20,14 +21,17 @@ from faceloom.features.columns.plan import MeasurePlan, prepare_measure_plans
 from faceloom.features.columns.result import Measured, format_repack_command
 from faceloom.features.columns.run import MeasureRunner
 from faceloom.features.other_voices import describe_other_voices
+from faceloom.features.replacing import make_replacement_job
 from faceloom.runtime import logs
 from faceloom.runtime.calls import api_call_context, expand_path, format_overrides
 from faceloom.runtime.cluster import connect
+from faceloom.runtime.jobs.state import job_path, remove_ended_job
 from faceloom.runtime.nodes import foreseen
 from faceloom.runtime.nodes.needs import require_on_nodes
 from faceloom.runtime.nodes.outside import refuse_external_driver
 from faceloom.runtime.progress import progress_display
 from faceloom.shards.format.finding import find_dataset
+from faceloom.shards.format.unfinished import get_measure_job_name
 from faceloom.storage.transfers import attempts
 from faceloom.weights.node_models import bring_to_node
 
@@ -109,33 +113,39 @@ def run_measure_plans(
             bring_to_node(dict.fromkeys(plan.own.models, f"measures.{plan.record.name}"))
             plan.own.fetch()
 
-    for plan in plans:
-        name = plan.record.name
-        num_workers = 0
-        if plan.left:
-            resources = foreseen.predict_total_resources(address) if plan_only else connect(address)
-            num_workers = plan.pool_size(resources)
-            if plan.own.uses_gpu and (note := measures_on_cpus(plan.config, resources)):
-                print_line(f"note: {note}")
-        if plan_only:
-            added_names = ["vectors"] * plan.record.has_vectors + [column.name for column in plan.record.columns]
-            print_line(f"{name}: would add {', '.join(added_names)}")
-            print_line(f"  samples to measure: {plan.samples_left:,} of {plan.samples:,}; workers: {num_workers}")
-            continue
+    with ExitStack() as held_jobs:
+        for plan in plans:
+            name = plan.record.name
+            num_workers = 0
+            if plan.left:
+                resources = foreseen.predict_total_resources(address) if plan_only else connect(address)
+                num_workers = plan.pool_size(resources)
+                if plan.own.uses_gpu and (note := measures_on_cpus(plan.config, resources)):
+                    print_line(f"note: {note}")
+            if plan_only:
+                added_names = ["vectors"] * plan.record.has_vectors + [column.name for column in plan.record.columns]
+                print_line(f"{name}: would add {', '.join(added_names)}")
+                print_line(f"  samples to measure: {plan.samples_left:,} of {plan.samples:,}; workers: {num_workers}")
+                continue
 
-        # Use the configured retries for remote storage, and show the progress.
-        with (
-            attempts(plan.config.storage),
-            logs.log_file(log_file or logs.default_file(root, f"measure.{name}"), command="measure"),
-            progress_display(console, f"measuring {name}") as report,
-        ):
-            record = MeasureRunner(plan, report).run()
-        results[name] = Measured.of(root, record)
-        print_line("\n".join(results[name].lines(root)))
+            # Use the configured retries for remote storage, and show the progress.
+            with (
+                attempts(plan.config.storage),
+                logs.log_file(log_file or logs.default_file(root, f"measure.{name}"), command="measure"),
+                progress_display(console, f"measuring {name}") as report,
+            ):
+                record = MeasureRunner(plan, report).run()
+            job_name = get_measure_job_name(name)
+            if plan.replaces:
+                held_jobs.enter_context(make_replacement_job(root, "measure", job_name, plan.replaces))
+            else:
+                remove_ended_job(job_path(root, job_name))
+            results[name] = Measured.of(root, record)
+            print_line("\n".join(results[name].lines(root)))
 
-        # Samples with somebody else's voice get no transcript, so say how many there are.
-        if plan.skips_other_voices and (skipped_phrase := describe_other_voices(root)):
-            print_line(f"  not transcribed: {skipped_phrase}")
+            # Samples with somebody else's voice get no transcript, so say how many there are.
+            if plan.skips_other_voices and (skipped_phrase := describe_other_voices(root)):
+                print_line(f"  not transcribed: {skipped_phrase}")
     if repack_command := format_repack_command(root, list(results.values())):
         print_line(
             "to copy the dataset without the samples that could not be measured or fail a threshold, run: "

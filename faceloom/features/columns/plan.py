@@ -12,6 +12,7 @@ made for it, perhaps before clips were added or removed, but not if the dataset 
 """
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from dataclasses import replace as with_fields
 from pathlib import Path
@@ -33,11 +34,13 @@ from faceloom.curation.stored_settings import continue_declaration, read_weight_
 from faceloom.errors import UserError
 from faceloom.features.columns.names import find_taken_columns
 from faceloom.features.layers.plan import compute_pool_size
+from faceloom.features.replacing import was_replaced
 from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.format.unfinished import get_measure_job_name
 from faceloom.shards.side_tables.measures import (
     MEASURES_FOLDER,
     MeasureBound,
@@ -68,6 +71,7 @@ class MeasurePlan:
         record: The record that will be stored with the values.
         left: The numbers of the parts that are still to be measured.
         changed_phrases: The changes that were passed to :meth:`with_phrases`.
+        replaces: With ``--replace``, the names of all measures of the command, if there are several.
     """
 
     dataset: Path
@@ -78,6 +82,7 @@ class MeasurePlan:
     record: MeasureRecord
     left: tuple[int, ...]
     changed_phrases: Mapping[str, SearchPhrase | None] = field(default_factory=dict)
+    replaces: tuple[str, ...] = ()
 
     def with_phrases(self, changes: Mapping[str, SearchPhrase | None]) -> "MeasurePlan":
         """Return a plan that also adds, replaces or removes the columns of some search phrases.
@@ -184,11 +189,23 @@ def make_measuring_config(
 def plan_measures(dataset: Path, config: CurationConfig, *, replace: bool = False) -> list[MeasurePlan]:
     """Return a plan for each measure in ``config``, which comes from :func:`make_measuring_config`.
 
-    Raise :class:`UserError` if :func:`plan_measure` refuses one.
+    Args:
+        replace: Discard earlier values, except those that an interrupted run of the same command has stored.
+
+    Raises:
+        UserError: If :func:`plan_measure` refuses a measure.
     """
-    return [
-        plan_measure(dataset, config, declared_measure, replace=replace) for declared_measure in own_measures(config)
-    ]
+    measures = own_measures(config)
+    names = tuple(measure.declaration.name for measure in measures)
+    replaces = names if replace and len(names) > 1 else ()
+    plans = []
+    for name, measure in zip(names, measures, strict=True):
+        plan = None
+        if replaces and was_replaced(dataset, get_measure_job_name(name), replaces):
+            with suppress(UserError):  # The measure may have changed since, and is then replaced again.
+                plan = plan_measure(dataset, config, measure, replace=False)
+        plans.append(with_fields(plan or plan_measure(dataset, config, measure, replace=replace), replaces=replaces))
+    return plans
 
 
 def plan_measure(

@@ -40,6 +40,7 @@ from faceloom.runtime.pools.memory_limit import resident_mib
 from faceloom.runtime.progress import Progress
 from faceloom.runtime.runner import SinglePoolRunner, make_write_error
 from faceloom.runtime.tasks import map_tasks
+from faceloom.shards.derivation.layer_work import refuse_unreadable_shard
 from faceloom.shards.index import DamageError
 from faceloom.shards.side_tables.measures import (
     MeasureRecord,
@@ -102,14 +103,17 @@ class _Measurer:
                 measure = self._measure.measure
 
                 # A measure that gives an embedding for searching is called directly. The others give numbers and texts.
-                statistics, texts = (
-                    (measure(window), {}) if measure.returns_packed_vector else self._measure.compute_results(window)
-                )
+                with window.expose_read_errors():
+                    statistics, texts = (
+                        (measure(window), {})
+                        if measure.returns_packed_vector
+                        else self._measure.compute_results(window)
+                    )
         except Exception as error:
             # The message is stored, so remove the dataset's path, which changes when the dataset is copied.
             message = message_of(error).replace(f"{self._root}/", "")
 
-            # Damaged data is the fault of this sample. Any other error may be that of the measure or the machine.
+            # Damaged data is not the fault of this worker. Any other error may be that of the measure or the machine.
             is_sample_fault = isinstance(error, DamageError | av.FFmpegError)
             return _SampleResult(
                 sample.clip_id, failure=Failure.of(error, self._measure.name, message, of_item=is_sample_fault)
@@ -191,6 +195,11 @@ class MeasureRunner(SinglePoolRunner[StoredSample, _SampleResult]):
     def make_failed_result(self, sample: StoredSample, failure: Failure) -> _SampleResult:
         """Create the result of a sample that has failed."""
         return _SampleResult(sample.clip_id, failure=failure)
+
+    def decided(self, item: StoredSample, result: _SampleResult, /) -> None:
+        """Log a failed sample. Raise :class:`UserError` if its shard could not be read."""
+        refuse_unreadable_shard(self.output, result.failure)
+        super().decided(item, result)
 
     def commit(self, part: int, results: list[_SampleResult], _payloads: list[ray.ObjectRef]) -> None:
         """Write the values and errors of all samples of ``part`` to the part's file."""

@@ -13,6 +13,7 @@ audio.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
@@ -29,10 +30,10 @@ from faceloom.host.messages.commands import quote_path
 from faceloom.landmarks.record import dequantise, to_crop
 from faceloom.shards.dataset import DatasetRecord, index_path, tar_path
 from faceloom.shards.derivation.layer_plan import begun, get_base_files, read_base_samples
-from faceloom.shards.derivation.layer_work import whole_video
-from faceloom.shards.index import DamageError, Entry, read_field, read_index
+from faceloom.shards.derivation.layer_work import read_stored_field, whole_video
+from faceloom.shards.index import DamageError, Entry, read_index
 from faceloom.shards.layers import layer_ledger_path
-from faceloom.shards.schema import BASE_LAYER, FRAMES, HEIGHT, TOKENS_FROM_KEY, TOKENS_LAYER, WIDTH, decode_field
+from faceloom.shards.schema import BASE_LAYER, FRAMES, HEIGHT, TOKENS_FROM_KEY, TOKENS_LAYER, WIDTH
 from faceloom.shards.video import decode_audio, decode_selected_frames
 from faceloom.video.audio.mixing import SILENCE_AMPLITUDE, peak_amplitude
 
@@ -117,12 +118,22 @@ class StoredWindow(Window):
 
     def __init__(self, root: Path, sample: StoredSample, *, borrows: bool = False) -> None:
         self._borrows = borrows
+        self._read_error: DamageError | None = None
         self._root = root
         self._sample = sample
         self.known_statistics = sample.statistics
         self._meta = self._read_field(sample.entries["meta.json"])
         self.fps = float(self._meta["fps"])
         self.length = int(self._meta["n_valid"])
+
+    @contextmanager
+    def expose_read_errors(self) -> Iterator[None]:
+        """Raise :class:`DamageError` after the block if a field could not be read, even if a user's code has caught it."""
+        try:
+            yield
+        finally:
+            if self._read_error is not None:
+                raise self._read_error
 
     def audio(self) -> np.ndarray | None:
         """Return the audio as float32 ``[N]``, mono at 16 kHz, or None if the sample has none or is silent.
@@ -180,4 +191,8 @@ class StoredWindow(Window):
 
     def _read_field(self, entry: Entry, layer: str = BASE_LAYER) -> Any:
         """Read and decode one field of the sample from the tar of ``layer``."""
-        return decode_field(entry.field, read_field(tar_path(self._root, self._sample.part, layer), entry))
+        try:
+            return read_stored_field(tar_path(self._root, self._sample.part, layer), entry)
+        except DamageError as error:
+            self._read_error = error
+            raise
