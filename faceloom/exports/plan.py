@@ -588,7 +588,7 @@ def _find_matching_clips(dataset: Path, base: DatasetRecord, where: str, out: Pa
 
     table = SampleTable(dataset, base)
     previous_choice = read_previous_choice(out, committed_parts(out, base.manifest.blocks))
-    if not (matching_ids := frozenset(select_ids(table, where, "not_dropped").to_pylist())) and not previous_choice:
+    if not (matching_ids := frozenset(select_ids(table, where).to_pylist())) and not previous_choice:
         raise UserError(f"no sample matches the condition: {where}")
     dropped_ids = frozenset(table.read_left_out("not_dropped")["clip_id"].to_pylist())
     matching_ids = matching_ids.union(*(clip_ids & dropped_ids for clip_ids in previous_choice.values()))

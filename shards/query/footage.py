@@ -16,7 +16,8 @@ and columns begin with ``#``:
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from typing import Any
 
 import duckdb
@@ -35,7 +36,12 @@ _CALL_PATTERN = re.compile(rf"""('[^']*'|"[^"]*"|--.*)|\b{FUNCTION}\s*\(""", re.
 """Matches the start of a call. It also matches strings, quoted names and comments, in group 1, so that they can be
 skipped.
 """
-_IDENTIFYING_COLUMNS = ("clip_id", "of_clip", "track", "source_key", "path", "dataset", "labels", "person_id")
+_ID_COLUMNS = ("clip_id", "of_clip", "track", "source_key", "path", "dataset")
+"""The ledger columns that name a video or its samples."""
+_LABEL_COLUMNS = ("labels", "person_id")
+"""The ledger columns that hold what the user's list says about a video."""
+_THRESHOLD_PATTERN = re.compile(r"[<>]|\bBETWEEN\b")
+"""Matches a comparison by size in SQL that DuckDB has written, which spells inequality as ``!=``."""
 _LINK_COLUMNS = ("clip_id", "of_clip", "track", "dataset", "source_key", "duplicate_of")
 """The ledger columns from which rows with the same footage are linked."""
 _MAX_EXAMPLES = 3
@@ -67,6 +73,10 @@ SAMPLES_WITH_FOOTAGE_SQL = 'ledger JOIN (SELECT clip_id, "#footage" FROM "#own")
 """The ``FROM`` clause for the samples with their ``#footage`` id."""
 _CLIPS_SQL = '"#clips" AS ledger JOIN "#links" USING (clip_id)'
 """The ``FROM`` clause for the whole ledger, including rejected rows, with the ``#footage`` ids that each row stands for."""
+_BLANK_ID_SQL = "if({0} IS NULL, NULL, '') AS {0}"
+"""Replaces a name or an id by one that no video has."""
+_BLANK_LABEL_SQL = "if(false, {0}, NULL) AS {0}"
+"""Replaces a value by a null of the same type."""
 
 
 def read_copy_links(table: SampleTable) -> dict[str, pa.Table]:
@@ -98,48 +108,88 @@ def expand_with_copies(where: str) -> str:
     return _CALL_PATTERN.sub(lambda match: match[1] or subquery_start, where)
 
 
-def list_identifying_columns(table: SampleTable) -> list[str]:
-    """Return the columns by which a condition can name particular footage.
+def list_identifying_columns(table: SampleTable) -> dict[str, bool]:
+    """Return the columns by which a condition can name particular footage, each with whether it holds numbers.
 
-    These are ids, paths and labels, and the non-numeric columns of tables that the user has added. Measured values and
-    the user's numeric columns are left out, because they judge a file and not what it shows.
+    These are ids, paths, labels, and the columns of tables that the user has added. Measured values are left out,
+    because they judge a file and not what it shows.
     """
     # ``measures`` are the sets of added columns. One without a declaration is a table that the user has imported.
     user_columns = (
         column for measure in table.sources.measures if measure.declaration is None for column in measure.columns
     )
-    return [*_IDENTIFYING_COLUMNS, *(column.name for column in user_columns if column.kind != "number")]
+    columns = dict.fromkeys((*_ID_COLUMNS, *_LABEL_COLUMNS), False)
+    columns |= {column.name: column.kind == "number" for column in user_columns}
+    return {name: is_number for name, is_number in columns.items() if name in table.schema.names}
 
 
-def describe_leaks(
-    connection: duckdb.DuckDBPyConnection, where: str, identifying_columns: list[str], selected_ids: pa.Array
-) -> str | None:
-    """Return a warning if selected samples share footage with another video that the condition excludes by name, or
-    else None.
+def find_unselected_rows(
+    connection: duckdb.DuckDBPyConnection, where: str, identifying_columns: Mapping[str, bool]
+) -> pa.Table:
+    """Return the ledger rows that fail a term of the condition which names footage.
+
+    A threshold on a column of numbers names nothing, but a test for a particular number, such as a fold's, does.
 
     Args:
         connection: A database with ``#clips``, the tables of :func:`read_copy_links` and :data:`FOOTAGE_VIEWS`.
-        identifying_columns: Only the terms of the condition that mention one of these columns count as excluding by name.
+        identifying_columns: The result of :func:`list_identifying_columns`.
+
+    Returns:
+        The rows' ``clip_id``, ``#footage`` and ``is_excluded``. A row is *excluded* if the condition singles it out, as
+        ``source_key <> 'a'`` and ``split = 'train'`` do with the video ``a`` and with the videos of another split. It is
+        not if the condition merely asks for other videos, as ``source_key = 'b'`` does.
+    """
+    text_columns = [name for name, is_number in identifying_columns.items() if not is_number]
+    terms = [
+        expand_with_copies(term)
+        for term in _split_conjunction(connection, where)
+        if mentions_columns(term, text_columns if _THRESHOLD_PATTERN.search(term) else [*identifying_columns])
+        or expand_with_copies(term) != term
+    ]
+
+    # A row is excluded if a term would be truer for a video that has another name and is in no list, where false ranks
+    # below null, and null below true.
+    ranks = [f"coalesce(2 * ({term})::BOOLEAN::INTEGER, 1)" for term in terms]
+    blanks = [
+        (_BLANK_ID_SQL if name in _ID_COLUMNS else _BLANK_LABEL_SQL).format(f'"{name}"')
+        for name in identifying_columns
+        if mentions_columns(where, [name])
+    ]
+    blanks.append(_BLANK_ID_SQL.format('"#footage"'))
+
+    def query(is_excluded: str) -> pa.Table:
+        # A user's table of samples has no value for an identical file, which has no samples, and does not mean to
+        # exclude it. So null counts as true for such a file.
+        return connection.sql(f"""
+            SELECT "#id" AS clip_id, "#own_footage" AS "#footage", {is_excluded} AS is_excluded FROM (
+                SELECT * REPLACE ({", ".join(blanks)}), clip_id AS "#id",
+                    "#links"."#footage" AS "#own_footage", [{", ".join(ranks)}] AS "#ranks"
+                FROM {_CLIPS_SQL} WHERE NOT coalesce(({") AND (".join(terms) or "true"}), "#same_bytes")
+            ) AS ledger""").to_arrow_table()  # noqa: S608
+
+    # A term that parses names, for example as numbers, may fail on a blank one. Its intent is then unknown.
+    with suppress(duckdb.ConversionException, duckdb.InvalidInputException):
+        return query(" OR ".join(f'"#ranks"[{number}] < {rank}' for number, rank in enumerate(ranks, 1)) or "false")
+    return query("false")
+
+
+def describe_leaks(connection: duckdb.DuckDBPyConnection, unselected: pa.Table, selected_ids: pa.Array) -> str | None:
+    """Return a message if selected samples share footage with unselected rows of another video, or else None.
+
+    Args:
+        connection: A database with the tables of :func:`read_copy_links` and :data:`FOOTAGE_VIEWS`.
+        unselected: Rows of :func:`find_unselected_rows`.
         selected_ids: The clip ids of the samples that the condition selects.
     """
-    terms = " AND ".join(
-        f"({term})" for term in _split_conjunction(connection, where) if mentions_columns(term, identifying_columns)
-    )
-    if not terms:
-        return None
     connection.register("#taken", pa.table({"clip_id": selected_ids}))
-    # Pair each source of selected samples with another source that has the same footage, but fails the naming terms. A
-    # user's table of samples has no value for an identical file, which has no samples, and does not mean to exclude it.
-    # So null counts as true for such a file.
-    pairs = connection.sql(f"""
+    connection.register("#unselected", unselected)
+    pairs = connection.sql("""
         SELECT own.dataset, own.source_key,
             first(other.dataset ORDER BY other.source_key, other.dataset), min(other.source_key)
         FROM "#taken" JOIN "#own" AS own USING (clip_id) JOIN (
-            SELECT DISTINCT "#footage", dataset, source_key FROM (
-                SELECT clip_id, "#footage" FROM {_CLIPS_SQL} WHERE NOT coalesce({expand_with_copies(terms)}, "#same_bytes")
-            ) JOIN "#rows" USING (clip_id)
+            SELECT DISTINCT "#footage", dataset, source_key FROM "#unselected" JOIN "#rows" USING (clip_id)
         ) AS other USING ("#footage") WHERE own.source_key <> other.source_key OR own.dataset <> other.dataset
-        GROUP BY own.dataset, own.source_key ORDER BY 2, 1""").fetchall()  # noqa: S608
+        GROUP BY own.dataset, own.source_key ORDER BY 2, 1""").fetchall()
     if not pairs:
         return None
 

@@ -196,8 +196,7 @@ def mask_matching_samples(
         return np.ones(len(traits), bool)
     from faceloom.shards.query.where import select_ids  # DuckDB is slow to import
 
-    # The scope ``not_dropped`` does not restrict the result. It only says for which samples to warn about copies.
-    is_match = traits.mask_clips(select_ids(table, where, "not_dropped")) if len(traits) else np.zeros(0, bool)
+    is_match = traits.mask_clips(select_ids(table, where)) if len(traits) else np.zeros(0, bool)
     if not (is_match.any() or may_be_none):
         raise UserError(f"no sample satisfies the condition: {where}")
     return is_match

@@ -3,6 +3,8 @@
 A *copy* is the same footage in another file, and a *scope* says which samples a reader gets.
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import cache
 from logging import getLogger
 
@@ -13,13 +15,16 @@ import pyarrow.compute as pc
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.contents.table import SampleTable, Scope
+from faceloom.shards.decisions.left_out import filter_still_left_out
 from faceloom.shards.format.inventory import has_file
 from faceloom.shards.query import footage
 from faceloom.shards.query.closed_sql import closed_database
 from faceloom.shards.query.sample_view import SampleView, format_people_hint, list_visible_columns
 from faceloom.shards.side_tables import relations
 from faceloom.shards.side_tables.measures import mentions_columns
+from faceloom.shards.side_tables.signatures import SIGNATURE_FOLDER
 from faceloom.shards.side_tables.worse_copies import COPIES_NAME, get_base_checksum
+from faceloom.storage.whole_files import part_tables
 
 logger = getLogger(__name__)
 
@@ -28,54 +33,104 @@ def select_ids(table: SampleTable, where: str, scope: Scope = "training") -> pa.
     """Return the clip ids of the stored samples that meet an SQL condition.
 
     Args:
-        scope: This does not restrict the result. A warning is logged if the selected samples in this scope include
-            copies of a video that the condition excludes by name.
+        scope: The samples that the caller will use. The result also has those outside of it, with one exception: in the
+            scope ``training``, a worse copy matches only together with its better samples, so that it can never replace
+            one that the condition has excluded.
 
     Raises:
-        UserError: If the condition is invalid, or reads columns that are incomplete or out of date.
+        UserError: If the condition is invalid, or reads columns that are incomplete or out of date. Also if it excludes
+            a video by name, but selects a copy of that video which is in the scope.
     """
-    # ``faceloom copies`` computes the columns ``copy_of`` and ``person_group``, and stores the dataset's checksum with
-    # them. If the checksum differs now, as after adding footage, they are out of date. Without that command's table of
-    # relations, they are null, except that ``copy_of`` may still come from ``copies.parquet``.
-    if mentions_columns(where, relations.COLUMNS):
-        remedy = f"run: faceloom copies {quote_path(table.root)}"
-        if (relation_rows := table.sources.relations) is None:
-            for name in relations.COLUMNS:
-                if mentions_columns(where, [name]) and not (name == "copy_of" and has_file(table.root, COPIES_NAME)):
-                    raise UserError(f"{name} is null until duplicates have been detected; {remedy}")
-        elif get_base_checksum(relation_rows) != table.record.checksum:
-            raise UserError(f"{table.root} has changed since duplicates were last detected; {remedy}")
+    _check_copies_are_known(table, where)
 
     # Identifying columns, such as ids and paths, can name particular footage. ``with_copies(CONDITION)`` also matches
     # the copies of what meets the condition, and is rewritten as a subquery.
-    columns = list_visible_columns(table, where)
     identifying_columns = footage.list_identifying_columns(table)
     expanded_where = footage.expand_with_copies(where)
+    names_footage = expanded_where != where or mentions_columns(where, [*identifying_columns])
+    links = footage.read_copy_links(table) if names_footage else {}
+    with _open_database(table, where, links) as connection:
+        from_clause = "ledger" if expanded_where == where else footage.SAMPLES_WITH_FOOTAGE_SQL
+        result = connection.sql(f"SELECT clip_id FROM {from_clause} WHERE (\n{expanded_where}\n)").to_arrow_table()  # noqa: S608
+        clip_ids = result["clip_id"].combine_chunks()
+        left_out = table.read_left_out(scope)
+        if links and footage.has_copies(links):
+            ids_in_scope = _subtract(clip_ids, left_out["clip_id"])
+            unselected = footage.find_unselected_rows(connection, where, identifying_columns)
+            if message := footage.describe_leaks(
+                connection, unselected.filter(unselected["is_excluded"]), ids_in_scope
+            ):
+                raise UserError(f"{table.root}: {message}")
 
+            # Asking for one video says nothing about its copies, so this is not an error.
+            if message := footage.describe_leaks(connection, unselected, ids_in_scope):
+                logger.warning("%s", message)
+
+    # The column ``instead`` lists the better samples of a worse copy.
+    unmatched_better_ids = _subtract(left_out["instead"].combine_chunks().flatten(), clip_ids)
+    other_ids = filter_still_left_out(left_out, unmatched_better_ids)["clip_id"]
+    return _subtract(clip_ids, _subtract(left_out["clip_id"].combine_chunks(), other_ids))
+
+
+def list_excluded_ids(table: SampleTable, where: str) -> pa.Array:
+    """Return the ids of the clips that a condition excludes by name, such as the videos of a test list.
+
+    Raises:
+        UserError: If the condition is invalid.
+    """
+    with _open_database(table, where, footage.read_copy_links(table)) as connection:
+        unselected = footage.find_unselected_rows(connection, where, footage.list_identifying_columns(table))
+    return unselected["clip_id"].filter(unselected["is_excluded"]).cast(pa.string()).combine_chunks()
+
+
+def _subtract(ids: pa.Array, others: pa.Array | pa.ChunkedArray) -> pa.Array:
+    """Return the ids that are not among the others, in their order."""
+    return ids.filter(pc.invert(pc.is_in(ids, others)))
+
+
+def _check_copies_are_known(table: SampleTable, where: str) -> None:
+    """Raise :class:`UserError` if a condition relies on a search for copies that has not run, or is out of date."""
+    # A build with ``copies.keep=best`` keeps ``copies.parquet`` up to date, which suffices for ``with_copies``. It also
+    # fills ``copy_of``, unless there is a table of relations.
+    is_searched = table.record.config.get("copies", {}).get("keep") == "best" or has_file(table.root, COPIES_NAME)
+    needs = [name for name in relations.COLUMNS if mentions_columns(where, [name])]
+    if footage.expand_with_copies(where) != where and not is_searched and _has_signatures(table):
+        needs.append(footage.FUNCTION)
+    if not needs:
+        return
+
+    # ``faceloom copies`` stores the dataset's checksum with the relations. It differs after footage was added.
+    remedy = f"run: faceloom copies {quote_path(table.root)}"
+    if (relation_rows := table.sources.relations) is not None:
+        if get_base_checksum(relation_rows) != table.record.checksum:
+            raise UserError(f"{table.root} has changed since duplicates were last detected; {remedy}")
+    elif needs != ["copy_of"] or not is_searched:
+        problem = "finds nothing" if needs[-1] == footage.FUNCTION else "is null"
+        raise UserError(f"{needs[-1]} {problem} until duplicates have been detected; {remedy}")
+
+
+def _has_signatures(table: SampleTable) -> bool:
+    """Return whether a dataset has the fingerprints without which a search for copies would find nothing."""
+    return any(part_tables(table.root / SIGNATURE_FOLDER))
+
+
+@contextmanager
+def _open_database(table: SampleTable, where: str, links: dict[str, pa.Table]) -> Iterator[duckdb.DuckDBPyConnection]:
+    """Open a database in which a condition can be evaluated, and turn its errors into :class:`UserError`.
+
+    Args:
+        links: The tables that link copies, or none if the condition names no footage.
+    """
     # ``ledger`` has all stored samples. ``#clips`` also has the rejected clips, which ``with_copies`` may name too.
+    columns = list_visible_columns(table, where)
     views = {"ledger": SampleView(table, columns, "stored"), "#clips": SampleView(table, columns, None)}
-
-    # The tables that link copies are needed only for ``with_copies``, or for the warning about a condition that names
-    # footage.
-    links = (
-        footage.read_copy_links(table)
-        if expanded_where != where or mentions_columns(where, identifying_columns)
-        else {}
-    )
     try:
         with closed_database(views | links, footage.FOOTAGE_VIEWS if links else None) as connection:
-            from_clause = "ledger" if expanded_where == where else footage.SAMPLES_WITH_FOOTAGE_SQL
-            result = connection.sql(f"SELECT clip_id FROM {from_clause} WHERE (\n{expanded_where}\n)").to_arrow_table()  # noqa: S608
-            clip_ids = result["clip_id"].combine_chunks()
-            if links and footage.has_copies(links):
-                ids_in_scope = clip_ids.filter(pc.invert(pc.is_in(clip_ids, table.read_left_out(scope)["clip_id"])))
-                if note := footage.describe_leaks(connection, where, identifying_columns, ids_in_scope):
-                    logger.warning("%s", note)
+            yield connection
     except (duckdb.Error, KeyError) as error:
         # Prefer the error with which a view failed to read the dataset, because DuckDB buries it in one of its own.
         read_error = next((view.error for view in views.values() if view.error), None)
         raise read_error or UserError(f"--where {where}: {error}{format_people_hint(table, where)}") from None
-    return clip_ids
 
 
 def quote_identifier(column: str) -> str:

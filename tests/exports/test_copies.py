@@ -91,8 +91,10 @@ def test_a_defect_is_no_verdict_while_nothing_is_exported(tmp_path, failing, tri
     assert prepare(*arguments).finished != tries_again
 
 
-def test_a_copy_stands_in_for_a_better_clip_that_is_not_asked_for(tmp_path):
-    assert export(built(tmp_path / "set", PROXY, CAMERA), where="licence = 'CC0'")[0] == {*ids(PROXY)}
+@pytest.mark.parametrize("selection", [None, parse_sample_quota(take="2samples")], ids=["all", "amount"])
+def test_a_copy_never_stands_in_for_a_better_clip_that_the_condition_excludes(tmp_path, selection):
+    dataset = built(tmp_path / "set", PROXY, CAMERA, OTHER)
+    assert export(dataset, where="source_key <> 'camera.mp4'", selection=selection)[0] == {*ids(OTHER)}
 
 
 @pytest.mark.parametrize("seed", range(3))

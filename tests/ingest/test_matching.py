@@ -113,37 +113,59 @@ def test_a_table_corrects_a_table_and_counts_the_rows_without_effect(dataset, ru
     )
 
 
+SPLITS = "video,split,score,fold\na_proxy,test,0.9,0\nother,train,0.1,1\ncamera,train,0.2,1"
+
+
 @pytest.mark.parametrize(
-    ("where", "taken", "copy"),
+    ("where", "scope", "copy"),
     [
-        ("source_key <> 'camera.mp4'", {"a_proxy.mp4", "other.mp4"}, "a_proxy.mp4"),
-        ("source_key <> 'a_proxy.mp4' AND t0_s BETWEEN 0 AND 99", {"camera.mp4", "other.mp4"}, "camera.mp4"),
-        ("source_key <> 'twin.mp4' AND face_height_px > 200", {"camera.mp4", "other.mp4"}, "camera.mp4"),
-        ("split IS DISTINCT FROM 'test'", {"camera.mp4", "other.mp4"}, "camera.mp4"),
-        ("NOT with_copies(split = 'test')", {"other.mp4"}, None),
-        ("not With_Copies (source_key IN ('twin.mp4', 'with_copies('))", {"other.mp4"}, None),
-        ("face_height_px < 200", {"a_proxy.mp4"}, None),
-        ("score > 0.5", {"a_proxy.mp4"}, None),
-        ("source_key <> 'other.mp4' AND face_height_px < 200", {"a_proxy.mp4"}, None),
-        ("clip_id <> '{1}' AND NOT with_copies(source_key = 'camera.mp4')", {"other.mp4"}, None),
+        ("source_key <> 'camera.mp4'", "not_dropped", "a_proxy.mp4"),
+        ("source_key <> 'a_proxy.mp4' AND t0_s BETWEEN 0 AND 99", "training", "camera.mp4"),
+        ("source_key <> 'twin.mp4' AND face_height_px > 200", "training", "camera.mp4"),
+        ("split IS DISTINCT FROM 'test'", "training", "camera.mp4"),
+        ("split = 'train'", "training", "camera.mp4"),
+        ("fold <> 0", "training", "camera.mp4"),
     ],
 )
-def test_the_copies_of_an_excluded_video_stay_out_or_are_named(dataset, tmp_path, caplog, where, taken, copy):
-    join_table(dataset, table(dataset, "video,split,score\na_proxy,test,0.9\nother,train,0.1"))
-    repack(dataset, tmp_path / "out", 9, where=where.format(*ids(CAMERA)))
+def test_a_condition_that_selects_a_copy_of_an_excluded_video_is_refused(dataset, tmp_path, where, scope, copy):
+    join_table(dataset, table(dataset, SPLITS))
+    with pytest.raises(UserError, match=f"{copy!r} shares footage .* NOT with_copies"):
+        repack(dataset, tmp_path / "out", 9, where=where, scope=scope)
+    with pytest.raises(UserError, match="shares footage"):
+        faceloom.open(dataset).samples(where=where, scope=scope)
+    assert not (tmp_path / "out").exists()
+
+
+@pytest.mark.parametrize(
+    ("where", "taken"),
+    [
+        ("NOT with_copies(split = 'test')", {"other.mp4"}),
+        ("not With_Copies (source_key IN ('twin.mp4', 'with_copies('))", {"other.mp4"}),
+        ("face_height_px < 200", {"a_proxy.mp4"}),
+        ("score > 0.5", {"a_proxy.mp4"}),
+        ("source_key <> 'other.mp4' AND face_height_px < 200", {"a_proxy.mp4"}),
+        ("clip_id <> '{1}' AND NOT with_copies(source_key = 'camera.mp4')", {"other.mp4"}),
+        ("source_key = 'camera.mp4'", {"camera.mp4"}),
+        ("right(source_key, 1)::INTEGER = length(source_key) - 6", {"camera.mp4"}),
+        ("with_copies(split = 'test')", {"camera.mp4", "a_proxy.mp4"}),
+    ],
+)
+def test_a_condition_may_ask_for_a_video_or_a_quality_that_has_copies(dataset, tmp_path, where, taken):
+    join_table(dataset, table(dataset, SPLITS))
+    repack(dataset, tmp_path / "out", 9, where=where.format(*ids(CAMERA)), scope="not_dropped")
     assert set(pq.read_table(tmp_path / "out/ledger")["source_key"].to_pylist()) == taken
-    assert f"{copy!r} shares footage" in caplog.text if copy else "shares footage" not in caplog.text
 
 
-def test_a_reader_is_warned_only_of_copies_that_it_gets(dataset, caplog):
-    opened = faceloom.open(dataset)
-    opened.samples(where="source_key NOT IN ('camera.mp4', 'twin.mp4')")
-    assert "shares footage" not in caplog.text
-    opened.samples(where="source_key <> 'a_proxy.mp4'")
-    assert "'camera.mp4' shares footage with 'a_proxy.mp4'" in caplog.text
+def test_no_version_of_a_listed_video_reaches_a_reader_a_repack_or_an_export(dataset, tmp_path):
+    join_table(dataset, table(dataset, "video,test\ncamera,true"))
+    where = "test IS NULL"
+    repack(dataset, tmp_path / "out", 9, where=where)
+    for rows in (faceloom.open(dataset).samples(where=where), faceloom.open(tmp_path / "out").samples(scope="stored")):
+        assert set(rows["source_key"].to_pylist()) == {"other.mp4"}
+    assert export(dataset, where=where)[0] == {*ids(OTHER)}
 
 
-@pytest.mark.parametrize("options", [{}, {"where": "source_key <> 'a_proxy.mp4'"}])
+@pytest.mark.parametrize("options", [{}, {"where": "face_height_px > 200"}])
 def test_an_outdated_export_is_named_with_its_command(dataset, tmp_path, run, options):
     export(dataset, **options)
     (tmp_path / "export").rename(out := tmp_path / "clips")

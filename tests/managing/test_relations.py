@@ -104,10 +104,14 @@ def test_what_nobody_has_looked_for_is_not_taken_for_nothing(tmp_path: Path, run
     for column in ("copy_of", "person_group"):
         with pytest.raises(UserError, match=f"{column} is null until duplicates .*; run: faceloom copies"):
             repack(root, tmp_path / "all", 9, where=f"{column} IS NULL")
+    conditions = ("copy_of IS NULL", "NOT with_copies(source_key = '0.mp4')")
+    with pytest.raises(UserError, match=r"with_copies finds nothing until .*; run: faceloom copies"):
+        repack(root, tmp_path / "all", 9, where=conditions[1])
     with pytest.raises(UserError, match=r"not been searched .*; run: faceloom copies"):
         repack(root, tmp_path / "new", 9, hold_out_people=0.5)
     code, told, error = run("copies", root)
     assert (code, "2 face tracks: 0 are duplicates" in told, "2 faces were not compared" in error) == (0, True, True)
+    assert [repack(root, tmp_path / str(at), 9, where=where).samples for at, where in enumerate(conditions)] == [2, 1]
     DatasetRecord.load(root).model_copy(update={"licences": ("another",)}).save(root)
     with pytest.raises(UserError, match=r"has changed since .*duplicates"):
         repack(root, tmp_path / "new", 9, hold_out_people=0.5)

@@ -35,7 +35,7 @@ from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.cuts import find_recut_sample_ids, read_cut_samples
-from faceloom.shards.decisions.left_out import filter_still_left_out, get_always_left_out_ids
+from faceloom.shards.decisions.left_out import get_always_left_out_ids
 from faceloom.shards.decisions.replaced import ReplacedRows
 from faceloom.shards.query.choosing import choose_samples
 from faceloom.shards.query.composition import describe_selection
@@ -153,9 +153,8 @@ def select_export_clips(
     stays_chosen = np.zeros(len(traits), bool) if starts_afresh else had_place & is_allowed
     is_cut_by_hand = traits.mask_clips(read_cut_samples(dataset, ReplacedRows(dataset, base))["clip_id"])
     stays_chosen |= is_available & is_cut_by_hand
-    # A worse copy of other footage would use up some of the quota. It remains a candidate only if a better sample that
-    # stands in for it is not allowed, for example because it fails ``--where``.
-    is_candidate &= ~traits.mask_clips(filter_still_left_out(left_out, traits.clip_id.filter(~is_allowed))["clip_id"])
+    # A worse copy of other footage would use up some of the quota.
+    is_candidate &= ~traits.mask_clips(left_out["clip_id"])
 
     # Select the clips. ``choose_samples`` raises if it has nothing to choose from. Without candidates, that is wanted
     # only in a first selection in which no sample is unwanted or dropped.
