@@ -48,7 +48,7 @@ from faceloom.host.files import read_into
 from faceloom.host.system import WINDOWS
 from faceloom.shards.cache import FetchError, ShardCache
 from faceloom.shards.format.own_arrays import EXTENSION_BY_DTYPE, OWN_PREFIX
-from faceloom.shards.format.unfinished import warn_of_missing_steps
+from faceloom.shards.format.unfinished import refuse_unfinished_build
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import amended_meta
 from faceloom.shards.plan import draw_numbers
@@ -167,9 +167,10 @@ class ShardedDataset:
         # dataset as it was before its first recorded change. `has_history` says that the run began after such a change.
         self.is_named = leave_out or join.has_history
         """Whether a loader's state must name this dataset's checksum even if no sample is skipped."""
-        # A build marks its dataset as complete before it adds captions and finds people and copies. Warn if it has
-        # stopped in between.
-        warn_of_missing_steps(files.root, join.latest)
+        # A build marks its dataset as complete before it adds captions and finds people and copies. A resumed run
+        # does not depend on these steps, because it has its own list of samples.
+        if resuming is None:
+            refuse_unfinished_build(files.root, join.latest)
         self.initialise_reading()
 
     def initialise_reading(self) -> None:

@@ -1,8 +1,9 @@
 """Write the dataset card, ``README.md``.
 
-Its YAML header declares the files and features for Hugging Face ``datasets``, and its text describes the dataset for
-people. It names no person and no file of the footage, only the addresses of downloads. It has no time stamp, so equal
-datasets have equal cards. Its last line is a hash of the rest, which reveals whether somebody has edited it.
+Its text describes the dataset for people. Its YAML header declares the files and features for Hugging Face
+``datasets``, but offers the tars only if they hold what training gets. The card names no person and no file of the
+footage, only the addresses of downloads. It has no time stamp, so equal datasets have equal cards. Its last line
+is a hash of the rest, which reveals whether somebody has edited it.
 
 - The *record* is ``dataset.json``, and the *ledger* is the table of per-clip results, stored per *block* of clips. A
   clip's own row describes its first sample. Each *further window* (additional sample) has a row whose ``of_clip`` names
@@ -65,6 +66,7 @@ from faceloom.shards.index import DamageError, read_index
 from faceloom.shards.schema import BASE_LAYER, FRAMES, HEIGHT, WIDTH, Field, stored_fields
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.prompts import PROMPTS_NAME
+from faceloom.shards.side_tables.sources import SOURCES_NAME
 from faceloom.storage.whole_files import make_folder, read_bytes, write_atomic
 
 logger = getLogger(__name__)
@@ -78,6 +80,15 @@ _COUNTED_COLUMNS = ["dataset", "licence", "of_clip", "outcome", "rule", "thresho
 _BYTES_PER_SAMPLE = 300
 """The memory to allow per sample for joining the samples to their people, and for counting the downloads."""
 _DIFFERENCE_HEADING = "## The tars differ from what training gets\n"
+_OPEN_EXAMPLE = '```python\nimport faceloom\n\nfaceloom.open("./FOLDER").torch()\n```\n'
+_PLAIN_EXAMPLE = (
+    '```python\nfrom datasets import load_dataset\n\nload_dataset("./FOLDER", split="train", streaming=True)\n```\n\n'
+    "This reads the base layer only. To read flow, face tokens and latents that were added later, use `faceloom.open`.\n"
+)
+_NO_TARS = "use-faceloom.open-or-run-faceloom-shards-repack.tar"
+"""A file that does not exist. Without a declared file, ``datasets`` would find the tars itself. With this one, it raises
+an error that quotes the name.
+"""
 _ARRAYS_HEADING = "## Added arrays\n"
 
 
@@ -105,12 +116,14 @@ def update_card(root: Path, record: DatasetRecord | None = None, people: pa.Tabl
         description = offload_if_large(partial(_render_description, record, people), root, record, _BYTES_PER_SAMPLE)
     except (DamageError, pa.ArrowException, FileNotFoundError) as error:
         raise UserError(f"{error}; find all damage with: faceloom verify {quote_path(root)}") from None
-    yaml_header = declare_licence(record.licences) + _declare_dataset(record, fields, f"{SHARD_FOLDER}/")
+    is_plain = _PLAIN_EXAMPLE in description
+    tars = f"*.{BASE_LAYER}.tar" if is_plain else _NO_TARS
+    yaml_header = declare_licence(record.licences) + _declare_dataset(record, fields, f"{SHARD_FOLDER}/{tars}")
     card = f"---\n{yaml_header}---\n\n{description}\n\n"
     make_folder(root / SHARD_FOLDER)  # It does not exist if all clips were taken down before the run.
     # If `datasets` is pointed at the folder of the shards, it would load their indexes without this second card.
     is_shards_card_current = write_unless_edited(
-        root / SHARD_FOLDER / SHARDS_CARD_NAME, _declare_dataset(record, fields, ""), "# {}\n"
+        root / SHARD_FOLDER / SHARDS_CARD_NAME, _declare_dataset(record, fields, tars), "# {}\n"
     )
     return write_unless_edited(root / CARD_NAME, card, "<!-- {} -->\n") and is_shards_card_current
 
@@ -138,7 +151,8 @@ def is_card_outdated(root: Path, record: DatasetRecord, left_out: pa.Table) -> b
     if "\n".join(describe_spot_checks(summarise_spot_checks(root, record, lambda: left_out))).encode() not in card:
         return True
     return not (
-        _has_section(card, _DIFFERENCE_HEADING, _describe_training_data(root, record, left_out))
+        _choose_example(root, record, left_out).encode() in card
+        and _has_section(card, _DIFFERENCE_HEADING, _describe_training_data(root, record, left_out))
         and _has_section(card, _ARRAYS_HEADING, _describe_arrays(root))
     )
 
@@ -193,14 +207,14 @@ def _read_stored_fields(root: Path, record: DatasetRecord) -> tuple[Field, ...]:
     return stored_fields(BASE_LAYER, {entry.field for entry in entries})
 
 
-def _declare_dataset(record: DatasetRecord, fields: Sequence[Field], folder: str) -> str:
+def _declare_dataset(record: DatasetRecord, fields: Sequence[Field], tars: str) -> str:
     """Return the YAML that declares a dataset's tars and fields.
 
     Args:
-        folder: The path from the card to the tars, with a trailing slash, or empty for the same folder.
+        tars: The glob pattern of the tars, relative to the card.
     """
     features = [declare_field(field.name, field.dtype, field.shape) for field in fields]
-    return declare(f"Faceloom dataset {record.checksum}", f"{folder}*.{BASE_LAYER}.tar", features)
+    return declare(f"Faceloom dataset {record.checksum}", tars, features)
 
 
 def declare(description: str, tars: str, features: Sequence[dict[str, Any]]) -> str:
@@ -283,11 +297,11 @@ def _iter_description_lines(root: Path, record: DatasetRecord, people: pa.Table)
     yield from format_table(
         ("samples", "GB", "landmarks", "optical flow", "face tokens"), [(totals["samples"], size_gb, *model_cells)]
     )
-    yield '```python\nfrom datasets import load_dataset\n\nload_dataset("./FOLDER", split="train", streaming=True)\n```\n'
-    yield (
-        "This reads the base layer only. To read flow, face tokens and latents that were added later, use "
-        "`faceloom.open`.\n"
-    )
+
+    # ``read_barred`` returns the replaced and the dropped samples, to which ``read_left_out`` adds the others that
+    # training leaves out.
+    left_out = read_left_out(root, parts, read_barred(root, parts, replaced_rows), replaced_rows)
+    yield _choose_example(root, record, left_out)
     if record.runs:
         versions = ", ".join(dict.fromkeys([record.begun_by, *(run.version for run in record.runs)]))
         yield (
@@ -295,10 +309,6 @@ def _iter_description_lines(root: Path, record: DatasetRecord, people: pa.Table)
             "`made_by` of `faceloom.open` and `faceloom audit sql` gives each sample's.\n"
         )
     yield from _describe_arrays(root)
-
-    # ``read_barred`` returns the replaced and the dropped samples, to which ``read_left_out`` adds the others that
-    # training leaves out.
-    left_out = read_left_out(root, parts, read_barred(root, parts, replaced_rows), replaced_rows)
     yield from _describe_training_data(root, record, left_out)
     yield from describe_spot_checks(summarise_spot_checks(root, record, lambda: left_out))
 
@@ -487,28 +497,42 @@ def _describe_people(track_ids: Sequence[pa.Array], people: pa.Table) -> Iterato
         )
 
 
-def _describe_training_data(root: Path, record: DatasetRecord, left_out: pa.Table) -> Iterator[str]:
-    """Yield the section on how the plain tars differ from what training gets.
+def _choose_example(root: Path, record: DatasetRecord, left_out: pa.Table) -> str:
+    """Return the code that the card shows for reading the dataset.
 
-    If they do not differ, yield nothing, or for a dataset that was repacked for training, a sentence that says so.
+    A build's tars are never offered to plain readers, because reviews and later footage exclude samples from them.
     """
+    is_build = not record.repacked and has_file(root, SOURCES_NAME)
+    return _OPEN_EXAMPLE if is_build or _list_differences(root, record, left_out) else _PLAIN_EXAMPLE
+
+
+def _list_differences(root: Path, record: DatasetRecord, left_out: pa.Table) -> list[str]:
+    """Return a sentence for each way in which the tars differ from what training gets."""
     lines = []
     if len(left_out):
         num_stored = sum(shard.samples for shard in record.shards)
         lines.append(
             f"Training uses {num_stored - len(left_out):,} of {in_words(num_stored, 'sample', grouped=True)} "
-            f"({summarise_reasons(left_out)}). `load_dataset` and `webdataset` read all of them."
+            f"({summarise_reasons(left_out)}). The tars contain all of them."
         )
-    if not record.repacked and has_file(root, PROMPTS_NAME):
-        lines.append("Captions and people are stored outside the tars.")
+    if not record.has_labels and has_file(root, PROMPTS_NAME):
+        lines.append("Prompts and people are stored outside the tars.")
     if record.repacked and any(
         decision.action in ("caption", "name", "merge", "split") for decision in read_decisions(root)
     ):
         lines.append("A review has changed captions or people since the tars were written.")
-    if lines:
+    return lines
+
+
+def _describe_training_data(root: Path, record: DatasetRecord, left_out: pa.Table) -> Iterator[str]:
+    """Yield the section on how the plain tars differ from what training gets.
+
+    If they do not differ, yield nothing, or for a dataset that was repacked for training, a sentence that says so.
+    """
+    if lines := _list_differences(root, record, left_out):
         yield _DIFFERENCE_HEADING
         yield from lines
-        yield "Read the dataset with `faceloom.open`, or write plain tars with `faceloom shards repack --scope training`.\n"
+        yield "Read the dataset with `faceloom.open`, or write plain tars with `faceloom shards repack`.\n"
     elif record.has_labels:
         # The dataset descends from a repack for training, which stores captions and people in the tars.
         yield "Every sample is meant for training. Its `meta.json` has `caption`, `prompt` and `person`.\n"

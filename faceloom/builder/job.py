@@ -12,9 +12,9 @@ from faceloom.exports.record import RECORD
 from faceloom.runtime.jobs.lease_file import sighting
 from faceloom.runtime.jobs.state import job_path
 from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
-from faceloom.shards.dataset import NEXT_RECORD_NAME
+from faceloom.shards.dataset import NEXT_RECORD_NAME, DatasetRecord
 from faceloom.shards.decisions.stills import STILLS_NAME
-from faceloom.shards.format.unfinished import BUILD_JOB_NAME, BuildJob
+from faceloom.shards.format.unfinished import BUILD_JOB_NAME, BuildJob, refuse_unfinished_build
 from faceloom.shards.side_tables.captions import PROGRESS_FOLDER
 
 
@@ -46,7 +46,7 @@ def record_review_update(dataset: Path, export: Path) -> Iterator[None]:
     If a build was left unfinished, its job file stays as it is, because an update does not take all of a build's steps.
 
     Raises:
-        UserError: If a build is running.
+        UserError: If a build is running, or was stopped before it had decided which samples are used.
     """
     # Read the job file, if there is one. `at_work` says whether its process still runs, `holder.doing` names its
     # command, and `holder.ended` says how that ended.
@@ -57,6 +57,7 @@ def record_review_update(dataset: Path, export: Path) -> Iterator[None]:
         and last_job.holder.doing == BUILD_JOB_NAME
         and last_job.holder.ended != "complete"
     ):
+        refuse_unfinished_build(dataset, DatasetRecord.load(dataset).checksum)
         yield
         return
     with make_build_job(dataset, export, "review") as job:

@@ -138,9 +138,9 @@ class BuildRunner:
         with use_progress_display(steps.report_progress), setup.temporary_manifest() as manifest:
             num_beyond_limit = steps.run(BuildStep.CURATE, run_curation_step, setup, manifest, self._log.open)
 
-            # From here to `end_last_steps`, readers of the dataset warn that it is unfinished, because the new samples
+            # From here to `end_last_steps`, new readers are refused if the dataset has changed, because its new samples
             # still lack captions, people and the like.
-            job.begin_last_steps()
+            job.begin_last_steps(may_deselect=bool(request.person or setup.reused))
             steps.run(BuildStep.CATALOGUE, update_catalogue, dataset, setup.sources.reads_analysis)
 
             # Apply reviews. Their notes are printed at once, because after an interruption, the next run has nothing
@@ -169,10 +169,10 @@ class BuildRunner:
                 if choice is not None:
                     people += choice.get_lines_or_raise()
                 copies = steps.run(BuildStep.COPIES, mark_worse_copies, dataset)
+                job.end_last_steps()
                 stills = steps.run(BuildStep.STILLS, update_stills, dataset, stills_request, request.address, console)
                 with allow_cluster(request.address):  # Packing may use the cluster even if no clip must be cut.
                     exported = steps.run(BuildStep.EXPORT, run_export_step, setup, steps.report_progress)
-            job.end_last_steps()
 
             # This run has finished the export, so the job file of an earlier, interrupted export is obsolete.
             if request.target is not None:

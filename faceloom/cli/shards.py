@@ -204,14 +204,12 @@ def shards_repack(
     scope: Annotated[
         str,
         typer.Option(
-            metavar="not_dropped|training",
-            help="Which samples to copy. not_dropped omits those that were dropped in review, or replaced "
-            "when their video was processed again. training "
-            "also omits duplicates and people whom --person did not select, adds the caption and person to "
-            "meta.json, and omits the face-recognition embeddings. Use training for shards that will be read "
-            "without Faceloom.",
+            metavar="training|not_dropped",
+            help="Which samples to copy. training copies those that `train` would use, adds the prompt and person to "
+            "meta.json, and omits the face-recognition embeddings. not_dropped also copies duplicates and people whom "
+            "--person did not select.",
         ),
-    ] = "not_dropped",
+    ] = "training",
     address: RayAddress = None,
 ) -> None:
     """Copy a dataset into shards of equal size, optionally shuffling, filtering or splitting it.
@@ -377,8 +375,9 @@ def export_clips(
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display
     from faceloom.shards.catalogue.parallel_map import allow_cluster
+    from faceloom.shards.dataset import DatasetRecord
     from faceloom.shards.format.finding import find_dataset
-    from faceloom.shards.format.unfinished import warn_of_missing_steps
+    from faceloom.shards.format.unfinished import refuse_unfinished_build
     from faceloom.shards.query.selection import parse_sample_quota
     from faceloom.storage.runs import run_as_driver
     from faceloom.storage.transfers import attempts
@@ -405,6 +404,8 @@ def export_clips(
         # Only nodes that can reach the dataset and the output may work.
         require_on_nodes("folder", dataset_root := find_dataset(dataset))
         require_on_nodes("output", out)
+        if (record := DatasetRecord.load(dataset_root)).complete:  # Planning refuses an incomplete one.
+            refuse_unfinished_build(dataset_root, record.checksum)
         # If the command is refused before any clip is stored, do not leave a newly begun export behind.
         cleanup.enter_context(remove_export_on_refusal(dataset_root, out))
         plan = prepare(
@@ -424,9 +425,6 @@ def export_clips(
             control,
             silent_share,
         )
-
-        # Warn if the dataset's build has not run its last steps. The second argument is the dataset's checksum.
-        warn_of_missing_steps(dataset_root, plan.record.dataset)
 
         # If no clip has to be cut from its source, the export is completed here, without a cluster.
         if not finish_without_cutting(plan):

@@ -51,7 +51,7 @@ from faceloom.shards.decisions.sample_places import READER_CATALOGUE_TABLES
 from faceloom.shards.format.finding import find_dataset
 from faceloom.shards.format.public_names import redact_source_paths
 from faceloom.shards.format.tracks import get_track_ids
-from faceloom.shards.format.unfinished import warn_of_missing_steps
+from faceloom.shards.format.unfinished import refuse_unfinished_build
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import LAYERS_FOLDER, LayerRecord, layer_names
 from faceloom.shards.plan import permutation
@@ -111,7 +111,7 @@ def repack(
     max_per_source: str | None = None,
     take: str | None = None,
     seed: int | None = None,
-    scope: str = "not_dropped",
+    scope: str = "training",
 ) -> Repacked:
     """Write the kept samples of ``dataset``, with all its complete layers and measures, as a new dataset ``out``.
 
@@ -132,18 +132,19 @@ def repack(
         max_per_source: The limit for each source, as such an amount.
         take: The limit for the whole selection, as such an amount.
         seed: The seed for choosing samples within the limits.
-        scope: ``"not_dropped"`` leaves out dropped and replaced samples. ``"training"`` also leaves out worse copies
-            and people who were not chosen. It writes each sample's caption, prompt and person into ``meta.json``, and
-            copies no signatures or embeddings.
+        scope: ``"training"`` takes the samples that training uses. It writes each sample's caption, prompt and person
+            into ``meta.json``, and copies no face embeddings. ``"not_dropped"`` also takes worse copies and people who
+            were not chosen.
 
     Raises:
         UserError: If ``dataset`` is missing, incomplete or damaged, if ``out`` exists, or if no clip is selected. Also
-            if copies or people are needed, but nobody has searched for them.
+            if copies or people are needed, but nobody has searched for them, or if ``where`` excludes a video but selects
+            a copy of it.
     """
     dataset = find_dataset(dataset)
     out = location(out)
     if scope not in ("not_dropped", "training"):
-        raise UserError(f"--scope {scope}: pass not_dropped or training; a repack never includes dropped samples")
+        raise UserError(f"--scope {scope}: pass training or not_dropped; a repack never includes dropped samples")
     if hold_out_people is not None and not out.name:
         raise UserError(f"the held-out set is written next to --out, so pass a folder inside {out}")
     selection = parse_sample_quota(max_per_person, max_per_source, take, seed)
@@ -234,7 +235,7 @@ def repack(
     samples = len(rows_by_path[out])
     result = _summarise_repack(samples, -(-samples // samples_per_shard), stored_layers, layers)
     if note := SampleTable(out).describe_training_subset():
-        scope_notes += (f"note: {note}; --scope training writes only these",)
+        scope_notes += (f"note: {note}; without --scope, a repack has only these",)
     return replace(result, held_out=held_out, notes=(*notes, *scope_notes))
 
 
@@ -295,7 +296,7 @@ def open_source(dataset: AnyPath, out: AnyPath) -> tuple[DatasetRecord, list[Lay
     out = location(out)
     record = DatasetRecord.load_complete(dataset)
     refuse_existing(out)
-    warn_of_missing_steps(dataset, record.checksum)
+    refuse_unfinished_build(dataset, record.checksum)
     return record, [LayerRecord.load(dataset, name, record) for name in layer_names(dataset)]
 
 
@@ -462,7 +463,7 @@ def _iter_labels(
     Args:
         parts: The indices of the rows of ``base`` in each part. Rows without a sample are skipped.
     """
-    labels = table.read(["clip_id", *columns], "stored")
+    labels = table.read(["clip_id", *(name for name in columns if name in table.schema.names)], "stored")
 
     # Find each ledger row in ``labels``. ``base.done`` is the outcome of the rows that have a sample, and the others
     # get -1.

@@ -40,7 +40,7 @@ from faceloom.shards.contents.table import META_JSON_COLUMNS, SampleTable, Scope
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import summarise_reasons
 from faceloom.shards.format.finding import find_dataset
-from faceloom.shards.format.unfinished import warn_of_missing_steps
+from faceloom.shards.format.unfinished import refuse_unfinished_build
 from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
 from faceloom.storage.location import location
 
@@ -76,25 +76,24 @@ class Dataset:
     Many also take ``where``, a SQL condition on the columns of :meth:`samples`, which requires DuckDB.
 
     Methods raise :class:`UserError` for an invalid argument or a missing or damaged table, and :class:`DamageError` for
-    a damaged shard.
+    a damaged shard. A build that has not finished its last steps has only the scope ``"stored"``.
     """
 
     path: Path
     """The folder of the dataset. For a build, this is its subfolder ``dataset``."""
     copies: pa.Table | None = None
-    """Set by a mix: the samples that are left out of training because another dataset has a better copy."""
+    """Set by a mix: the samples that are left out of training because another dataset supplies their footage."""
+    barred_copies: pa.Table | None = None
+    """Set by a mix: the samples that are left out like dropped ones, because another dataset has excluded their footage."""
 
     def __init__(self, path: str | os.PathLike[str]) -> None:
         with explain_missing_package("this storage"):
             self.path = find_dataset(parse_location(path)).absolute()
-
-        # Warn if a build has not run its last steps, because duplicates may then be among the samples, and captions may
-        # be missing.
-        warn_of_missing_steps(self.path, SampleTable(self.path).record.checksum)
+        SampleTable(self.path)  # This raises if the folder has no dataset, or has lost a file.
 
     def count(self, scope: Scope = "training") -> int:
         """Return the number of samples in ``scope``."""
-        return self.read_table().count(scope)
+        return self._read_selectable_table(scope).count(scope)
 
     def samples(
         self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
@@ -111,7 +110,7 @@ class Dataset:
         self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
     ) -> pa.RecordBatchReader:
         """Stream the rows of :meth:`samples` in record batches, for tables that do not fit into memory."""
-        table = self.read_table()
+        table = self._read_selectable_table(scope)
         table.read_left_out(scope)  # This raises for an unknown scope.
         if columns is None:
             columns = [name for name in (*_LEADING_COLUMNS, *table.schema.names) if name in table.schema.names]
@@ -151,7 +150,7 @@ class Dataset:
         """
         if limit is not None and not (isinstance(limit, Integral) and limit > 0):
             raise UserError(f"limit must be a whole number above 0, or None for all samples, not {limit!r}")
-        table = SampleTable(self.path)
+        table = self._read_selectable_table(scope)
         scores = score_samples(self.path, get_query_vector(self.path, phrase, like))
         if (ids := _select_ids_where(table, where, scope)) is not None:
             scores = scores.filter(pc.is_in(scores["clip_id"], ids))
@@ -177,7 +176,7 @@ class Dataset:
         Raises:
             IndexError: If there is no such row.
         """
-        table = self.read_table()
+        table = self._read_selectable_table("stored" if isinstance(which, str) else scope)
         if isinstance(which, str):
             selection = SelectedSamples(table, "stored", pa.array([which]), with_own_arrays=True)
             row = 0
@@ -294,10 +293,23 @@ class Dataset:
         """Open the current table of samples. In a mix, the worse copies of other datasets' footage count as left out."""
         table = SampleTable(self.path)
 
-        # `left_out` is a cached property that lists the samples outside the scope "training". Overwriting the cached
-        # value makes every query of this table exclude the copies too.
-        if self.copies is not None:
-            vars(table.sources)["left_out"] = pa.concat_tables([table.sources.left_out, self.copies])
+        # `left_out` and `barred` are cached properties that list the samples outside the scopes "training" and
+        # "not_dropped". Overwriting the cached values makes every query of this table exclude the copies too.
+        if self.copies is not None and self.barred_copies is not None:
+            sources = table.sources
+            vars(sources).update(
+                left_out=_add_left_out(_add_left_out(sources.left_out, self.barred_copies), self.copies),
+                barred=_add_left_out(sources.barred, self.barred_copies),
+            )
+        return table
+
+    def _read_selectable_table(self, scope: Scope) -> SampleTable:
+        """Open the table of samples. Raises :class:`UserError` if its build has not yet decided who is in ``scope``."""
+        table = self.read_table()
+
+        # The samples of an incomplete dataset cannot be read anyway, and its table shows the progress.
+        if scope != "stored" and table.record.complete:
+            refuse_unfinished_build(self.path, table.record.checksum)
         return table
 
     def read_checksum(self) -> str:
@@ -306,7 +318,7 @@ class Dataset:
 
     def select_samples(self, fields: Sequence[str] | None, where: str | None, scope: Scope) -> SelectedSamples:
         """Select the samples for :meth:`webdataset`. Raises :class:`NothingFound` if there are none."""
-        table = self.read_table()
+        table = self._read_selectable_table(scope)
         if not len(selection := SelectedSamples(table, scope, _select_ids_where(table, where, scope), fields)):
             raise _make_no_samples_error(table, where, selection.num_lacking)
         return selection
@@ -332,7 +344,7 @@ class Dataset:
         with explain_missing_package("torch()"):
             from faceloom.reading.labelled import make_decoder, open_clips
 
-        table = self.read_table()
+        table = self._read_selectable_table("stored" if state else scope)
         decoder = make_decoder(table, fields, audio_rate)
         if not len(
             clips := open_clips(
@@ -391,6 +403,11 @@ def parse_location(path: str | os.PathLike[str]) -> Path:
     if not isinstance(path, str | os.PathLike) and not hasattr(path, "iterdir"):  # Remote paths may not be PathLike.
         raise UserError(f"{path!r} is not a path or URL; to mix datasets, write faceloom.open([a, b], weights=[3, 1])")
     return location(os.path.expanduser(path) if isinstance(path, str | Path) else path)  # noqa: PTH111
+
+
+def _add_left_out(rows: pa.Table, more_rows: pa.Table) -> pa.Table:
+    """Concatenate two tables of left-out samples. A sample that is in both keeps its first reason."""
+    return pa.concat_tables([rows, more_rows.filter(pc.invert(pc.is_in(more_rows["clip_id"], rows["clip_id"])))])
 
 
 def _select_ids_where(table: SampleTable, where: str | None, scope: Scope) -> pa.Array | None:

@@ -61,11 +61,9 @@ class DerivedDataset:
 
 
 def carry_signatures(derived: DerivedDataset) -> None:
-    """Copy the signatures (fingerprints) of the new dataset's tracks, but only if it may get the face embeddings that
-    they may hold.
-    """
-    if derived.embeddings:
-        copy_signatures(derived.source, derived.out, derived.samples["track"].combine_chunks())
+    """Copy the signatures (fingerprints) of the new dataset's tracks, with their face embeddings if it may get these."""
+    tracks = derived.samples["track"].combine_chunks()
+    copy_signatures(derived.source, derived.out, tracks, with_embeddings=derived.embeddings)
 
 
 def carry_copies(derived: DerivedDataset) -> None:

@@ -21,6 +21,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.id_index import IdIndex
 from faceloom.errors import UserError
 from faceloom.shards.dataset import part_name
@@ -126,11 +127,16 @@ def _explain_read_errors(path: Path) -> Iterator[None]:
         ) from None
 
 
-def copy_signatures(source: Path, out: Path, clip_ids: pa.Array) -> None:
-    """Copy the signatures of ``clip_ids`` from the dataset ``source`` to the dataset ``out``."""
+def copy_signatures(source: Path, out: Path, clip_ids: pa.Array, *, with_embeddings: bool) -> None:
+    """Copy the signatures of ``clip_ids`` from the dataset ``source`` to the dataset ``out``.
+
+    Copies can be found without the face embeddings, which are biometric data.
+    """
     clip_index = IdIndex(clip_ids)
     for part, table in enumerate(read_signatures(source)):
         selected_rows = table.filter(clip_index.find(table["clip_id"]).is_valid())
+        if not with_embeddings:
+            selected_rows = with_columns(selected_rows, person=pa.nulls(len(selected_rows), pa.binary()))
         if len(selected_rows):
             _write_part_file(out, part, selected_rows)
 

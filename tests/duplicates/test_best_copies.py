@@ -21,7 +21,7 @@ from faceloom.managing.relations import relate
 from faceloom.managing.repack import repack
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.reader import ShardedDataset
-from faceloom.shards.side_tables.signatures import Signature, write_signatures
+from faceloom.shards.side_tables.signatures import Signature, read_signatures, write_signatures
 from faceloom.shards.side_tables.worse_copies import get_base_checksum, read_copies, select_worse_copies
 from faceloom.storage.location import location
 from faceloom.takedown.findings import Request
@@ -210,11 +210,19 @@ def test_the_trainer_leaves_out_the_copies_of_a_remote_dataset(tmp_path, s3):
 
 def test_a_repack_leaves_out_a_copy_only_if_it_has_the_better_one(tmp_path):
     root = built(tmp_path / "set", OTHER, CAMERA, PROXY)
-    repack(root, tmp_path / "all", 2, shuffle=1)
+    repack(root, tmp_path / "all", 2, shuffle=1, scope="not_dropped")
     assert sorted(trained_on(tmp_path / "all")) == sorted(ids(OTHER, CAMERA))
-    repack(root, tmp_path / "free", 2, where="licence = 'CC0'")
+    repack(root, tmp_path / "free", 2, where="licence = 'CC0'", scope="not_dropped")
     assert trained_on(tmp_path / "free") == ids(OTHER, PROXY)
     assert "camera" not in str(read_copies(tmp_path / "free").to_pylist())
+
+
+def test_a_repack_has_no_copy_and_no_embedding_but_its_copies_can_be_found(tmp_path):
+    rows, signature = CAMERA
+    root = built(tmp_path / "set", OTHER, (rows, replace(signature, person=np.eye(4, dtype=np.float16)[0])), PROXY)
+    assert repack(root, packed := tmp_path / "packed", 2).samples == 2
+    assert [person for table in read_signatures(packed) for person in table["person"].to_pylist()] == [None, None]
+    assert relate([packed, built(tmp_path / "later", PROXY)]).copies == 1
 
 
 @pytest.mark.parametrize("named", ["camera.mp4", "a_proxy.mp4"])

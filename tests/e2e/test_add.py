@@ -30,6 +30,7 @@ from faceloom.shards.verify import verify
 from faceloom.training.batches.datasets import TrainingData
 from faceloom.training.config import WeightConfig
 from tests.e2e.command import BARE, committed, curate, faceloom, kill_at, tree
+from tests.stored_data.content import taken_down
 from tests.training.batches.test_datasets import recipe, take
 from tests.training.datasets import add_latents
 
@@ -150,7 +151,7 @@ def test_siglip_wins_over_patches_but_for_a_model_that_is_trained_on_them(undist
 
 
 def test_datasets_made_from_it_have_the_layers(added, single, tmp_path):
-    repack(added, tmp_path / "repacked", 2, shuffle=1)
+    repack(added, tmp_path / "repacked", 2, shuffle=1, scope="not_dropped")
     rewrite(added, tmp_path / "applied", read_ledger(added), DatasetRecord.load(added).config)
     for dataset in (tmp_path / "repacked", tmp_path / "applied"):
         assert verify(dataset) == []
@@ -162,7 +163,7 @@ def test_a_takedown_reaches_the_layers_and_outdates_a_plan(added, run, tmp_path)
     dataset = copy(added, tmp_path)
     plan = prepare(dataset, "flow")
     clip = next(kept_samples(dataset, "span"))["meta.json"]["clip_id"]
-    assert run("takedown", dataset, "--source", "span")[0] == 0
+    taken_down(run("takedown", dataset, "--source", "span"))
     assert not any(name.startswith(clip) for name in members(dataset))
     with pytest.raises(UserError, match="has changed since this run was planned"):
         AddRunner(plan, 1, print).run()

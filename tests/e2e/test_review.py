@@ -359,7 +359,7 @@ def test_an_export_opens_its_build_under_that_name(browser, build):
 
 
 def test_a_shot_is_dropped_in_a_repacked_dataset(build, tmp_path, run):
-    assert run("shards", "repack", build.root / "dataset", "--out", tmp_path / "set")[0] == 0
+    assert run("shards", "repack", build.root / "dataset", "--out", tmp_path / "set", "--scope", "not_dropped")[0] == 0
     with served(tmp_path / "set") as server:
         server.decide("drop", "shot", build.his[0])
         assert {card["id"] for card in server.cards(status="dropped")} == {*build.his}
@@ -379,7 +379,7 @@ def test_decisions_outlast_another_cut_and_go_with_a_takedown(server, build, tmp
     listed = json.loads((tmp_path / "again/export/metadata.json").read_text("utf-8"))
     assert {row["prompt"] for row in listed} == {"Bernard in his car", "at a window"}
 
-    faceloom("takedown", tmp_path / "again/dataset", "--person", him)
+    faceloom("takedown", tmp_path / "again/dataset", "--person", him, exit_code=1)  # the reused build still has him
     files = [path for path in (tmp_path / "again").rglob("*") if path.is_file()]
     tables = [str(pq.read_table(path).to_pylist()).encode() for path in files if path.suffix == ".parquet"]
     assert not any(b"Bernard" in data for data in (*map(Path.read_bytes, files), *tables))

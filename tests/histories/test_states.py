@@ -11,6 +11,7 @@ import pytest
 
 import faceloom
 from faceloom.builder.progress import BuildStep, StepDisplay
+from faceloom.config import load
 from faceloom.curation.run import Runner
 from faceloom.errors import UserError
 from faceloom.exports.run import ExportRunner
@@ -18,12 +19,22 @@ from faceloom.runtime.jobs.lease_file import read_holder, write
 from faceloom.shards.reader import ShardedDataset
 from faceloom.storage.location import location
 from faceloom.storage.whole_files import files_below
+from faceloom.training.config import TrainConfig
+from faceloom.training.job import Job
+from faceloom.training.left_out import LeftOutSamples
 from tests.histories.studio import Studio
 
 STEPS = [step for step in BuildStep if step is not BuildStep.TRANSCRIPTS]
 """Only a build that is asked for transcripts afterwards has that step."""
-READ_BY_NOBODY = (BuildStep.YIELD, BuildStep.ADVICE, BuildStep.NOTES)
-WARNING = "has not finished its last steps"
+READ_BY_NOBODY = (
+    BuildStep.STILLS,
+    BuildStep.EXPORT,
+    BuildStep.AUDIT,
+    BuildStep.YIELD,
+    BuildStep.ADVICE,
+    BuildStep.NOTES,
+)
+REFUSAL = "has not finished its last steps"
 
 
 def status(studio, folder=None):
@@ -69,19 +80,48 @@ def stop_at(studio, step, error=KeyboardInterrupt, **options):
             studio.build(quiet=step not in (BuildStep.ADVICE, BuildStep.NOTES), **options)
 
 
-def warns(caplog, folder):
-    """Whether both kinds of readers warn."""
-    counts = set()
-    for read in (faceloom.open, lambda root: ShardedDataset(root, ["meta.json"])):
-        caplog.clear()
-        read(folder)
-        counts.add(caplog.text.count(WARNING))
-    (count,) = counts
-    return count == 1
+def is_refused(folder):
+    """Whether both kinds of readers refuse the dataset."""
+    messages = []
+    for read in (lambda: len(faceloom.open(folder)), lambda: ShardedDataset(folder, ["meta.json"])):
+        try:
+            read()
+        except UserError as error:
+            messages.append(REFUSAL in str(error))
+    assert messages in ([], [True, True])
+    return bool(messages)
+
+
+def test_an_unfinished_build_starts_no_reader_but_a_run_resumes(studio, tmp_path):
+    studio.put("first", 0)
+    studio.build()
+    with faceloom.open(studio.out).loader(["prompt"], 1) as loader:
+        state = loader.state()
+        first = next(loader)["__key__"]
+    stop_at(studio, BuildStep.PEOPLE)
+    assert not is_refused(studio.out), "a run that has added nothing leaves the dataset as it was"
+
+    studio.put("copy", 0, 1)
+    stop_at(studio, BuildStep.COPIES)
+    opened = faceloom.open(studio.out)
+    job = Job(load(TrainConfig, "preview", []), [studio.out], tmp_path / "run")
+    for start in (opened.torch, opened.webdataset, opened.samples, lambda: LeftOutSamples.from_job(job)):
+        with pytest.raises(UserError, match=REFUSAL):
+            start()
+    for command in (
+        ("shards repack", "--out", tmp_path / "new"),
+        ("export-clips", "--for", "musubi", "--out", tmp_path / "new"),
+        ("review", "--update-export"),
+    ):
+        code, told = studio.run(*command)
+        assert (code, REFUSAL in " ".join(told.split())) == (2, True)
+    assert opened.count("stored") == 3
+    with opened.loader(["prompt"], 1, state=state) as loader:
+        assert next(loader)["__key__"] == first
 
 
 @pytest.mark.parametrize("is_update", [False, True])
-def test_a_build_that_is_stopped_in_any_step_says_so_and_ends_as_an_unbroken_one(studio, tmp_path, caplog, is_update):
+def test_a_build_that_is_stopped_in_any_step_says_so_and_ends_as_an_unbroken_one(studio, tmp_path, is_update):
     studio.put("first", 0)
     if is_update:
         studio.build(stills=1)
@@ -105,12 +145,12 @@ def test_a_build_that_is_stopped_in_any_step_says_so_and_ends_as_an_unbroken_one
         assert (found["state"], found["error"], found["jobs"][0]["step"]) == ("stopped", None, step.value)
         assert begun - 1 <= datetime.fromisoformat(found["since"]).timestamp() <= time.time()
         if step not in (BuildStep.LIST, BuildStep.CURATE):
-            assert warns(caplog, studio.out) == (step not in READ_BY_NOBODY), step
+            assert is_refused(studio.out) == (step not in READ_BY_NOBODY), step
         elif is_update:
-            assert not warns(caplog, studio.out), "readers still get the finished dataset"
+            assert not is_refused(studio.out), "readers still get the finished dataset"
         studio.build(stills=1)
         assert differ(read_files(studio.out), wanted) == [], step
-    assert (status(studio)["state"], warns(caplog, studio.out)) == ("complete", False)
+    assert (status(studio)["state"], is_refused(studio.out)) == ("complete", False)
 
 
 def test_a_running_build_is_told_and_a_second_one_leaves_its_state_alone(studio, monkeypatch):
@@ -131,15 +171,15 @@ def test_a_running_build_is_told_and_a_second_one_leaves_its_state_alone(studio,
     assert status(studio)["state"] == "complete"
 
 
-def test_a_failure_is_told_with_its_message_until_a_takedown_erases_that(studio, caplog):
+def test_a_failure_is_told_with_its_message_until_a_takedown_erases_that(studio):
     studio.put(0, 0)
     studio.put(2, 2)
-    stop_at(studio, BuildStep.EXPORT, UserError("2.mp4 is [bold]odd"))
+    stop_at(studio, BuildStep.COPIES, UserError("2.mp4 is [bold]odd"))
     assert (status(studio)["state"], status(studio)["error"]) == ("failed", "2.mp4 is [bold]odd")
-    assert ", while exporting: 2.mp4 is [bold]odd" in studio.run("status")[1]
+    assert f", while {BuildStep.COPIES.value}: 2.mp4 is [bold]odd" in studio.run("status")[1]
     stop_at(studio, BuildStep.LIST, ZeroDivisionError("2.mp4"))
     assert status(studio)["error"] == "ZeroDivisionError: 2.mp4"
-    assert warns(caplog, studio.out), "the steps of the first run are still missing"
+    assert is_refused(studio.out), "the steps of the first run are still missing"
     assert studio.run("takedown", "--source", "2.mp4")[0] == 0
     assert (status(studio)["state"], "2.mp4" in status(studio)["error"]) == ("failed", False)
 
@@ -174,7 +214,7 @@ def test_a_refusal_a_plan_and_a_limit_leave_no_state(studio, tmp_path):
     assert not (tmp_path / "new").exists()
 
 
-def test_a_killed_build_is_stopped_since_its_last_sign_of_life_also_from_another_host(studio, monkeypatch, caplog):
+def test_a_killed_build_is_stopped_since_its_last_sign_of_life_also_from_another_host(studio, monkeypatch):
     file, left = studio.dataset / "build.unfinished", []
     studio.put(0, 0)
     with monkeypatch.context() as patch:
@@ -184,21 +224,21 @@ def test_a_killed_build_is_stopped_since_its_last_sign_of_life_also_from_another
     for gone in ({"started": 1}, {"machine": "another"}):
         write(file, replace(left[0], renewed_at=86400.0, **gone))
         assert (status(studio)["state"], status(studio)["since"]) == ("stopped", "1970-01-02T00:00:00Z")
-        assert warns(caplog, studio.out)
+        assert is_refused(studio.out)
     monkeypatch.setattr("faceloom.runtime.jobs.lease_file.RENEW_S", 60)
     write(file, replace(left[0], machine="another", renewed_at=time.time()))
     assert status(studio)["state"] == status(studio, studio.export)["state"] == "running"
 
 
-def test_a_build_on_s3_is_told_from_before_its_dataset_exists(s3, studio, tmp_path, caplog):
+def test_a_build_on_s3_is_told_from_before_its_dataset_exists(s3, studio, tmp_path):
     remote = Studio(tmp_path, location("s3://footage/out"), "remote")
     remote.put(0, 0)
     stop_at(remote, BuildStep.LIST)
     assert status(remote)["state"] == "stopped"
     stop_at(remote, BuildStep.COPIES, UserError("no room"))
     assert (status(remote)["state"], status(remote)["error"]) == ("failed", "no room")
-    faceloom.open(remote.out)
-    assert WARNING in caplog.text
+    with pytest.raises(UserError, match=REFUSAL):
+        len(faceloom.open(remote.out))
     remote.build()
     with pytest.raises(UserError):
         remote.build(person="nobody")
@@ -283,11 +323,11 @@ def test_the_update_of_a_review_is_told_but_finishes_no_build(studio, monkeypatc
     assert status(studio)["state"] == "stopped"
 
 
-def test_a_build_that_an_earlier_release_stopped_after_curation_is_told_by_its_files(studio, caplog):
+def test_a_build_that_an_earlier_release_stopped_after_curation_is_told_by_its_files(studio):
     studio.put(0, 0)
     stop_at(studio, BuildStep.PROMPTS)
     (studio.dataset / "build.unfinished").unlink()
-    assert (status(studio)["state"], status(studio)["since"], warns(caplog, studio.out)) == ("stopped", None, True)
+    assert (status(studio)["state"], status(studio)["since"], is_refused(studio.out)) == ("stopped", None, True)
     studio.build()
     assert not Path(studio.out, "audit.html").exists(), "a finished build may have lost its page"
-    assert (status(studio)["state"], warns(caplog, studio.out)) == ("complete", False)
+    assert (status(studio)["state"], is_refused(studio.out)) == ("complete", False)

@@ -83,17 +83,16 @@ def test_every_reader_of_a_mix_gives_different_videos_different_keys(months, tmp
 
     # The same file in another build is the same sample.
     again = built(tmp_path / "again", make_video("1.mp4", ANN, "1:a"))
-    assert [sample["__key__"] for sample in faceloom.open([months[0], again]).torch("blendshapes")] == [
-        *ids[:2],
-        ids[0],
-    ]
+    for scope, wanted in (("stored", [*ids[:2], ids[0]]), ("training", ids[:2])):
+        samples = faceloom.open([months[0], again]).torch("blendshapes", scope=scope)
+        assert [sample["__key__"] for sample in samples] == wanted
 
 
 def test_a_mix_refuses_face_tokens_of_two_models_with_one_name(tmp_path, monkeypatch):
     monkeypatch.setitem(ledgers._FILES, "face_tokens.npy", np.zeros((729, 1152), np.float16))
     roots = {}
     for name, fingerprint in (("first", "a"), ("same", "a"), ("other", "b")):
-        root = roots[name] = built(tmp_path / name, make_video(f"{name}.mp4", ANN, "1:a"))
+        root = roots[name] = built(tmp_path / name, make_video(f"{name}.mp4", ANN, f"1:{name}"))
         DatasetRecord.load(root).model_copy(update={"fingerprints": {"face_tokens": fingerprint * 64}}).save(root)
     assert len(faceloom.open([roots["first"], roots["same"]]).torch("face_tokens")) == 2
 

@@ -63,7 +63,7 @@ def files(root: Path) -> dict[str, str]:
 
 
 def test_the_samples_keep_order_and_bytes_in_shards_of_one_size(source: Path, tmp_path: Path) -> None:
-    made = repack(source, tmp_path / "new", 4)
+    made = repack(source, tmp_path / "new", 4, scope="not_dropped")
     assert clips(tmp_path / "new") == [KEPT[:4], KEPT[4:]]
     assert contents(tmp_path / "new", "base") == contents(source, "base")
     assert (made.samples, made.shards, made.layers, made.left_out) == (6, 2, ("base", "latents"), ())
@@ -125,7 +125,7 @@ def test_the_record_says_where_it_came_from_and_how(source: Path, tmp_path: Path
     repack(source, tmp_path / "new", 4, 7, "true")
     repack(tmp_path / "new", tmp_path / "newer", 2)
     old, new, newer = (DatasetRecord.load(root) for root in (source, tmp_path / "new", tmp_path / "newer"))
-    origin = {"base": old.checksum, "samples_per_shard": 4, "shuffle": 7, "where": "true"}
+    origin = {"base": old.checksum, "samples_per_shard": 4, "shuffle": 7, "where": "true", "scope": "training"}
     assert new.config == {**old.config, "repacked_from": origin}
     assert newer.config["repacked_from"]["base"] == new.checksum
     assert newer.config["repacked_from"]["repacked_from"] == origin
@@ -276,7 +276,7 @@ def test_captions_come_along_and_into_the_samples(source: Path, tmp_path: Path) 
     said = {KEPT[0]: Caption("a man talks", "table"), KEPT[4]: Caption("eine Frau lächelt", "measured")}
     write_captions(captioned, 0, {KEPT[0]: said[KEPT[0]]})
     write_captions(captioned, 2, {KEPT[4]: said[KEPT[4]]})
-    repack(captioned, tmp_path / "new", 4, shuffle=1)
+    repack(captioned, tmp_path / "new", 4, shuffle=1, scope="not_dropped")
     assert read_captions(tmp_path / "new", 0) | read_captions(tmp_path / "new", 1) == said
     before, after = contents(source, "base"), contents(tmp_path / "new", "base")
     for member, content in after.items():

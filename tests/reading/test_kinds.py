@@ -12,7 +12,6 @@ import pytest
 
 import faceloom
 from faceloom.audit.sql import ask
-from faceloom.builder.reuse import EarlierBuild
 from faceloom.captions.replaced import ReplacementProgress
 from faceloom.errors import UserError
 from faceloom.managing.repack import repack
@@ -27,7 +26,7 @@ from tests import fetched
 from tests.archives import unpack
 from tests.duplicates.test_best_copies import trained_on
 from tests.shards.layered import add_latents
-from tests.stored_data.content import done
+from tests.stored_data.content import done, taken_down
 from tests.stored_data.make_builds import FOOTAGE
 from tests.stored_data.make_reviewed import REVIEWED, _faceloom
 from tests.takedown.test_takedown import texts
@@ -103,7 +102,7 @@ def made(tmp_path_factory):
         _faceloom("copies", full)
         (gone,) = faceloom.open(full).samples(where="source_key = 'other person'", scope="stored").to_pylist()
         leave_traces_of_kills(full, gone["clip_id"])
-        _faceloom("shards", "repack", full, "--out", "repacked")
+        _faceloom("shards", "repack", full, "--out", "repacked", "--scope", "not_dropped")
         _faceloom("takedown", shutil.copytree(full, "taken"), "--person", gone["person"])
         (full / "driver.captions.json").write_text("{}")
     return folder, (gone["clip_id"], gone["person"], "other person", "from a table")
@@ -171,7 +170,7 @@ def test_a_takedown_gives_no_receipt_while_it_cannot_delete_the_clips_in_progres
     assert (code, sorted(root.glob("takedowns/*"))) == (2, receipts)
     assert "clips-in-progress may contain this footage" in errors
     link.unlink()
-    done(run("takedown", root, "--person", person))
+    taken_down(run("takedown", root, "--person", person))
     assert len([*root.glob("takedowns/*")]) > len(receipts)
 
 
@@ -181,13 +180,8 @@ def test_a_build_says_what_it_did_not_take_over_and_how_its_tars_differ(made, ru
     said = done(run(*REVIEWED, "--out", "again", "--reuse", "reviewed"))
     left = re.findall(r"reviewed/dataset/(\S+) was not copied; run `faceloom (\w+)`", said)
     assert dict(left) == {"layers/latents": "encode", "relations.parquet": "copies", "measures/scores": "measure"}
-    assert re.search(r"training uses 1 of 4 samples .* tar files .* repack again --scope training", said)
+    assert re.search(r"training uses 1 of 4 samples .* tar files .* repack again --out", said)
     assert "Training uses 1 of 4 samples" in Path("again/dataset/README.md").read_text()
-    assert "keeps everybody" not in said
-    assert (
-        "keeps everybody"
-        in EarlierBuild.from_path(Path("reviewed"), Path("finished/dataset")).describe_uninherited()[0]
-    )
 
 
 def test_the_manual_has_a_row_for_each_kind():

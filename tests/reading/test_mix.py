@@ -5,7 +5,6 @@ import pickle
 import re
 import shutil
 from collections import Counter
-from dataclasses import replace
 from itertools import chain, islice
 
 import pyarrow as pa
@@ -15,6 +14,7 @@ from torch.utils.data import DataLoader
 import faceloom
 from faceloom.errors import UserError
 from faceloom.managing.relations import relate
+from faceloom.managing.repack import repack
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.layers import LayerRecord
@@ -24,7 +24,7 @@ from tests.duplicates.test_best_copies import CAMERA, OTHER, PROXY, built
 from tests.reading.test_frameworks import ROOT, launch
 from tests.reading.test_open import ids, keys, show  # noqa: F401
 from tests.reading.test_torch import SHAPES, pack, take_batches
-from tests.shards.casts import Role, cast, scene
+from tests.shards.casts import Role, cast, in_file, scene
 from tests.shards.decided import decide, decide_person
 from tests.shards.layered import add_latents
 from tests.shards.test_reading_on import _looking  # noqa: F401
@@ -106,8 +106,10 @@ def test_weights_hold_across_shapes_and_each_dataset_is_read_evenly(exports):
         assert max(wide := [counts[0, key] for key in "abcdefg"]) - min(wide) <= 1
     early, state = load(mix, 5, ["landmarks"])
     assert keys(early + load(mix, 5, ["landmarks"], state=state)[0]) == keys(batches[:10])
-    with pytest.warns(UserWarning, match="weights are ignored"):
-        next(iter(DataLoader(mix.torch("landmarks"))))
+    with pytest.raises(UserError, match="would ignore the weights"):
+        next(iter(DataLoader(mix.torch("landmarks"), shuffle=True)))
+    assert len(list(DataLoader(clips, batch_sampler=sampler, num_workers=1))) == len(sampler)
+    assert len(list(DataLoader(faceloom.open(exports).torch("landmarks"), shuffle=True))) == len(clips)
 
 
 def test_a_dataset_and_a_remote_export_share_a_reader(both, exports, s3, tmp_path):
@@ -118,24 +120,59 @@ def test_a_dataset_and_a_remote_export_share_a_reader(both, exports, s3, tmp_pat
     assert len(set(pair(load(mix, 7, ["video.mp4"], cache=cache)[0], "__key__"))) == 7
 
 
-def with_checksum(video, checksum):
-    return [replace(row, file_checksum=checksum) for row in video[0]], video[1]
-
-
-@pytest.mark.parametrize("worse", [PROXY, with_checksum(CAMERA, "1:1")], ids=["other name", "equal name"])
+@pytest.mark.parametrize("worse", [PROXY, in_file("1:1", CAMERA)], ids=["other name", "equal name"])
 def test_a_video_in_both_comes_once_after_the_search_for_copies(tmp_path, worse):
-    roots = [built(tmp_path / "a", with_checksum(CAMERA, "1:1")), built(tmp_path / "b", worse, OTHER)]
+    roots = [built(tmp_path / "a", in_file("1:1", CAMERA)), built(tmp_path / "b", worse, OTHER)]
     mix = faceloom.open(roots)
-    assert len(mix) == 3
+    assert len(mix) == (3 if worse is PROXY else 2)
     relate(roots)
     wanted = [CAMERA[0][0].clip.clip_id, OTHER[0][0].clip.clip_id]
     assert ids(mix) == keys(mix.torch("blendshapes")) == keys(mix.webdataset([])) == wanted
     assert ids(mix, where="source_key <> 'camera.mp4'") == wanted[1:]
     assert "another dataset" in mix.samples("left_out", scope="stored")[0][1].as_py()
-    relate([namesake := built(tmp_path / "c", with_checksum(CAMERA, "2:2"))])
+    relate([namesake := built(tmp_path / "c", in_file("2:2", CAMERA))])
     assert [len(faceloom.open([root, namesake])) for root in roots] == [2, 3]
     decide(roots[0], "drop", "camera.mp4")
-    assert mix.samples("__dataset__")[0].to_pylist() == [1, 1]
+    assert ids(mix) == ids(mix, scope="not_dropped") == wanted[1:]
+
+
+def list_places(mix, **options):
+    rows = mix.samples(["__dataset__", "source_key", "person"], **options).to_pylist()
+    return [f"{row['__dataset__']} {row['source_key']} {row['person']}" for row in rows]
+
+
+@pytest.mark.parametrize("is_repacked", [False, True])
+def test_equal_files_come_once_and_a_drop_or_a_test_list_holds_for_both(tmp_path, is_repacked):
+    first = cast(tmp_path / "first", *(in_file(f"1:{name}", scene(name, Role(name, samples=2))) for name in "abc"))
+    files = {"x": "1:a", "y": "1:b", "a": "1:namesake"}
+    second = cast(
+        tmp_path / "second", *(in_file(file, scene(name, Role(name, samples=2))) for name, file in files.items())
+    )
+    if is_repacked:
+        repack(second, second := tmp_path / "packed", 9)
+    mix = faceloom.open([first, second])
+    assert list_places(mix) == sorted(["0 a a", "0 b b", "0 c c", "1 a a"] * 2)
+    assert list_places(mix, where="source_key <> 'y'") == sorted(["0 a a", "0 c c", "1 a a"] * 2)
+    assert list_places(mix, where="source_key = 'b'") == ["0 b b"] * 2
+    decide_person(first, "drop", "a")
+    assert list_places(mix) == sorted(["0 b b", "0 c c", "1 a a"] * 2)
+    assert (len(mix), len(mix.torch("person")), mix.count("not_dropped"), mix.count("stored")) == (6, 6, 8, 12)
+
+
+def test_other_passages_and_people_of_an_equal_file_stay(tmp_path):
+    first = cast(tmp_path / "first", in_file("1:a", scene("a", Role("anna"), Role("bo", lane=1))))
+    write_people(first, mark_chosen_people(read_people(first), pa.array(["anna"])))
+    second = cast(
+        tmp_path / "second", in_file("1:a", scene("a", Role("early", 1), Role("bo", lane=1), Role("late", 5)))
+    )
+    assert list_places(faceloom.open([first, second])) == ["0 a anna", "1 a bo", "1 a late"]
+    decide_person(first, "drop", "anna")
+    assert list_places(faceloom.open([first, second])) == ["1 a bo", "1 a late"]
+
+
+def test_a_better_version_of_an_excluded_video_stays_out_of_the_mix(tmp_path):
+    relate(roots := [built(tmp_path / "a", CAMERA), built(tmp_path / "b", PROXY, OTHER)])
+    assert ids(faceloom.open(roots), where="NOT with_copies(source_key = 'a_proxy.mp4')") == [OTHER[0][0].clip.clip_id]
 
 
 @pytest.mark.usefixtures("_looking")

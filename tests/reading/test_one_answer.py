@@ -79,7 +79,7 @@ def test_all_readers_of_a_real_build_agree(talks, run, load):  # noqa: F811
         faceloom.open("clips")
     done(run("export-clips", talks, "--for", "webdataset", "--frames", "9", "--out", "talks/packed"))
 
-    done(run("shards", "repack", talks, "--scope", "training", "--out", "plain"))
+    done(run("shards", "repack", talks, "--out", "plain"))
     opened = faceloom.open("talks")
     with opened.loader(["meta.json"], 1) as loader:
         loaded = next(loader)["meta.json"]
@@ -99,7 +99,7 @@ def test_all_readers_of_a_real_build_agree(talks, run, load):  # noqa: F811
         assert pick(rows, "clip_id", "caption", "prompt", "person") == [(clip, "他 talks", "zxq, 他 talks", person)]
     exported = faceloom.open("talks/packed").torch(["prompt", "person"], where="yaw_p95_deg < 90")
     assert pick(exported, "__key__", "prompt", "person") == [(clip, "zxq, 他 talks", person)]
-    assert not {"analysis", "signatures"} & {path.name for path in Path("plain").iterdir()}
+    assert not Path("plain/analysis").exists()
     assert "Every sample is meant for training" in Path("plain/README.md").read_text()
 
 
@@ -107,7 +107,7 @@ def test_released_commands_keep_their_scope_and_say_what_training_gets(talks, ru
     others = "1 of people who were not selected, 1 with a better duplicate)"
     for command in (["status"], ["shards", "stats"], ["encode", "--plan", "--set", "codec.codec=pixels"]):
         assert f"training uses 1 of 4 samples (1 dropped in review, {others}" in done(run(*command, talks))
-    for command in (["composition"], ["repack", "--out", "new"]):
+    for command in (["composition"], ["repack", "--out", "new", "--scope", "not_dropped"]):
         assert f"training uses 1 of 3 samples ({others}" in done(run("shards", *command, talks))
     assert pick([json.loads(run("status", talks, "--json")[1])], "samples", "training_samples") == [(4, 1)]
 
@@ -115,7 +115,7 @@ def test_released_commands_keep_their_scope_and_say_what_training_gets(talks, ru
 def test_tars_for_training_stay_right_when_they_are_reviewed_and_repacked(talks):
     repack(talks / "dataset", Path("first"), 9, scope="training")
     decide(Path("first"), "caption", "captioned", text="new")
-    repack(Path("first"), Path("second"), 9)
+    repack(Path("first"), Path("second"), 9, scope="not_dropped")
     assert pick(plain(Path("second")), "caption", "prompt") == [("new", "zxq, new")]
 
 

@@ -55,6 +55,12 @@ def scene(source, *roles, path=None, empty=(), dataset="set", **fields):
     return [replace(rows[0], stretches=stretches), *rows[1:]], lanes
 
 
+def in_file(checksum, video):
+    """The rows of a clip and what goes with them, as read from a file with this checksum."""
+    rows, rest = video
+    return [replace(row, file_checksum=checksum) for row in rows], rest
+
+
 def with_lanes(root, scenes):
     """Write the table of a dataset that has a block for each of the ``scenes``."""
     lanes = [lane | {"part": part} for part, (_, lanes) in enumerate(scenes) for lane in lanes]

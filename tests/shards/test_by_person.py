@@ -46,9 +46,9 @@ def people(root):
     return Counter(person for (person,) in ask(root, "SELECT person FROM ledger WHERE outcome = 'kept'").rows)
 
 
-def split(root, share, seed=0):
+def split(root, share, seed=0, scope="training"):
     """The people on both sides, and the notes."""
-    made = repack(root, out := root.with_name(f"split-{share}-{seed}"), 9, seed, hold_out_people=share)
+    made = repack(root, out := root.with_name(f"split-{share}-{seed}"), 9, seed, hold_out_people=share, scope=scope)
     assert (people(out) + people(made.held_out.path) == people(root)) != ("excluded from both" in str(made.notes))
     return set(people(out)), set(people(made.held_out.path)), made.notes
 
@@ -187,6 +187,6 @@ def test_lookalikes_are_split_only_if_nothing_else_is_left_for_training(tmp_path
 def test_only_chosen_people_are_held_out_and_one_alone_cannot_be(tmp_path):
     roles = [Role("a", samples=2), Role("b", lane=1, samples=3), Role("c", lane=2, chosen=False)]
     root = cast(tmp_path / "set", scene("show.mp4", *roles))
-    assert split(root, 0.2)[1] == {"a"}
+    assert split(root, 0.2, scope="not_dropped")[1] == {"a"}
     with pytest.raises(UserError, match="only one person"):
         repack(root, tmp_path / "no", 9, where="person != 'b'", hold_out_people=0.2)

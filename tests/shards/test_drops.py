@@ -142,13 +142,14 @@ def test_no_repack_split_or_selection_has_a_dropped_sample(show, tmp_path, run):
     left = samples(show) - dropped(show)
     made = repack(show, tmp_path / "split", 2, hold_out_people=0.3)
     assert samples(tmp_path / "split") | samples(made.held_out.path) == left
-    assert made.notes == ("excluded: 4 samples dropped in review",)
+    assert made.notes == ("training uses 4 of 8 samples (4 dropped in review)",)
     repack(show, tmp_path / "taken", 2, take="4samples")
     assert samples(tmp_path / "taken") == left
     told = run("shards", "composition", show)[1]
     assert ("not counted: 4 samples dropped in review" in told, "set/anna.mp4" in told) == (True, False)
-    with pytest.raises(UserError, match="all selected samples were dropped in review"):
-        repack(show, tmp_path / "none", 2, where="person = 'anna'")
+    for scope, message in (("not_dropped", "all selected samples were dropped"), ("training", "0 of 4 .*4 dropped")):
+        with pytest.raises(UserError, match=f"{message} in review"):
+            repack(show, tmp_path / "none", 2, where="person = 'anna'", scope=scope)
 
 
 def test_a_repacked_dataset_can_be_reviewed(show, tmp_path):

@@ -24,7 +24,7 @@ from tests import fetched
 from tests.archives import unpack
 from tests.histories import studio
 from tests.shards.decided import decide, dropped
-from tests.stored_data.content import assert_same_content, assert_same_export, done, files
+from tests.stored_data.content import assert_same_content, assert_same_export, done, files, taken_down
 from tests.stored_data.make_builds import BUILD, FOOTAGE
 from tests.stored_data.make_reviewed import read_prompts
 
@@ -127,7 +127,7 @@ def test_a_person_is_taken_down_from_dataset_and_export(run):
     gone, stays = (rows(DATASET)[name]["clip_id"] for name in ("first.mp4", "second.mp4"))
     shard = tar_path(DATASET, 1).read_bytes()
 
-    done(run("takedown", DATASET, "--person", "first"))
+    taken_down(run("takedown", DATASET, "--person", "first"))
 
     done(run("verify", DATASET))
     assert sorted(rows(DATASET)) == ["second.mp4", "third.mp4"]
@@ -202,7 +202,7 @@ def test_added_footage_gets_the_present_algorithms_and_the_old_samples_stay(run,
     assert "nothing to curate" in done(run(*BUILD, "--out", FINISHED))
     assert DatasetRecord.load(DATASET) == record
 
-    done(run("shards", "repack", DATASET, "--out", "mixed", "--shuffle", "1"))
+    done(run("shards", "repack", DATASET, "--out", "mixed", "--shuffle", "1", "--scope", "not_dropped"))
     assert sorted(faceloom.open("mixed").samples(["made_by"], scope="stored")["made_by"].to_pylist()) == sorted(
         [first, first, last]
     )
@@ -265,7 +265,7 @@ def test_a_repair_drops_the_measured_values_of_the_samples_that_it_makes_again(r
 
 @pytest.mark.usefixtures("_here")
 def test_reuse_inherits_its_takedowns_and_no_former_algorithm(run):
-    done(run("takedown", DATASET, "--person", "first"))
+    taken_down(run("takedown", DATASET, "--person", "first"))
 
     done(run(*BUILD, "--out", "again", "--reuse", FINISHED))
 

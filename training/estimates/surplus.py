@@ -27,5 +27,5 @@ def describe_surplus(plan: EncodePlan, source: str | None) -> str | None:
     return (
         f"training with --config {source} reads only {num_samples_read:,} of these {plan.samples:,} samples; "
         f"to avoid encoding the rest, select a subset first: faceloom shards repack {quote_path(plan.dataset)} "
-        f"--out training --shuffle 0 --scope training --take {num_samples_read}samples"
+        f"--out training --shuffle 0 --take {num_samples_read}samples"
     )

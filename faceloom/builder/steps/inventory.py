@@ -61,5 +61,5 @@ def record_contents(table: SampleTable, *, exported: bool) -> list[str]:
         note = "the tar files do not contain the captions"
     else:
         return []
-    command = f"faceloom shards repack {quote_path(dataset.parent)} --scope training --out DIR"
+    command = f"faceloom shards repack {quote_path(dataset.parent)} --out DIR"
     return [f"note: {note}; read the dataset with faceloom.open, or write tar files for other readers with: {command}"]

@@ -9,13 +9,15 @@ dataset, and creates their shuffled order. A *plan* is the endless sample order 
 """
 
 import operator
-import warnings
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from itertools import chain
 from typing import Any
 
+from torch.utils.data import get_worker_info
+
+from faceloom.errors import UserError
 from faceloom.reading.clips import ClipDataset
 from faceloom.reading.mix.blend import MixLayout, MixPlan
 from faceloom.reading.mix.encoders import describe_encoders, refuse_differences
@@ -66,6 +68,8 @@ class MixedClipDataset(ClipDataset):
         """Return a decoded sample. One that was taken down is replaced by another, from a different dataset if necessary."""
         if not -len(self) <= (index := operator.index(index)) < len(self):
             raise IndexError(f"sample {index} of {len(self)}")
+        if get_worker_info() is not None:  # A `DataLoader` without batches does not call `__getitems__`.
+            self._check_weights_apply()
         mix_index = index % len(self)
         layout = self.groups
 
@@ -85,15 +89,17 @@ class MixedClipDataset(ClipDataset):
         raise make_all_taken_down_error([nonempty_dataset.reader for nonempty_dataset in self._parts])
 
     def __getitems__(self, indexes: Sequence[int]) -> list[dict[str, Any]]:
-        """Return the samples of a ``DataLoader``'s batch. Warn if the mix has weights but :meth:`sampler` was never
-        called.
-        """
-        if self.groups.quotas and not self._has_sampler:
-            warnings.warn(
-                "the weights are ignored unless you use DataLoader(samples, batch_sampler=samples.sampler(n))",
-                stacklevel=2,
-            )
+        """Return the samples of a ``DataLoader``'s batch."""
+        self._check_weights_apply()
         return [self[index] for index in indexes]
+
+    def _check_weights_apply(self) -> None:
+        """Raise :class:`UserError` if the mix has weights, but :meth:`sampler`, which applies them, was never called."""
+        if self.groups.quotas and not self._has_sampler:
+            raise UserError(
+                "this DataLoader would ignore the weights of the mix; use DataLoader(samples, "
+                "batch_sampler=samples.sampler(n)), or open the mix without weights"
+            )
 
     def sampler(self, *arguments: Any, **options: Any) -> ShapeSampler:
         """Return a batch sampler that applies the mix's weights; see :meth:`ClipDataset.sampler` for the arguments."""

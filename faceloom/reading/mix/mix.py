@@ -43,8 +43,9 @@ class DatasetMix(Dataset):
     """Several datasets behind the interface of one.
 
     ``scope`` and ``where`` apply to each dataset, and ``__dataset__`` in a sample is the index of its dataset. The
-    scope ``"training"`` also excludes the duplicates that ``faceloom copies`` has found between the datasets. If
-    an earlier dataset uses a sample's clip id for another video, the sample's ``__key__`` is ``ID@INDEX``.
+    scope ``"training"`` has the footage of identical files only once, and excludes the duplicates that ``faceloom copies``
+    has found between the datasets. What one dataset has dropped, or ``where`` excludes from it by name, is excluded from
+    all. If an earlier dataset uses a sample's clip id for another video, the sample's ``__key__`` is ``ID@INDEX``.
 
     Attributes:
         datasets: The members of the mix.
@@ -100,7 +101,8 @@ class DatasetMix(Dataset):
             else [name for name in requested_columns if name != DATASET_INDEX_KEY] or ["clip_id"]
         )
         readers = []
-        for dataset in self._exclude_duplicates():
+        datasets = self._exclude_duplicates(where)
+        for dataset in datasets:
             with _name_dataset_in_errors(dataset):
                 readers.append(dataset.batches(member_columns, where=where, scope=scope))
         try:
@@ -109,7 +111,7 @@ class DatasetMix(Dataset):
             raise UserError(f"the tables of {self} have incompatible columns ({error}); select other columns") from None
 
         # A member omits the columns of an outdated table. If another member has them, they must not appear as nulls.
-        for dataset in self._exclude_duplicates() if member_columns is None else ():
+        for dataset in datasets if member_columns is None else ():
             with _name_dataset_in_errors(dataset):
                 dataset.read_table().require_complete_measures(schema.names)
         schema = schema.append(pa.field(DATASET_INDEX_KEY, pa.int64()))
@@ -165,7 +167,7 @@ class DatasetMix(Dataset):
                 "webdataset() yields each sample once, and does not support weights; use loader(), or torch() with "
                 "its sampler"
             )
-        selections = self._map_datasets(lambda dataset: dataset.select_samples(fields, where, scope))
+        selections = self._map_datasets(lambda dataset: dataset.select_samples(fields, where, scope), where)
         return MixedSelection(
             {index: selection for index, selection in enumerate(selections) if selection is not None}, self._read_keys()
         )
@@ -191,7 +193,7 @@ class DatasetMix(Dataset):
             return dataset.open_clips(fields, where, scope, audio_rate, cache, dataset_state)
 
         if not state:
-            return MixedClipDataset(self._map_datasets(open_clips), self._quotas, self._read_keys())
+            return MixedClipDataset(self._map_datasets(open_clips, where), self._quotas, self._read_keys())
 
         # A mix stores one state per dataset, with None for one that had no samples, which is impossible with weights.
         # The state of a run on a single dataset counts as a list of one.
@@ -207,7 +209,7 @@ class DatasetMix(Dataset):
         ]
         return MixedClipDataset(clip_datasets, self._quotas, self._read_keys())
 
-    def _map_datasets(self, function: Callable[[Dataset], _T]) -> list[_T | None]:
+    def _map_datasets(self, function: Callable[[Dataset], _T], where: str | None) -> list[_T | None]:
         """Call a function on each dataset and return the results, with None and a warning for a dataset without samples.
 
         Raises:
@@ -216,7 +218,7 @@ class DatasetMix(Dataset):
         """
         results: list[_T | None] = []
         empty_reasons = []
-        for dataset in self._exclude_duplicates():
+        for dataset in self._exclude_duplicates(where):
             try:
                 with _name_dataset_in_errors(dataset):
                     results.append(function(dataset))
@@ -231,8 +233,12 @@ class DatasetMix(Dataset):
             logger.warning("%s; the mix continues without it", reason)
         return results
 
-    def _exclude_duplicates(self) -> list[Dataset]:
-        """Return shallow copies of the datasets whose training scope excludes the duplicates of other datasets' footage."""
+    def _exclude_duplicates(self, where: str | None = None) -> list[Dataset]:
+        """Return shallow copies of the datasets whose scopes exclude the duplicates of other datasets' footage.
+
+        Args:
+            where: The condition that will be applied to the datasets, if any.
+        """
         datasets = [copy.copy(dataset) for dataset in self.datasets]
 
         # Exports are not compared, because they lack the tables that record copies.
@@ -242,9 +248,15 @@ class DatasetMix(Dataset):
             if not isinstance(dataset, ExportDataset)
         }
 
-        # A dataset treats the rows in its `copies` as left out of training.
-        for index, rows in find_cross_dataset_copies(tables).items():
-            datasets[index].copies = rows
+        def list_excluded(index: int) -> pa.Array:
+            with explain_missing_package("where="):
+                from faceloom.shards.query.where import list_excluded_ids
+
+            with _name_dataset_in_errors(datasets[index]):
+                return list_excluded_ids(tables[index], str(where))
+
+        for index, copies in find_cross_dataset_copies(tables, None if where is None else list_excluded).items():
+            datasets[index].copies, datasets[index].barred_copies = copies
         return datasets
 
     def _read_keys(self) -> MixKeys:

@@ -13,11 +13,13 @@ from markdown_it import MarkdownIt
 from PIL import Image
 
 from faceloom.curation.card.card import update_card
+from faceloom.managing.repack import repack
 from faceloom.shards.dataset import DatasetRecord, ledger_path
 from faceloom.shards.format.writer import write_layer
 from faceloom.shards.schema import BASE_LAYER, encode_field
 from faceloom.shards.verify import verify
 from tests.archives import unpack
+from tests.duplicates.test_best_copies import CAMERA, PROXY, built, ids
 from tests.shards.conftest import build_dataset, clip_key, sample_values
 
 
@@ -69,6 +71,20 @@ def test_a_sample_that_was_removed_does_not_come_from_the_cache(tmp_path, load):
     assert len(load(root)) == 2
     fill(root, [1], [], [])
     assert list(load(root)["__key__"]) == [clip_key(1)]
+
+
+@pytest.mark.parametrize("folder", [".", "shards"])
+def test_tars_with_an_excluded_sample_are_not_offered_but_their_repack_is(tmp_path, load, folder):
+    root = built(tmp_path / "set", PROXY, CAMERA)
+    update_card(root)
+    with pytest.raises(FileNotFoundError, match="faceloom-shards-repack"):
+        load(root / folder, streaming=True)
+    assert "load_dataset" not in (root / "README.md").read_text()
+
+    repack(root, tmp_path / "plain", 9)
+    assert "load_dataset(" in (tmp_path / "plain/README.md").read_text()
+    rows = load(tmp_path / "plain" / folder, streaming=True).decode(False)
+    assert [(row["__key__"], "prompt" in row["meta.json"]) for row in rows] == [(*ids(CAMERA), True)]
 
 
 def test_the_command_gives_a_released_dataset_its_card(tmp_path, load, run):
