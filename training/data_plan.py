@@ -13,7 +13,7 @@ from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
-from faceloom.splits.in_place import InPlaceSplit
+from faceloom.shards.reading.skipped import SkippedSamples
 from faceloom.training.batches.datasets import apply_layer_layout, check_datasets_mixable, read_layer_origin
 from faceloom.training.batches.opening import open_datasets
 from faceloom.training.batches.prepared import Recipe, needed_fields
@@ -38,30 +38,29 @@ def list_missing_data(datasets: Iterable[Path | None]) -> Iterator[str]:
 
 
 def describe_data(
-    config: TrainConfig, data: Sequence[Path], held_out: Path | None, new_split: InPlaceSplit | None = None
+    config: TrainConfig, data: Sequence[Path], held_out: Path | None, skipped: SkippedSamples | None = None
 ) -> Iterator[str]:
     """Yield the lines that report the number of training samples and epochs, with any notes about the data.
 
     Args:
         data: The training datasets.
         held_out: The validation dataset, if there is one.
-        new_split: The split that ``--hold-out-people`` has just made, if any. Its validation samples are not counted.
+        skipped: The samples that the run skips, which are not counted.
 
     Raises:
         UserError: If there are no samples, or the datasets do not match the configuration or each other.
     """
     num_samples = 0
     for table in map(SampleTable, data):
-        # A split lists all that training skips in the datasets that it covers, as one string of space-separated clip
+        # A run lists all that training skips in the datasets that it covers, as one string of space-separated clip
         # ids per part (group of files). These are subtracted from all stored samples. Without such a list, `count()`
         # already omits the skipped samples.
-        skipped_by_part = new_split.data.get(table.record.checksum) if new_split else None
+        skipped_by_part = (skipped or {}).get(table.record.checksum)
         num_samples += (
             table.count("stored") - len(" ".join(skipped_by_part.values()).split())
             if skipped_by_part
             else table.count()
         )
-    yield from new_split.notes if new_split else ()
     if not num_samples:
         raise UserError("the data contains no samples to train on; add more footage")
 
@@ -87,20 +86,18 @@ def describe_data(
         yield f"note: {note}"
 
 
-def describe_people(job: Job, split: RunSplit | None) -> str | None:
+def describe_people(job: Job, split: RunSplit | None, skipped: LeftOutSamples) -> str | None:
     """Return the note that the run would print if it has too few people for a verdict, and otherwise None."""
-    skipped = split.drawn if split and split.drawn else LeftOutSamples.from_job(job)
     job = replace(job, held_out=job.data[split.dataset]) if split else job
     headcount = count_run_people(job, skipped.data, skipped.held_out, split.by if split else None)
     return headcount.describe(split.share if split else None) if headcount else None
 
 
-def check_data_opens(job: Job, config: TrainConfig) -> None:
+def check_data_opens(job: Job, config: TrainConfig, left_out: LeftOutSamples) -> None:
     """Open the job's datasets as the run would, and raise :class:`UserError` if a layer is unfinished or outdated.
 
     A layer that lacks the newest samples still suits a resumed run which began before they were added.
     """
-    left_out = LeftOutSamples.from_job(job)
     recipe = Recipe(config.data, config.codec, config.reference, config.weight)
     for root, skipped in (*((root, left_out.data) for root in job.data), (job.held_out, left_out.held_out)):
         if root is not None:

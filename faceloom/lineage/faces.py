@@ -25,7 +25,7 @@ def find_lookalike_tracks(root: Path, tracks: pa.Table, other_root: Path, other_
 
     Args:
         root: The folder of the first dataset.
-        tracks: Its tracks, with the columns ``clip_id`` and ``person``.
+        tracks: Its tracks, with the column ``clip_id``, and ``person`` if its people are known.
         other_root: The folder of the other dataset.
         other_tracks: Its tracks to compare with, with the same columns.
 
@@ -56,7 +56,8 @@ def find_lookalike_tracks(root: Path, tracks: pa.Table, other_root: Path, other_
 
 def _get_person_ids(tracks: pa.Table) -> pa.Array:
     """Return the person id of each track. A track without one counts as a person of its own, under its ``clip_id``."""
-    return pc.coalesce(tracks["person"], tracks["clip_id"]).combine_chunks()
+    people = tracks["person"] if "person" in tracks.column_names else tracks["clip_id"]
+    return pc.coalesce(people, tracks["clip_id"]).combine_chunks()
 
 
 def _average_embeddings(root: Path, tracks: pa.Table) -> tuple[pa.Array, Floats, Floats]:

@@ -23,6 +23,7 @@ from tests import test_batch_files
 from tests.clusters import add_node
 from tests.e2e.command import PROJECT, environment_with, kill_with_descendants, lives, shared_cluster
 from tests.training import faults, test_trouble
+from tests.training.datasets import add_latents, write_base
 from tests.training.faults import NEW_WARNINGS, Fault, list_fault_times, list_starts
 from tests.training.processes import start_ranks
 from tests.training.test_run import CONFIG, MOTION, tensors
@@ -206,13 +207,15 @@ def list_messages(text, run):
     "launchers", [["ray"], pytest.param(["torchrun", "slurm"], marks=pytest.mark.slow)], ids=" ".join
 )
 def test_every_launcher_shows_and_logs_what_a_single_process_prints(tmp_path, dataset, request, launchers):
-    """The run validates on its training data, learns nothing, and gets warnings from sources that no code knows of."""
+    """The run has no face embeddings, learns nothing, and gets warnings from sources that no code knows of."""
+    write_base(held_out := tmp_path / "held-out", [(True, True)], numbers=[10, 11])
+    add_latents(held_out)
     messages = {}
     for name in ("process", *launchers):
         (tmp_path / name).mkdir()
         with ExitStack() as cleanup:
             run = Run(tmp_path / name, dataset, cleanup)
-            arguments = [*run.prepare(Fault("warn", rank=0, step_s=0)), "--held-out", dataset]
+            arguments = [*run.prepare(Fault("warn", rank=0, step_s=0)), "--held-out", held_out]
             if name == "process":
                 start_ranks(run.folder, 1, faults.run_command, *arguments).wait(TIMEOUT_S)
             elif name == "slurm":
@@ -237,7 +240,7 @@ def test_every_launcher_shows_and_logs_what_a_single_process_prints(tmp_path, da
 
         status = "\n".join(describe_status(read_status(run.out)))
         for pattern in (
-            "^note: .* shares ",
+            "^note: the people of .* may have been trained on",
             "^note: too few people to tell ",
             f"^warning: {NEW_WARNINGS[0]} .*the latest of 30",
         ):

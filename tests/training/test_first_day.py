@@ -14,6 +14,7 @@ from faceloom.training.checkpoints.files import Checkpoints
 from faceloom.training.run import train
 from faceloom.training.stage import Stage
 from tests.training.checkpoints.test_checkpoint import SYNCHRONOUS, alone, loaded_value, tensors  # noqa: F401 - a fixture
+from tests.training.datasets import add_latents, write_base
 from tests.training.test_run import JOINT, MOTION, dataset, job, metrics  # noqa: F401 - a fixture
 
 # ruff: noqa: F811 - fixtures are arguments
@@ -83,8 +84,11 @@ def test_a_rehearsal_steps_and_resumes_every_stage_each_time_and_leaves_the_run_
     settings = tmp_path / "settings.yaml"
     settings.write_text(f"train: {job(dataset, out).config.model_dump_json()}")
     command = ("train", "--config", settings, "--data", dataset, "--out", out)
+    assert "is the same dataset as --data" in run(*command, "--held-out", dataset, "--rehearse")[2]
+    write_base(held_out := tmp_path / "held-out", [(True, True)], numbers=[10, 11])
+    add_latents(held_out)
     for seed in (0, 1):
-        code, told, error = run(*command, "--held-out", dataset, "--set", f"seed={seed}", "--rehearse")
+        code, told, error = run(*command, "--held-out", held_out, "--set", f"seed={seed}", "--rehearse")
         assert code == 0, error
         assert "the rehearsal passed" in told
     assert loaded == [("motion", 1), ("joint", 2), ("joint", 3)] * 2

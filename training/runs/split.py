@@ -76,6 +76,20 @@ def resolve_run_split(job: Job) -> RunSplit | None:
     return RunSplit(fraction, new_split.split.by, dataset_index or 0, new_split)
 
 
+def refuse_validating_on_data(job: Job) -> None:
+    """Raise :class:`UserError` if ``--held-out`` is one of the training datasets, unless a resumed run began that way."""
+    run_record = find_run_record(job.out) if job.resume else {}
+    if job.held_out is None or SPLIT_KEY in run_record or run_record.get("held_out") == str(job.held_out.absolute()):
+        return
+    checksum = DatasetRecord.load(job.held_out).checksum
+    for root in job.data:
+        if DatasetRecord.load(root).checksum == checksum:
+            raise UserError(
+                f"--held-out {job.held_out} is the same dataset as --data {root}; to validate on a part of it, pass "
+                "--hold-out-people 0.1 instead"
+            )
+
+
 def _restore_split(job: Job, record: Mapping[str, Any]) -> RunSplit | None:
     """Return the split in a resumed run's record, if any. Raise :class:`UserError` if the job's options contradict it."""
     split = RunSplit(**record[SPLIT_KEY]) if SPLIT_KEY in record else None

@@ -1,8 +1,9 @@
 """Detect data leakage between the training data and the held-out validation data.
 
 Validation says little about new faces if the model was trained on the same people. This module looks for four kinds of
-overlap: the same person, the same source video, a copy of the same footage, and a similar face. It only returns notes
-for the user, and never stops a run.
+overlap: the same person, the same source video, a copy of the same footage, and a similar face. A new run has
+already excluded the held-out footage, so these notes concern what cannot be undone or may be intended: the data of
+earlier runs, and the same person in other footage.
 
 A *build* is a dataset that was made from footage, and a *repack* is a copy of some or all of its samples. A *clip* is
 here one tracked face, with all its samples. A *signature* is a clip's stored fingerprint for finding copies and similar
