@@ -30,7 +30,6 @@ from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.layers import LAYERS_FOLDER, is_made_by_add
 from faceloom.shards.side_tables.analysis import list_analysed_parts
 from faceloom.shards.side_tables.derivatives import Derivative, register_derivative
-from faceloom.shards.side_tables.people import has_person_choice, read_people
 from faceloom.shards.side_tables.receipts import KeptOut, file_key, kept_out, read_receipts, write_receipt
 from faceloom.shards.side_tables.relations import RELATIONS_NAME
 from faceloom.shards.side_tables.worse_copies import COPIES_NAME
@@ -164,10 +163,13 @@ class EarlierBuild:
         make_folder(self.new)
         with lease_for_writing(self.new, "build", "build"):
             # One takedown may have applied to several reused builds, so merge the keys of receipts with the same name.
-            existing_keys = {existing.name: existing.keys for existing in read_receipts(self.new)}
+            existing = {receipt.name: receipt for receipt in read_receipts(self.new)}
             for receipt in read_receipts(self.dataset):
-                keys = tuple(sorted({*receipt.keys, *existing_keys.get(receipt.name, ())}))
-                write_receipt(self.new, receipt.model_copy(update={"keys": keys}))
+                merged = KeptOut.of([receipt, existing.get(receipt.name, receipt)])
+                update = {"keys": tuple(sorted(merged.keys))}
+                if merged.knows("size"):
+                    update["keys_without_checksums"] = tuple(sorted(merged.keys_without_checksums))
+                write_receipt(self.new, receipt.model_copy(update=update))
 
     def register(self) -> None:
         """Record in each of the two datasets that the new one was made from the earlier one.
@@ -194,17 +196,8 @@ class EarlierBuild:
         return notes
 
     def describe_uninherited(self) -> list[str]:
-        """Return notes on what the new dataset lacks of the earlier one's: its choice of people, and data added after
-        its build.
-        """
+        """Return notes on the data that was added to the earlier dataset after its build, and that the new one lacks."""
         notes = []
-        if has_person_choice(read_people(self.dataset, ["chosen"])) and not has_person_choice(
-            read_people(self.new, ["chosen"])
-        ):
-            notes.append(
-                f"note: {self.dataset} is limited to selected people, but this build keeps everybody; to select "
-                "people, add --person"
-            )
 
         # These kinds of files are neither inherited nor remade by the new build ("left"), and `command` is the
         # subcommand that makes one. Some layers (groups of sample fields) are made by `faceloom add` instead.

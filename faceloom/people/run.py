@@ -126,7 +126,7 @@ def find_people(
     Args:
         command: The name of the running command, for the lease (lock file). Only ``people`` and ``build`` make a lost
             table again.
-        reused: Earlier builds whose person ids are inherited.
+        reused: Earlier builds whose person ids are inherited. The first table also inherits their choice of people.
         columns: The columns that the caller needs. The result may lack the others.
 
     Raises:
@@ -176,6 +176,7 @@ def _make_update(
     previous = _read_or_start_over(root, record, command)
     people = previous
     base = get_base_checksum(previous) or ""
+    inherited: list[pa.Table] = []
     if is_outdated := are_people_outdated(previous, record):
         # Refresh the cache of the blocks' lanes in parallel tasks, so that `read_lanes` has few files to read.
         Catalogue(root, record).update([LANES_CATALOGUE_TABLE], map_tasks)
@@ -184,15 +185,22 @@ def _make_update(
         clustering = cluster_lanes(lanes, get_max_distance(record.config), previous)
         del lanes
         new_lanes = rows.append_column("person", [clustering[0]])
-        inherited = (
+        inherited = [
             _read_inherited(reused_root, root, new_lanes, get_max_distance(record.config)) for reused_root in reused
-        )
+        ]
         # The dataset's own earlier ids come first, and so take precedence over inherited ones.
-        earlier = pa.concat_tables([_select_inherited_columns(root, previous), *inherited])
+        earlier = pa.concat_tables(
+            [_select_inherited_columns(root, previous), *(table.drop_columns("chosen") for table in inherited)]
+        )
         people = _build_people_table(rows, *clustering, earlier, revert_review(previous))
         base = record.checksum
         people = _drop_lost_lanes(root, record, people)
     people = apply_people_decisions(people, read_decisions(root))
+
+    # Only the first table inherits a choice, so that a later ``--person all`` stays. Photos make their own choice.
+    is_undecided = get_base_checksum(previous) is None and not has_person_choice(previous)
+    if is_undecided and inherited and not record.config["people"].get("photos"):
+        people = _inherit_choice(people, reused, pa.concat_tables(inherited))
     selected_columns = people if columns is None else people.select(sorted({*columns, "track", "person", "chosen"}))
     changes_card = is_outdated or not people["person"].equals(previous["person"])
     return _PeopleUpdate(
@@ -202,6 +210,22 @@ def _make_update(
         changes_card,
         describe_changed_ids(people, previous),
     )
+
+
+def _inherit_choice(people: pa.Table, reused: Sequence[Path], inherited: pa.Table) -> pa.Table:
+    """Return the table with the people chosen whom the reused datasets train on, if any of these has a choice.
+
+    Ids may be merged or split in the new build, so a person is chosen if most of their inherited lanes were.
+
+    Args:
+        inherited: The rows of :func:`_read_inherited` for all reused datasets.
+    """
+    if not any(has_person_choice(read_people(reused_root, ["chosen"])) for reused_root in reused):
+        return people
+    was_chosen = inherited["chosen"].take(pc.index_in(people["lane_id"], inherited["lane_id"]))
+    votes = pa.table({"person": people["person"], "chosen": was_chosen.cast(pa.float64())})
+    votes = votes.group_by("person").aggregate([("chosen", "mean")])
+    return mark_chosen_people(people, votes["person"].filter(pc.greater(votes["chosen_mean"], 0.5)).combine_chunks())
 
 
 def cluster_people_in_parts(root: Path, parts: Collection[int], before: pa.Table) -> pa.Table:
@@ -264,7 +288,7 @@ def are_people_outdated(people: pa.Table, record: DatasetRecord) -> bool:
 
 def _read_inherited(reused_root: Path, root: Path, lanes: pa.Table, limit: float) -> pa.Table:
     """Return the person ids that the new ``lanes`` inherit from an earlier build, as rows like those of
-    :func:`_select_inherited_columns`.
+    :func:`_select_inherited_columns`, with the further column ``chosen``.
 
     A matched lane appears under its new id. A lane whose video was overwritten with footage that lacks its person
     passes that person's id to nobody, but the id stays taken.
@@ -274,7 +298,7 @@ def _read_inherited(reused_root: Path, root: Path, lanes: pa.Table, limit: float
     # This tells by checksums which videos the two builds share, even under other names.
     renaming = SourceRenaming(reused_root, root)
     lane_ids = null_where(find_overwritten_lanes(renaming, people, limit), people["lane_id"])
-    earlier = with_columns(_select_inherited_columns(reused_root, people), lane_id=lane_ids)
+    earlier = with_columns(_select_inherited_columns(reused_root, people), lane_id=lane_ids, chosen=people["chosen"])
     people = with_columns(people, lane_id=lane_ids)
     old_rows = match_earlier_lanes(renaming, people, lanes, limit)
     matched_rows = with_columns(earlier.take(old_rows[old_rows >= 0]), lane_id=lanes["lane_id"].filter(old_rows >= 0))

@@ -26,7 +26,7 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.people.names import ALL_PEOPLE, normalise_person_name
 from faceloom.people.photos import EmbeddedPhoto, list_photo_files, needs_download, read_photos
 from faceloom.shards.decisions.decisions import list_active_decisions, read_decisions
-from faceloom.shards.side_tables.people import get_former_lanes, read_people
+from faceloom.shards.side_tables.people import get_former_lanes, has_person_choice, read_people
 from faceloom.shards.side_tables.reviewed_people import revert_review
 
 _SKIP_DISTANCE_FACTOR = 1.1
@@ -100,6 +100,8 @@ class PersonQuery:
         if is_new and config.people.photos:
             raise UserError("people.photos cannot be set directly; pass the photos to --person")
         if not request.person:
+            if is_new and not config.people.find:
+                _refuse_losing_choice(reused)
             return cls(request)
         if ALL_PEOPLE in request.person:
             _check_all_people_option(request, config)
@@ -187,6 +189,16 @@ def describe_unused_photo(photo: EmbeddedPhoto, folder: Path) -> str:
     return (
         f"note: {photo.path} was ignored, because it seems to show a different person from the other photos in {folder}"
     )
+
+
+def _refuse_losing_choice(reused: Sequence[Path]) -> None:
+    """Raise :class:`UserError` if a reused dataset has chosen people, whom a build without clustering cannot inherit."""
+    for root in reused:
+        if has_person_choice(read_people(root, ["chosen"])):
+            raise UserError(
+                f"{root} is limited to selected people, which requires people.find; keep that setting enabled, or pass "
+                f"--person {ALL_PEOPLE} to use everybody"
+            )
 
 
 def _check_all_people_option(request: BuildRequest, config: CurationConfig) -> None:
