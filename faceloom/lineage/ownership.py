@@ -9,14 +9,12 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from faceloom.errors import UserError
+from faceloom.lineage.originals import UNREADABLE, list_state_ids
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
 from faceloom.shards.side_tables.derivatives import Derivative, list_derivative_files, read_derivative
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import resolve
-
-_UNREADABLE = (UserError, OSError, ValueError, NotImplementedError)
 
 
 def read_source_entries(dataset: Path) -> list[Derivative]:
@@ -39,20 +37,20 @@ def find_other_owner(
     places = list(sources)
     if entry.kind in ("repack", "second cut"):
         for source in read_source_entries(path):
-            with suppress(*_UNREADABLE):
+            with suppress(*UNREADABLE):
                 places += source.list_candidate_paths(path)
     if resolve(root) in map(resolve, places):
         return None
 
     # A build's own export needs no entry.
     build_dataset = resolve(path).parent / DATASET_FOLDER if resolve(path).name == EXPORT_FOLDER else None
-    with suppress(*_UNREADABLE):
+    with suppress(*UNREADABLE):
         places += filter(None, [entry.locate_owner(root, path) or build_dataset])
     for place in dict.fromkeys(map(resolve, places)):
-        with suppress(*_UNREADABLE):
+        with suppress(*UNREADABLE):
             if (
                 place != resolve(root)
-                and DatasetRecord.load(place).id == record.id
+                and not list_state_ids(DatasetRecord.load(place)).isdisjoint(list_state_ids(record))
                 and (place == build_dataset or _has_entry(place, path))
             ):
                 return place
@@ -71,8 +69,8 @@ def _has_entry(dataset: Path, path: Path) -> bool:
 def _read_entries(dataset: Path) -> list[Derivative]:
     """Return the entries of a dataset that can be read."""
     entries = []
-    with suppress(*_UNREADABLE):
+    with suppress(*UNREADABLE):
         for file in list_derivative_files(dataset):
-            with suppress(*_UNREADABLE):
+            with suppress(*UNREADABLE):
                 entries.append(read_derivative(file))
     return entries

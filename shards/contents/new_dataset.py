@@ -20,7 +20,7 @@ from faceloom.shards.contents.kinds import SHARDS_CARD_NAME, find_file_kind
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.index import DamageError
-from faceloom.shards.side_tables.derivatives import Derivative, register_derivative
+from faceloom.shards.side_tables.derivatives import DERIVATIVES_FOLDER, Derivative, register_derivative
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import file_names, files_below, move_folder, remove_files, write_atomic
 
@@ -84,7 +84,7 @@ def create_derived_dataset(source: Path, out: Path) -> Iterator[Unfinished]:
     try:
         with (
             _explain_write_errors(out.absolute()),
-            _build_in_place(out) if is_remote(out) else _build_beside(out.absolute()) as new_dataset,
+            _build_in_place(out) if is_remote(out) else _build_beside(source, out.absolute()) as new_dataset,
         ):
             yield new_dataset
             assert new_dataset.record is not None
@@ -103,14 +103,16 @@ def _explain_write_errors(out: Path) -> Iterator[None]:
 
 
 @contextmanager
-def _build_beside(out: Path) -> Iterator[Unfinished]:
+def _build_beside(source: Path, out: Path) -> Iterator[Unfinished]:
     """Provide a hidden folder beside the local path ``out``. Rename it to ``out`` on success, and delete it on failure.
 
-    A hidden folder that an earlier attempt left is deleted first.
+    A hidden folder that an earlier attempt left is deleted first. The dataset ``source`` has an entry for the folder
+    while it exists, so that a takedown finds what a killed command has left.
     """
     new_dataset = Unfinished(out.with_name(f".{out.name}{_MARKER_NAME}"))
     if new_dataset.folder.exists():
         shutil.rmtree(new_dataset.folder)
+    register_derivative(source, entry := Derivative.from_output(source, "unfinished", new_dataset.folder))
     try:
         yield new_dataset
         new_dataset.save_record()
@@ -118,6 +120,9 @@ def _build_beside(out: Path) -> Iterator[Unfinished]:
     except BaseException:
         shutil.rmtree(new_dataset.folder, ignore_errors=True)
         raise
+    finally:
+        with suppress(OSError, UserError, NotImplementedError, ValueError):  # The dataset may be read-only.
+            remove_files([source / DERIVATIVES_FOLDER / entry.name])
 
 
 @contextmanager

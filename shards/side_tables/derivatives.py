@@ -3,6 +3,7 @@
 A *takedown* removes footage or a person from a dataset and from its derivatives. These are exports, training runs,
 evaluations, *repacks* (copies of the samples in new tars) and *second cuts* (builds that reuse this one). The links
 also point back: a second cut records the builds that it reuses as its *origins*, and a repack records its *originals*.
+While a repack is being written, its hidden folder is recorded as *unfinished*.
 
 Each entry has a file of its own, so writers need no lock.
 """
@@ -30,7 +31,7 @@ logger = getLogger(__name__)
 DRIVEN_BY_SEPARATOR = ".driven-by."
 """Joins two clip ids in the name of a validation video. A takedown of either clip deletes it."""
 DERIVATIVES_FOLDER = "derivatives"
-Kind = Literal["export", "repack", "second cut", "run", "evaluation", "origin", "original"]
+Kind = Literal["export", "repack", "second cut", "run", "evaluation", "origin", "original", "unfinished"]
 
 
 class Derivative(SealedRecord):
@@ -112,7 +113,7 @@ def _is_near(path: str, root: Path) -> bool:
 def register_derivative(root: Path, derivative: Derivative, *, replaces: bool = True) -> None:
     """Store an entry in the dataset ``root``. If that fails, as in a read-only dataset, log a warning instead of raising.
 
-    No warning is logged for an entry of the kind ``original``.
+    No warning is logged for an entry of the kind ``original`` or ``unfinished``.
 
     Args:
         replaces: Whether to overwrite an existing entry with the same file name.
@@ -129,7 +130,8 @@ def register_derivative(root: Path, derivative: Derivative, *, replaces: bool = 
                 file.parent.chmod(root.stat().st_mode)
         write_atomic(file, derivative.to_bytes())
     except (OSError, UserError, NotImplementedError, ValueError) as error:
-        if derivative.kind == "original":  # A training run reports it if it cannot find the original build.
+        # A training run reports it if it cannot find the original build, and a repack warns when it is finished.
+        if derivative.kind in ("original", "unfinished"):
             return
         reason = getattr(error, "strerror", None) or error
         logger.warning(

@@ -6,6 +6,7 @@ A *takedown* removes footage or a person from a dataset and from its *derivative
 - An *export* holds clips for another trainer. A *run* is a training run, and an *evaluation* holds copies of samples.
 - A *repack* is a dataset made of another's samples, and records that one as its *original*.
 - A *second cut* is a build that reuses another, and records that one as its *origin*.
+- An *unfinished* entry is the hidden folder of a repack that is being written, or whose command was killed.
 
 A second cut also has entries for what was made from its origin, with the origin's entry in ``through``. They count only
 if the origin can no longer be found. A *block* is a group of clips that were committed together.
@@ -46,6 +47,9 @@ from faceloom.storage.whole_files import file_names, read_bytes, remove_files, r
 from faceloom.takedown.derivatives.runs import find_run_samples
 
 _ORPHAN_PROBLEM = "its dataset no longer exists, so a takedown cannot clean it; delete it"
+_UNFINISHED_PROBLEM = (
+    "a repack was interrupted here, so delete this folder; if the repack is still running, wait for it"
+)
 _UNCONFIRMED_PROBLEM = (
     "it does not record that it was made from {}; if it was, add it to the command; to stop tracking it, run: {}"
 )
@@ -113,7 +117,11 @@ def find_derivatives(root: Path, record: DatasetRecord, named: Sequence[Path]) -
         derivative = locate_derivative(root, record, entry, extra_paths)
         is_named = resolve(derivative.path) in map(resolve, named)
         is_exempt = derivative.problem or derivative.is_upstream or is_named
-        derivatives.append(derivative if is_exempt else _check_ownership(derivative, record))
+        derivative = derivative if is_exempt else _check_ownership(derivative, record)
+        if entry.kind != "unfinished":
+            derivatives.append(derivative)
+        elif not derivative.is_gone:
+            derivatives.append(replace(derivative, problem=_UNFINISHED_PROBLEM))
 
     # ``through`` is None for the dataset's own derivatives, so these are always yielded.
     located_names = {derivative.entry.name for derivative in derivatives if not derivative.problem}
@@ -294,7 +302,7 @@ def _is_derivative_at(path: Path, entry: Derivative, root: Path, record: Dataset
     # An export with ``through`` was made from the origin, so it cannot be checked against this dataset's record.
     if entry.kind == "export":
         return read_record(path).is_from_dataset(record) or entry.through is not None
-    if entry.kind == "evaluation":
+    if entry.kind in ("evaluation", "unfinished"):
         return bool(file_names(path))
     if entry.kind == "run":
         return find_run_samples(path, root, record) is not None
