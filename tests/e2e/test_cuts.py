@@ -22,7 +22,7 @@ from tests import fetched
 from tests.e2e.command import BARE
 from tests.e2e.test_takedown import sets
 from tests.shards.decided import decide, saved, undo
-from tests.stored_data.content import done
+from tests.stored_data.content import done, taken_down
 
 pytestmark = pytest.mark.e2e
 
@@ -122,7 +122,7 @@ def test_cuts_are_made_resumed_inherited_undone_and_taken_down(tmp_path, run, mo
     assert "undid 1 cut" in done(run("build", footage, "--out", out, *CHEAP))
     assert [(row["t0_s"], row["text"], row["video"].read_bytes()) for row in list_exported(out)[:-1]] == before
 
-    done(run("takedown", out, "--track", first["clip_id"], "--reason", "asked"))
+    taken_down(run("takedown", out, "--track", first["clip_id"], "--reason", "asked"))
     assert "a.mp4" not in (dataset / "decisions.jsonl").read_text()
     cut(first, 1.0)
     update_export(dataset, out / "export")

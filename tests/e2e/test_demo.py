@@ -41,6 +41,7 @@ from tests.browser import Visit
 from tests.e2e.command import CHEAP_DEMO, faceloom, short_demo
 from tests.review.overlays import check_overlay, next_overlay
 from tests.review.serving import opened, served
+from tests.stored_data.content import taken_down
 
 pytestmark = pytest.mark.e2e
 
@@ -248,7 +249,7 @@ def test_only_covered_frames_are_marked_and_a_limit_of_a_whole_window_is_called_
 def test_no_stretch_is_drawn_of_a_video_that_has_lost_a_person(demo, run, tmp_path) -> None:
     dataset = shutil.copytree(demo / "dataset", tmp_path / "dataset")
     (first, second) = (row for row in read_ledger(dataset).to_pylist() if row["source_key"] == "split_screen.mp4")
-    assert run("takedown", dataset, "--track", second["clip_id"])[0] == 0
+    taken_down(run("takedown", dataset, "--track", second["clip_id"]))
     stretch = first["stretches"][0] | {"outcome": "rejected", "rule": "roll", "value": 32, "threshold": 30, "number": 0}
     rows = read_ledger(dataset).filter(pc.field("clip_id") == first["clip_id"])
     (sheet,) = write_sheets(dataset, tmp_path / "sheets", rows, [[stretch]], True)

@@ -139,7 +139,7 @@ def test_from_footage_to_a_checkpoint(tmp_path, man, run):
     assert holders >= {"shards", "ledger", "layers", "signatures", "measures", "export"}
     before = members(dataset, "base") | members(dataset, "latents")
     code, told, _ = run("takedown", dataset, "--track", track)
-    assert (code, "the person's voice" in told) == (0, True)
+    assert (code, "the person's voice may be heard" in told) == (1, True)
     staying = {name: data for name, data in before.items() if not name.startswith(right)}
     assert members(dataset, "base") | members(dataset, "latents") == staying
     assert {clip for table in read_signatures(dataset) for clip in table["clip_id"].to_pylist()} == {left, alone, late}

@@ -12,6 +12,7 @@ from faceloom.curation.ledger import read_ledger
 from tests.e2e.command import BARE, faceloom, kill_at, tree
 from tests.e2e.conftest import long_man
 from tests.e2e.test_takedown import sets
+from tests.stored_data.content import taken_down
 
 pytestmark = pytest.mark.e2e
 
@@ -106,7 +107,7 @@ def test_a_changed_source_and_a_damaged_analysis_are_analysed_again(old, tmp_pat
 
 def test_what_was_taken_down_stays_out_and_what_is_no_build_is_refused(old, run, tmp_path):
     footage, build = old[0], shutil.copytree(old[1], tmp_path / "old")
-    assert run("takedown", build / "dataset", "--source", "man.mp4")[0] == 0
+    taken_down(run("takedown", build / "dataset", "--source", "man.mp4"))
     new = tmp_path / "new"
     said = faceloom("build", footage, "--out", new, *CHEAP, *SHORTER, "--reuse", build, exit_code=None)
     assert "taken down" in said.stderr

@@ -384,4 +384,5 @@ def test_decisions_outlast_another_cut_and_go_with_a_takedown(server, build, tmp
     tables = [str(pq.read_table(path).to_pylist()).encode() for path in files if path.suffix == ".parquet"]
     assert not any(b"Bernard" in data for data in (*map(Path.read_bytes, files), *tables))
     left = [json.loads(line) for line in (tmp_path / "again/dataset/decisions.jsonl").read_text().splitlines()]
+    left = [each for each in left if each.get("rule") != "takedown"]  # her shots of the talk may have his voice
     assert [(each["action"], each.get("text")) for each in left] == [("drop", None), ("caption", "at a window")]

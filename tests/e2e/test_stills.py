@@ -36,7 +36,7 @@ from tests.e2e.command import BARE
 from tests.e2e.test_takedown import sets, traces
 from tests.e2e.test_takedown_person import holders, shows_her
 from tests.s3 import BUCKET
-from tests.stored_data.content import done
+from tests.stored_data.content import done, taken_down
 from tests.stored_data.make_reviewed import _faceloom
 
 pytestmark = pytest.mark.e2e
@@ -227,7 +227,7 @@ def test_stills_are_cut_exported_and_taken_down_on_s3(out, build, run, s3, tmp_p
     update_export(location(f"{url}/dataset"), location(f"{url}/export"))
     cached = f"out/export/cache/images/{her['still_id']}_0640x0480_wan.safetensors"
     s3.client().put_object(Bucket=BUCKET, Key=cached, Body=s3.objects("out/export/images/")[her["file"]])
-    done(run("takedown", url, "--person", her["person"]))
+    taken_down(run("takedown", url, "--person", her["person"]))
     left = s3.get_folder("out", tmp_path / "left")
     assert (holders(left, shows_her), [*prompts(left)]) == (set(), [other["still_id"]])
 
@@ -239,7 +239,7 @@ def test_the_stills_of_a_doubtful_track_leave_the_export_with_a_takedown(out, ru
         out / "dataset",
         [ReviewDecision(action="drop", of="shot", rule=TAKEDOWN_DOUBT_RULE, places=[get_face_span(lane)])],
     )
-    done(run("takedown", out, "--person", other["person"]))
+    taken_down(run("takedown", out, "--person", other["person"]))
     assert prompts(out).keys() == {photo["still_id"]}
 
 
@@ -263,12 +263,12 @@ def test_a_takedown_leaves_nothing_of_people_without_clips(out, build, run, monk
     with monkeypatch.context() as patch:
         patch.setattr("faceloom.takedown.takedown.remove_stray_stills", lambda _: sys.exit(1))
         assert run("takedown", out, "--person", photo["person"])[0]
-    assert "4 stills removed" in done(run("takedown", out, "--person", photo["person"]))
+    assert "4 stills removed" in taken_down(run("takedown", out, "--person", photo["person"]))
     for _ in range(2):
         assert holders(out, shows_her) == traces(out, [*hers, "her.jpg", "at home", "by her hand"]) == set()
         assert prompts(out) == {other["still_id"]: "zxq, in orbit", "1" * 16: "mine"}
         build("--stills", 5)
-    done(run("takedown", out, "--person", other["person"]))
+    taken_down(run("takedown", out, "--person", other["person"]))
     build()
     assert traces(out, [other["still_id"], "astronaut", "in orbit"]) == set()
     assert [*out.rglob("*.??g")] == own[:1]

@@ -51,7 +51,7 @@ def command(run):
 
     def command(*arguments):
         code, told, error = run(*arguments)
-        assert code == 0, told + error
+        assert code == ("the takedown is incomplete" in told), told + error
 
     connect(shared_cluster()["RAY_ADDRESS"])
     yield command

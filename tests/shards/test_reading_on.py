@@ -236,7 +236,7 @@ def test_doubtful_tracks_are_skipped_too(tmp_path, repacked):
     anna, carl = people.lanes(root)["named.mp4", 0, 0], people.lanes(root, "track")["carl.mp4", 0, 0]
     people.set_may_be(root, ("carl.mp4", 0, 0), anna)
     roots = [root]
-    if repacked:  # this one loses nothing
+    if repacked:  # this one loses only the doubtful track, which its original keeps
         repack(root, root := tmp_path / "others", 1, where="source_key != 'named.mp4'")
         roots.append(root)
     with load(root, fields=["meta.json"]) as loader:
@@ -245,7 +245,8 @@ def test_doubtful_tracks_are_skipped_too(tmp_path, repacked):
         take(roots, Request(persons=(anna,)))
         assert carl not in (found := read(loader))
     assert read_anew(root, state=state, fields=["meta.json"]) == found
-    assert carl in faceloom.open(root).samples(["clip_id"], scope="stored")["clip_id"].to_pylist()
+    stored = [faceloom.open(each).samples(["clip_id"], scope="stored")["clip_id"].to_pylist() for each in roots]
+    assert [carl in ids for ids in stored] == [True, False][: len(roots)]
 
 
 def test_runs_resume_after_growth_before_and_after_takedowns(tmp_path, monkeypatch, task_file):

@@ -38,6 +38,14 @@ def done(result: tuple[int, str, str]) -> str:
     return told
 
 
+def taken_down(result: tuple[int, str, str]) -> str:
+    """What a takedown said that ran to its end. Its exit code must say whether it is complete."""
+    code, told, error = result
+    assert code == ("the takedown is incomplete" in told or '"complete": false' in told), error
+    assert "the takedown is " in told or '"complete": ' in told, error
+    return told
+
+
 def files(folder, pattern="*"):
     found = (path for path in folder.rglob(pattern) if path.is_file() and "telemetry" not in path.parts)
     return {path.relative_to(folder): path.read_bytes() for path in found}

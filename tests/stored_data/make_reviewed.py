@@ -65,7 +65,7 @@ def _faceloom(*arguments) -> None:
     try:
         cli.main([str(each) for each in arguments])
     except SystemExit as end:
-        if end.code:
+        if end.code and (arguments[0], end.code) != ("takedown", 1):  # It has run, but is incomplete.
             raise
 
 

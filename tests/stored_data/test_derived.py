@@ -9,7 +9,7 @@ import pytest
 import faceloom
 from tests.archives import unpack
 from tests.histories.studio import measure_here
-from tests.stored_data.content import assert_same_export, done, files
+from tests.stored_data.content import assert_same_export, done, files, taken_down
 from tests.stored_data.make_derived import DATASETS, DERIVED, SHARDS, SPLIT, mark_next, read_derived, search
 
 
@@ -65,7 +65,7 @@ def test_a_takedown_finds_its_derivatives(run, answers):
         return {name.parts[0] for name, data in found.items() if gone.encode() in bytes(name) + data}
 
     before = list_holders()
-    done(run("takedown", "derived", "--everywhere", "--source", *list_sources("split")))
+    taken_down(run("takedown", "derived", "--everywhere", "--source", *list_sources("split")))
     assert before - list_holders() == {"derived", "clips", "split"}
 
 

@@ -11,7 +11,7 @@ import torch
 from faceloom.shards.side_tables.receipts import read_receipts
 from tests.archives import unpack
 from tests.audit.test_batches import contents
-from tests.stored_data.content import done, files
+from tests.stored_data.content import done, files, taken_down
 from tests.stored_data.make_lineage import (
     HALFWAY,
     LAST,
@@ -56,7 +56,7 @@ def test_a_takedown_knows_what_the_branch_had_without_its_parent_and_its_repack(
         shutil.rmtree(folder)
     done(run("verify", dataset, "--forget", "derivatives"))
 
-    (found,) = json.loads(done(run("takedown", dataset, "--source", f"{source}.mp4", "--everywhere", "--json")))
+    (found,) = json.loads(taken_down(run("takedown", dataset, "--source", f"{source}.mp4", "--everywhere", "--json")))
 
     is_held_out = clip(source).clip_id in skipped.values()
     assert [Path(each).name for each in found["runs"]] == ([] if is_held_out else ["branch"])

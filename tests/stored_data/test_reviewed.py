@@ -15,7 +15,7 @@ from faceloom.builder.steps.update import update_export
 from faceloom.errors import UserError
 from tests import fetched
 from tests.archives import unpack
-from tests.stored_data.content import done, files
+from tests.stored_data.content import done, files, taken_down
 from tests.stored_data.make_builds import FOOTAGE
 from tests.stored_data.make_reviewed import REVIEWED, TRAIN, read_answers
 from tests.stored_data.test_builds import rows
@@ -108,7 +108,7 @@ def test_another_cut_takes_its_analysis_decisions_and_takedown(run):
 def test_a_second_takedown_reaches_every_file(run):
     gone = rows(DATASET)["dropped"]["clip_id"].encode()
     assert gone in (DATASET / "decisions.jsonl").read_bytes()
-    done(run("takedown", DATASET, "--source", "dropped"))
+    taken_down(run("takedown", DATASET, "--source", "dropped"))
     done(run("verify", DATASET))
     assert [name for name, data in files(BUILT).items() if gone in data] == []
 

@@ -19,7 +19,7 @@ from faceloom.shards.decisions.decisions import read_decisions
 from tests import fetched, videos
 from tests.archives import unpack
 from tests.shards.decided import undo
-from tests.stored_data.content import done, files
+from tests.stored_data.content import done, files, taken_down
 from tests.stored_data.make_builds import FOOTAGE
 from tests.stored_data.make_revised import BUILDS, LISTED, REVISED, list_footage, read_all_answers
 
@@ -128,7 +128,7 @@ def test_a_takedown_reaches_replaced_samples_cuts_and_stills(run, answers):
     rows = [*answers["revised"]["ledger"], *answers["revised"]["stills"]]
     gone = [row.get("clip_id") or row["still_id"] for row in rows if row["source_key"] == "cut.mp4"]
 
-    done(run("takedown", BUILT, "--source", "cut.mp4"))
+    taken_down(run("takedown", BUILT, "--source", "cut.mp4"))
 
     done(run("verify", BUILT))
     assert [*list_samples(BUILT)] == ["replaced.mp4"]

@@ -13,7 +13,7 @@ from faceloom.shards.decisions.decisions import read_decisions
 from tests import fetched
 from tests.archives import unpack
 from tests.shards.decided import dropped, undo
-from tests.stored_data.content import done, files
+from tests.stored_data.content import done, files, taken_down
 from tests.stored_data.make_builds import FOOTAGE
 from tests.stored_data.make_set_aside import EXPORTS, read_shards, read_states
 
@@ -74,7 +74,7 @@ def test_a_takedown_reaches_the_clip_that_is_set_aside(run):
         return {export for export, data in found if gone.encode() in data}
 
     assert list_holders() == EXPORTS.keys()
-    done(run("takedown", "small", "--everywhere", "--person", "second"))
+    taken_down(run("takedown", "small", "--everywhere", "--person", "second"))
     assert not list_holders()
 
 

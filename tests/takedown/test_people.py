@@ -188,7 +188,7 @@ def test_doubtful_tracks_are_listed_until_the_user_has_decided(tmp_path, run, cr
     of_carl = BlockAnalysis(root, 4).read_clip_tables(carl)
     assert (of_carl["embeddings"]["stranger"].to_pylist(), of_carl["census"]) == ([None], tables["census"])
     code, told, _ = run("takedown", root, "--person", anna, "--track", carl)
-    assert (code, "1 doubtful track stays" in told, carl in samples(root)) == (0, True, False)
+    assert (code, "1 doubtful track stays" in told, carl in samples(root)) == (1, True, False)
 
 
 @pytest.mark.parametrize("state", ["never grouped", "grown", "unfinished"])
@@ -212,7 +212,7 @@ def test_tracks_without_an_embedding_are_named_and_damage_stops_nothing(tmp_path
     root = make(tmp_path / "dataset", VIDEOS | {"dark.mp4": [Seen(None)]}, grouped=False)
     table_path(root, "embeddings", 4).write_bytes(b"PAR1")
     code, told, _ = run("takedown", root, "--person", "anna")
-    assert (code, embedded(root) & HERS) == (0, set())
+    assert (code, embedded(root) & HERS) == (1, set())
     assert "not searched for in 2 tracks without a face embedding, in carl.mp4, " in told
     assert f"or faceloom people {root}" in run("takedown", root, "--person", "pxxxxxx")[2].replace("\n", "")
 

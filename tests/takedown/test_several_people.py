@@ -204,7 +204,7 @@ def test_a_user_learns_how_to_name_one_person_and_what_stays_of_them(tmp_path, r
     (answer,) = json.loads(run("takedown", root, "--track", call[1].track, "--plan", "--json")[1])
     assert [(each["place"], each["removed"]) for each in answer["tracks"]] == [("left", False), ("right", True)]
     told = run("takedown", root, "--track", call[1].track)[1]
-    assert all(line in told for line in (f"{left} (stays)", f"{right} (removed)", "the person's voice"))
+    assert all(line in told for line in (f"{left} (stays)", f"{right} (removed)"))
     assert "nothing was changed" not in told
 
 

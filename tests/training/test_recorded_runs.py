@@ -11,8 +11,8 @@ from tests.training.datasets import add_latents, clip, write_base
 def test_a_takedown_names_the_run_and_deletes_its_videos_of_these_samples(tmp_path, run):
     def take_down(source, *more):
         code, told, _ = run("takedown", root, "--source", source, "--json", *more)
-        assert code == 0
         (found,) = json.loads(told)
+        assert code == (not found["complete"])
         return found["runs"], found["complete"], {file.stem for file in out.glob("validation/*/*.mp4") if file != mine}
 
     write_base(root := tmp_path / "dataset", [(True, True, True)])
@@ -25,8 +25,8 @@ def test_a_takedown_names_the_run_and_deletes_its_videos_of_these_samples(tmp_pa
     (mine := next(out.glob("validation/*")) / "mine.mp4").touch()
 
     assert take_down("2.mp4") == ([], True, videos)
-    assert take_down("1.mp4") == ([str(out)], False, videos)
-    assert take_down("1.mp4", "--everywhere") == ([str(out)], True, {first})
+    assert take_down("1.mp4", "--no-everywhere") == ([str(out)], False, videos)
+    assert take_down("1.mp4") == ([str(out)], True, {first})
     shutil.rmtree(root / "derivatives")  # as with a run of a released version
     assert take_down("0.mp4", out) == ([str(out)], True, set())
     assert mine.exists()
