@@ -48,9 +48,10 @@ def train_briefly(out, *data, parent=None, held_out=None, steps=1, **options):
 
 def take_down(studio, *arguments):
     """The names of the runs that a takedown lists, and whether it is complete."""
-    code, told = studio.run("takedown", *arguments, "--everywhere", "--json")
-    assert code == 0, told
+    code, told = studio.run("takedown", *arguments, "--json")
+    assert code < 2, told
     found, _ = json.JSONDecoder().raw_decode(told[told.index("[\n") :])
+    assert code == (not found[0]["complete"] and "--plan" not in arguments), told
     return {run.rpartition("/")[2] for dataset in found for run in dataset["runs"]}, found[0]["complete"]
 
 

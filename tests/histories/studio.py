@@ -80,6 +80,13 @@ def film(*takes):
     return video
 
 
+def reupload(take):
+    """The video of ``take`` with other bytes, so that only its signature shows it to be a duplicate."""
+    video = film(take) + b"\0\0\0\x08free"
+    _takes[video] = (take,)
+    return video
+
+
 @cache
 def recognise(video):
     with av.open(io.BytesIO(video)) as container:
@@ -356,6 +363,12 @@ class Studio:
             except SystemExit as end:
                 return int(end.code or 0), told.getvalue()
         return 0, told.getvalue()
+
+    def take_down(self, *arguments, dataset=None):
+        """The output of a takedown that is not refused. Its exit code must agree with its verdict."""
+        code, told = self.run("takedown", *arguments, dataset=dataset)
+        assert code == ("takedown is incomplete" in told), told
+        return told
 
     def decide(self, action, take, text=None):
         """As the review page does it, for the newest sample of ``take``. A cut leaves it where it is."""

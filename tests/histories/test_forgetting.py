@@ -76,7 +76,7 @@ def test_a_layer_without_a_record_loses_the_part_of_an_emptied_block(built):
 @pytest.mark.parametrize("refusal", ["lost captions", "other options", "invalid option", "lost decisions"])
 def test_a_refused_export_loses_her_or_says_that_it_could_not(built, tmp_path, refusal):
     built.export_to(clips := tmp_path / "clips")
-    assert "takedown is incomplete" in built.run("takedown", "--source", "anna.mp4")[1]
+    assert "takedown is incomplete" in built.take_down("--source", "anna.mp4", "--no-everywhere")
     if refusal.startswith("lost"):
         (built.dataset / LOST_FILES["captions" if "captions" in refusal else "decisions.jsonl"]).unlink()
     frames = {"other options": 33, "invalid option": 6}.get(refusal, 65)

@@ -1,7 +1,7 @@
 """Random histories of a build. A plain model says what training and the export should hold after each command.
 
-``test_layers.py``, ``test_tables.py`` and ``test_runs.py`` mix further rules with these. ``test_namesakes.py`` has a
-model of its own.
+``test_layers.py``, ``test_tables.py`` and ``test_runs.py`` mix further rules with these. ``test_namesakes.py`` and
+``test_removals.py`` have models of their own.
 
 ``FACELOOM_HISTORIES=100`` runs so many, and ``FACELOOM_SEED`` chooses others.
 Add ``--timeout 0``, and ``-m slow`` for S3.
@@ -402,15 +402,17 @@ class History(RuleBasedStateMachine):
         if self.random.random() < 0.5:
             self.mirrors.append(out)
         else:
-            assert self.studio.run("takedown", "--source", self.find_key(video), dataset=out)[0] == 0
+            before = {folder: takes_below(folder) for folder in self.list_folders() if folder != out}
+            self.studio.take_down("--source", self.find_key(video), dataset=out)
             assert takes_below(out).isdisjoint(video.takes)
+            assert {folder: takes_below(folder) for folder in before} == before
 
     def repack(self, _):
-        self.succeed("shards repack", "--scope", "training", "--out", out := self.make_room())
+        self.succeed("shards repack", "--out", out := self.make_room())
         self.check_samples(out)
 
     def hold_out(self, _):
-        self.succeed("shards repack", "--scope", "training", "--hold-out-people", 0.5, "--out", out := self.make_room())
+        self.succeed("shards repack", "--hold-out-people", 0.5, "--out", out := self.make_room())
         sides = [takes_below(each) for each in (out, out.with_name("it-held-out"))]
         assert sorted([*sides[0], *sides[1]]) == [each[0] for each in self.model.list_samples()]
         assert {take in OF_STRANGER for take in sides[0]}.isdisjoint(take in OF_STRANGER for take in sides[1])
@@ -452,11 +454,11 @@ class History(RuleBasedStateMachine):
         removed_ids = {folder: list_sample_ids(folder, self.model.erased) for folder in before}
         self.is_erasing = True
         if self.random.random() < 0.3 or self.mirrors:
-            self.carry_out(lambda: self.succeed("takedown", *request))
+            self.carry_out(lambda: self.studio.take_down(*request, "--no-everywhere"))
         for mirror in self.mirrors:
             copy_over(self.studio.out, mirror)
         first, *named = self.random.sample(folders := [self.studio.out, *self.model.named], len(folders))
-        self.carry_out(lambda: self.succeed("takedown", *named, *request, "--everywhere", dataset=first))
+        self.carry_out(lambda: self.succeed("takedown", *named, *request, dataset=first))
         self.is_erasing = False
         if self.target != "musubi":  # clips wait for other references
             self.build()
@@ -608,7 +610,6 @@ class History(RuleBasedStateMachine):
     def succeed(self, *command, **options):
         code, told = self.studio.run(*command, **options)
         assert code == 0, told
-        self.told.append(told) if command[0] == "takedown" and "incomplete" in told else None
 
     def carry_out(self, command):
         """Some commands are stopped after one of their writes, and run again."""

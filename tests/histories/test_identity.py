@@ -138,7 +138,7 @@ def test_a_second_cut_gives_a_stranger_in_an_overwritten_file_nobody_elses_id_or
 ):
     def hold_out(name):
         (folder := tmp_path / ("both" if beside else name)).mkdir(exist_ok=True)
-        studio.run("shards repack", "--scope", "training", "--hold-out-people", 0.5, "--out", folder / name)
+        studio.run("shards repack", "--hold-out-people", 0.5, "--out", folder / name)
         return takes_below(folder / f"{name}-held-out")
 
     for name, take in (("a", 0), ("b", 2), ("c", 4)):

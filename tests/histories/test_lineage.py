@@ -43,7 +43,7 @@ def repack(studio, out, source=None, of=None):
     """Not beside the build, where it would be found without a link."""
     (out := Path("packs", out)).parent.mkdir(exist_ok=True)
     where = ("--where", f"source_key = '{source}.mp4'") if source else ()
-    code, told = studio.run("shards repack", "--out", out, "--scope", "training", *where, dataset=of)
+    code, told = studio.run("shards repack", "--out", out, *where, dataset=of)
     assert code == 0, told
     return out
 

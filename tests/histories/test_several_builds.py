@@ -8,7 +8,7 @@ import pytest
 
 from faceloom.errors import UserError
 from tests.histories.studio import Studio, copy_over, takes_below
-from tests.histories.test_takedowns import read_verdicts, take_down
+from tests.histories.test_takedowns import read_verdicts
 
 
 def build(studio, **options):
@@ -22,10 +22,10 @@ def test_a_refreshed_backup_loses_the_files_that_its_rows_no_longer_name(studio,
     studio.target = target
     build(studio, stills=stills)
     copy_over(studio.out, backup := tmp_path / "backup")
-    take_down(studio, "--source", "a.mp4")
+    studio.take_down("--source", "a.mp4")
     copy_over(studio.out, backup)
 
-    assert "is complete" in take_down(studio, backup, "--source", "a.mp4")
+    assert "is complete" in studio.take_down(backup, "--source", "a.mp4")
     assert takes_below(backup) == {2, 3}
 
 
@@ -34,11 +34,11 @@ def test_files_that_nothing_explains_stay_and_keep_it_incomplete(studio):
     whole = (tar := studio.dataset / "shards/part-00000.base.tar").read_bytes()
     (foreign := studio.export / "videos/0123456789abcdef.mp4").touch()
 
-    assert foreign.stem in take_down(studio, "--source", "a.mp4")
+    assert foreign.stem in studio.take_down("--source", "a.mp4")
     assert (read_verdicts(studio), foreign.exists()) == ([(False, {"unexplained": 1})], True)
-    assert "is complete" in take_down(studio, "--source", "a.mp4", "--checked")
+    assert "is complete" in studio.take_down("--source", "a.mp4", "--checked")
     tar.write_bytes(whole)
-    assert f"{tar.name} is larger than recorded" in take_down(studio, "--source", "a.mp4", "--checked")
+    assert f"{tar.name} is larger than recorded" in studio.take_down("--source", "a.mp4", "--checked")
     assert read_verdicts(studio) == [(False, {"unexplained": 1})]
 
 
@@ -48,13 +48,13 @@ def test_a_second_cut_is_incomplete_until_its_origin_is_clean(studio, tmp_path):
     studio.put("c", 4)
     studio.build(reuse=old)
 
-    assert f"{old / 'dataset'}: build reused by" in take_down(studio, "--source", "a.mp4", "--everywhere")
+    assert f"{old / 'dataset'}: build reused by" in studio.take_down("--source", "a.mp4")
     (receipt,) = (json.loads(each.read_text()) for each in studio.dataset.glob("takedowns/*"))
     assert (receipt["complete"], receipt["origins"], takes_below(old)) == (False, [f"{old}/dataset"], {0, 1, 2, 3})
 
-    take_down(studio, old, "--source", "a.mp4")
+    studio.take_down(old, "--source", "a.mp4")
     assert (read_verdicts(studio), takes_below(old)) == ([(True, {})], {2, 3})
-    assert "is complete" in take_down(studio, "--source", "c.mp4")
+    assert "is complete" in studio.take_down("--source", "c.mp4")
 
 
 def test_what_was_made_from_a_deleted_origin_is_named(studio, tmp_path):
@@ -65,14 +65,14 @@ def test_what_was_made_from_a_deleted_origin_is_named(studio, tmp_path):
     studio.build(reuse=old)
     shutil.rmtree(old)
 
-    told = take_down(studio, "--source", "a.mp4", "--everywhere")
+    told = studio.take_down("--source", "a.mp4")
     _, command, dataset, *options = shlex.split(told.partition("run: ")[2].partition("\n")[0])
     assert studio.run(command, *options, dataset=dataset)[0] == 0
-    assert "2 folders not cleaned" in take_down(studio, "--source", "a.mp4")
-    assert f"{clips}: its dataset no longer exists" in take_down(studio, packed, "--source", "a.mp4")
+    assert "2 folders not cleaned" in studio.take_down("--source", "a.mp4")
+    assert f"{clips}: its dataset no longer exists" in studio.take_down(packed, "--source", "a.mp4")
     shutil.rmtree(clips)
     studio.run(command, *options)
-    assert "is complete" in take_down(studio, "--source", "a.mp4")
+    assert "is complete" in studio.take_down("--source", "a.mp4")
     assert takes_below(packed) == {2, 3}
 
 
@@ -82,8 +82,8 @@ def test_an_export_does_not_follow_the_earlier_takedown_of_a_copy(studio, tmp_pa
     copy_over(studio.out, copy := tmp_path / "copy")
     studio.run("takedown", "--source", "b.mp4", dataset=copy)
 
-    for named, verdict, takes in (([], "is incomplete", {0, 1, 2, 3}), ([studio.out], "is complete", {2, 3})):
-        assert verdict in studio.run("takedown", *named, "--source", "a.mp4", "--everywhere", dataset=copy)[1]
+    for named, takes in (([], {0, 1, 2, 3}), ([studio.out], {2, 3})):
+        assert "is complete" in studio.take_down(*named, "--source", "a.mp4", dataset=copy)
         assert takes_below(clips) == takes
     studio.export_to(clips)
 
@@ -103,7 +103,7 @@ def test_a_path_that_is_also_the_key_of_another_video_is_refused_with_choices(
 
     assert (code, studio.stored()) == (2, {0, 1, 2, 3, 4})
     for _ in range(2):
-        take_down(studio, "--source", told.strip().partition("more of ")[2].split(", ")[choice])
+        studio.take_down("--source", told.strip().partition("more of ")[2].split(", ")[choice])
         assert studio.stored() == left
 
 
@@ -113,7 +113,7 @@ def test_a_key_that_two_lists_give_to_different_videos_is_refused(studio):
         studio.write_list("path,source_key", f"{month}.mp4,first", name=f"{month}.csv")
         studio.build()
     assert "feb/first, jan/first" in studio.run("takedown", "--source", "first")[1]
-    take_down(studio, "--source", "jan/first")
+    studio.take_down("--source", "jan/first")
     assert studio.stored() == {1}
 
 
@@ -123,7 +123,7 @@ def test_a_key_that_two_lists_give_to_different_videos_is_refused(studio):
 def test_a_removed_name_is_withheld_from_a_later_list(studio, capsys, asked, listed, withheld):
     studio.write_list("path,person", "a.mp4,anna", "b.mp4,ben", name="jan.csv")
     build(studio)
-    take_down(studio, "--person", asked or studio.trained("person")[0][2])
+    studio.take_down("--person", asked or studio.trained("person")[0][2])
     studio.put("c", 4)
     studio.write_list("path,person", f"c.mp4,{listed}", name="feb.csv")
 
@@ -144,12 +144,12 @@ def test_joined_builds_pass_on_their_decisions_and_takedowns(studio, tmp_path, n
         each.build()
         each.decide("drop", first)
         each.decide("caption", first + 1, f"take {first + 1}")
-        take_down(each, "--source", f"{removed}.mp4")
+        each.take_down("--source", f"{removed}.mp4")
 
     studio.build(reuse=[each.out for each in builds])
 
     assert studio.exported() == studio.trained() == [(1, "take 1"), (5, "take 5")]
-    take_down(builds[1], "--source", "b.mp4", "--everywhere")
+    builds[1].take_down("--source", "b.mp4")
     assert studio.stored() == {0, 1}
 
 

@@ -71,7 +71,7 @@ class TableHistory(History):
 
     def filter_copy(self, _):
         """Make a repack and an export with the filter. Like any reader, they are refused or lack the listed videos."""
-        for command, *options in (("shards repack", "--scope", "training"), ("export-clips", *EXPORT_OPTIONS)):
+        for command, *options in (("shards repack",), ("export-clips", *EXPORT_OPTIONS)):
             code, told = self.studio.run(command, *options, "--where", WHERE, "--out", out := self.folder / "filtered")
             if code and "was joined before" in told:
                 self.follow_advice(told)

@@ -18,12 +18,6 @@ from tests.demo_man import CLOSE_UP, man
 from tests.histories.studio import Studio, film, takes_below
 
 
-def take_down(studio, *arguments):
-    code, told = studio.run("takedown", *arguments)
-    assert code == 0, told
-    return told
-
-
 def read_verdicts(studio):
     receipts = (json.loads(path.read_text()) for path in studio.dataset.glob("takedowns/*.json"))
     return [(each.get("complete"), each.get("left", {})) for each in receipts]
@@ -54,7 +48,7 @@ def other(tmp_path):
 
 @pytest.mark.parametrize("shape", ["renamed", "span", "archive", "released"])
 def test_copied_receipts_stop_the_same_file(built, other, shape):
-    take_down(built, "--source", "a.mp4")
+    built.take_down("--source", "a.mp4")
     if shape == "archive":
         with zipfile.ZipFile(other.footage / "all.zip", "w", zipfile.ZIP_DEFLATED) as archive:
             archive.writestr("x.mp4", film(0, 1))
@@ -73,7 +67,7 @@ def test_copied_receipts_stop_the_same_file(built, other, shape):
 
 
 def test_they_stop_it_in_any_manifest(built, other, tmp_path):
-    take_down(built, "--source", "a.mp4")
+    built.take_down("--source", "a.mp4")
     shutil.copytree(built.dataset / "takedowns", other.dataset / "takedowns")
     other.put("x", 0, 1)
     (other.footage / "y.mp4").write_bytes(film(0, 1)[:-1] + b"?")  # the same size
@@ -90,11 +84,11 @@ def test_another_dataset_loses_the_file_under_its_own_name(built, other, when):
     other.put("x", 0, 1)
     other.build()
 
-    take_down(built, *[other.out] * (when == "together"), "--source", "a.mp4")
+    built.take_down(*[other.out] * (when == "together"), "--source", "a.mp4")
     if when == "released":
         forget_content(built)
     if when != "together":
-        take_down(built, other.out)
+        built.take_down(other.out)
 
     assert (built.stored(), other.stored()) == ({2, 3}, {4, 5})
 
@@ -106,14 +100,14 @@ def test_a_part_of_a_file_is_not_guessed_under_another_name(studio, other):
     other.put("x", 0, 1)
     other.build()
 
-    told = take_down(studio, other.out, "--person", "anna")
+    told = studio.take_down(other.out, "--person", "anna")
 
     assert "a part of x.mp4 was taken down under another name" in told
     assert "is incomplete" in told
     assert (studio.stored(), other.stored()) == (set(), {0, 1, 4, 5})
 
 
-def test_one_option_reaches_all_that_was_made_and_the_receipt_says_so(built, tmp_path):
+def test_a_takedown_reaches_all_that_was_made_and_the_receipt_says_so(built, tmp_path):
     made = tmp_path / "made"
     made.mkdir()
     built.run("shards repack", "--out", made / "training", "--hold-out-people", 0.5)
@@ -122,25 +116,25 @@ def test_one_option_reaches_all_that_was_made_and_the_receipt_says_so(built, tmp
     built.run("shards repack", "--out", made / "of again", dataset=made / "again")
     names = ["again/dataset", "again/export", "clips", "of again", "training", "training-held-out"]
 
-    told = take_down(built, "--source", "a.mp4")
+    told = built.take_down("--source", "a.mp4", "--no-everywhere")
 
     assert [name for name in names if f"  {made / name}: " not in told] == []
     assert (takes_below(made), read_verdicts(built)) == ({0, 1, 2, 3}, [(False, {"derivatives": 6})])
 
     (moved := tmp_path / "moved").mkdir()
     built.out, made = built.out.rename(moved / "out"), made.rename(moved / "made")
-    take_down(built, "--source", "a.mp4", "--everywhere")
+    built.take_down("--source", "a.mp4")
 
     assert (takes_below(moved), read_verdicts(built)) == ({2, 3}, [(True, {})])
     assert takes_below(made / "clips") == takes_below(made / "of again") == {2, 3}
-    assert "nothing to do" in take_down(built, "--source", "a.mp4")
+    assert "nothing to do" in built.take_down("--source", "a.mp4")
 
 
 def test_a_named_repack_takes_its_held_out_half_along(built, tmp_path):
     built.run("shards repack", "--out", tmp_path / "training", "--hold-out-people", 0.5)
     source = "a.mp4" if 0 in takes_below(tmp_path / "training-held-out") else "b.mp4"
 
-    take_down(built, tmp_path / "training", "--source", source)
+    built.take_down(tmp_path / "training", "--source", source, "--no-everywhere")
 
     assert takes_below(tmp_path / "training-held-out") == set()
 
@@ -155,8 +149,8 @@ def test_a_repack_loses_the_clips_whose_label_was_corrected_since(studio, tmp_pa
         studio.run("shards repack", "--out", tmp_path / name)
 
     if not at_once:
-        take_down(studio, f"--{label}", "right")
-    take_down(studio, f"--{label}", "right", "--everywhere")
+        studio.take_down(f"--{label}", "right", "--no-everywhere")
+    studio.take_down(f"--{label}", "right")
 
     assert takes_below(tmp_path / "wrong") == {2, 3}
 
@@ -171,15 +165,15 @@ def test_what_has_taken_the_place_of_a_derivative_is_left_alone(built, other, tm
         if studio is built:
             (tmp_path / "made").rename(moved := tmp_path / "moved")
 
-    assert take_down(built, "--source", "a.mp4", "--everywhere").count("it is no longer there") == 2
+    assert built.take_down("--source", "a.mp4").count("it is no longer there") == 2
     assert "add the dataset that it was made from" in built.run("takedown", tmp_path / "made/clips")[1]
     assert takes_below(tmp_path / "made/clips") == takes_below(tmp_path / "made/packed") == {4, 5, 6, 7}
 
-    assert take_down(built, moved / "packed", moved / "clips").count("it is no longer there") == 1
+    assert built.take_down(moved / "packed", moved / "clips").count("it is no longer there") == 1
     built.run("verify", "--forget", "derivatives")
-    take_down(built)
+    built.take_down()
     assert (takes_below(moved), read_verdicts(built)) == ({2, 3}, [(True, {})])
-    assert "2 folders not cleaned" in take_down(built, "--source", "b.mp4", "--plan")
+    assert "2 folders not cleaned" in built.take_down("--source", "b.mp4", "--plan")
 
 
 def test_an_older_backup_does_not_empty_the_exports_of_the_dataset(built, tmp_path):
@@ -189,17 +183,22 @@ def test_an_older_backup_does_not_empty_the_exports_of_the_dataset(built, tmp_pa
     built.build()
     built.export_to(clips)
 
-    assert "clips that are unknown to" in built.run("takedown", "--source", "a.mp4", "--everywhere", dataset=backup)[1]
-    assert "is complete" in built.run("takedown", built.out, "--everywhere", dataset=backup)[1]
+    away = built.out.rename(tmp_path / "away")
+    assert "clips that are unknown to" in built.take_down("--source", "a.mp4", dataset=backup)
+    assert takes_below(clips) == {0, 1, 2, 3, 4, 5}
+    away.rename(built.out)
+    assert "is complete" in built.take_down(built.out, dataset=backup)
     assert takes_below(clips) == {2, 3, 4, 5}
 
 
-def test_a_copy_reaches_the_recorded_exports_of_its_original_only_with_everywhere(built, tmp_path):
+def test_a_copy_reaches_the_recorded_exports_of_its_original_only_once_that_is_gone(built, tmp_path):
     built.export_to(clips := tmp_path / "clips")
     backup = shutil.copytree(built.dataset, tmp_path / "backup")
-    for options, left in [([], {0, 1, 2, 3}), (["--everywhere"], {2, 3})]:
-        built.run("takedown", "--source", "a.mp4", *options, dataset=backup)
-        assert (takes_below(clips), built.stored()) == (left, {0, 1, 2, 3})
+    built.take_down("--source", "a.mp4", dataset=backup)
+    assert takes_below(clips) == built.stored() == {0, 1, 2, 3}
+    shutil.rmtree(built.out)
+    built.take_down("--source", "a.mp4", dataset=backup)
+    assert takes_below(clips) == {2, 3}
 
 
 def test_a_restored_dataset_still_cleans_its_own_export(built, tmp_path):
@@ -209,7 +208,7 @@ def test_a_restored_dataset_still_cleans_its_own_export(built, tmp_path):
     shutil.rmtree(built.dataset)
     backup.rename(built.dataset)
 
-    take_down(built, "--source", "a.mp4")
+    built.take_down("--source", "a.mp4")
 
     assert built.stored() == {2, 3}
 
@@ -230,7 +229,7 @@ def test_failed_downloads_and_unread_photos_are_named_and_remembered(built, caps
     built.build()
     person = built.trained("person")[0][2]
 
-    told = take_down(built, "--person", person)
+    told = built.take_down("--person", person)
 
     assert "not searched for in the footage of broken.mp4 that failed" in told
     assert f"not searched for in 1 photo in {built.footage}" in told
@@ -241,11 +240,11 @@ def test_failed_downloads_and_unread_photos_are_named_and_remembered(built, caps
     assert "broken.mp4: this video could not be searched when a person" in " ".join(
         "".join(capsys.readouterr()).split()
     )
-    assert "broken.mp4 could not be searched when" in take_down(built, "--person", person)
+    assert "broken.mp4 could not be searched when" in built.take_down("--person", person)
     assert read_verdicts(built) == [(False, {"unsearched": 2})]
 
-    take_down(built, "--person", person, "--checked")
-    assert "is complete" in take_down(built, "--person", person)
+    built.take_down("--person", person, "--checked")
+    assert "is complete" in built.take_down("--person", person)
     assert read_verdicts(built) == [(True, {})]
 
 
@@ -254,10 +253,10 @@ def test_taking_the_unsearched_source_down_completes_the_first_receipt(built):
         encode_sample(man()[0][:14, *CLOSE_UP].copy(), 14, None, SampleVideoConfig())
     )
     built.build()
-    told = take_down(built, "--person", person := built.trained("person")[0][2])
+    told = built.take_down("--person", person := built.trained("person")[0][2])
     assert "footage of short.mp4 that was rejected before any face was compared" in told
 
-    take_down(built, "--person", person, "--source", "short.mp4")
+    built.take_down("--person", person, "--source", "short.mp4")
 
     assert read_verdicts(built) == [(True, {})] * 2
 
@@ -279,8 +278,8 @@ def test_a_second_cut_loses_the_track_and_not_the_one_that_has_its_id(studio, tm
     track = studio.trained("track")[0][2]
     assert (2, "plain", track) in studio.trained("track", dataset=cut / "dataset")
 
-    take_down(studio, "--track", track, *["--everywhere"] * at_once)
-    take_down(studio, "--track", track, "--everywhere")
+    studio.take_down("--track", track, *["--no-everywhere"] * (not at_once))
+    studio.take_down("--track", track)
     studio.build(**again)
 
     assert takes_below(cut) == {take for take, _ in studio.trained(dataset=cut / "dataset")} == {2, 4}
@@ -289,19 +288,19 @@ def test_a_second_cut_loses_the_track_and_not_the_one_that_has_its_id(studio, tm
 def test_further_footage_of_the_person_in_a_second_cut_keeps_it_incomplete(built, tmp_path):
     built.put("c", 4, 5)
     built.build(out=tmp_path / "cut", reuse=built.out)
-    take_down(built, "--person", built.trained("person")[0][2])
+    built.take_down("--person", built.trained("person")[0][2], "--no-everywhere")
 
-    assert "incomplete: 1 doubtful track" in take_down(built, "--everywhere")
-    assert "is incomplete" in take_down(built)
+    assert "incomplete: 1 doubtful track" in built.take_down()
+    assert "is incomplete" in built.take_down("--no-everywhere")
     assert takes_below(tmp_path / "cut/export/videos") == {2, 3}
 
 
 def test_what_went_only_from_a_repack_stays_in_its_original(built, tmp_path):
     built.run("shards repack", "--out", packed := tmp_path / "packed")
     built.run("takedown", "--source", "b.mp4", dataset=packed)
-    take_down(built, "--source", "a.mp4")
+    built.take_down("--source", "a.mp4", "--no-everywhere")
 
-    take_down(built, "--everywhere")
+    built.take_down()
 
     assert (built.stored(), takes_below(packed)) == ({2, 3}, set())
 
@@ -313,7 +312,7 @@ def test_a_repack_of_one_person_does_not_take_the_others_of_their_video_along(st
     studio.run("shards repack", "--out", packed := tmp_path / "packed", "--where", "t0_s = 0")
     assert studio.run("takedown", "--person", "anna", dataset=packed)[0] == 0
 
-    take_down(studio, "--person", "anna", "--everywhere")
+    studio.take_down("--person", "anna")
 
     assert (studio.stored(), takes_below(packed)) == ({1}, set())
 
@@ -322,7 +321,7 @@ def test_a_damaged_repack_does_not_keep_the_footage_in_the_export(built, tmp_pat
     built.run("shards repack", "--out", tmp_path / "packed")
     shutil.rmtree(tmp_path / "packed/shards")
 
-    code, told = built.run("takedown", "--source", "a.mp4", "--everywhere")
+    code, told = built.run("takedown", "--source", "a.mp4")
 
     assert (code, "incomplete" in told, built.stored(), read_verdicts(built)) == (2, True, {2, 3}, [(False, {})])
 
@@ -332,17 +331,17 @@ def test_an_evaluation_and_a_condition_with_the_name_are_left_to_the_user(built,
     built.run("shards repack", "--out", tmp_path / "packed", "--where", f"person != '{person}'")
     write_inputs(built.out, tmp_path / "scores", 9)
 
-    told = take_down(built, "--person", person, "--everywhere")
+    told = built.take_down("--person", person)
 
     assert "packed: its record contains the person's name" in told
     assert "scores: an evaluation has copied" in told
     assert read_verdicts(built) == [(False, {"derivatives": 2})]
-    assert "2 folders not cleaned" in take_down(built, "--everywhere")
+    assert "2 folders not cleaned" in built.take_down()
 
 
 def test_copied_receipts_let_other_footage_and_another_licence_in(built, other):
-    take_down(built, "--source", "a.mp4")
-    take_down(built, "--licence", "unknown")
+    built.take_down("--source", "a.mp4")
+    built.take_down("--licence", "unknown")
     built.put("a", 6, 7)
     other.write_list("path,licence", *(f"{built.footage}/{name}.mp4,bought" for name in "ab"), name="more.csv")
     shutil.copytree(built.dataset / "takedowns", other.dataset / "takedowns")
@@ -356,7 +355,7 @@ def test_the_record_that_a_finished_growth_has_left_does_not_undo_a_takedown(bui
     built.put("c", 4)
     built.build()
     DatasetRecord.load(built.dataset).model_copy(update={"complete": False}).save(built.dataset, NEXT_RECORD_NAME)
-    take_down(built, "--source", "a.mp4")
+    built.take_down("--source", "a.mp4")
     record = DatasetRecord.load(built.dataset)
     built.build()
     assert DatasetRecord.load(built.dataset) == record

@@ -37,7 +37,7 @@ def test_the_vectors_follow_growth_repair_repack_reuse_and_a_takedown(studio, tm
     datasets = studio.dataset, tmp_path / "packed", tmp_path / "again/dataset"
     assert [*map(find_vectors, (*datasets, studio.dataset / "catalogue"))] == [{1, 2}] * 4
     studio.check_search(2)
-    assert studio.run("takedown", "--source", "1.mp4", "--everywhere")[0] == 0
+    assert studio.run("takedown", "--source", "1.mp4")[0] == 0
     assert find_vectors(tmp_path) == {2}
     for dataset in datasets:
         studio.check_search(2, dataset)
