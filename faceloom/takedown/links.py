@@ -138,8 +138,10 @@ def is_left(link: LinkedFile) -> bool:
 
     Nothing can tell when the other hard links of a file are gone, so these always count.
     """
-    if link in _describe_link(Path(link.path)):
-        return False
+    path = Path(link.path)
+    with suppress(OSError):
+        if (str(resolve(path)) == link.target) if link.target else (path.stat().st_ino == link.inode):
+            return False
     try:
         # A target that a takedown has cleaned since then is smaller.
         return link.target is None or Path(link.target).stat().st_size == link.bytes

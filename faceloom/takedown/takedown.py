@@ -80,7 +80,7 @@ from faceloom.takedown.findings import Findings, Found, Request
 from faceloom.takedown.rows import mask_equal, mask_kept, qualify_names, read_ledger
 from faceloom.takedown.search.choosing import TakedownSelection
 from faceloom.takedown.search.contents import recover_content_keys
-from faceloom.takedown.search.doubts import IN_CROP_REASON, MAY_BE_PERSON_REASON, find_doubtful_tracks
+from faceloom.takedown.search.doubts import IN_CROP_REASON, MAY_BE_PERSON_REASON, DoubtfulTrack, find_doubtful_tracks
 from faceloom.takedown.search.emptied import (
     choose_leftover_lanes,
     close_leftover_sources,
@@ -256,8 +256,10 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
         spared_keys = videos.spared_keys[dataset_index] | selection.spare_namesakes(dataset_index, keys)[0]
         neighbours = neighbouring_samples.filter(pc.field("root") == dataset_index)
         heard = find_lanes_with_voice(root, samples, neighbours, KeptOut((keys | earlier_keys.keys) - spared_keys))
-        own_keys = KeptOut(earlier_keys.keys - spared_keys)
-        doubts_by_dataset.append(tuple(find_doubtful_tracks(root, people[dataset_index], samples, own_keys, heard)))
+        own_earlier_keys = KeptOut(earlier_keys.keys - spared_keys)
+        doubts_by_dataset.append(
+            tuple(find_doubtful_tracks(root, people[dataset_index], samples, own_earlier_keys, heard))
+        )
 
     # The user's earlier answers about doubtful tracks count only if they were about the same people.
     is_new = not earlier_receipts or any(
@@ -292,22 +294,14 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
         )
         doubts = doubts_by_dataset[dataset_index]
 
-        # Programs that know nothing of review decisions read the tars of a repack, so it loses the doubtful tracks that
-        # its original keeps for the user to decide on. They get no keys, so a later repack can have them again.
         if survey.record.repacked and doubts:
-            kept_tracks = {
-                doubt.lane.track
-                for index in videos.originals[dataset_index]
-                if not records[index].repacked
-                for doubt in doubts_by_dataset[index]
-            }
-            is_doubtful = pc.is_in(get_track_ids(remaining_rows), pa.array(kept_tracks, pa.string()))
-            doubtful_rows = remaining_rows.filter(is_doubtful)
-            doubtful_rows = with_columns(doubtful_rows, why=pa.repeat("doubtful", len(doubtful_rows)))
+            builds = [index for index in videos.originals[dataset_index] if not records[index].repacked]
+            doubtful_rows, doubts = _choose_doubtful_rows(
+                remaining_rows, doubts, [doubt for index in builds for doubt in doubts_by_dataset[index]]
+            )
             dataset_removed_rows = pa.concat_tables([dataset_removed_rows, doubtful_rows])
-            doubts = tuple(doubt for doubt in doubts if doubt.lane.track not in kept_tracks)
 
-        # Disable the keys of track ids that mean another track, which stays, in this dataset. ``drops`` are new review
+        # Disable the keys of names and ids that mean other footage in this dataset. ``drops`` are new review
         # decisions that keep the doubtful tracks out of exports and training.
         dataset_keys = spare_colliding_tracks(own_keys, remaining_rows) | {SPARED + key for key in spared_keys}
         drops = [doubt.drop for doubt in doubts if doubt.drop]
@@ -511,6 +505,23 @@ def _choose_tracks_in_other_cuts(
             else recognised
         )
     return updated_people
+
+
+def _choose_doubtful_rows(
+    rows: pa.Table, doubts: Sequence[DoubtfulTrack], doubts_of_build: Sequence[DoubtfulTrack]
+) -> tuple[pa.Table, tuple[DoubtfulTrack, ...]]:
+    """Return the rows that a repack loses because they are doubtful, and the doubtful tracks that stay in it.
+
+    Programs that know nothing of review decisions read the tars of a repack. So it loses the tracks that its build
+    keeps for the user to decide on. They get no receipt keys, so a later repack can have them again.
+
+    Args:
+        rows: The ledger rows that would stay in the repack.
+    """
+    tracks = {doubt.lane.track for doubt in doubts} & {doubt.lane.track for doubt in doubts_of_build}
+    rows = rows.filter(pc.is_in(get_track_ids(rows), pa.array(tracks, pa.string())))
+    rows = with_columns(rows, why=pa.repeat("doubtful", len(rows)))
+    return rows, tuple(doubt for doubt in doubts if doubt.lane.track not in tracks)
 
 
 def _list_tracks_of_sources(root: Path, rows: pa.Table) -> tuple[TrackSummary, ...]:

@@ -199,14 +199,15 @@ class VideoIdentities:
         rows = self._mask_named_by(keys, self._dataset_indices == root)
         has_checksum = mask_same_id(self._ids, rows) & to_numpy_mask(self._checksums.is_valid())
         checksums_by_name = defaultdict[str, set[str]](set)
-        is_own = mask_same_id(self._ids, rows) & has_checksum
-        for name, checksum in zip(*(c.filter(is_own).to_pylist() for c in (self._names, self._checksums)), strict=True):
+        columns = (column.filter(has_checksum).to_pylist() for column in (self._names, self._checksums))
+        for name, checksum in zip(*columns, strict=True):
             checksums_by_name[name].add(checksum)
         recorded_checksums = self._read_recorded_checksums(rows) if all_earlier.keys_without_checksums else {}
 
         for name, name_keys, _ in self._iter_name_keys(root, rows, rows):
             if not (checksums := checksums_by_name.get(name)):
                 continue
+            # A key means this video if its receipt has the video's checksum, or could not know it.
             content_keys = {key_of(kind, checksum) for kind in ("content", "partial") for checksum in checksums}
             meant_keys = set[str]()
             for receipt in earlier:
