@@ -7,6 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from faceloom.errors import UserError
 from tests.takedown.test_takedown import clip_id, decision, files, make, texts
 
 ANNA = "--person", "anna"
@@ -39,9 +40,8 @@ def test_the_targets_of_symbolic_links_are_named_until_they_are_deleted(
     assert list_targets(*ANNA, "--plan") == (0, [*map(str, targets)])
     if is_interrupted:
         with monkeypatch.context() as patch:
-            patch.setattr("faceloom.takedown.takedown.remove_stray_stills", Mock(side_effect=RuntimeError))
-            with pytest.raises(RuntimeError):
-                run("takedown", root, *ANNA)
+            patch.setattr("faceloom.takedown.takedown.remove_stray_stills", Mock(side_effect=UserError("full")))
+            assert run("takedown", root, *ANNA)[0] == 2
 
     for arguments in (ANNA, (*ANNA, "--checked"), (), ("--source", "b.mp4")):
         assert list_targets(*arguments) == (1, [*map(str, targets)])
