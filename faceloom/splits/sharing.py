@@ -103,7 +103,7 @@ def mask_shared_footage(samples: SampleSet, held_out: SampleSet) -> _Mask:
         set_places = stored_places.take(pc.index_in(sample_set.rows["clip_id"], stored_places["clip_id"]))
         places.append(with_columns(set_places, file=set_files))
 
-    # Related datasets cut a video alike, so a sample whose place is not exactly known has only its twin to fear.
+    # Related datasets cut a video alike, so a sample whose place is not exactly known matches only the same cut.
     is_in_same_file = mask_shared_places(places[0], places[1], or_possibly=not samples.is_related(held_out))
 
     # ``order`` gives each signature's position among the tracks of both sets. A link joins one track of each, of which
@@ -126,15 +126,23 @@ def mask_shared_people(samples: SampleSet, held_out: SampleSet) -> _Mask:
     is_shared = np.zeros(len(samples.rows), bool)
     if not len(samples.rows):
         return is_shared
+
+    # Ids are derived from the names of videos, so two builds may give one to the different people of two namesakes.
+    files = _identify_files(samples.rows, held_out.rows)
+    own_files = files[: len(samples.rows)]
+    held_out_files = files[len(samples.rows) :]
+    same_name_rows = pc.index_in(qualify_keys(samples.rows), qualify_keys(held_out.rows))
+    is_namesake = pc.not_equal(own_files, held_out_files.take(same_name_rows)).fill_null(False)
     for name in {"person_id", *OF_PEOPLE}.intersection(samples.rows.column_names, held_out.rows.column_names):
-        held_out_values = held_out.rows[name].filter(pc.not_equal(held_out.rows[name], ""))
-        is_shared |= np.asarray(pc.is_in(samples.rows[name], held_out_values), bool)
+        values = held_out.rows[name].filter(pc.not_equal(held_out.rows[name], ""))
+        if name == "person" and not samples.is_related(held_out):
+            values = values.filter(pc.invert(pc.is_in(values, samples.rows[name].filter(is_namesake))))
+        is_shared |= np.asarray(pc.is_in(samples.rows[name], values), bool)
 
     # Within a build, the ids say which people of a video are held out. Otherwise the whole video is.
     has_comparable_ids = samples.is_related(held_out) and has_people(samples.table.root)
     if not has_comparable_ids:
-        files = _identify_files(samples.rows, held_out.rows)
-        is_shared |= np.asarray(pc.is_in(files[: len(samples.rows)], files[len(samples.rows) :]), bool)
+        is_shared |= np.asarray(pc.is_in(own_files, held_out_files), bool)
 
     lookalikes = _find_lookalikes(samples, held_out)
     if lookalikes is None and not has_comparable_ids and has_people(held_out.table.root):

@@ -176,7 +176,7 @@ def test_a_failure_is_told_with_its_message_until_a_takedown_erases_that(studio)
     studio.put(2, 2)
     stop_at(studio, BuildStep.COPIES, UserError("2.mp4 is [bold]odd"))
     assert (status(studio)["state"], status(studio)["error"]) == ("failed", "2.mp4 is [bold]odd")
-    assert f", while {BuildStep.COPIES.value}: 2.mp4 is [bold]odd" in studio.run("status")[1]
+    assert ", while finding duplicate footage: 2.mp4 is [bold]odd" in studio.run("status")[1]
     stop_at(studio, BuildStep.LIST, ZeroDivisionError("2.mp4"))
     assert status(studio)["error"] == "ZeroDivisionError: 2.mp4"
     assert is_refused(studio.out), "the steps of the first run are still missing"

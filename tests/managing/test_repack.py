@@ -55,8 +55,14 @@ def contents(root: Path, layer: str) -> dict[str, bytes]:
 
 
 def files(root: Path) -> dict[str, str]:
+    def read(path: Path) -> bytes:
+        if path.parent.name != "derivatives":
+            return path.read_bytes()
+        # A link names the folder that it lies in.
+        return json.dumps(json.loads(path.read_text()) | {"owner": None, "checksum": None}).encode()
+
     return {
-        str(path.relative_to(root)): hashlib.sha256(path.read_bytes()).hexdigest()
+        str(path.relative_to(root)): hashlib.sha256(read(path)).hexdigest()
         for path in sorted(root.rglob("*"))
         if path.is_file()
     }

@@ -49,9 +49,13 @@ def read_status(output: str) -> dict:
     return {key: status[key] for key in ("state", "since", "error")}
 
 
-def draw_from_mix(weights: list[int] | None, num_batches: int, state: dict | None = None) -> tuple[list[list], dict]:
+def draw_from_mix(
+    weights: list[int] | None, num_batches: int, state: dict | None = None, scope: str = "training"
+) -> tuple[list[list], dict]:
     """Return the dataset and clip id of each sample in the next batches, and the loader's state after them."""
-    with faceloom.open(list(MIXED), weights).loader(["pose.npy"], 2, prefetch_mib=0, state=state) as loader:
+    with faceloom.open(list(MIXED), weights).loader(
+        ["pose.npy"], 2, prefetch_mib=0, state=state, scope=scope
+    ) as loader:
         batches = list(islice(loader, num_batches))
         pairs = (zip(batch["__dataset__"].tolist(), batch["__key__"], strict=True) for batch in batches)
         return [list(pair) for batch in pairs for pair in batch], loader.state()

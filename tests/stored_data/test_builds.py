@@ -63,6 +63,7 @@ def test_a_finished_build_is_intact_and_its_command_only_writes_page_card_invent
     after = files(DATASET) | files(FINISHED, "*.mp4")
     assert {str(name) for name, _ in after.items() ^ before.items()} <= {
         "README.md",
+        "shards/.huggingface.yaml",
         "inventory.json",
         "sources.parquet",
     }

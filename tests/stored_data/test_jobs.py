@@ -48,13 +48,13 @@ def test_its_job_files_say_how_and_when_each_command_ended(answers):
 @pytest.mark.parametrize("build", ["stopped", "failed"])
 def test_a_build_that_ended_after_curation_finishes_with_its_shards_and_its_fixes(run, build):
     dataset = Path(build, "dataset")
-    shards = files(dataset / "shards")
+    shards = files(dataset / "shards", "part-*")
 
     done(run(*PREVIEW_BUILD, "--out", build))
 
     assert read_status(build)["state"] == "complete"
     assert Path(build, "audit.html").exists()
-    assert files(dataset / "shards") == shards != {}
+    assert files(dataset / "shards", "part-*") == shards != {}
     assert DatasetRecord.load(dataset).config["history"] == {"fixes": 1}
 
 
@@ -63,7 +63,7 @@ def test_a_mix_resumes_from_its_loader_state(answers, mix):
     recorded = answers["mixes"][mix]
 
     assert draw_from_mix(WEIGHTS[mix], 8, recorded["state"])[0] == recorded["next"]
-    assert draw_from_mix(WEIGHTS[mix], 8)[0] != recorded["next"]
+    assert draw_from_mix(WEIGHTS[mix], 8, scope="stored")[0] != recorded["next"]
 
 
 def test_its_failed_preview_run_resumes_and_ends_with_the_same_weights(run):

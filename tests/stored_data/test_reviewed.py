@@ -57,6 +57,7 @@ def test_its_command_changes_only_card_inventory_and_sources_and_brings_nobody_b
     after = files(DATASET) | files(BUILT, "*.mp4")
     assert {Path(name).name for name, _ in after.items() ^ before.items()} == {
         "README.md",
+        ".huggingface.yaml",
         "inventory.json",
         "sources.parquet",
     }

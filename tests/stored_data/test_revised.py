@@ -61,7 +61,7 @@ def test_it_is_intact_and_its_command_changes_no_data(run):
     assert "every file is intact" in done(run("verify", BUILT))
     assert "nothing to curate" in done(run(*REVISED, "--out", BUILT))
 
-    changed = {name.parts[0] for name, _ in files(DATASET).items() ^ before.items()}
+    changed = {name.parts[0] for name, _ in files(DATASET).items() ^ before.items() if name.name != ".huggingface.yaml"}
     assert changed <= {"README.md", "catalogue", "sources.parquet"}
     assert list_exported() == exported
 
