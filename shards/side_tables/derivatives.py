@@ -64,7 +64,9 @@ class Derivative(SealedRecord):
     ) -> "Derivative":
         """Create the entry with which the dataset ``root`` points to the folder ``out``."""
         relative = None if is_remote(root) or is_remote(out) else os.path.relpath(resolve(out), resolve(root))
-        owner = str(resolve(root)) if relative is None else os.path.relpath(resolve(root), resolve(out))
+        owner: str | None = str(resolve(root)) if relative is None else os.path.relpath(resolve(root), resolve(out))
+        if kind in ("original", "origin") and relative is not None:
+            owner = None  # It is not needed, and would make equal repacks in different folders differ.
         return cls(
             kind=kind, path=str(resolve(out)), relative=relative, dataset_id=dataset_id, blocks=blocks, owner=owner
         )

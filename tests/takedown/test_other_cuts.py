@@ -65,7 +65,7 @@ def test_a_doubt_reaches_the_repack_and_the_other_origin_of_a_join_and_so_does_t
 
     take(roots[:3], Request(persons=anna))
     take(roots, Request(persons=anna))
-    assert [*map(fates, roots, tracks)] == ["x..", "x..?", "x..?", "?."]
+    assert [*map(fates, roots, tracks)] == ["x..", "x..?", "x..x", "?."]  # other programs read a repack
     take(roots, Request(persons=anna, tracks=(tracks[1][3],)))
     assert [*map(fates, roots, tracks)] == ["x..", "x..x", "x..x", "x."]
 

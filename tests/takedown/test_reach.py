@@ -110,8 +110,13 @@ def test_the_records_of_another_dataset_do_not_reach_mine(root, packed, tmp_path
 
 
 def test_the_folder_of_a_killed_repack_is_named_until_it_is_deleted(root, tmp_path, run, monkeypatch):
+    def register_until_killed(dataset, entry):
+        if entry.kind == "repack":
+            raise KeyboardInterrupt
+        register_derivative(dataset, entry)
+
     with monkeypatch.context() as patch:  # Nothing is cleaned up after a kill.
-        patch.setattr("faceloom.shards.contents.new_dataset.move_folder", Mock(side_effect=KeyboardInterrupt))
+        patch.setattr("faceloom.shards.contents.new_dataset.register_derivative", register_until_killed)
         patch.setattr("faceloom.shards.contents.new_dataset.remove_files", Mock())
         patch.setattr("shutil.rmtree", Mock())
         with pytest.raises(KeyboardInterrupt):
