@@ -112,7 +112,8 @@ def _build_beside(source: Path, out: Path) -> Iterator[Unfinished]:
     new_dataset = Unfinished(out.with_name(f".{out.name}{_MARKER_NAME}"))
     if new_dataset.folder.exists():
         shutil.rmtree(new_dataset.folder)
-    register_derivative(source, entry := Derivative.from_output(source, "unfinished", new_dataset.folder))
+    entry = Derivative.from_output(source, "unfinished", new_dataset.folder)
+    is_registered = register_derivative(source, entry)
     try:
         yield new_dataset
         new_dataset.save_record()
@@ -121,8 +122,9 @@ def _build_beside(source: Path, out: Path) -> Iterator[Unfinished]:
         shutil.rmtree(new_dataset.folder, ignore_errors=True)
         raise
     finally:
-        with suppress(OSError, UserError, NotImplementedError, ValueError):  # The dataset may be read-only.
-            remove_files([source / DERIVATIVES_FOLDER / entry.name])
+        if is_registered:
+            with suppress(OSError, UserError):  # A takedown ignores the entry once the folder is gone.
+                remove_files([source / DERIVATIVES_FOLDER / entry.name])
 
 
 @contextmanager

@@ -112,20 +112,23 @@ def _is_near(path: str, root: Path) -> bool:
     return not is_url(path) or (is_remote(root) and urlsplit(path)[:2] == urlsplit(str(root))[:2])
 
 
-def register_derivative(root: Path, derivative: Derivative, *, replaces: bool = True) -> None:
+def register_derivative(root: Path, derivative: Derivative, *, replaces: bool = True) -> bool:
     """Store an entry in the dataset ``root``. If that fails, as in a read-only dataset, log a warning instead of raising.
 
     No warning is logged for an entry of the kind ``original`` or ``unfinished``.
 
     Args:
         replaces: Whether to overwrite an existing entry with the same file name.
+
+    Returns:
+        Whether the dataset has the entry now.
     """
     file = root / DERIVATIVES_FOLDER / derivative.name
     try:
         # Keep an existing entry if it is equal, or must not be replaced.
         with suppress(FileNotFoundError, PermissionError):
             if read_bytes(file) == derivative.to_bytes() or not replaces:
-                return
+                return True
         if not is_remote(root) and not file.parent.is_dir():
             make_folder(file.parent)
             with suppress(OSError):  # Everybody who may write to the dataset should be able to add entries.
@@ -134,7 +137,7 @@ def register_derivative(root: Path, derivative: Derivative, *, replaces: bool = 
     except (OSError, UserError, NotImplementedError, ValueError) as error:
         # A training run reports it if it cannot find the original build, and a repack warns when it is finished.
         if derivative.kind in ("original", "unfinished"):
-            return
+            return False
         reason = getattr(error, "strerror", None) or error
         logger.warning(
             "%s cannot record %s (%s), so a takedown will find it only if you pass its path",
@@ -142,6 +145,8 @@ def register_derivative(root: Path, derivative: Derivative, *, replaces: bool = 
             derivative.path,
             reason,
         )
+        return False
+    return True
 
 
 def list_derivative_files(root: Path) -> list[Path]:

@@ -113,7 +113,7 @@ def test_the_folder_of_a_killed_repack_is_named_until_it_is_deleted(root, tmp_pa
     def register_until_killed(dataset, entry):
         if entry.kind == "repack":
             raise KeyboardInterrupt
-        register_derivative(dataset, entry)
+        return register_derivative(dataset, entry)
 
     with monkeypatch.context() as patch:  # Nothing is cleaned up after a kill.
         patch.setattr("faceloom.shards.contents.new_dataset.register_derivative", register_until_killed)
