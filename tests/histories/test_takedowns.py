@@ -173,7 +173,7 @@ def test_what_has_taken_the_place_of_a_derivative_is_left_alone(built, other, tm
     built.run("verify", "--forget", "derivatives")
     built.take_down()
     assert (takes_below(moved), read_verdicts(built)) == ({2, 3}, [(True, {})])
-    assert "2 folders not cleaned" in built.take_down("--source", "b.mp4", "--plan")
+    assert "2 folders not cleaned" in built.take_down("--source", "b.mp4", "--plan", "--no-everywhere")
 
 
 def test_an_older_backup_does_not_empty_the_exports_of_the_dataset(built, tmp_path):
