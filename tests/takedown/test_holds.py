@@ -96,7 +96,8 @@ def test_files_of_others_beside_the_dataset_stay(root, tmp_path, run):
     others = [tmp_path / name for name in ("audit.html", "manifest.parquet", "export/export.json")]
     for path in others:
         path.write_text("anna")
-    assert run("takedown", root, "--person", "anna")[0] == 0
+    code, told, _ = run("takedown", root, "--person", "anna")
+    assert (code, f"{tmp_path / 'export'}: it cannot be read" in told) == (1, True)
     assert [path.read_text() for path in others] == ["anna"] * 3
 
 

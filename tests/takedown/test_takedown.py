@@ -317,7 +317,7 @@ def test_what_is_put_back_is_left_out_of_what_is_made_of_it(one: Path, tmp_path:
     take([one])
     shutil.copytree(one / "takedowns", backup / "takedowns")
     shutil.rmtree(backup / "captions")  # a repack would write them to the samples
-    repack(backup, tmp_path / "new", 4)
+    repack(backup, tmp_path / "new", 4, scope="not_dropped")
     assert members(tmp_path / "new") == members(one)
     assert kept_out(tmp_path / "new") == kept_out(one)
 
