@@ -39,6 +39,7 @@ from faceloom.host.gpu.old_gpus import is_old_gpu
 from faceloom.host.launchers import detect_launcher
 from faceloom.host.messages.advice import format_next
 from faceloom.host.messages.commands import format_command
+from faceloom.lineage.outdated import refuse_missed_takedowns
 from faceloom.lineage.recording import record_run
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.loader import resume
@@ -176,6 +177,7 @@ def _train_in_group(job: Job, world: World) -> bool:
         # Check that all ranks have the same code, and can use the run's folders.
         check_ranks(job, world, cleanup)
         failure_watch.connect()
+        run_on_rank_zero(world, partial(refuse_missed_takedowns, filter(None, [*job.data, job.held_out])))
 
         run = _TrainingRun(_fit_to_gpus(job, world), world, failure_watch)
         state_writer.renew()  # Write the state again, because a new run's folder has only just been created.
@@ -207,11 +209,9 @@ class _TrainingRun:
         self._launcher = job.launcher or detect_launcher(world.world)
 
         # Rank 0 decides for all which samples are left out, because a reviewer may drop a clip while the ranks start.
-        self._left_out = run_on_rank_zero(world, partial(LeftOutSamples.from_job, job))
-
         # `drawn` is set only if the split was just made. A resumed run's saved lists already include its split.
-        if new_split := split.drawn if split else None:
-            self._left_out = replace(self._left_out, data=new_split.data, held_out=new_split.held_out)
+        new_split = split.drawn if split else None
+        self._left_out = run_on_rank_zero(world, partial(LeftOutSamples.from_job, job, new_split))
 
         # Check all stages, and that every rank sees the same samples.
         self._resumed_digest = run_on_rank_zero(world, partial(_read_resumed_digest, job))
@@ -272,6 +272,7 @@ class _TrainingRun:
         world = self._world
         out = self._job.out
         total_steps = sum(stage.steps for stage in config.stages)
+        self._checkpoints.stage_ends = self._course.stage_ends
         checkpoint = self._checkpoints.find_resumable() or self._course.start
         position = Position() if checkpoint is None else Position.of(checkpoint.facts)
         check_disk_space(self._checkpoints, config, self._checkpoint_bytes, position, world)

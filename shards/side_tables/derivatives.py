@@ -3,6 +3,7 @@
 A *takedown* removes footage or a person from a dataset and from its derivatives. These are exports, training runs,
 evaluations, *repacks* (copies of the samples in new tars) and *second cuts* (builds that reuse this one). The links
 also point back: a second cut records the builds that it reuses as its *origins*, and a repack records its *originals*.
+While a repack is being written, its hidden folder is recorded as *unfinished*.
 
 Each entry has a file of its own, so writers need no lock.
 """
@@ -14,6 +15,7 @@ from fnmatch import fnmatchcase
 from logging import getLogger
 from pathlib import Path
 from typing import Literal
+from urllib.parse import urlsplit
 
 from pydantic import Field
 
@@ -21,7 +23,7 @@ from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.format.record import SealedRecord
 from faceloom.storage.location import location
-from faceloom.storage.urls import is_remote
+from faceloom.storage.urls import is_remote, is_url
 from faceloom.storage.whole_files import file_names, make_folder, read_bytes, resolve, write_atomic
 
 logger = getLogger(__name__)
@@ -29,7 +31,7 @@ logger = getLogger(__name__)
 DRIVEN_BY_SEPARATOR = ".driven-by."
 """Joins two clip ids in the name of a validation video. A takedown of either clip deletes it."""
 DERIVATIVES_FOLDER = "derivatives"
-Kind = Literal["export", "repack", "second cut", "run", "evaluation", "origin", "original"]
+Kind = Literal["export", "repack", "second cut", "run", "evaluation", "origin", "original", "unfinished"]
 
 
 class Derivative(SealedRecord):
@@ -48,7 +50,9 @@ class Derivative(SealedRecord):
     blocks: int | None = None
     """For a training run, the number of blocks (groups of clips) that the dataset had when the run began."""
     owner: str | None = Field(None, exclude_if=lambda owner: owner is None)
-    """For an export, the path from the export to its dataset, which distinguishes that dataset from copies of it."""
+    """The path back to the dataset that wrote this entry, which distinguishes that dataset from copies of it. It is
+    absolute if either is remote. Releases up to 0.7.0 stored it only for exports.
+    """
     through: str | None = Field(None, exclude_if=lambda through: through is None)
     """If this was made from an origin of the dataset, the file name of that origin's entry. Such an entry counts only
     when the origin is gone.
@@ -60,8 +64,9 @@ class Derivative(SealedRecord):
     ) -> "Derivative":
         """Create the entry with which the dataset ``root`` points to the folder ``out``."""
         relative = None if is_remote(root) or is_remote(out) else os.path.relpath(resolve(out), resolve(root))
-        path_to_dataset = str(resolve(root)) if relative is None else os.path.relpath(resolve(root), resolve(out))
-        owner = path_to_dataset if kind == "export" else None
+        owner: str | None = str(resolve(root)) if relative is None else os.path.relpath(resolve(root), resolve(out))
+        if kind in ("original", "origin") and relative is not None:
+            owner = None  # It is not needed, and would make equal repacks in different folders differ.
         return cls(
             kind=kind, path=str(resolve(out)), relative=relative, dataset_id=dataset_id, blocks=blocks, owner=owner
         )
@@ -79,33 +84,60 @@ class Derivative(SealedRecord):
     def list_candidate_paths(self, root: Path) -> list[Path]:
         """Return the paths at which the derivative may be now: first the one relative to ``root``, if any, then the
         absolute one.
+
+        The entries of somebody else's dataset must not make this machine contact a server. So a URL is returned only if
+        it is in the dataset's own bucket, or if the entry was written while the dataset was where it is now.
         """
         relative_paths = [] if self.relative is None or is_remote(root) else [resolve(resolve(root) / self.relative)]
+        if (self.owner or "").rstrip("/") != str(resolve(root)).rstrip("/") and not _is_near(self.path, root):
+            return relative_paths
         return [*dict.fromkeys([*relative_paths, location(self.path)])]
 
+    def locate_owner(self, root: Path, path: Path) -> Path | None:
+        """Return the folder of the dataset that wrote this entry, or None if it is unknown or on another server.
 
-def register_derivative(root: Path, derivative: Derivative, *, replaces: bool = True) -> None:
+        Args:
+            root: The dataset that has the entry, which may be a copy.
+            path: Where the derivative is today.
+        """
+        if self.owner is None:
+            return None
+        if self.relative is not None:
+            return resolve(resolve(path) / self.owner)
+        return resolve(location(self.owner)) if _is_near(self.owner, root) else None
+
+
+def _is_near(path: str, root: Path) -> bool:
+    """Return whether ``path`` is on this machine, or in the same bucket or on the same server as ``root``."""
+    return not is_url(path) or (is_remote(root) and urlsplit(path)[:2] == urlsplit(str(root))[:2])
+
+
+def register_derivative(root: Path, derivative: Derivative, *, replaces: bool = True) -> bool:
     """Store an entry in the dataset ``root``. If that fails, as in a read-only dataset, log a warning instead of raising.
 
-    No warning is logged for an entry of the kind ``original``.
+    No warning is logged for an entry of the kind ``original`` or ``unfinished``.
 
     Args:
         replaces: Whether to overwrite an existing entry with the same file name.
+
+    Returns:
+        Whether the dataset has the entry now.
     """
     file = root / DERIVATIVES_FOLDER / derivative.name
     try:
         # Keep an existing entry if it is equal, or must not be replaced.
         with suppress(FileNotFoundError, PermissionError):
             if read_bytes(file) == derivative.to_bytes() or not replaces:
-                return
+                return True
         if not is_remote(root) and not file.parent.is_dir():
             make_folder(file.parent)
             with suppress(OSError):  # Everybody who may write to the dataset should be able to add entries.
                 file.parent.chmod(root.stat().st_mode)
         write_atomic(file, derivative.to_bytes())
     except (OSError, UserError, NotImplementedError, ValueError) as error:
-        if derivative.kind == "original":  # A training run reports it if it cannot find the original build.
-            return
+        # A training run reports it if it cannot find the original build, and a repack warns when it is finished.
+        if derivative.kind in ("original", "unfinished"):
+            return False
         reason = getattr(error, "strerror", None) or error
         logger.warning(
             "%s cannot record %s (%s), so a takedown will find it only if you pass its path",
@@ -113,6 +145,8 @@ def register_derivative(root: Path, derivative: Derivative, *, replaces: bool = 
             derivative.path,
             reason,
         )
+        return False
+    return True
 
 
 def list_derivative_files(root: Path) -> list[Path]:

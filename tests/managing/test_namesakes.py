@@ -83,17 +83,16 @@ def test_every_reader_of_a_mix_gives_different_videos_different_keys(months, tmp
 
     # The same file in another build is the same sample.
     again = built(tmp_path / "again", make_video("1.mp4", ANN, "1:a"))
-    assert [sample["__key__"] for sample in faceloom.open([months[0], again]).torch("blendshapes")] == [
-        *ids[:2],
-        ids[0],
-    ]
+    for scope, wanted in (("stored", [*ids[:2], ids[0]]), ("training", ids[:2])):
+        samples = faceloom.open([months[0], again]).torch("blendshapes", scope=scope)
+        assert [sample["__key__"] for sample in samples] == wanted
 
 
 def test_a_mix_refuses_face_tokens_of_two_models_with_one_name(tmp_path, monkeypatch):
     monkeypatch.setitem(ledgers._FILES, "face_tokens.npy", np.zeros((729, 1152), np.float16))
     roots = {}
     for name, fingerprint in (("first", "a"), ("same", "a"), ("other", "b")):
-        root = roots[name] = built(tmp_path / name, make_video(f"{name}.mp4", ANN, "1:a"))
+        root = roots[name] = built(tmp_path / name, make_video(f"{name}.mp4", ANN, f"1:{name}"))
         DatasetRecord.load(root).model_copy(update={"fingerprints": {"face_tokens": fingerprint * 64}}).save(root)
     assert len(faceloom.open([roots["first"], roots["same"]]).torch("face_tokens")) == 2
 
@@ -123,9 +122,11 @@ def test_held_out_data_shares_a_source_only_if_the_bytes_are_equal(months, tmp_p
 
 def test_a_takedown_by_name_refuses_to_remove_a_stranger_too(months):
     relate(months)
-    for request in (Request(sources=("1.mp4",)), Request(sources=("/1:a/1.mp4",)), Request(same_person=("1.mp4",))):
+    for request in (Request(sources=("1.mp4",)), Request(same_person=("1.mp4",))):
         with pytest.raises(UserError, match=r"set/1\.mp4 refers to different videos in .*jan and in .*feb"):
             find(months, request)
+    by_path = find(months, Request(sources=("/1:a/1.mp4",))).found
+    assert [found.rows["file_checksum"].to_pylist() for found in by_path] == [["1:a"], []]
     take(months, Request(sources=("2.mp4",)))
     assert list_checksums(faceloom.open(months), scope="stored") == ["1:a", "1:b", "3:b"]
 

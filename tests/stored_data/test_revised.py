@@ -17,7 +17,7 @@ from faceloom.shards.decisions.decisions import read_decisions
 from tests import fetched, videos
 from tests.archives import unpack
 from tests.shards.decided import undo
-from tests.stored_data.content import done, files
+from tests.stored_data.content import done, files, taken_down
 from tests.stored_data.make_builds import FOOTAGE
 from tests.stored_data.make_revised import BUILDS, LISTED, REVISED, list_footage, read_all_answers
 
@@ -59,7 +59,7 @@ def test_it_is_intact_and_its_command_changes_no_data(run):
     assert "every file is intact" in done(run("verify", BUILT))
     assert "nothing to curate" in done(run(*REVISED, "--out", BUILT))
 
-    changed = {name.parts[0] for name, _ in files(DATASET).items() ^ before.items()}
+    changed = {name.parts[0] for name, _ in files(DATASET).items() ^ before.items() if name.name != ".huggingface.yaml"}
     assert changed <= {"README.md", "catalogue", "sources.parquet"}
     assert list_exported() == exported
 
@@ -118,7 +118,7 @@ def test_a_takedown_reaches_replaced_samples_cuts_and_stills(run, answers):
     rows = [*answers["revised"]["ledger"], *answers["revised"]["stills"]]
     gone = [row.get("clip_id") or row["still_id"] for row in rows if row["source_key"] == "cut.mp4"]
 
-    done(run("takedown", BUILT, "--source", "cut.mp4"))
+    taken_down(run("takedown", BUILT, "--source", "cut.mp4"))
 
     done(run("verify", BUILT))
     assert [*list_samples(BUILT)] == ["replaced.mp4"]
