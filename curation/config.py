@@ -436,9 +436,9 @@ def other_than_default(config: CurationConfig) -> dict[str, Any]:
     changes |= {name: tree[name] for name in ("sample_video", "sound") if name in changes}
     if "max_hand_share" in changes.get("occlusion", {}):
         changes["occlusion"]["hands"] = config.occlusion.hands
-    if switches := {name: {} for name in config.measures.keys() - DEFAULT_MEASURES} | dict.fromkeys(
-        DEFAULT_MEASURES - config.measures.keys(), False
-    ):
+    switches: dict[str, Any] = {name: {} for name in config.measures.keys() - DEFAULT_MEASURES}
+    switches |= dict.fromkeys(DEFAULT_MEASURES - config.measures.keys(), False)
+    if switches:
         changes["measures"] = dict(sorted((switches | changes.get("measures", {})).items()))
     return changes
 

@@ -279,7 +279,7 @@ def sample_flow(
         "flow_pairs.npy": encode_field("flow_pairs.npy", result.pairs),
     }
     stored_settings = store_section("flow", config)
-    meta_entry = {
+    meta_entry: dict[str, Any] = {
         "model": config.model,
         "scale": config.scale,
         "iterations": config.iterations,

@@ -184,7 +184,7 @@ def carry_samples(
             stretch = sample.stretch
             clip = _name_further_sample(piece, sample.decision.clip, stretch) if number else piece
             lane = _find_lane(stretch, new_stretches)
-            lane_number = lane and lane.lane
+            lane_number = lane.lane if lane else None
             track = track_ids.setdefault((lane.lane, lane.face) if lane else sample.decision.track, clip.clip_id)
             decision = replace(sample.decision, clip=clip, track=track, lane=lane_number)
             stretch = replace(stretch, lane=lane_number, sample=clip.clip_id)

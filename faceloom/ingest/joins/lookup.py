@@ -377,7 +377,7 @@ class LedgerLookup:
             tails = [
                 "/".join(segments[start:]) for start in range(max(0, len(segments) - index.max_key_segments), stop)
             ]
-        key_matches = [videos for tail in tails if (videos := index.by_key.get(loosen_name(tail)))]
+        key_matches = [found for tail in tails if (found := index.by_key.get(loosen_name(tail)))]
 
         def drop_other_splits(videos: Sequence[int]) -> list[int]:
             # The folders of a corpus's splits, such as train and test, may each have a ``0.mp4``. So skip the videos

@@ -95,9 +95,9 @@ class RowVideoFinder:
             raise row.bad(self._heading, self.elsewhere.explain_absence())
 
         key = row.cells.get(KEY_HEADING)
-        for path, file in self._files_by_id.get(youtube_id, ()):
+        for path, clip_file in self._files_by_id.get(youtube_id, ()):
             # TalkVid's script puts the times into a clip's name, and CelebV-HQ's names a clip after the row's key.
-            if file.has_span(t0_s, t1_s) or path.stem == key:
+            if clip_file.has_span(t0_s, t1_s) or path.stem == key:
                 return path, 0.0, None
         raise row.bad(self._heading, "has no video; put or link it below the folder of the list, as YOUTUBE_ID.mp4")
 
