@@ -126,7 +126,7 @@ def test_a_takedown_by_name_refuses_to_remove_a_stranger_too(months):
         with pytest.raises(UserError, match=r"set/1\.mp4 refers to different videos in .*jan and in .*feb"):
             find(months, request)
     by_path = find(months, Request(sources=("/1:a/1.mp4",))).found
-    assert [found.rows["file_checksum"].to_pylist() for found in by_path] == [["1:a"], []]
+    assert [found.rows["file_checksum"].to_pylist() for found in by_path] == [["1:a"], ["3:b"]]  # its copy goes too
     take(months, Request(sources=("2.mp4",)))
     assert list_checksums(faceloom.open(months), scope="stored") == ["1:a", "1:b", "3:b"]
 
