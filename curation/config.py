@@ -10,14 +10,12 @@ Most sections are defined next to the code that they configure. This module comb
 - A *block* is a group of consecutive clips that are written together, and the *ledger* is the table of per-clip results.
 """
 
-import difflib
-import math
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar
 
 from pydantic import Field, PrivateAttr, field_validator
 
-from faceloom.config import Section, leaves, load, values
+from faceloom.config import Section, values
 from faceloom.curation.audio.finding import VoiceConfig
 from faceloom.curation.character.bystanders import BystanderConfig
 from faceloom.curation.character.continuity import ContinuityConfig
@@ -355,45 +353,6 @@ def attach_measures(
     return updated_config
 
 
-def reconfigured(was: CurationConfig, source: str | None, overrides: Sequence[str]) -> CurationConfig:
-    """Return the configuration for evaluating an existing dataset with other settings.
-
-    The dataset's measures are kept. Only their declarations are needed, not their code.
-
-    Args:
-        was: The configuration with which the dataset was curated.
-        source: A YAML file or packaged config to start from, or None to start from ``was``.
-        overrides: Changes in the format of ``--set``.
-
-    Raises:
-        UserError: If a setting is unknown or invalid, or if one of the dataset's measures is switched off.
-    """
-    config = load(CurationConfig, source, overrides, base=was, defaults=[{"measures": was.measures}])
-    recorded_settings = leaves(was.measures, "measures.")
-    new_settings = leaves(config.measures, "measures.")
-    for key in new_settings.keys() - recorded_settings.keys():
-        nearest_keys = difflib.get_close_matches(key, recorded_settings, n=1, cutoff=0.0)
-        hint = (
-            f"the nearest is {nearest_keys[0]}"
-            if nearest_keys
-            else "to run a measure on a finished dataset, see: faceloom measure"
-        )
-        raise UserError(f"{key}: this is not a setting that the dataset was curated with; {hint}")
-
-    # Without a measure's code, its settings have not been validated. The declaration has the bounds of each threshold.
-    for declaration in declarations(was):
-        if declaration.name not in config.measures:
-            raise UserError(
-                f"measures.{declaration.name}: only a new run can turn this measure off; for an existing dataset, "
-                "loosen its thresholds"
-            )
-        for setting, kind in declaration.thresholds.items():
-            _check_threshold(
-                declaration.setting_key(setting), new_settings.get(declaration.setting_key(setting), "nothing"), kind
-            )
-    return attach_measures(keep_weight_versions(config, was.weights), config.measures, was._own)
-
-
 def keep_weight_versions(config: CurationConfig, begun_weights: WeightsConfig) -> CurationConfig:
     """Return ``config`` with the weight versions that a dataset was begun with, except those that the user has set."""
     weights = begun_weights.model_copy(
@@ -404,27 +363,6 @@ def keep_weight_versions(config: CurationConfig, begun_weights: WeightsConfig) -
     updated_config = config.model_copy(update={"weights": weights})
     updated_config._own = tuple(measure.with_versions(weights) for measure in config._own)
     return updated_config
-
-
-def _check_threshold(key: str, value: Any, constraints: Mapping[str, Any]) -> None:
-    """Raise :class:`UserError` unless ``value`` is a number within the bounds of the setting ``key``.
-
-    Args:
-        constraints: The result of :func:`faceloom.config.kind_of`. The bounds ``least`` and ``most`` are inclusive,
-            ``above`` and ``below`` are exclusive, and ``optional`` also allows None.
-    """
-    if value is None and constraints.get("optional"):
-        return
-    minimum = constraints.get("least", -math.inf)
-    maximum = constraints.get("most", math.inf)
-    above = constraints.get("above", -math.inf)
-    below = constraints.get("below", math.inf)
-    if type(value) not in (int, float) or not (minimum <= value <= maximum and above < value < below):
-        bound_labels = {"least": "at least", "above": "above", "most": "at most", "below": "below"}
-        bounds = "".join(
-            f", {label} {constraints[name]:g}" for name, label in bound_labels.items() if name in constraints
-        )
-        raise UserError(f"{key}: must be a number{bounds} (got {value!r})")
 
 
 def other_than_default(config: CurationConfig) -> dict[str, Any]:

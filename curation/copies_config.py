@@ -10,5 +10,5 @@ class CopiesConfig(Section):
 
     keep: Literal["all", "best"] = "best"
     """Which of several duplicates to use. With ``best``, a sample is excluded from exports and training if the same
-    footage exists in better quality, but it stays in the dataset. ``build`` searches for duplicates automatically;
-    after ``curate``, run ``faceloom copies``."""
+    footage exists in better quality, but it stays in the dataset. The commands search for duplicates
+    automatically; after a ``Runner`` in Python, run ``faceloom copies``."""

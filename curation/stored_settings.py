@@ -117,6 +117,16 @@ _FORMER_DEFAULTS: Mapping[str, Mapping[str, object]] = {
 }
 """The other settings whose defaults have changed, with the value that a tree implies if it lacks them."""
 
+_LAST_CURATE_DEFAULTS: Mapping[str, Mapping[str, object]] = {
+    "census": {"tiles": 0},
+    "continuity": {"min_lasting_ratio": 2.0, "min_sudden_ratio": 2.5},
+    "identity_check": {"max_shift_cm": 0.42},
+    "inset": {"max_support": 0.7},
+    "occlusion": {"hands": True, "max_turn_deg": 12.0},
+    "shots": {"min_light_ratio": 1.4},
+}
+"""The defaults of plain ``curate`` in 0.7.0, where they differ from what a tree implies."""
+
 _ADDED_TO_PAPER_CONFIG = ("landmarks.backend", "window.min_take_frames")
 """The settings that the packaged config ``skyreels_a1`` once left at their defaults."""
 
@@ -343,6 +353,22 @@ def as_begun(config: CurationConfig, tree: Mapping[str, Any]) -> CurationConfig:
     measures = {name: settings for name, settings in config.measures.items() if name not in newer_measures}
     kept_measures = [measure for measure in own_measures(config) if measure.declaration.name in measures]
     return attach_measures(config.model_copy(update=sections | {"measures": measures}), measures, kept_measures)
+
+
+def as_former_curate(config: CurationConfig) -> CurationConfig:
+    """Return ``config`` with the defaults that plain ``curate`` had in 0.7.0, wherever the user has set nothing."""
+    return as_begun(config, _LAST_CURATE_DEFAULTS)
+
+
+def select_former_defaults(config: CurationConfig) -> dict[str, Any]:
+    """Return those settings of ``config`` that have the default of an earlier release, as a nested mapping."""
+    settings = leaves(values(config))
+    implied = leaves({name: _get_implied(name) for name in CurationConfig.model_fields})
+    selected: dict[str, Any] = {}
+    for path, value in (*implied.items(), *leaves(_LAST_CURATE_DEFAULTS).items()):
+        if settings[path] == value:
+            set_leaf(selected, path, value)
+    return selected
 
 
 @cache

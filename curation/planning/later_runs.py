@@ -61,6 +61,11 @@ def update_to_present_algorithms(
     return record.model_copy(update={"config": {**record.config, **migrate(latest.config)}, "fingerprints": expected})
 
 
+def has_other_first_run(block_runs: BlockRuns, run: LaterRun) -> bool:
+    """Return whether a dataset's first committed block has other settings or algorithms than ``run``."""
+    return block_runs.read(list_committed_parts(block_runs.root)[:1]) not in ([], [run.config_fingerprint])
+
+
 def recover_first_record(
     block_runs: BlockRuns, config: CurationConfig, run: LaterRun, record: DatasetRecord
 ) -> DatasetRecord | None:
@@ -71,9 +76,9 @@ def recover_first_record(
     Args:
         run: The planned run, which ``record`` describes too.
     """
-    parts = list_committed_parts(block_runs.root)
-    if not parts or block_runs.read(parts[:1]) == [run.config_fingerprint]:
+    if not has_other_first_run(block_runs, run):
         return None
+    parts = list_committed_parts(block_runs.root)
     tree = store_as_former_curate(record.config)
     fingerprints = compute_fingerprints(config, tree)
     former_fingerprint = compute_run_fingerprint(tree, fingerprints)

@@ -92,6 +92,15 @@ def needs_face_embeddings(config: CurationConfig) -> bool:
     return config.people.find and config.run.store_analysis
 
 
+def select_fixed_weights(config: CurationConfig, *, is_begun: bool) -> dict[str, str]:
+    """Return those of :func:`weights` that a run needs on any hardware.
+
+    The hardware chooses the size of RAFT for a new dataset, unless the user has set it.
+    """
+    undecided = {} if is_begun or "model" in config.flow.model_fields_set else flow_weights(config)
+    return {name: key for name, key in weights(config).items() if name not in undecided}
+
+
 def flow_weights(config: CurationConfig) -> dict[str, str]:
     """Return the optical flow model and the setting that asks for it, or an empty dict if flow is off."""
     return {} if config.flow.model == "none" else {config.flow.model: "flow.model"}

@@ -25,7 +25,8 @@ from faceloom.audit.explain import Story, name_source
 from faceloom.audit.thresholds.limits import rounded
 from faceloom.audit.watermarks import WITHOUT_WATERMARKS, find_watermarked
 from faceloom.curation.accounting.words import describe_stretch_outcome, format_video_time, label_outcome
-from faceloom.curation.config import CurationConfig, reconfigured
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.expressions import evaluate, read_setting, settings_in, statistics_in
 from faceloom.curation.rules.statistics import statistics_under
 from faceloom.curation.rules.table import Rule, find_rule

@@ -30,10 +30,11 @@ import yaml
 from faceloom.arrow.nulls import null_unless
 from faceloom.audit.what_if import WhatIf, what_if
 from faceloom.config import set_leaf
-from faceloom.curation.config import CurationConfig, other_than_default, reconfigured
+from faceloom.curation.config import CurationConfig, other_than_default
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, is_manifest, write_manifest
 from faceloom.curation.manifest.unboxed import is_clip_taken_down
+from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.redecide import KEPT, NO_RULE, OUTCOMES, UNKNOWN
 from faceloom.curation.rules.table import rules_under
 from faceloom.curation.stored_settings import recorded_config
@@ -220,13 +221,17 @@ def _write_recompute(
 
     manifest, settings_file = (out.with_name(f"{out.name}.recompute.{extension}") for extension in ("parquet", "yaml"))
 
+    # Name the flow and the face tokens in full, or the next run would choose them for its hardware.
+    settings = other_than_default(config) | config.model_dump(mode="json", include={"flow", "face"})
+    del settings["flow"]["device"], settings["face"]["device"]
+
     # Overwrite existing files only if they are of the same kind.
     refuse_foreign(manifest, is_manifest)
     refuse_foreign(settings_file, begins_with(b"curate:"))
     try:
         make_folder(out.absolute().parent)
         write_manifest(_iter_clips(rows), manifest)
-        write_atomic(settings_file, yaml.safe_dump({"curate": other_than_default(config)}, sort_keys=False).encode())
+        write_atomic(settings_file, yaml.safe_dump({"curate": settings}, sort_keys=False).encode())
     except OSError as error:
         raise UserError(
             f"cannot write {manifest}: {error.strerror}; choose another --out, or free some space"

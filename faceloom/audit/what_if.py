@@ -27,8 +27,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.curation.character.leap_marks import shots_differ
-from faceloom.curation.config import CurationConfig, reconfigured
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import SCHEMA
+from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.effects import EFFECTS, Change, changes
 from faceloom.curation.rules.expressions import Less, Number, evaluate, settings_in, statistics_in, where
 from faceloom.curation.rules.redecide import (

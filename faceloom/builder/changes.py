@@ -20,14 +20,10 @@ from pathlib import Path
 from faceloom.builder.recipe import SPEAKER_LIMITS, BuildRecipe
 from faceloom.builder.request import BuildRequest
 from faceloom.config import leaves, load, values
-from faceloom.curation.config import (
-    CurationConfig,
-    attach_measures,
-    own_measures,
-    reconfigured,
-)
+from faceloom.curation.config import CurationConfig, attach_measures, own_measures
 from faceloom.curation.measure.loading.own import DeclaredMeasure
 from faceloom.curation.planning.hardware import GPU_FLOW_SETTINGS
+from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.stored_settings import has_former_cpu_flow, has_former_window_lengths
 from faceloom.errors import UserError
 from faceloom.exports.record import read_record

@@ -38,7 +38,7 @@ from faceloom.curation.planning.hardware import (
     find_cuda_fault,
 )
 from faceloom.curation.planning.lengths import LengthReadOptions
-from faceloom.curation.planning.model_files import flow_weights, weights
+from faceloom.curation.planning.model_files import flow_weights, select_fixed_weights
 from faceloom.curation.planning.notes import plan_notes
 from faceloom.curation.preflight import (
     CurationPlan,
@@ -349,11 +349,7 @@ class BuildSetup:
         Returns:
             The plan, fitted to the cluster, and the sizes of the worker pools.
         """
-        is_flow_model_fixed = self._stored_settings is not None or "model" in self.config.flow.model_fields_set
-        # Unless the dataset or the user has fixed the size of RAFT, the hardware chooses it. Its weights must then wait
-        # until the plan is fitted.
-        deferred_weights = {} if is_flow_model_fixed else flow_weights(plan.config)
-        bring_to_node({name: key for name, key in weights(plan.config).items() if name not in deferred_weights})
+        bring_to_node(select_fixed_weights(plan.config, is_begun=self._stored_settings is not None))
         connect(self.request.address)
 
         # Let a node work only if it can read the files of the first remaining clip.

@@ -252,7 +252,7 @@ def what_if(
     from faceloom.audit.display import moves_table, what_if_as_json, what_if_tables
     from faceloom.audit.prediction.from_ledger import make_what_if_report
     from faceloom.audit.prediction.moves import move_to_json
-    from faceloom.curation.config import reconfigured
+    from faceloom.curation.reconfiguration import reconfigured
     from faceloom.curation.rules.idle import describe_ineffective_settings
     from faceloom.curation.stored_settings import recorded_config
     from faceloom.shards.dataset import DatasetRecord

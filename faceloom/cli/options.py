@@ -34,8 +34,8 @@ ConfigSource = Annotated[
     typer.Option(
         "--config",
         metavar="FILE",
-        help="A YAML file of settings, or the name of a built-in config. For making datasets: build (a build's "
-        "defaults), quick (faster on CPUs), cpu (cheaper optical flow), cluster (CPU and GPU nodes). For training: "
+        help="A YAML file of settings, or the name of a built-in config. For making datasets: quick (cheaper "
+        "flow and face tokens on GPUs), cpu (uses no GPU), cluster (CPU and GPU nodes). For training: "
         "skyreels_a1 (as in the paper), skyreels_a1_mediapipe (without SMIRK), lora (LoRA fine-tuning), preview (a small "
         "model for CPUs), demo and stand_in (tiny test models). To list all settings, run `faceloom settings COMMAND`.",
     ),

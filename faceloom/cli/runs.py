@@ -92,18 +92,20 @@ def curate(
     from faceloom.curation.planning.display import outcome_table, plan_rows, plan_table
     from faceloom.curation.planning.hardware import ClusterHardware
     from faceloom.curation.planning.lengths import LengthReadOptions
-    from faceloom.curation.planning.model_files import fetch_large_models, weights
+    from faceloom.curation.planning.model_files import fetch_large_models, select_fixed_weights, weights
     from faceloom.curation.planning.notes import plan_notes
     from faceloom.curation.planning.revisions import find_failed_clips, plan_revision
     from faceloom.curation.preflight import advice, pool_sizes, prepare_plan
     from faceloom.curation.repair.run import repair_blocks
     from faceloom.curation.rules.idle import describe_ineffective_settings
     from faceloom.curation.run import Runner
+    from faceloom.duplicates.best_copies import choose_best_copies
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.nodes import foreseen
     from faceloom.runtime.nodes.outside import refuse_external_driver
     from faceloom.runtime.progress import progress_display
     from faceloom.shards.contents.clips import ClipTable
+    from faceloom.shards.decisions.places import list_committed_parts
     from faceloom.shards.repair.damage import find_damaged_blocks
     from faceloom.storage.runs import run_as_driver
     from faceloom.weights.node_models import bring_to_node
@@ -125,6 +127,10 @@ def curate(
     with attempts(settings.storage), nullcontext() if plan else run_as_driver(settings.storage.wait_s):
         if not plan or sample:
             fetch_large_models(settings)
+
+        # Blocks without a record can be recognised only by the settings that the hardware chose for them.
+        if stored_settings is None and list_committed_parts(out):
+            settings = recipe.make_config(ClusterHardware.from_cluster(address))
 
         # Missing files and tars of the wrong size are always looked for. `--repair` also checks every byte.
         if not plan and (damaged_blocks := find_damaged_blocks(out, thorough=repair)):
@@ -166,6 +172,9 @@ def curate(
             )
             console.print(f"nothing to do: {subject_text} already been processed into {out}")
         else:
+            if not plan or sample:
+                bring_to_node(select_fixed_weights(settings, is_begun=stored_settings is not None))
+
             # Only nodes that can reach the output may work. A plan also checks the files of the first remaining clip.
             require_on_nodes("folder", out)
             if plan:
@@ -204,6 +213,8 @@ def curate(
             with logs.log_file(log_path, command="curate"), progress_display(console, "curating") as report_progress:
                 Runner(curation_plan, workers_per_pool, report_progress).run()
 
+        with console.status("searching for duplicates"):
+            choose_best_copies(out, "curate")
         console.print(outcome_table(ClipTable(out).read(["of_clip", "outcome", "rule", "error"])))
 
 

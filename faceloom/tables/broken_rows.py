@@ -95,7 +95,8 @@ class RowBreakChecker:
             return False
 
         # The rest of a sentence fills the row if it happens to have commas, as in "in a car, smiling".
-        return is_short or ("file" in forms_above and bool(cells[positions[0]]))
+        is_unnamed = "file" in forms_above or (any(forms_above) and not any(forms))
+        return is_short or (is_unnamed and bool(cells[positions[0]]))
 
 
 def _classify_name(text: str) -> str | None:

@@ -90,9 +90,10 @@ def _subtract(ids: pa.Array, others: pa.Array | pa.ChunkedArray) -> pa.Array:
 
 def _check_copies_are_known(table: SampleTable, where: str) -> None:
     """Raise :class:`UserError` if a condition relies on a search for copies that has not run, or is out of date."""
-    # A build with ``copies.keep=best`` keeps ``copies.parquet`` up to date, which suffices for ``with_copies``. It also
-    # fills ``copy_of``, unless there is a table of relations.
-    is_searched = table.record.config.get("copies", {}).get("keep") == "best" or has_file(table.root, COPIES_NAME)
+    # With ``copies.keep=best``, the commands keep ``copies.parquet`` up to date, which suffices for ``with_copies``. It
+    # also fills ``copy_of``, unless there is a table of relations. A repack is never searched, but its original was.
+    keeps_best = table.record.config.get("copies", {}).get("keep") == "best"
+    is_searched = has_file(table.root, COPIES_NAME) or (keeps_best and table.record.repacked)
     needs = [name for name in relations.COLUMNS if mentions_columns(where, [name])]
     if footage.expand_with_copies(where) != where and not is_searched and _has_signatures(table):
         needs.append(footage.FUNCTION)

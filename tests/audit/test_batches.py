@@ -18,6 +18,7 @@ from faceloom.audit.page.histograms import HistogramBuilder
 from faceloom.audit.page.page import write_page
 from faceloom.audit.what_if import what_if, what_if_of
 from faceloom.curation.ledger import read_ledger
+from faceloom.curation.stored_settings import store_config
 from faceloom.errors import UserError
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord, ledger_path
@@ -29,7 +30,7 @@ from tests.curation.large_ledgers import add_columns, add_people, add_relations,
 from tests.curation.ledgers import CONFIG, decided, table_of
 from tests.lean import lean
 
-EVERY_SECOND = {"character": {"each": True}}
+EVERY_SECOND = store_config(lean(character={"each": True}))
 YAW = "--set=motion.max_yaw_deg=25"
 LEDGER = as_built(600, clips_per_source=4)
 

@@ -19,9 +19,10 @@ from faceloom.builder.forecast.work import list_unknown_costs
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.summary import advice
-from faceloom.curation.config import reconfigured, with_measures
+from faceloom.curation.config import with_measures
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.model_files import weights
+from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.takedown.erasure.beside import BuildOutputs
@@ -127,10 +128,11 @@ def test_a_second_cut_of_an_older_build_adds_no_check_unless_it_asks_for_one(ask
     assert built.model_dump() == resolve_recipe_config(recipe, was).model_dump()
 
 
-def test_a_config_needs_no_search_that_an_older_build_lacks_unless_it_asks_for_one():
+def test_a_config_needs_no_search_that_an_older_build_lacks_unless_it_asks_for_one(tmp_path):
     older = BuildRecipe(overrides=["video.vet=false", "overlays.probe=false", "motion.max_yaw_deg=33"])
     assert replace_config(older, "cpu").overrides == older.overrides[:2]
-    assert not replace_config(older, "build").overrides
+    (file := tmp_path / "mine.yaml").write_text("curate: {video: {vet: true}, overlays: {probe: true}}")
+    assert not replace_config(older, str(file)).overrides
 
 
 def test_a_build_without_cover_and_company_needs_no_dino():

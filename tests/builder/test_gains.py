@@ -7,8 +7,8 @@ import pytest
 from faceloom.audit.prediction.block import ReselectionQuery, count_covered_seconds
 from faceloom.audit.prediction.outlook import ReselectionTotals
 from faceloom.builder.summary import gains
-from faceloom.curation.config import reconfigured
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.reconfiguration import reconfigured
 from tests.curation.ledgers import CONFIG, write_whole_dataset
 from tests.curation.shows import show
 

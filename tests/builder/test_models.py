@@ -13,7 +13,6 @@ from faceloom.weights import hub, models
 SIGLIP, WHISPER, TURBO = (
     models.hub_models()[name].hub_id for name in ("siglip-so400m", "whisper-small", "whisper-turbo")
 )
-OF_CURATE = {"face_landmarker", "face_detection_full_range", "palm_detection", "hand_landmark"}
 OF_BUILD = {"face_landmarker", "face_detection_full_range", "dinov2-small"}
 OF_BUILD |= {"selfie_segmentation", "silero_vad", "text_detection", "dlib-resnet"}
 
@@ -36,9 +35,9 @@ def fetch(run, monkeypatch):
 
 
 def test_a_config_gets_what_curate_and_a_build_need_and_no_more(fetch, tmp_path):
-    assert fetch("--for", "cluster") == OF_CURATE | OF_BUILD | {"raft-large", SIGLIP}
+    assert fetch("--for", "cluster") == OF_BUILD | {"raft-large", SIGLIP}
     (tmp_path / "mine.yaml").write_text("curate: {flow: {model: none}, measures: {transcript: {}}}")
-    assert fetch("--for", tmp_path / "mine.yaml", "--set", "face.encoder=none") == OF_CURATE | OF_BUILD | {WHISPER}
+    assert fetch("--for", tmp_path / "mine.yaml", "--set", "face.encoder=none") == OF_BUILD | {WHISPER}
 
 
 @pytest.mark.parametrize("gpus", [0, 1])
@@ -77,6 +76,6 @@ def test_without_the_hub_a_config_still_gets_its_files_but_the_options_of_a_buil
     monkeypatch.setattr(hub, "fetch", refuse)
     monkeypatch.setattr(models, "fetch", lambda names, _report: asked.extend(names) or {})
     code, _, error = run("models", "fetch", "--for", "cluster")
-    assert (code, set(asked)) == (0, OF_CURATE | OF_BUILD | {"raft-large"})
+    assert (code, set(asked)) == (0, OF_BUILD | {"raft-large"})
     assert error.startswith("warning: some models that a build needs may still be missing: no hub")
     assert run("models", "fetch", "--config", "cluster")[0] == 2

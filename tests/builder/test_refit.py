@@ -20,11 +20,12 @@ from faceloom.config import values
 from faceloom.curation.analysis.store.cache import AnalysisStore, iter_stored_results
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import CurationConfig, reconfigured, with_measures
+from faceloom.curation.config import CurationConfig, with_measures
 from faceloom.curation.ledger import SCHEMA
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.pipeline.clip import ClipPipeline
 from faceloom.curation.preflight import prepare
+from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.effects import changes
 from faceloom.curation.selection.measures import MEASURES_TABLE
 from faceloom.curation.stored_settings import recorded_config
@@ -70,8 +71,8 @@ def write_scaled(old, new):
 def refit(tmp_path, monkeypatch):
     """A Faceloom that has only version 1, and a function that gives its builds version 2."""
     fitted = shutil.copytree(_own.FOLDER, tmp_path / "fitted", ignore=shutil.ignore_patterns("*.[2-9].*"))
-    monkeypatch.setattr(_own, "FOLDER", fitted)
     released = dict(_own.WeightsConfig())
+    monkeypatch.setattr(_own, "FOLDER", fitted)
 
     def choose(versions):
         for name, field in _own.WeightsConfig.model_fields.items():

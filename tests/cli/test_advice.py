@@ -14,7 +14,7 @@ import typer
 from faceloom import config
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.cli import app, doctor
-from faceloom.cli.settings import _CONFIGS
+from faceloom.cli import settings as settings_command
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.host import installation, machine
 from faceloom.host.machine import Gpu
@@ -31,6 +31,7 @@ from tests.training.datasets import write_base
 ROOT = Path(__file__).parents[2]
 PACKAGES = ("faceloom", "curation", "shards", "landmarks", "training", "evaluation", "animation")
 ADVICE_MODULE = "faceloom/host/messages/advice.py"
+_CONFIGS = {"curate": "faceloom.curation.config:CurationConfig", **settings_command._CONFIGS}
 SETTINGS_OF = {"build": "curate", "add": "curate", "measure": "curate", "what-if": "curate", "app": "animate"}
 """The command whose settings another one takes, where that is not itself."""
 UNKNOWN = "\N{HORIZONTAL ELLIPSIS}"

@@ -96,7 +96,7 @@ def test_every_setting_is_listed_with_its_value_and_its_meaning(run, command):
 
 def test_settings_are_those_of_a_config_and_a_section_may_inherit_their_meaning(run):
     _, out, _ = run("settings", "curate", "--config", "cpu", "--set", "run.face.cpus=2")
-    assert "flow.scale=0.3333  # Factor by which frames are downscaled for RAFT" in out
+    assert "flow.scale=0.3  # Factor by which frames are downscaled for RAFT" in out
     assert "run.face.cpus=2.0  # Number of CPUs that Ray reserves for each worker" in out
 
 

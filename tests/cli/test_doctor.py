@@ -64,7 +64,7 @@ def test_missing_models_are_told_with_the_command_that_gets_them(run, registry, 
 def test_what_is_told_depends_on_the_gpu(run, monkeypatch):
     _, without, _ = run("doctor")
     assert re.search(r"^GPU +none", without, re.M)
-    assert "--config cpu" in without
+    assert "chooses cheaper settings for CPUs" in without
     monkeypatch.setattr(machine, "gpus", lambda: (Gpu("NVIDIA H200", 143771, 141000, "470.1"),))
     monkeypatch.setattr(installation, "_read_torch_cuda_version", lambda: "13.0")
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")

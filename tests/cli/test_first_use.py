@@ -9,6 +9,7 @@ import pytest
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.weights import models
 from tests import fetched
+from tests.lean import LEAN_DEMO
 from tests.waiting import reserved_port
 
 NAMES = ("face_landmarker", "face_detection_full_range", "palm_detection", "hand_landmark", "raft-small")
@@ -48,7 +49,7 @@ def curate(true, tmp_path) -> tuple[str | Path, ...]:
     clip = Clip("test", "man", str(true["demo/carphone_pristine.mp4"]))
     write_manifest([clip], tmp_path / "m.parquet")
     return (
-        *("curate", "--config", "demo", "--manifest", tmp_path / "m.parquet", "--out", tmp_path / "set"),
+        *("curate", "--config", LEAN_DEMO, "--manifest", tmp_path / "m.parquet", "--out", tmp_path / "set"),
         *("--set", "flow.model=raft-small", "--address", f"127.0.0.1:{reserved_port()}"),
     )
 

@@ -21,7 +21,7 @@ import signal, time
 from faceloom import cli
 from faceloom import config
 
-def load(*_):
+def load(*_, **__):
     try:
         signal.raise_signal(signal.SIGINT)
     finally:

@@ -28,7 +28,6 @@ from faceloom.storage.whole_files import read_bytes, write_atomic
 from faceloom.training.config import TrainConfig
 from faceloom.training.estimates.on_cpus import warn_if_large_for_cpu
 from faceloom.training.estimates.plan import plan
-from tests.lean import load_lean
 from tests.s3 import error
 
 
@@ -53,8 +52,8 @@ def test_text_settings_stay_text(tmp_path, in_file):
     (file := tmp_path / "mine.yaml").write_text(
         "curate: {measures: {transcript: {language: no}, cover: off}, storage: {scratch: 1.10}, video: {vet: yes}}"
     )
-    config = with_measures(load(CurationConfig, str(file)) if in_file else load_lean(None, given))
-    assert {name: each["language"] for name, each in config.measures.items()} == {"transcript": "no"}
+    config = with_measures(load(CurationConfig, str(file)) if in_file else load(CurationConfig, None, given))
+    assert (config.measures["transcript"]["language"], "cover" in config.measures) == ("no", False)
     assert (config.storage.scratch, config.video.vet) == ("1.10", True)
 
 

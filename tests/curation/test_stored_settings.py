@@ -14,7 +14,6 @@ from faceloom.curation.preflight import prepare
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.stored_settings import as_begun, has_former_algorithms, migrate, recorded_config, store_config
 from faceloom.errors import UserError
-from tests.lean import load_lean
 
 
 def read_tree(release):
@@ -71,7 +70,7 @@ def test_a_retired_setting_is_unknown(setting):
 
 def test_a_lost_record_of_plain_curate_is_written_again_as_0_7_0_wrote_it(tmp_path):
     released = "6d4f5a75871a150bf2747e9e846ca2243d6543d3dad56e1cba28265a5c43c9a7"  # what 0.7.0 wrote for these settings
-    config = load_lean(None, ["flow.model=none", "face.encoder=none"])
+    config = load(CurationConfig, None, ["flow.model=none", "face.encoder=none"])
     clip = Clip("test", "a", __file__)
     write_manifest([clip], tmp_path / "clips.parquet")
     write_fragment(tmp_path / "dataset", 0, [Decision(clip, Rejected("no_face", 0, 1))], released)

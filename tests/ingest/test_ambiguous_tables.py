@@ -25,6 +25,7 @@ AMBIGUOUS = {
     "a rule": ("video,caption\na.mp4,She sits.\n---\nShe smiles.\n", 4, SPLIT),
     "one word": ("video,caption\na.mp4,She sits\nsmiling\n", 3, SPLIT),
     "a comma in the rest": ("video,caption\na.mp4,She sits\nin a car, smiling\n", 3, SPLIT),
+    "a comma after an id": ("video,caption\ndQw4w9WgXcQ,She sits\nin a car, smiling\n", 3, SPLIT),
     "a link": ("video,caption\na.mp4,She sits\nhttps://example.org/talk\n", 3, SPLIT),
     "Chinese": ("video,caption\na.mp4,一个男人\n在说话\n", 3, SPLIT),
     "quotes and tabs": (
@@ -116,7 +117,14 @@ def test_short_rows_and_quoted_line_breaks_are_read(tmp_path, text, rows):
     assert [list(row.cells.values()) for row in table] == rows
 
 
-@pytest.mark.parametrize("times", ["start,end,fps\na.mp4,125,250,25", "span,fps\na.mp4,125-250,30000/1001"])
+@pytest.mark.parametrize(
+    "times",
+    [
+        "start,end,fps\na.mp4,125,250,25",
+        "span,fps\na.mp4,125-250,30000/1001",
+        "start,end,fps,length_frames\na.mp4,125,250,25,125",
+    ],
+)
 def test_whole_numbers_beside_a_frame_rate_are_refused_by_every_command(folder, run, times):
     table, dataset = (
         save(folder / "t.csv", f"video,{times}".replace("\n", ",caption\n") + ",x"),

@@ -13,7 +13,7 @@ from faceloom.audit.prediction.moves import Move, moves_of, write_moves_csv
 from faceloom.audit.prediction.what_if_time import KeptTimeAccumulator, KeptTimeChange
 from faceloom.audit.what_if import WhatIf, WhatIfEvaluator, iter_ledger_batches
 from faceloom.curation.accounting.sources import SOURCE_KEY_COLUMNS
-from faceloom.curation.config import reconfigured
+from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.stored_settings import has_only_best_windows, recorded_config
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.dataset import DatasetRecord

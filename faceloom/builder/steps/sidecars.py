@@ -194,9 +194,9 @@ class SidecarFiles:
             if declared_paths and sidecars[CAPTION] and sidecars[CAPTION][0] != best_path:
                 self._unused.mark_refused(sidecars[CAPTION][0], _CAPTION_ELSEWHERE_REASON)
 
-            # A transcription tool leaves a text file beside its subtitles, which must not hide the caption in a table.
+            # A text file that is a transcript must not hide the caption in a table.
             subtitles = self._describe_subtitles(sidecars[SUBTITLE_SUFFIXES[0]]) if best_path else ""
-            if subtitles and table and best_path and best_path != table and not is_declared_caption(best_path):
+            if table and best_path and best_path != table and not is_declared_caption(best_path):
                 with suppress(OSError):
                     caption, reason = read_caption(best_path, 0, subtitles)
                     if caption is None and reason:

@@ -32,7 +32,8 @@ from faceloom.builder.summary.cache import memoise_in_catalogue
 from faceloom.builder.summary.gains import GainEstimate, estimate_gains
 from faceloom.curation.accounting.stretches import LEFTOVER_REASON
 from faceloom.curation.accounting.words import format_footage_duration
-from faceloom.curation.config import CurationConfig, list_packaged_measures, reconfigured
+from faceloom.curation.config import CurationConfig, list_packaged_measures
+from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.expressions import Setting, read_setting
 from faceloom.curation.rules.table import RULES, rules_under
 from faceloom.errors import UserError

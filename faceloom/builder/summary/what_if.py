@@ -23,8 +23,9 @@ from faceloom.builder.changes import (
     resolve_recipe_config,
 )
 from faceloom.builder.recipe import BuildRecipe
-from faceloom.curation.config import CurationConfig, reconfigured
+from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import SCHEMA
+from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import format_command

@@ -234,10 +234,11 @@ def _choose_flow_defaults(
             {"coarse": False, "model": recorded_flow.model.replace("small", "large")} if recorded_flow.coarse else {}
         )
         return [*defaults, {"flow": {"every": 1, **exact_settings}}]
-    elif is_fixed or flow_fingerprint(_load_layer_config(layer, source, overrides, []).flow) == flow_fingerprint(
-        recorded_flow
-    ):
-        return defaults
+    else:
+        camera_setting = {"flow": {"subtract_camera": recorded_flow.subtract_camera}}
+        requested_flow = _load_layer_config(layer, source, overrides, [camera_setting]).flow
+        if is_fixed or flow_fingerprint(requested_flow) == flow_fingerprint(recorded_flow):
+            return defaults
 
     # This is a new flow. Keep `subtract_camera`, which has nothing to do with the hardware.
     defaults = [

@@ -175,7 +175,7 @@ class ContextColumns:
             return {part: replace(column, unit=column.unit or "frame") for part, column in times.items()}
 
         # A table that has separate columns of frames does not count frames in these columns too.
-        has_frames = any((column := parse_time_heading(heading)) and column.unit == "frame" for heading in headings)
+        has_frames = any((column := parse_time_heading(heading)) and column.is_frame_position for heading in headings)
         if (
             self._fps_heading
             and not has_frames

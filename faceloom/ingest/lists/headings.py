@@ -30,6 +30,11 @@ class TimeColumn:
     inclusive: bool = False
     """Whether the column holds the clip's last frame, and not the frame after it."""
 
+    @property
+    def is_frame_position(self) -> bool:
+        """Whether the column says at which frame a clip starts or ends."""
+        return self.unit == "frame" and self.part != "duration"
+
 
 def _fold_case_and_accents(text: str) -> str:
     """Return a text case-folded and without accents."""

@@ -91,7 +91,7 @@ class RowSpanReader:
         fps_heading = layout.named.get("fps")
         if (
             fps_heading
-            and all(column.unit != "frame" for column in layout.spare)
+            and not any(column.is_frame_position for column in layout.spare)
             and (row_in_frames := find_row_in_frames(preview, layout.times.values(), fps_heading))
         ):
             raise UserError(

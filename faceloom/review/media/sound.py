@@ -16,8 +16,9 @@ from typing import Any
 import av
 import numpy as np
 
-from faceloom.curation.audio.finding import VOICE_KEY, VoiceConfig, find_voice, load_speech_finder
+from faceloom.curation.audio.finding import VOICE_KEY, find_voice, load_speech_finder
 from faceloom.curation.pipeline.fetch import SourceChangedError
+from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.clips.cutting import long_enough
 from faceloom.exports.record import read_record
@@ -93,7 +94,7 @@ def read_stretch_audio(lookup: MediaLookup, probed: Probe, start_s: float, durat
         start_s: The start on the source's own clock, as in ``probed.pts_s``.
     """
     with suppress(*_AUDIO_ERRORS):
-        config = VoiceConfig(**DatasetRecord.load(lookup.job.dataset).config.get("voice", {}))
+        config = recorded_config(DatasetRecord.load(lookup.job.dataset).config).voice
         voice_source = VoiceSource()
 
         # Without the setting ``voice.find``, curation neither searches the tracks for speech nor reads a separate audio

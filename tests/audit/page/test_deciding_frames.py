@@ -9,9 +9,9 @@ import pytest
 
 from faceloom.audit.prediction.report import report_selection
 from faceloom.curation import run
-from faceloom.curation.config import reconfigured
 from faceloom.curation.execution import workers
 from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.reconfiguration import reconfigured
 from faceloom.landmarks.landmarker import Landmarker
 from faceloom.shards.index import read_layer_file
 from tests import videos

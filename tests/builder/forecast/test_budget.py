@@ -20,7 +20,7 @@ from faceloom.shards.schema import BASE_LAYER, encode_field
 from tests.conftest import Run
 from tests.curation.datasets import blank_sample
 from tests.curation.ledgers import _FILES
-from tests.lean import lean
+from tests.lean import LEAN_DEMO, lean
 from tests.shards.analysed import add_analysis
 
 SETTINGS = lean({"run": {"block_clips": 8, "flow": {"gpus": 0.5}}})
@@ -114,6 +114,7 @@ def test_the_command_prints_plan_and_estimate(tmp_path: Path, run: Run, monkeypa
     monkeypatch.setattr("faceloom.runtime.cluster.connect", lambda _: {"CPU": 2.0})
     write_manifest([Clip("set", f"{number:02}", __file__) for number in range(6)], tmp_path / "m.parquet")
     command = ("curate", "--manifest", tmp_path / "m.parquet", "--out", tmp_path / "set", "--plan", "--sample", 4)
+    command += ("--config", LEAN_DEMO, "--set", "run.block_clips=0")
 
     code, told, _ = run(*command)
     assert code == 0

@@ -12,20 +12,14 @@ import pytest
 
 from faceloom import Limit, Measure
 from faceloom.config import values
-from faceloom.curation.config import (
-    DEFAULT_MEASURES,
-    declarations,
-    other_than_default,
-    own_measures,
-    reconfigured,
-    with_measures,
-)
+from faceloom.curation.config import DEFAULT_MEASURES, declarations, other_than_default, own_measures, with_measures
 from faceloom.curation.execution.workers import FaceWork
 from faceloom.curation.ledger import write_fragment
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.measure.loading.own import LoadedMeasure, MeasureError
 from faceloom.curation.planning.worker_memory import estimate_worker_gib, size_face_pool
 from faceloom.curation.preflight import PoolSizes, measures_on_cpus, pool_sizes, prepare
+from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.effects import changes
 from faceloom.curation.rules.outcome import Failed, Kept
 from faceloom.curation.stored_settings import recorded_config

@@ -11,13 +11,14 @@ from faceloom.audit.prediction.block import _reselect_clip
 from faceloom.curation.analysis.store.cache import AnalysisStore
 from faceloom.curation.analysis.tools import FaceTools
 from faceloom.curation.clock import StepClock
-from faceloom.curation.config import reconfigured, with_measures
+from faceloom.curation.config import with_measures
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.overlays import overlay_search
 from faceloom.curation.overlays.overlays import ShotOverlays
 from faceloom.curation.overlays.patches import PatchProbe
 from faceloom.curation.overlays.views import SURE_PROBABILITY, OverlayDetection
 from faceloom.curation.pipeline.clip import ClipPipeline
+from faceloom.curation.reconfiguration import reconfigured
 from faceloom.landmarks.landmarker import Box
 from faceloom.video.probe import probe
 from faceloom.weights.own import WeightsConfig

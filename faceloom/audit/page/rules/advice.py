@@ -16,7 +16,8 @@ from pathlib import Path
 from faceloom.audit.page.rules.tally import RuleTimeTally, is_length_rule
 from faceloom.audit.thresholds.limits import rounded
 from faceloom.audit.watermarks import WITHOUT_WATERMARKS, find_watermarked
-from faceloom.curation.config import CurationConfig, reconfigured
+from faceloom.curation.config import CurationConfig
+from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.expressions import evaluate, read_setting, settings_in
 from faceloom.curation.rules.table import Rule
 from faceloom.errors import UserError
