@@ -30,6 +30,8 @@ from faceloom.storage.versions import read_change_stamps
 BUILD_JOB_NAME = "build"
 _ANY_CHECKSUM = "any"
 """The value of ``whole`` in a job's state once the last steps are done, whatever the dataset's checksum is."""
+_LATER_STEPS = ("choosing stills", "exporting", "writing the audit page")
+"""The steps after the last ones during which release 0.7.0 still left ``whole`` at None."""
 _COPIES_FILE = "copies.parquet"
 """Written by the step that looks for near-duplicates."""
 _SOURCES_FILE = "sources.parquet"
@@ -40,8 +42,9 @@ class BuildJob(JobLease):
     """The job of a build, or of an update that a review starts.
 
     The key ``whole`` of its state holds the checksum that the dataset had when it last lacked no step. While clips are
-    being added, readers still see that version of the dataset, and may use it. The value is None if there is no
-    such version or its choice of samples is about to change, and :data:`_ANY_CHECKSUM` after the last steps.
+    being added, readers still see that version of the dataset, and may use it, also after a takedown has removed
+    footage from it. The value is None if there is no such version or its choice of samples is about to change, and
+    :data:`_ANY_CHECKSUM` after the last steps.
 
     The base class writes ``update_state`` with the next renewal of the job file, and ``save_state`` at once. It calls
     :meth:`inherit` if it finds the file of an unfinished job.
@@ -75,8 +78,13 @@ class BuildJob(JobLease):
 
     def inherit(self, state: Mapping[str, Any]) -> None:
         """Take over ``whole`` from the state of an unfinished earlier job, unless that job had completed its last steps."""
-        if state.get("whole") != _ANY_CHECKSUM:
+        if not _has_ended_last_steps(state):
             self.update_state(whole=state.get("whole"))
+
+
+def _has_ended_last_steps(state: Mapping[str, Any]) -> bool:
+    """Return whether the state of a build's job shows that its last steps are done."""
+    return state.get("whole") == _ANY_CHECKSUM or state.get("step") in _LATER_STEPS
 
 
 def make_layer_job(dataset: Path, command: str, name: str, record: Path) -> AbstractContextManager[object]:
@@ -118,21 +126,22 @@ def refuse_unfinished_build(dataset: Path | str, checksum: str) -> None:
     """Raise :class:`UserError` if the build of ``dataset`` has not run its last steps.
 
     Args:
-        dataset: A path, or a string with any fsspec URL. For a URL, this costs one request, whose failure is ignored.
+        dataset: A path, or a string with any fsspec URL. For a URL, this costs one request, whose failure is ignored,
+            and another if the dataset has changed during the build.
         checksum: The dataset's current checksum.
     """
-    data = None
-    with suppress(Exception):  # every fsspec backend has its own exceptions; S3 may answer "forbidden" for no file
-        if isinstance(dataset, str) and "://" in dataset:
-            system, root = file_system(dataset)
-            data = read_remote_file(system, f"{root.rstrip('/')}/{job_path(Path(), BUILD_JOB_NAME)}")
-        else:
-            data = read(job_path(Path(dataset) if isinstance(dataset, str) else dataset, BUILD_JOB_NAME))
+    data = _read_file(dataset, job_path(Path(), BUILD_JOB_NAME).name)
 
     # `holder` is the parsed job file. It says that the job has ended as "complete" only if the finished command was not
     # allowed to delete it.
     if (holder := parse(data)) is not None:
-        is_missing = holder.ended != "complete" and holder.state.get("whole") not in (checksum, _ANY_CHECKSUM)
+        whole = holder.state.get("whole")
+        is_missing = not (
+            holder.ended == "complete"
+            or _has_ended_last_steps(holder.state)
+            or whole == checksum
+            or (whole is not None and _has_only_takedowns_since(dataset, whole))
+        )
     else:  # A power failure may leave the file empty, and some web servers send a page for any name.
         is_missing = data == b"" or ("://" not in str(dataset) and was_left_unfinished(Path(dataset)))
     if is_missing:
@@ -141,3 +150,25 @@ def refuse_unfinished_build(dataset: Path | str, checksum: str) -> None:
             "and people who were not selected, and captions may be missing; wait for the build, or run it again (see: "
             f"faceloom status {scrubbed(quote_path(dataset))})"
         )
+
+
+def _has_only_takedowns_since(dataset: Path | str, checksum: str) -> bool:
+    """Return whether the dataset once had ``checksum``, and nothing but takedowns has changed it since."""
+    with suppress(UserError):
+        record = DatasetRecord.parse(_read_file(dataset, RECORD_NAME) or b"", Path(RECORD_NAME))
+        for earlier_checksum, change in zip(reversed(record.continues), reversed(record.history), strict=False):
+            if change.cause != "takedown":
+                break
+            if earlier_checksum == checksum:
+                return True
+    return False
+
+
+def _read_file(dataset: Path | str, name: str) -> bytes | None:
+    """Return the content of a file in a dataset's folder or under its URL, or None if it cannot be read."""
+    with suppress(Exception):  # every fsspec backend has its own exceptions; S3 may answer "forbidden" for no file
+        if isinstance(dataset, str) and "://" in dataset:
+            system, root = file_system(dataset)
+            return read_remote_file(system, f"{root.rstrip('/')}/{name}")
+        return read((Path(dataset) if isinstance(dataset, str) else dataset) / name)
+    return None

@@ -120,6 +120,38 @@ def test_an_unfinished_build_starts_no_reader_but_a_run_resumes(studio, tmp_path
         assert next(loader)["__key__"] == first
 
 
+def test_a_takedown_during_curation_leaves_the_finished_version_readable(studio):
+    studio.put("first", 0)
+    studio.put("stranger", 2)
+    studio.put("other", 4)
+    studio.build()
+    studio.put("copy", 0, 1)
+    for name in ("stranger.mp4", "other.mp4"):
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Runner, "engine", raising(KeyboardInterrupt))
+            with pytest.raises(KeyboardInterrupt):
+                studio.build()
+        assert not is_refused(studio.out)
+        studio.take_down("--source", name)
+        assert not is_refused(studio.out)
+    assert len(ShardedDataset(f"file://{studio.dataset}", ["meta.json"])) == 1
+    stop_at(studio, BuildStep.COPIES)
+    assert is_refused(studio.out)
+    studio.take_down("--source", "first.mp4")
+    assert is_refused(studio.out), "a takedown does not make up for the steps that the new footage lacks"
+
+
+def test_a_build_that_the_former_release_stopped_after_deciding_its_samples_opens(studio):
+    studio.put(0, 0)
+    stop_at(studio, BuildStep.STILLS)
+    holder = read_holder(file := studio.dataset / "build.unfinished")
+    for step in (BuildStep.COPIES, BuildStep.STILLS, BuildStep.EXPORT, BuildStep.AUDIT):
+        write(file, replace(holder, state={"whole": None, "step": step.value}))  # as 0.7.0 left it
+        assert is_refused(studio.out) == (step is BuildStep.COPIES), step
+    stop_at(studio, BuildStep.LIST)
+    assert not is_refused(studio.out)
+
+
 @pytest.mark.parametrize("is_update", [False, True])
 def test_a_build_that_is_stopped_in_any_step_says_so_and_ends_as_an_unbroken_one(studio, tmp_path, is_update):
     studio.put("first", 0)
