@@ -69,6 +69,7 @@ from faceloom.features.music import find_music
 from faceloom.features.other_voices import find_other_voices
 from faceloom.host.messages.commands import quote_path
 from faceloom.landmarks.control import choose_thickness
+from faceloom.lineage.outdated import refuse_missed_takedowns
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path
 from faceloom.runtime.jobs.state import exclude_job_files
@@ -364,6 +365,7 @@ def prepare(
         target = add_control_videos(trainer, target_of(trainer, fps), control)
         refuse_unpaired(trainer, target, pairs)
         base = DatasetRecord.load_complete(dataset)
+        refuse_missed_takedowns(dataset, base)
         drivers = Drivers(pairs) if target.paired and pairs is not None else None
         config = recorded_config(base.config)
         if voice_references:
@@ -453,8 +455,8 @@ def _make_plan(
     """Create the export or update the existing one, and return the plan for the clips that remain to be cut.
 
     Takedowns are applied as soon as the options are known to fit the existing export, and stay applied if the condition
-    or the selection is then refused. An update also removes the clips of parts that were cut from blocks which the
-    dataset no longer has.
+    or the selection is then refused. Drops and the choice of people reach an export whose condition is refused, too. An
+    update also removes the clips of parts that were cut from blocks which the dataset no longer has.
 
     Args:
         record: The requested options.
@@ -474,7 +476,18 @@ def _make_plan(
             record = _reconcile_record(dataset, base, out, record.model_copy(update={"complete": False}))
 
         # Work out what must change, without writing anything.
-        chosen, choice = _choose_clips(dataset, base, out, record, config)
+        try:
+            chosen, choice = _choose_clips(dataset, base, out, record, config)
+        except UserError as error:
+            if is_new or record.where is None:
+                raise
+            sync_with_dataset(dataset, out, "all")
+            if not _selects_excluded_footage(dataset, base, record.where):
+                raise
+            raise UserError(
+                f"{error}\n{out} has followed the review and the choice of people, but may hold such duplicates; to "
+                "correct it, repeat the command that created it with the same --out and the new --where"
+            ) from None
         stale_parts = () if is_new else read_record(out).find_stale_parts(base)
         update_plan = plan_changes(dataset, out, record, "all", chosen, stale_parts)
         num_samples_by_part = _count_samples_by_part(base, chosen)
@@ -596,6 +609,17 @@ def _find_matching_clips(dataset: Path, base: DatasetRecord, where: str, out: Pa
     return tuple(matching_ids.intersection(rows["clip_id"].to_pylist()) for rows in blocks)
 
 
+def _selects_excluded_footage(dataset: Path, base: DatasetRecord, where: str) -> bool:
+    """Return whether a condition is refused because it selects a duplicate of a video that it excludes."""
+    from faceloom.shards.query.where import SelectsExcludedFootage, select_ids  # DuckDB is slow to import.
+
+    try:
+        select_ids(SampleTable(dataset, base), where)
+    except UserError as error:
+        return isinstance(error, SelectsExcludedFootage)
+    return False
+
+
 def sync_with_dataset(dataset: Path, out: Path, scope: Scope, *, looks: bool = False) -> ExportChanges:
     """Update an export as far as that needs no cutting, and return what has changed. The caller must hold its lease.
 
@@ -709,7 +733,7 @@ def _reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: Exp
     """Return the record with which to work in ``out``: that of the earlier run, or ``record`` if there was none.
 
     An earlier record takes over the requested caption, the silent fraction if both records have one, and the dataset's
-    current state if that has changed.
+    current state if that has changed. It takes over the requested condition if its own selects excluded footage.
 
     Raises:
         UserError: If the folder is unreadable, is not an export, or was exported with other options or from an
@@ -742,6 +766,11 @@ def _reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: Exp
         existing = existing.model_copy(update={"silent_share": record.silent_share})
     if existing.dataset != base.checksum and existing.is_from_dataset(base):
         existing = existing.with_dataset_state(base).model_copy(update={"complete": False})
+
+    # A condition that has come to be refused must be replaceable, or else the export could never be finished again.
+    where = existing.where
+    if where and record.where not in (None, where) and _selects_excluded_footage(dataset, base, where):
+        existing = existing.model_copy(update={"where": record.where, "complete": False})
 
     # These fields are not options of the user, so the existing export keeps its values. All others must be equal.
     ignored_fields = {

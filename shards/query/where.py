@@ -29,6 +29,10 @@ from faceloom.storage.whole_files import part_tables
 logger = getLogger(__name__)
 
 
+class SelectsExcludedFootage(UserError):
+    """Raised for a condition that excludes a video by name, but selects a copy of it."""
+
+
 def select_ids(table: SampleTable, where: str, scope: Scope = "training") -> pa.Array:
     """Return the clip ids of the stored samples that meet an SQL condition.
 
@@ -60,7 +64,7 @@ def select_ids(table: SampleTable, where: str, scope: Scope = "training") -> pa.
             if message := footage.describe_leaks(
                 connection, unselected.filter(unselected["is_excluded"]), ids_in_scope
             ):
-                raise UserError(f"{table.root}: {message}")
+                raise SelectsExcludedFootage(f"{table.root}: {message}")
 
             # Asking for one video says nothing about its copies, so this is not an error.
             if message := footage.describe_leaks(connection, unselected, ids_in_scope):

@@ -4,15 +4,17 @@ from types import SimpleNamespace
 
 import pytest
 
+from faceloom.errors import UserError
 from faceloom.exports import outcomes
 from faceloom.exports.clips.cutting import Cut
 from faceloom.exports.outcomes import read_outcomes
-from faceloom.exports.plan import prepare
+from faceloom.exports.plan import plan_resumed_export, prepare
 from faceloom.exports.run import ExportRunner
 from faceloom.runtime.failures import Failure
 from faceloom.shards.query.selection import parse_sample_quota
 from faceloom.takedown.findings import Request
 from tests.duplicates.test_best_copies import CAMERA, OTHER, PROXY, built, ids
+from tests.shards.decided import decide, undo
 from tests.takedown.test_takedown import take, texts
 
 
@@ -95,6 +97,29 @@ def test_a_defect_is_no_verdict_while_nothing_is_exported(tmp_path, failing, tri
 def test_a_copy_never_stands_in_for_a_better_clip_that_the_condition_excludes(tmp_path, selection):
     dataset = built(tmp_path / "set", PROXY, CAMERA, OTHER)
     assert export(dataset, where="source_key <> 'camera.mp4'", selection=selection)[0] == {*ids(OTHER)}
+
+
+@pytest.mark.parametrize("selection", [None, parse_sample_quota(take="2samples")], ids=["all", "amount"])
+def test_an_export_whose_condition_comes_to_be_refused_follows_drops_and_takes_another(tmp_path, selection):
+    old, new = "source_key <> 'a_proxy.mp4'", "NOT with_copies(source_key = 'a_proxy.mp4')"
+    dataset, out = built(tmp_path / "set", CAMERA, OTHER), tmp_path / "export"
+    assert export(dataset, where=old, selection=selection)[0] == {*ids(CAMERA, OTHER)}
+    with pytest.raises(UserError, match="contains a different export"):
+        export(dataset, where=new, selection=selection)
+
+    built(dataset, CAMERA, OTHER, PROXY)
+    drop = decide(dataset, "drop", "other.mp4")
+    with pytest.raises(UserError, match=r"(?s)selects 1 duplicate.*the same --out and the new --where"):
+        plan_resumed_export(dataset, out)
+    assert {path.stem for path in out.rglob("*.mp4") if "dropped" not in path.parts} == {*ids(CAMERA)}
+    assert ids(OTHER)[0] not in (out / "metadata.json").read_text()
+
+    undo(dataset, drop)
+    for refused in (None, "no_such_column"):
+        with pytest.raises(UserError):
+            export(dataset, where=refused, selection=selection)
+    assert export(dataset, where=new, selection=selection)[0] == {*ids(OTHER)}
+    assert plan_resumed_export(dataset, out).finished
 
 
 @pytest.mark.parametrize("seed", range(3))
