@@ -136,6 +136,26 @@ def test_a_video_in_both_comes_once_after_the_search_for_copies(tmp_path, worse)
     assert ids(mix) == ids(mix, scope="not_dropped") == wanted[1:]
 
 
+def test_a_remote_mix_is_compared_again_only_after_a_change(s3, tmp_path):
+    files = {"first": "abc", "second": "axy"}
+    roots = [
+        cast(tmp_path / name, *(in_file(f"1:{file}", scene(file, Role(file))) for file in files[name]))
+        for name in files
+    ]
+    mix = faceloom.open([s3.put_folder(root, root.name) for root in roots])
+    assert len(mix) == 5
+    s3.lines.clear()
+    assert [dataset.count() for dataset in mix.datasets] == [3, 3]
+    num_requests = len(s3.lines)
+    s3.lines.clear()
+    assert len(mix) == 5
+    assert len(s3.lines) <= num_requests + len(roots), "one listing each"
+
+    decide_person(roots[0], "drop", "a")
+    s3.put_folder(roots[0], roots[0].name)
+    assert len(mix) == 4
+
+
 def list_places(mix, **options):
     rows = mix.samples(["__dataset__", "source_key", "person"], **options).to_pylist()
     return [f"{row['__dataset__']} {row['source_key']} {row['person']}" for row in rows]

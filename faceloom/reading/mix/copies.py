@@ -10,7 +10,8 @@ track of another dataset. Ids are derived from names, so two datasets may use on
 therefore compared together with the checksums of their video files.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
 from typing import NamedTuple
 
 import numpy as np
@@ -20,11 +21,14 @@ from numpy.typing import NDArray
 
 from faceloom.arrow.id_index import is_among
 from faceloom.duplicates.equal_files import mask_shared_places, read_file_checksums, read_places
+from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
 from faceloom.shards.contents.table import SampleTable
+from faceloom.shards.dataset import RECORD_NAME
 from faceloom.shards.decisions import left_out
 from faceloom.shards.format.source_identity import pair_with_checksums
 from faceloom.shards.format.tracks import get_track_ids
-from faceloom.shards.side_tables.relations import concat_relations
+from faceloom.shards.side_tables.relations import RELATIONS_NAME, concat_relations
+from faceloom.storage.versions import get_etag, read_change_stamps
 
 _COPY_REASON = f"{left_out.COPY_REASON_PREFIX}a sample in another dataset of the mix"
 _DROPPED_REASON = f"{_COPY_REASON}, which {left_out.DROPPED_REASON}"
@@ -100,6 +104,20 @@ def find_cross_dataset_copies(
             barred_rows.take(pc.index_in(barred_rows["clip_id"].unique(), barred_rows["clip_id"])),
         )
     return copies
+
+
+def read_input_stamps(roots: Sequence[Path]) -> dict[Path, object] | None:
+    """Return a value that changes whenever the copies among these complete datasets may, if there is no condition.
+
+    This costs one listing per remote dataset. The result is None if a storage cannot be listed, or has no ETags.
+    """
+    names = [RECORD_NAME, RELATIONS_NAME, *(kind.name for kind in DATASET_FILE_KINDS if kind.affects == "scope")]
+    try:
+        stamps = read_change_stamps(root / name for root in roots for name in names)
+    except OSError:
+        return None
+    record_stamps = (stamps.get(root / RECORD_NAME) for root in roots)
+    return stamps if all(get_etag(stamp) if isinstance(stamp, dict) else stamp for stamp in record_stamps) else None
 
 
 class _Member(NamedTuple):

@@ -20,7 +20,7 @@ from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.reading.dataset import Dataset, NothingFound
 from faceloom.reading.export import ExportDataset
-from faceloom.reading.mix.copies import find_cross_dataset_copies
+from faceloom.reading.mix.copies import CrossDatasetCopies, find_cross_dataset_copies, read_input_stamps
 from faceloom.reading.mix.keys import DATASET_INDEX_KEY, DATASET_STATES_KEY, ID_COLUMNS, MixKeys, parse_key
 from faceloom.reading.mix.selection import MixedSelection
 from faceloom.reading.notebook import NotebookSample, render_html_table
@@ -56,6 +56,7 @@ class DatasetMix(Dataset):
     def __init__(self, datasets: Sequence[Dataset], weights: Sequence[float] | None) -> None:
         self.datasets = tuple(datasets)
         self._cached_keys: tuple[dict[int, str], MixKeys] | None = None
+        self._cached_copies: tuple[object, dict[int, CrossDatasetCopies]] | None = None
         self.weights = None if weights is None else _check_weights(weights, len(datasets))
 
         # Convert the weights to quotas: each dataset's whole number of draws out of every 4096. Only the weight and a
@@ -82,7 +83,8 @@ class DatasetMix(Dataset):
 
     def count(self, scope: Scope = "training") -> int:
         """Return the total number of samples in ``scope``, regardless of the weights."""
-        return sum(dataset.count(scope) for dataset in self._exclude_duplicates())
+        datasets = self.datasets if scope == "stored" else self._exclude_duplicates()
+        return sum(dataset.count(scope) for dataset in datasets)
 
     def batches(
         self, columns: Sequence[str] | None = None, *, where: str | None = None, scope: Scope = "training"
@@ -123,7 +125,7 @@ class DatasetMix(Dataset):
         """Read one sample, by its row number in :meth:`samples`, by a clip id that exactly one of the datasets has,
         or by ``ID@INDEX``, which is a clip id with the index of its dataset.
         """
-        datasets = self._exclude_duplicates()
+        datasets = self.datasets if isinstance(which, str) or scope == "stored" else self._exclude_duplicates()
         matches = {}
         if isinstance(which, str):
             clip_id, dataset_indices = parse_key(which, len(datasets))
@@ -240,13 +242,24 @@ class DatasetMix(Dataset):
             where: The condition that will be applied to the datasets, if any.
         """
         datasets = [copy.copy(dataset) for dataset in self.datasets]
+        for index, copies in self._find_copies(where).items():
+            datasets[index].copies, datasets[index].barred_copies = copies
+        return datasets
 
+    def _find_copies(self, where: str | None) -> dict[int, CrossDatasetCopies]:
+        """Find the samples whose footage another dataset supplies or excludes, by the index of their dataset.
+
+        Without a condition, the datasets are compared again only if one has changed since the previous call. A condition
+        may depend on any table, and its caller reads every block anyway.
+        """
         # Exports are not compared, because they lack the tables that record copies.
-        tables = {
-            index: dataset.read_table()
-            for index, dataset in enumerate(datasets)
-            if not isinstance(dataset, ExportDataset)
-        }
+        datasets = {index: each for index, each in enumerate(self.datasets) if not isinstance(each, ExportDataset)}
+        if len(datasets) < 2:
+            return {}
+        stamps = read_input_stamps([dataset.path for dataset in datasets.values()]) if where is None else None
+        if self._cached_copies and self._cached_copies[0] == stamps:
+            return self._cached_copies[1]
+        tables = {index: dataset.read_table() for index, dataset in datasets.items()}
 
         def list_excluded(index: int) -> pa.Array:
             with explain_missing_package("where="):
@@ -255,9 +268,12 @@ class DatasetMix(Dataset):
             with _name_dataset_in_errors(datasets[index]):
                 return list_excluded_ids(tables[index], str(where))
 
-        for index, copies in find_cross_dataset_copies(tables, None if where is None else list_excluded).items():
-            datasets[index].copies, datasets[index].barred_copies = copies
-        return datasets
+        copies = find_cross_dataset_copies(tables, None if where is None else list_excluded)
+
+        # An unfinished dataset grows without a change to its record.
+        if stamps is not None and all(table.record.complete for table in tables.values()):
+            self._cached_copies = (stamps, copies)
+        return copies
 
     def _read_keys(self) -> MixKeys:
         """Find the clip ids that the datasets use for different videos.
