@@ -29,7 +29,6 @@ from faceloom.shards.schema import FLOW_LAYER, LATENTS_LAYER, TOKENS_LAYER
 from faceloom.shards.side_tables.people_of_samples import has_people
 from faceloom.shards.side_tables.sides import read_split_sides
 from faceloom.splits.earlier import HELD_OUT_SUFFIX
-from faceloom.splits.in_place import split_in_place
 from faceloom.splits.people_needed import MAX_COUNTED_PEOPLE, MIN_PREVIEW_PEOPLE, suggest_held_out_fraction
 from faceloom.splits.sample_people import list_people
 from faceloom.text.yaml_spelling import resolve_raw_settings
@@ -317,6 +316,8 @@ def _suggest_split_options(dataset: Path, run_folder: Path, is_preview: bool) ->
     """Return the option ``--hold-out-people`` with its value, or an empty tuple if the dataset does not seem to allow a
     split.
     """
+    from faceloom.splits.in_place import split_in_place  # It imports scipy.sparse, which would delay a build's start.
+
     with suppress(UserError, OSError):
         is_small = sum(file.samples for file in DatasetRecord.load(dataset).shards) < _SMALL_DATASET_SAMPLES
         default_fraction = 0.1 if is_small else 0.02
