@@ -3,6 +3,7 @@
 Samples are stored in *parts*. Each part has a tar file, and an index that gives the position of every field in it.
 """
 
+from collections.abc import Mapping
 from functools import lru_cache
 from pathlib import Path
 
@@ -10,21 +11,24 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.shards.dataset import index_path, tar_path
-from faceloom.shards.index import DamageError, Entry, read_field, read_index_table
+from faceloom.shards.index import DamageError, Entry, read_fields, read_index_table
+from faceloom.shards.reading.ranges import TarMember, coalesce_members
 
 _MAX_CACHED_INDEXES = 32
+_MAX_CACHED_READS = 16
 
 
 class SampleFieldReader:
     """Reads individual fields of samples from the tars of a dataset's base layer, which holds the fields that curation
     wrote.
 
-    It caches the most recently used indexes, because the page often shows several images of one sample.
+    It caches the most recently used indexes and fields, because the page often shows several images of one sample.
     """
 
     def __init__(self, dataset: Path) -> None:
         self.dataset = dataset
         self._get_index = lru_cache(_MAX_CACHED_INDEXES)(self._read_index)
+        self._get_fields = lru_cache(_MAX_CACHED_READS)(self._read_fields)
 
     def read(self, part: int, sample: str, field: str) -> bytes:
         """Return the stored bytes of one field of the sample with the id ``sample``.
@@ -33,11 +37,21 @@ class SampleFieldReader:
             KeyError: If the part's index does not list the field.
             DamageError: If a file is missing or damaged.
         """
+        return self.read_several(part, sample, (field,))[field]
+
+    def read_several(self, part: int, sample: str, fields: tuple[str, ...]) -> Mapping[str, bytes]:
+        """Return the stored bytes of several fields by name, or raise as :meth:`read` does."""
+        return self._get_fields(part, sample, fields)
+
+    def _read_fields(self, part: int, sample: str, fields: tuple[str, ...]) -> dict[str, bytes]:
+        """Read fields of a sample, with one request for those that are neighbours in the tar."""
         index = self._get_index(part)
-        for row in index.filter(pc.equal(index["key"], sample)).to_pylist():
-            if row["field"] == field:
-                return read_field(tar_path(self.dataset, part), Entry(**row))
-        raise KeyError((sample, field))
+        listed = {row["field"]: Entry(**row) for row in index.filter(pc.equal(index["key"], sample)).to_pylist()}
+        entries = {TarMember(each.offset, each.nbytes, each.crc32c): each for each in (listed[name] for name in fields)}
+        contents: dict[str, bytes] = {}
+        for run in coalesce_members(entries):
+            contents |= read_fields(tar_path(self.dataset, part), [entries[member] for member in run])
+        return contents
 
     def _read_index(self, part: int) -> pa.Table:
         """Read the index of a part, or raise :class:`DamageError` if it is missing or damaged."""

@@ -160,9 +160,8 @@ def _make_sample_thumbnails(
     stretch = near.stretch
     part = near.row[PART_COLUMN]
     try:
-        meta, quantised_points, pose, video = (
-            decode_field(name, field_reader.read(part, stretch["sample"], name)) for name in _SAMPLE_FIELDS
-        )
+        stored = field_reader.read_several(part, stretch["sample"], _SAMPLE_FIELDS)
+        meta, quantised_points, pose, video = (decode_field(name, stored[name]) for name in _SAMPLE_FIELDS)
 
         # A short sample is padded to the full length. `n_valid` is its number of frames before that.
         num_frames = meta["n_valid"]
