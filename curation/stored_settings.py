@@ -363,21 +363,25 @@ def as_former_curate(config: CurationConfig) -> CurationConfig:
 def select_former_defaults(config: CurationConfig) -> dict[str, Any]:
     """Return those settings of ``config`` that have the default of an earlier release, as a nested mapping."""
     settings = leaves(values(config))
-    implied = leaves({name: _get_implied(name) for name in CurationConfig.model_fields})
     selected: dict[str, Any] = {}
-    for path, value in (*implied.items(), *leaves(_LAST_CURATE_DEFAULTS).items()):
+    for path, value in _list_former_defaults():
         if settings[path] == value:
             set_leaf(selected, path, value)
     return selected
+
+
+def _list_former_defaults() -> list[tuple[str, object]]:
+    """Return the dotted name and value of each default that a release has had. A setting may have several."""
+    implied = {name: _get_implied(name) for name in CurationConfig.model_fields}
+    return [*leaves(implied).items(), *leaves(_LAST_CURATE_DEFAULTS).items()]
 
 
 @cache
 def _list_changed_defaults() -> Mapping[str, list[object]]:
     """Return the values that a run now gets without the user's choice and once did not, by the setting's dotted name."""
     defaults = leaves(values(CurationConfig()))
-    implied = leaves({name: _get_implied(name) for name in CurationConfig.model_fields})
     paper = leaves(packaged_settings("skyreels_a1", CurationConfig.part))
-    changed = {path: [defaults[path]] for path, value in implied.items() if value != defaults[path]}
+    changed = {path: [defaults[path]] for path, value in _list_former_defaults() if value != defaults[path]}
     changed |= {path: [paper[path]] for path in _ADDED_TO_PAPER_CONFIG}
     for path, value in leaves(packaged_settings("quick", CurationConfig.part)).items():
         changed.setdefault(path, []).append(value)

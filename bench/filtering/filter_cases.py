@@ -204,7 +204,8 @@ def _crowds(cast: _Cast, each: bool) -> Iterator[Composite]:
             f"two_shot/{main.name}_{guest.name}",
             "two-shot",
             main.name,
-            Label("either", _APART, apart=_faces_beside(main, guest), second=True) if each else everyone,
+            # The seam makes this a split screen, in which a panel with one person is a picture of its own.
+            Label("either", _APART if each else (*_APART, *_CROWD), apart=_faces_beside(main, guest), second=True),
             lambda m=main, g=guest: make.side_by_side(m.lasting(LENGTH), g.lasting(LENGTH)),
         )
     for _, main, guest in cast.pairs():

@@ -30,7 +30,8 @@ class CharacterConfig(Section):
 
     each: bool = True
     """Whether to track every person in the frame, and give each a crop that excludes the others. If false, only
-    the main person of each shot is tracked, and footage that shows a second person is rejected."""
+    the main person of each shot is tracked, and footage that shows a second person is rejected. In a split screen,
+    only the main person's panel counts."""
     max_people: float = Field(9.0, ge=1)
     """Maximum number of people in a shot at once, counting only sufficiently large faces. A shot with more counts as a
     crowd, and is not analysed further."""

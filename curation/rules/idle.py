@@ -94,9 +94,9 @@ def _list_causes(config: CurationConfig, *, builds: bool) -> dict[str, tuple[boo
             "identity_check.min_similarity",
         ),
         "without edits.find": (not config.edits.find, ("edits.min_", "weights.jumps")),
-        "without overlays.find": (not config.overlays.find, "overlays."),
+        "without overlays.find": (not config.overlays.find, ("overlays.", "weights.laid_text", "weights.patches")),
         "without occlusion.hands": (not config.occlusion.hands, ("occlusion.max_hand_share", "occlusion.skim")),
-        "without people.find": (not config.people.find, ("people.max_distance", "people.model")),
+        "without people.find": (not config.people.find, ("people.max_distance", "people.model", "people.photos")),
         "without voice.find": (not config.voice.find, "voice."),
         "on curation without --for": (not export.seconds and not export.frames, _EXPORT_CLIP_SETTINGS),
         "without sound.measure or the speaker measure": (

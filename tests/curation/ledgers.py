@@ -13,6 +13,7 @@ from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.rules.outcome import Failed, Kept, Outcome
 from faceloom.curation.rules.statistics import STATISTICS, Statistic
 from faceloom.curation.rules.table import first_failure
+from faceloom.curation.stored_settings import store_as_former_curate, store_config
 from faceloom.shards.dataset import DatasetRecord, ManifestSummary, ledger_path
 from faceloom.shards.format.writer import write_layer
 from faceloom.shards.schema import encode_field
@@ -81,7 +82,7 @@ def write_whole_dataset(root: Path, blocks: Sequence[Sequence[Decision]]) -> Dat
         added = sorted({name for each in block for name in each.statistics if name.startswith("picture_")})
         write_fragment(root, part, block, "the-run", [Statistic(name, "", "window", "") for name in added])
     fragments = [ledger_path(root, part).read_bytes() for part in range(len(blocks))]
-    config = CONFIG.model_dump(mode="json")
+    config = store_as_former_curate(store_config(CONFIG))
     config["run"] = {"block_clips": len(blocks[0]), "all_statistics": False}
     record = DatasetRecord(
         complete=True,

@@ -16,7 +16,7 @@ from tests.lean import lean, load_lean
 
 
 def sizes(resources: dict[str, float], **run: Any) -> PoolSizes:
-    return pool_sizes(RunConfig.model_validate(run), resources)
+    return pool_sizes(RunConfig.model_validate(run), resources, lean())
 
 
 def test_pools_on_cpus_share_them() -> None:

@@ -70,6 +70,10 @@ def test_a_transcript_does_not_hide_the_caption(here, files):
     assert "not used: a.txt" in report
 
 
+def test_speech_without_subtitles_does_not_hide_a_table(here):
+    assert here.read({"a.txt": SPEECH, "metadata.csv": "video,caption\na.mp4,A man."})[0] == ["A man."]
+
+
 def test_a_cached_answer_follows_the_subtitles(here):
     here.read({"a.txt": NEWS})
     (here.dataset / "catalogue").mkdir()

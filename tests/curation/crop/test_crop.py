@@ -135,7 +135,7 @@ def test_portrait_lets_the_face_fill_the_share_it_draws(clip: int, size: float) 
 
 
 def test_portrait_shares_are_spread_over_their_range() -> None:
-    config = CropConfig(mode="portrait")
+    config = CropConfig(mode="portrait", max_upscale=4 / 3)
     shares = [160 / choose_window(still(960, 540, 160), 160, (0, 0, 1920, 1080), str(i), config).h for i in range(400)]
     assert np.quantile(shares, [0.05, 0.5, 0.95]) == pytest.approx([0.265, 0.4, 0.444], abs=0.02)  # 360 lines cap it
 

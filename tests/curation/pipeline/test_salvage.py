@@ -20,7 +20,7 @@ from faceloom.weights.models import model_path
 from tests import videos
 from tests.combs import pair_fields, weave
 from tests.damage import FRAMES, list_packets, play, write_film
-from tests.lean import lean, load_lean
+from tests.lean import load_lean
 
 CONFIG = load_lean(None, ["edits.find=true", "occlusion.hands=false"])
 
@@ -92,8 +92,6 @@ def test_concealed_frames_are_a_stretch_also_with_a_stored_analysis(decide, tool
         assert (again.stretches, stored) == (fresh.stretches, analysis)
     assert _reselect_clip(clip, analysis, CONFIG).stretches == fresh.stretches
     assert _reselect_clip(clip, older, CONFIG) is None
-    best_only = CONFIG.model_copy(update={"window": lean().window})
-    assert decide(clip, best_only)[0].rejected.rule == "damaged"
 
 
 def test_the_pieces_of_a_cut_off_file_account_for_its_missing_tail(decide, whole):

@@ -60,7 +60,7 @@ def test_only_a_new_build_without_gpus_shares_the_tokens_of_siglip():
 
 @pytest.mark.parametrize(
     ("overrides", "config", "flow"),
-    [(["flow.scale=1"], None, (1, 4, 1)), (["flow.iterations=8"], None, (0.3333, 8, 1)), ([], "cpu", (0.3333, 4, 1))],
+    [(["flow.scale=1"], None, (1, 4, 1)), (["flow.iterations=8"], None, (0.3333, 8, 1)), ([], "demo", (0.25, 4, 1))],
 )
 def test_who_chooses_the_flow_gets_raft_on_every_frame(overrides, config, flow):
     found = chosen(ClusterHardware([node(2, 16)]), *overrides, config=config)[0].flow

@@ -29,6 +29,7 @@ ELSEWHERE = (
 OTHER_FOOTAGE = (
     *("bystanders.min_", "bystanders.max_", "census.overlap", "edits.min_burst_ratio", "occlusion.max_turn_deg"),
     *("video.max_fps", "voice.quiet_db", "people.max_photo_distance", "identity_check.min_similarity"),
+    *("continuity.min_sudden_ratio", "continuity.min_lasting_ratio"),
 )
 """Read only for a second face, an edit, audio, photos and the like."""
 READ_IN_VAIN = (
