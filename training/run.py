@@ -177,7 +177,8 @@ def _train_in_group(job: Job, world: World) -> bool:
         # Check that all ranks have the same code, and can use the run's folders.
         check_ranks(job, world, cleanup)
         failure_watch.connect()
-        run_on_rank_zero(world, partial(refuse_missed_takedowns, filter(None, [*job.data, job.held_out])))
+        for root in filter(None, [*job.data, job.held_out]):
+            run_on_rank_zero(world, partial(refuse_missed_takedowns, root))
 
         run = _TrainingRun(_fit_to_gpus(job, world), world, failure_watch)
         state_writer.renew()  # Write the state again, because a new run's folder has only just been created.

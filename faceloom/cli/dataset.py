@@ -212,7 +212,7 @@ def _accept_losses(dataset: Path, names: list[str]) -> None:
                 typer.echo(
                     f"forgot {forgotten_names}; {takedown_warning}"
                     if forgotten_names
-                    else "nothing to forget: all recorded exports, repacks and runs still exist",
+                    else "nothing to forget: no recorded export, repack or run was found to be missing",
                     err=True,
                 )
                 continue

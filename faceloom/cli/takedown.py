@@ -221,7 +221,7 @@ def _findings_as_json(takedown_plan: "TakedownPlan", findings: "Found", receipt:
             for derivative in takedown_plan.left
         ],
         "unexplained": [{"path": str(path), "problem": problem} for path, problem in takedown_plan.unexplained.items()],
-        "links": [link.model_dump() for link in takedown_plan.links],
+        "links": [link.model_dump(exclude={"ids"}) for link in takedown_plan.links],
         "complete": not takedown_plan.count_unresolved(),
     }
 

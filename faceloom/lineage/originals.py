@@ -92,16 +92,23 @@ def find_linked_datasets(root: Path, kind: Kind) -> DatasetsByPath:
     return datasets
 
 
-def find_originals(root: Path, record: DatasetRecord) -> DatasetsByPath:
-    """Return those originals of a dataset that still exist, from its direct original back to the build."""
+def find_originals(root: Path, record: DatasetRecord, *, searches_buckets: bool = True) -> DatasetsByPath:
+    """Return those originals of a dataset that still exist, from its direct original back to the build.
+
+    Args:
+        searches_buckets: Whether to search the parent folder of a remote dataset that has no working link. That takes
+            up to two requests for each of its neighbours.
+    """
     if not (original_states := list_original_states(record.config)):
         return {}
-    originals = find_linked_datasets(root, "original") or dict(_find_neighbouring_originals(root, record))
+    originals = find_linked_datasets(root, "original")
+    if not originals and (searches_buckets or not is_remote(root)):
+        originals = dict(_find_neighbouring_originals(root, record))
 
     # Follow each original's own links too. Requiring a shorter chain makes sure that the recursion ends.
     for path, original in list(originals.items()):
         if len(list_original_states(original.config)) < len(original_states):
-            originals |= find_originals(path, original)
+            originals |= find_originals(path, original, searches_buckets=searches_buckets)
     return dict(sorted(originals.items(), key=lambda item: -len(list_original_states(item[1].config))))
 
 

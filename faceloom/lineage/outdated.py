@@ -6,6 +6,7 @@ dataset.
 """
 
 from collections.abc import Iterable, Iterator
+from itertools import pairwise
 from pathlib import Path
 
 import pyarrow.compute as pc
@@ -15,40 +16,77 @@ from faceloom.host.messages.commands import format_command
 from faceloom.host.messages.plural import pluralize
 from faceloom.lineage.originals import ID_DIGITS, UNREADABLE, find_originals, list_original_states
 from faceloom.shards.contents.table import SampleTable
-from faceloom.shards.dataset import DatasetRecord
-from faceloom.shards.reading.gaps import TakedownGaps
+from faceloom.shards.dataset import DatasetRecord, TakedownEntry
+from faceloom.shards.decisions.left_out import DROPPED_REASON
 
 
-def refuse_missed_takedowns(roots: Iterable[Path]) -> None:
-    """Raise :class:`UserError` if one of the datasets still has samples that were taken down from one of its originals.
+def refuse_missed_takedowns(root: Path, record: DatasetRecord | None = None, *, searches_buckets: bool = True) -> None:
+    """Raise :class:`UserError` if a dataset serves samples that a takedown has deleted from one of its originals, or
+    still withholds there because they may show or voice the person.
 
-    A dataset or an original that cannot be read is skipped, because :func:`describe_outdated` reports it.
+    Only records and links are read, unless an original has lost samples that the dataset has not. A dataset or an
+    original that cannot be read is skipped, because :func:`describe_outdated` reports it.
+
+    Args:
+        record: The dataset's record, if it is already loaded.
+        searches_buckets: As in :func:`find_originals`.
     """
-    for root in roots:
-        try:
-            record = DatasetRecord.load(root)
-            originals = find_originals(root, record)
-            counts = {path: _count_taken_down(root, record, path, original) for path, original in originals.items()}
-        except UNREADABLE:
-            continue
-        for path, count in reversed(counts.items()):
-            if count:
-                raise UserError(
-                    f"{root} still has {pluralize(count, 'sample that was', 'samples that were', grouped=True)} taken "
-                    f"down from {path}; run: {format_command('takedown', path, root)}"
-                )
+    try:
+        record = record or DatasetRecord.load(root)
+        originals = find_originals(root, record, searches_buckets=searches_buckets)
+        counts = {path: _count_taken_down(root, record, path, original) for path, original in originals.items()}
+    except UNREADABLE:
+        return
+    for path, count in reversed(counts.items()):
+        if count:
+            raise UserError(
+                f"{root} still has {pluralize(count, 'sample that was', 'samples that were', grouped=True)} taken "
+                f"down from {path}; run: {format_command('takedown', path, root)}"
+            )
 
 
 def _count_taken_down(root: Path, record: DatasetRecord, original_root: Path, original: DatasetRecord) -> int:
-    """Return how many of the samples that training reads from a repack were deleted from its original by a takedown."""
-    if not original.removals:
+    """Return how many of the samples that a repack has not dropped are deleted or withheld in its original, because of
+    a takedown.
+    """
+    takedowns = _list_takedowns_since(original, list_original_states(record.config))
+    deleted_hashes = _collect_deleted_hashes(takedowns) - _collect_deleted_hashes(record.removals)
+    doubtful_hashes = {hashed for takedown in takedowns for hashed in takedown.doubtful}.difference(
+        _collect_deleted_hashes(record.removals), *(removal.doubtful for removal in record.removals)
+    )
+    if not (hashes := deleted_hashes | doubtful_hashes):
         return 0
-    ids = SampleTable(root, record).read(["clip_id"])["clip_id"]
-    stored_ids = SampleTable(original_root, original).read(["clip_id"], "stored")["clip_id"]
+    batches = SampleTable(root, record).iter_batches(["clip_id"], "not_dropped")
+    ids = {clip for rows in batches for clip in rows["clip_id"].to_pylist() if TakedownEntry.hash_id(clip) in hashes}
+    if not ids:
+        return 0
 
-    # A repair can lose samples too, so a missing one counts only if a takedown has recorded its id.
-    missing_ids = ids.filter(pc.invert(pc.is_in(ids, stored_ids)))
-    return sum(map(TakedownGaps(original.removals).is_removed, missing_ids.to_pylist()))
+    # Deleted footage may have returned under another licence, and a reviewer may have restored a doubtful sample.
+    original_table = SampleTable(original_root, original)
+    dropped_rows = original_table.read_left_out("not_dropped").filter(pc.field("reason") == DROPPED_REASON)
+    count = len(ids.intersection(dropped_rows["clip_id"].to_pylist()))
+    if deleted_ids := {clip for clip in ids if TakedownEntry.hash_id(clip) in deleted_hashes}:
+        count += len(deleted_ids.difference(original_table.read(["clip_id"], "stored")["clip_id"].to_pylist()))
+    return count
+
+
+def _list_takedowns_since(record: DatasetRecord, states: list[str]) -> list[TakedownEntry]:
+    """Return the takedowns of a dataset since it last had one of the given states, or all if it never had any."""
+    bases = set()
+
+    # A repair adds to ``removals`` too. Older releases recorded no ``history``, so that may be shorter.
+    changes = reversed(record.history)
+    for later_checksum, checksum in pairwise([record.checksum, *reversed(record.continues)]):
+        if later_checksum[:ID_DIGITS] in states:
+            break
+        if (change := next(changes, None)) is None or change.cause != "repair":
+            bases.add(checksum)
+    return [removal for removal in record.removals if removal.base in bases]
+
+
+def _collect_deleted_hashes(removals: Iterable[TakedownEntry]) -> set[str]:
+    """Return the hashed ids of the samples that were deleted from the tars."""
+    return {hashed for removal in removals for part in removal.rewritten for hashed in part.rows}
 
 
 def describe_outdated(root: Path) -> str | None:

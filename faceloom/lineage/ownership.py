@@ -9,12 +9,24 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
+from faceloom.errors import UserError
 from faceloom.lineage.originals import UNREADABLE, list_state_ids
-from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.format.build_folder import DATASET_FOLDER, EXPORT_FOLDER
-from faceloom.shards.side_tables.derivatives import Derivative, list_derivative_files, read_derivative
+from faceloom.shards.side_tables.derivatives import (
+    Derivative,
+    is_near,
+    list_derivative_files,
+    read_derivative,
+    read_derivatives,
+)
+from faceloom.storage.location import location
 from faceloom.storage.urls import is_remote
-from faceloom.storage.whole_files import resolve
+from faceloom.storage.whole_files import read_bytes, resolve
+
+
+class UnknownOwnerError(UserError):
+    """A derivative was made from a dataset in another place, of which it is unknown whether it still exists."""
 
 
 def read_source_entries(dataset: Path) -> list[Derivative]:
@@ -23,7 +35,12 @@ def read_source_entries(dataset: Path) -> list[Derivative]:
 
 
 def find_other_owner(
-    root: Path, record: DatasetRecord, entry: Derivative, path: Path, sources: Iterable[Path] = ()
+    root: Path,
+    record: DatasetRecord,
+    entry: Derivative,
+    path: Path,
+    sources: Iterable[Path] = (),
+    named: Iterable[Path] = (),
 ) -> Path | None:
     """Return the dataset from which a derivative was really made, if ``root`` is only a copy of that. Otherwise None.
 
@@ -33,36 +50,63 @@ def find_other_owner(
         entry: The entry that the dataset ``root`` has for the derivative.
         path: Where the derivative is today.
         sources: For a training run, the folders that it has recorded for its datasets.
+        named: The folders that the user has named, which may be opened wherever they are.
+
+    Raises:
+        UnknownOwnerError: If that other dataset cannot be read, or has a URL that ``root`` may not make us open.
     """
-    places = list(sources)
+    states = list_state_ids(record)
+    places = [str(resolve(source)) for source in sources]
+    openable_places = {*places, *(str(resolve(folder)) for folder in named)}
     if entry.kind in ("repack", "second cut"):
         for source in read_source_entries(path):
             with suppress(*UNREADABLE):
-                places += source.list_candidate_paths(path)
-    if resolve(root) in map(resolve, places):
+                openable_places.update(candidates := [str(resolve(each)) for each in source.list_candidate_paths(path)])
+                places += candidates
+            if source.dataset_id in states:
+                places.append(source.path)
+    if (own_place := str(resolve(root))) in places:
         return None
 
     # A build's own export needs no entry.
     build_dataset = resolve(path).parent / DATASET_FOLDER if resolve(path).name == EXPORT_FOLDER else None
-    with suppress(*UNREADABLE):
-        places += filter(None, [entry.locate_owner(root, path) or build_dataset])
-    for place in dict.fromkeys(map(resolve, places)):
-        with suppress(*UNREADABLE):
+    owner = entry.locate_owner(path) or (str(build_dataset) if build_dataset else None)
+    unknown_places = []
+    for place in dict.fromkeys(filter(None, [*places, owner])):
+        if place == own_place:
+            continue
+        if place not in openable_places and not is_near(place, root):
+            unknown_places.append(place)
+            continue
+        try:
+            dataset = resolve(location(place))
+            read_bytes(dataset / RECORD_NAME)  # Its error tells a missing dataset from one that cannot be read.
             if (
-                place != resolve(root)
-                and not list_state_ids(DatasetRecord.load(place)).isdisjoint(list_state_ids(record))
-                and (place == build_dataset or _has_entry(place, path))
+                dataset != resolve(root)
+                and not list_state_ids(DatasetRecord.load(dataset)).isdisjoint(states)
+                and (dataset == build_dataset or _has_entry(dataset, path))
             ):
-                return place
+                return dataset
+        except (FileNotFoundError, NotADirectoryError):
+            continue
+        except UNREADABLE:
+            unknown_places.append(place)
+
+    # If the entry names its owner, the derivative's other sources do not matter.
+    for place in unknown_places:
+        if owner in (None, place):
+            raise UnknownOwnerError(f"it was made from {place}, which may still exist")
     return None
 
 
 def _has_entry(dataset: Path, path: Path) -> bool:
-    """Return whether a dataset has recorded the folder ``path`` as its own derivative."""
+    """Return whether a dataset has recorded the folder ``path`` as its own derivative. Raise one of
+    :data:`UNREADABLE` if an entry cannot be read.
+    """
     return any(
         entry.through is None
         and (entry.path == str(path) if is_remote(path) else resolve(path) in entry.list_candidate_paths(dataset))
-        for entry in _read_entries(dataset)
+        for entry in read_derivatives(dataset)
     )
 
 

@@ -36,6 +36,7 @@ from faceloom.curation.card.sections import CHECKS_KEY, inherit_checks, summaris
 from faceloom.errors import UserError
 from faceloom.host.messages.commands import quote_path
 from faceloom.lineage.originals import link_repack
+from faceloom.lineage.outdated import refuse_missed_takedowns
 from faceloom.lineage.recording import adopt_derivatives
 from faceloom.shards.catalogue.tables import Catalogue
 from faceloom.shards.contents.carrying import DerivedDataset
@@ -297,6 +298,7 @@ def open_source(dataset: AnyPath, out: AnyPath) -> tuple[DatasetRecord, list[Lay
     record = DatasetRecord.load_complete(dataset)
     refuse_existing(out)
     refuse_unfinished_build(dataset, record.checksum)
+    refuse_missed_takedowns(dataset, record)
     return record, [LayerRecord.load(dataset, name, record) for name in layer_names(dataset)]
 
 

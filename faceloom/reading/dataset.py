@@ -31,6 +31,7 @@ import pyarrow.compute as pc
 
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
+from faceloom.lineage.outdated import refuse_missed_takedowns
 from faceloom.reading.notebook import NotebookSample, render_html_table
 from faceloom.reading.packages import explain_missing_package
 from faceloom.reading.searching import get_query_vector, read_best_matches, score_samples
@@ -76,7 +77,8 @@ class Dataset:
     Many also take ``where``, a SQL condition on the columns of :meth:`samples`, which requires DuckDB.
 
     Methods raise :class:`UserError` for an invalid argument or a missing or damaged table, and :class:`DamageError` for
-    a damaged shard. A build that has not finished its last steps has only the scope ``"stored"``.
+    a damaged shard. A build that has not finished its last steps has only the scope ``"stored"``, and so has a
+    repack that has missed a takedown of its original.
     """
 
     path: Path
@@ -304,12 +306,15 @@ class Dataset:
         return table
 
     def _read_selectable_table(self, scope: Scope) -> SampleTable:
-        """Open the table of samples. Raises :class:`UserError` if its build has not yet decided who is in ``scope``."""
+        """Open the table of samples. Raises :class:`UserError` if its build has not yet decided who is in ``scope``,
+        or if it has missed a takedown.
+        """
         table = self.read_table()
 
         # The samples of an incomplete dataset cannot be read anyway, and its table shows the progress.
         if scope != "stored" and table.record.complete:
             refuse_unfinished_build(self.path, table.record.checksum)
+            refuse_missed_takedowns(self.path, table.record, searches_buckets=False)
         return table
 
     def read_checksum(self) -> str:
@@ -345,6 +350,8 @@ class Dataset:
             from faceloom.reading.labelled import make_decoder, open_clips
 
         table = self._read_selectable_table("stored" if state else scope)
+        if state and scope != "stored":
+            refuse_missed_takedowns(self.path, table.record, searches_buckets=False)
         decoder = make_decoder(table, fields, audio_rate)
         if not len(
             clips := open_clips(

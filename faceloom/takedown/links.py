@@ -12,17 +12,18 @@ import os
 import re
 import tarfile
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
 
 import pyarrow as pa
 import pyarrow.compute as pc
+import pyarrow.parquet as pq
 
 from faceloom.host.messages.commands import quote_path
 from faceloom.shards.catalogue.tables import CATALOGUE_FOLDER
-from faceloom.shards.dataset import SHARD_FOLDER, TELEMETRY_FOLDER, DatasetRecord
+from faceloom.shards.dataset import SHARD_FOLDER, TELEMETRY_FOLDER, DatasetRecord, TakedownEntry
 from faceloom.shards.decisions.decisions import DECISIONS_NAME
 from faceloom.shards.decisions.stills import read_stills
 from faceloom.shards.reading.gaps import TakedownGaps
@@ -37,6 +38,7 @@ from faceloom.takedown.rows import mask_kept, qualify_names
 _PART_PATTERN = re.compile(r"part-([0-9]+)\.")
 _ID_PATTERN = re.compile(r"(?<![0-9a-f])[0-9a-f]{16}(?![0-9a-f])")
 _LIST_SUFFIXES = (".json", ".jsonl", ".csv", ".txt")
+_READ_ERRORS = (OSError, tarfile.TarError, pa.ArrowException)
 
 
 class AffectedFiles:
@@ -65,7 +67,9 @@ class AffectedFiles:
             if folder == CATALOGUE_FOLDER or (folder == TELEMETRY_FOLDER and ".jsonl" in file.name):
                 yield file
             elif part := _PART_PATTERN.match(file.name):
-                if int(part[1]) in parts_by_folder.get(folder, self._parts):
+                # The record of a part's analysis has only the checksums of its tables.
+                is_record = folder == ANALYSIS_FOLDER and file.suffix == ".json"
+                if int(part[1]) in parts_by_folder.get(folder, self._parts) and not is_record:
                     yield file
             elif file.stem in self._ids:
                 yield file
@@ -75,17 +79,22 @@ class AffectedFiles:
         if is_remote(export):
             return
         for name in file_names(export):
-            if (file := export / name).suffix in _LIST_SUFFIXES and self._has_linked_id(file, _read_ids):
+            if (file := export / name).suffix in _LIST_SUFFIXES and self._has_linked_id(file):
                 yield file
         for _, file in _iter_nested_files(export):
             if file.suffix == ".tar":
-                if self._has_linked_id(file, _read_member_ids):
+                if self._has_linked_id(file):
                     yield file
             elif part := _PART_PATTERN.match(file.name):
                 if int(part[1]) in self._sample_parts:
                     yield file
             elif any(map(self._is_removed, _ID_PATTERN.findall(file.name))):
                 yield file
+
+    @cached_property
+    def removed_hashes(self) -> set[str]:
+        """The hashed ids that none of the files keeps: those that are removed now, and the samples removed before."""
+        return {*map(TakedownEntry.hash_id, self._ids), *self._earlier.hashes}
 
     @cached_property
     def _ids(self) -> set[str]:
@@ -101,36 +110,41 @@ class AffectedFiles:
         """Return whether a sample or still is removed now, or a sample was removed before."""
         return sample_id in self._ids or self._earlier.is_removed(sample_id)
 
-    def _has_linked_id(self, file: Path, read_ids: Callable[[Path], Iterable[str]]) -> bool:
+    def _has_linked_id(self, file: Path) -> bool:
         """Return whether ``file`` is a link that has the id of a removed sample, or one that cannot be read."""
         if not any(_describe_link(file)):
             return False
         try:
-            return any(map(self._is_removed, read_ids(file)))
-        except (OSError, tarfile.TarError):
+            return any(map(self._is_removed, _read_ids(file, file.name)))
+        except _READ_ERRORS:
             return True
 
 
-def find_links(files: Iterable[Path], earlier: Sequence[LinkedFile]) -> tuple[LinkedFile, ...]:
+def find_links(files: Mapping[Path, AffectedFiles], earlier: Sequence[LinkedFile]) -> tuple[LinkedFile, ...]:
     """Return the links behind which data will stay if ``files`` are replaced, and the ``earlier`` ones that still hide some.
 
-    A link does not count if its target, or all its other hard links, are among the files too.
+    A link does not count if its target, or all its other hard links, are among the files too and lose the same ids.
+
+    Args:
+        files: Maps each file to the prediction for the dataset that it belongs to.
     """
-    paths = {resolve(file.parent) / file.name for file in files if not is_remote(file)}
-    links = [link for path in sorted(paths) for link in _describe_link(path)]
+    paths = {resolve(file.parent) / file.name: affected for file, affected in files.items() if not is_remote(file)}
+    links = [_add_removed_ids(link, paths[path]) for path in sorted(paths) for link in _describe_link(path)]
     num_reached = Counter[tuple[int, int]]()
-    cleaned_files = set()
+    cleaned_files: dict[tuple[int | None, int], AffectedFiles] = {}
     for path in paths if links or earlier else ():
         with suppress(OSError):
             status = path.lstat()
             num_reached[status.st_dev, status.st_ino] += 1
             if num_reached[status.st_dev, status.st_ino] == status.st_nlink:
-                cleaned_files.add((status.st_ino, status.st_size))
-    return tuple(
-        link
-        for link in dict.fromkeys([*filter(is_left, earlier), *links])
-        if (Path(link.target) not in paths if link.target else (link.inode, link.bytes) not in cleaned_files)
-    )
+                cleaned_files[status.st_ino, status.st_size] = paths[path]
+
+    def is_cleaned(link: LinkedFile) -> bool:
+        affected = paths.get(Path(link.target)) if link.target else cleaned_files.get((link.inode, link.bytes))
+        # An earlier link may hide the footage of another request.
+        return affected is not None and (link not in earlier or affected.removed_hashes.issuperset(link.ids))
+
+    return tuple(link for link in dict.fromkeys([*filter(is_left, earlier), *links]) if not is_cleaned(link))
 
 
 def is_left(link: LinkedFile) -> bool:
@@ -142,12 +156,18 @@ def is_left(link: LinkedFile) -> bool:
     with suppress(OSError):
         if (str(resolve(path)) == link.target) if link.target else (path.stat().st_ino == link.inode):
             return False
+    if link.target is None:
+        return True
     try:
-        # A target that a takedown has cleaned since then is smaller.
-        return link.target is None or Path(link.target).stat().st_size == link.bytes
+        size = Path(link.target).stat().st_size
+        # An id that the link's replacement has kept does not count: the ledger's row of a clip stays if only some of its
+        # samples are removed.
+        if hashes := set(link.ids) - (_read_hashes(path, path.name) if link.ids and path.exists() else set()):
+            return not hashes.isdisjoint(_read_hashes(Path(link.target), path.name))
+        return size == link.bytes  # A file without ids, such as a log, is smaller once it is cleaned.
     except (FileNotFoundError, NotADirectoryError):
         return False
-    except OSError:
+    except _READ_ERRORS:
         return True
 
 
@@ -173,17 +193,40 @@ def _describe_link(path: Path) -> Iterator[LinkedFile]:
                 yield LinkedFile(path=str(path), bytes=status.st_size, inode=status.st_ino)
 
 
+def _add_removed_ids(link: LinkedFile, affected: AffectedFiles) -> LinkedFile:
+    """Return a link with the hashes of the removed ids that it has, if it can be read."""
+    path = Path(link.path)
+    try:
+        hashes = affected.removed_hashes & _read_hashes(path, path.name)
+    except _READ_ERRORS:
+        return link
+    return link.model_copy(update={"ids": tuple(sorted(hashes))})
+
+
 def _iter_nested_files(root: Path) -> Iterator[tuple[str, Path]]:
     """Yield each file in a subfolder of ``root``, after the name of the topmost one, which may be a link."""
     return ((name, file) for name in file_names(root) for file in files_below(root / name))
 
 
-def _read_ids(file: Path) -> list[str]:
-    """Return everything in a text file that looks like a sample's id."""
-    return _ID_PATTERN.findall(file.read_text("utf-8", errors="replace"))
+def _read_hashes(file: Path, name: str) -> set[str]:
+    """Return the hashes of the ids that :func:`_read_ids` finds."""
+    return set(map(TakedownEntry.hash_id, _read_ids(file, name)))
 
 
-def _read_member_ids(file: Path) -> list[str]:
-    """Return the sample ids in the names of a tar's members."""
-    with tarfile.open(file) as tar:
-        return _ID_PATTERN.findall(" ".join(tar.getnames()))
+def _read_ids(file: Path, name: str) -> set[str]:
+    """Return everything that looks like a sample's id in a file's name, and in its text, string columns or tar members.
+
+    Args:
+        name: The file's name in its dataset or export. The target of a link may have another one.
+    """
+    texts = [name]
+    if name.endswith(".tar"):
+        with tarfile.open(file) as tar:
+            texts += tar.getnames()
+    elif name.endswith(".parquet"):
+        with pq.ParquetFile(file) as table:
+            columns = table.read([field.name for field in table.schema_arrow if field.type == pa.string()]).columns
+        texts += [text for column in columns for text in column.unique().drop_null().to_pylist()]
+    elif name.endswith(_LIST_SUFFIXES):
+        texts.append(file.read_text("utf-8", errors="replace"))
+    return set(_ID_PATTERN.findall(" ".join(texts)))

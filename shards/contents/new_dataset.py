@@ -69,6 +69,14 @@ def refuse_existing(out: Path) -> None:
         raise UserError(f"{out} already exists; choose another folder with --out, or delete it")
 
 
+def is_unfinished_dataset(folder: Path) -> bool:
+    """Return whether a folder that was provided for a new dataset has files of an attempt that has not finished."""
+    names = file_names(folder)
+    if not is_remote(folder):
+        return bool(names)
+    return _MARKER_NAME in names and RECORD_NAME not in names and bool(names - {_MARKER_NAME, lease_path(folder).name})
+
+
 @contextmanager
 def create_derived_dataset(source: Path, out: Path) -> Iterator[Unfinished]:
     """Provide a folder for a new dataset, which becomes ``out`` at the end of the ``with`` block.
@@ -84,7 +92,7 @@ def create_derived_dataset(source: Path, out: Path) -> Iterator[Unfinished]:
     try:
         with (
             _explain_write_errors(out.absolute()),
-            _build_in_place(out) if is_remote(out) else _build_beside(source, out.absolute()) as new_dataset,
+            _build_in_place(source, out) if is_remote(out) else _build_beside(source, out.absolute()) as new_dataset,
         ):
             yield new_dataset
             assert new_dataset.record is not None
@@ -123,20 +131,22 @@ def _build_beside(source: Path, out: Path) -> Iterator[Unfinished]:
         raise
     finally:
         if is_registered:
-            with suppress(OSError, UserError):  # A takedown ignores the entry once the folder is gone.
-                remove_files([source / DERIVATIVES_FOLDER / entry.name])
+            _remove_entry(source, entry)
 
 
 @contextmanager
-def _build_in_place(out: Path) -> Iterator[Unfinished]:
+def _build_in_place(source: Path, out: Path) -> Iterator[Unfinished]:
     """Provide the remote folder ``out`` itself, locked and marked as unfinished until its record is written.
 
     The files of an interrupted attempt are deleted first, and other content raises :class:`UserError`. If the ``with``
-    block raises an ``Exception``, its files are deleted where possible.
+    block raises an ``Exception``, its files are deleted where possible. The dataset ``source`` has an entry for the
+    folder until it is finished, so that a takedown finds what an interrupted attempt has left.
     """
     with lease_for_writing(out, "shards repack") as lease:
         refuse_existing(out)
         _remove_repack_files(out)
+        entry = Derivative.from_output(source, "unfinished", out)
+        is_registered = register_derivative(source, entry)
         write_atomic(out / _MARKER_NAME, b"An unfinished repack. The next one to this place deletes its files.\n")
         try:
             yield (new_dataset := Unfinished(out))
@@ -150,6 +160,14 @@ def _build_in_place(out: Path) -> Iterator[Unfinished]:
         lease.check()
         new_dataset.save_record()
         remove_files([out / _MARKER_NAME])
+        if is_registered:
+            _remove_entry(source, entry)
+
+
+def _remove_entry(source: Path, entry: Derivative) -> None:
+    """Delete the entry that the dataset ``source`` has for an unfinished folder, if possible."""
+    with suppress(OSError, UserError):  # A takedown ignores the entry once the folder is gone or finished.
+        remove_files([source / DERIVATIVES_FOLDER / entry.name])
 
 
 def _remove_repack_files(out: Path) -> None:

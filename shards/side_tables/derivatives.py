@@ -3,7 +3,7 @@
 A *takedown* removes footage or a person from a dataset and from its derivatives. These are exports, training runs,
 evaluations, *repacks* (copies of the samples in new tars) and *second cuts* (builds that reuse this one). The links
 also point back: a second cut records the builds that it reuses as its *origins*, and a repack records its *originals*.
-While a repack is being written, its hidden folder is recorded as *unfinished*.
+While a repack is being written, its folder is recorded as *unfinished*.
 
 Each entry has a file of its own, so writers need no lock.
 """
@@ -89,25 +89,22 @@ class Derivative(SealedRecord):
         it is in the dataset's own bucket, or if the entry was written while the dataset was where it is now.
         """
         relative_paths = [] if self.relative is None or is_remote(root) else [resolve(resolve(root) / self.relative)]
-        if (self.owner or "").rstrip("/") != str(resolve(root)).rstrip("/") and not _is_near(self.path, root):
+        if (self.owner or "").rstrip("/") != str(resolve(root)).rstrip("/") and not is_near(self.path, root):
             return relative_paths
         return [*dict.fromkeys([*relative_paths, location(self.path)])]
 
-    def locate_owner(self, root: Path, path: Path) -> Path | None:
-        """Return the folder of the dataset that wrote this entry, or None if it is unknown or on another server.
+    def locate_owner(self, path: Path) -> str | None:
+        """Return the folder or URL of the dataset that wrote this entry, or None if that was not recorded.
 
         Args:
-            root: The dataset that has the entry, which may be a copy.
             path: Where the derivative is today.
         """
-        if self.owner is None:
-            return None
-        if self.relative is not None:
-            return resolve(resolve(path) / self.owner)
-        return resolve(location(self.owner)) if _is_near(self.owner, root) else None
+        if self.owner is None or self.relative is None:
+            return self.owner
+        return str(resolve(resolve(path) / self.owner))
 
 
-def _is_near(path: str, root: Path) -> bool:
+def is_near(path: str, root: Path) -> bool:
     """Return whether ``path`` is on this machine, or in the same bucket or on the same server as ``root``."""
     return not is_url(path) or (is_remote(root) and urlsplit(path)[:2] == urlsplit(str(root))[:2])
 

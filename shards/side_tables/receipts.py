@@ -66,12 +66,14 @@ class LinkedFile(Record):
         bytes: The size of the old content.
         target: The absolute path to which a symbolic link led, or None for a hard link.
         inode: The inode of a hard link, by which the other ones can be found.
+        ids: The hashes of the removed ids that the old content has, in the form of ``removals`` in ``dataset.json``.
     """
 
     path: str
     bytes: int
     target: str | None = Field(None, exclude_if=lambda target: target is None)
     inode: int | None = Field(None, exclude_if=lambda inode: inode is None)
+    ids: tuple[str, ...] = Field((), exclude_if=lambda ids: not ids)
 
 
 class Receipt(SealedRecord):

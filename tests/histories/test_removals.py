@@ -13,11 +13,13 @@ from collections import Counter
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import pytest
 from hypothesis import note
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 
 import faceloom
+from faceloom.errors import UserError
 from faceloom.storage.whole_files import files_below
 from tests.histories.studio import (
     EXPORT_OPTIONS,
@@ -287,7 +289,12 @@ class RemovalHistory(RuleBasedStateMachine):
                 assert sorted(recognise(clip.read_bytes()) for clip in export.glob("videos/*.mp4")) == expected, folder
             if folder.kind != "export" and expected:
                 takes = self.studio.takes(dataset=dataset)
-                ids = faceloom.open(dataset).samples(["clip_id"])["clip_id"].to_pylist()
+                has_missed = any(folder.descends_from([each]) and folder.takes & each.removed for each in self.folders)
+                if has_missed:
+                    with pytest.raises(UserError, match="taken down from"):
+                        faceloom.open(dataset).samples(["clip_id"])
+                scope = "stored" if has_missed else "training"
+                ids = faceloom.open(dataset).samples(["clip_id"], scope=scope)["clip_id"].to_pylist()
                 assert sorted(map(takes.get, ids)) == expected, folder
                 # Any reader of tars may get a repack, so it has no sample that training would skip.
                 assert folder.kind == "build" or sorted(takes.values()) == expected, folder

@@ -35,12 +35,12 @@ def test_only_large_work_starts_a_cluster_which_gives_the_same(source, tmp_path,
         shutil.rmtree(tmp_path / "work", ignore_errors=True)  # a dataset records where its repacks are
         monkeypatch.chdir(shutil.copytree(source, tmp_path / "work/set").parent)
         told = [run("shards", "repack", "set", "--out", "new", "--samples-per-shard", 1, "--shuffle", 1)]
-        told.append(run("takedown", "set", "--person", "anna", "--no-everywhere"))
         flip(Path("new/shards/part-00001.base.tar"))
-        told += [run("verify", "set"), run("verify", "new")]
         told.append(run("shards", "repack", "new", "--out", "other", "--samples-per-shard", 1))
-        assert [code for code, _, _ in told] == [0, 1, 0, 1, 2], told
-        return [out for _, out, _ in told], told[-1][2].splitlines()[-1], files(Path.cwd())
+        told.append(run("takedown", "set", "--person", "anna", "--no-everywhere"))
+        told += [run("verify", "set"), run("verify", "new")]
+        assert [code for code, _, _ in told] == [0, 2, 1, 0, 1], told
+        return [out for _, out, _ in told], told[1][2].splitlines()[-1], files(Path.cwd())
 
     small, was_connected = work(), ray.is_initialized()
     assert not tasks.called

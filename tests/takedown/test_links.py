@@ -93,3 +93,19 @@ def test_the_temporary_files_of_killed_commands_are_deleted(root, run):
     assert all(path.exists() for path in ours)
     assert run("takedown", root, *ANNA)[0] == 0
     assert [path for path in (*ours, *others) if path.exists()] == others
+
+
+@pytest.mark.parametrize("is_together", [False, True])
+def test_a_target_is_not_cleaned_by_another_takedown(root, tmp_path, run, is_together):
+    def copy(source, link):
+        (os.symlink if "part-" in source else shutil.copy)(source, link)
+
+    trial = shutil.copytree(root, tmp_path / "trial", copy_function=copy)
+    assert run("takedown", trial, *ANNA)[0] == 1
+    run("takedown", root, *[trial] * is_together, "--source", "b.mp4")
+
+    code, told, _ = run("takedown", trial, *ANNA, "--json")
+    targets = [link["target"] for link in json.loads(told)[0]["links"]]
+    assert (code, str(root / "shards/part-00000.base.tar") in targets) == (1, True)
+
+    assert run("takedown", root, *ANNA)[0] == run("takedown", trial, *ANNA)[0] == 0

@@ -6,15 +6,19 @@ from unittest.mock import Mock
 
 import pytest
 
+import faceloom
+from faceloom.errors import UserError
+from faceloom.exports.plan import prepare
 from faceloom.lineage.recording import adopt_derivatives
 from faceloom.managing.repack import repack
-from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.side_tables.derivatives import (
     Derivative,
     list_derivative_files,
     read_derivative,
     register_derivative,
 )
+from faceloom.storage.location import location
 from tests.duplicates.test_best_copies import built, ids
 from tests.exports.test_copies import export
 from tests.exports.test_left_out import ANNA, BOB, choose
@@ -142,5 +146,105 @@ def test_a_url_is_opened_only_from_where_it_was_recorded_or_if_it_is_named(root,
         code, told, _ = run("takedown", moved, *REQUEST)
     assert (code, f"{url}: its URL was not opened" in told) == (1, True)
 
+    # It is not known to be gone, so only the user can forget it.
+    (entry,) = list_derivative_files(moved)
+    assert (run("verify", moved, "--forget", "derivatives")[0], entry.exists(), str(entry) in told) == (0, True, True)
+
     assert run("takedown", moved, url)[0] == run("takedown", moved)[0] == 0
     assert not has_footage(s3.get_folder("train", tmp_path / "after"))
+
+    s3.empty()
+    assert (run("verify", moved, "--forget", "derivatives")[0], list_derivative_files(moved)) == (0, [])
+
+
+@pytest.mark.parametrize("kind", ["export", "repack of 0.7.0"])
+def test_a_download_leaves_the_derivatives_of_the_bucket_alone(tmp_path, s3, run, monkeypatch, kind):
+    monkeypatch.setattr("faceloom.runtime.jobs.lease._SETTLE_S", 0.0)
+    root, made = choose(built(tmp_path / "set", ANNA, BOB), None), tmp_path / "made"
+    url = location(s3.put_folder(root, "talks"))
+    if kind == "export":
+        export(root)
+        (tmp_path / "export").rename(made)
+        register_derivative(url, Derivative.from_output(url, "export", made))
+    else:
+        repack(url, made, 9)
+        for file in (*list_derivative_files(url), *list_derivative_files(made)):
+            read_derivative(file).model_copy(update={"owner": None}).write(file)
+    trial, before = s3.get_folder("talks", tmp_path / "trial"), files(made)
+
+    s3.lines.clear()
+    code, told, _ = run("takedown", trial, "--person", "anna")
+    assert (code, f"{made}: it was made from {url}" in told, files(made), s3.lines) == (1, True, before, [])
+
+    assert run("takedown", trial, made if kind == "export" else url, "--person", "anna")[0] == 0
+    assert [path for path in made.rglob("*") if ids(ANNA)[0] in path.name] == []
+    assert kind == "export" or ids(ANNA)[0] not in texts(made)
+
+
+@pytest.mark.parametrize("damaged", [RECORD_NAME, "derivatives/*"])
+def test_an_unreadable_original_keeps_its_repack(root, packed, tmp_path, run, damaged):
+    copy, before = shutil.copytree(root, tmp_path / "trial"), files(packed)
+    next(root.glob(damaged)).write_text("damaged")
+
+    code, told, _ = run("takedown", copy, *REQUEST)
+    assert (code, f"{packed}: it was made from {root}" in told, files(packed)) == (1, True, before)
+    assert (run("takedown", copy, packed, *REQUEST)[0], has_footage(packed)) == (0, False)
+
+
+@pytest.mark.parametrize("remedy", ["delete", "finish"])
+def test_an_interrupted_repack_in_a_bucket_is_named(root, s3, run, monkeypatch, remedy):
+    monkeypatch.setattr("faceloom.runtime.jobs.lease._SETTLE_S", 0.0)
+    with monkeypatch.context() as patch:
+        patch.setattr("faceloom.managing.repack.update_card", Mock(side_effect=KeyboardInterrupt))
+        with pytest.raises(KeyboardInterrupt):
+            repack(root, url := "s3://footage/train", 9)
+
+    code, told, _ = run("takedown", root, *REQUEST)
+    assert (code, f"{url}: a repack was interrupted" in told) == (1, True)
+    if remedy == "delete":
+        s3.empty()
+    else:
+        repack(root, url, 9)
+        assert [read_derivative(file).kind for file in list_derivative_files(root)] == ["repack"]
+    assert run("takedown", root, *REQUEST)[0] == 0
+
+
+def test_a_repack_that_missed_a_takedown_is_neither_read_nor_copied(root, packed, tmp_path, run):
+    repack(root, unaffected := tmp_path / "unaffected", 9, where="source_key = 'b.mp4'")
+    assert run("takedown", root, *REQUEST, "--no-everywhere")[0] == 1
+
+    for use in (
+        faceloom.open(packed).samples,
+        faceloom.open(packed).webdataset,
+        faceloom.open([packed, unaffected]).samples,
+        lambda: repack(packed, tmp_path / "again", 9),
+        lambda: prepare(packed, tmp_path / "clips", "diffsynth", 17, "a person"),
+    ):
+        with pytest.raises(UserError, match=f"1 sample that was taken down from {root}"):
+            use()
+    assert (faceloom.open(packed).count("stored"), run("verify", packed)[0], len(faceloom.open(unaffected))) == (
+        2,
+        0,
+        1,
+    )
+
+    assert run("takedown", root, packed)[0] == 0
+    assert len(faceloom.open(packed)) == repack(packed, tmp_path / "again", 9).samples == 1
+
+
+def test_what_a_repair_removed_is_no_takedown(root, packed, run):
+    run("takedown", root, *REQUEST, "--no-everywhere")
+    record = DatasetRecord.load(root)
+    record.model_copy(update={"history": (record.history[-1].model_copy(update={"cause": "repair"}),)}).save(root)
+    assert len(faceloom.open(packed)) == 2
+
+
+def test_reading_a_repack_opens_no_foreign_url_and_searches_no_bucket(root, tmp_path, s3):
+    url = location(s3.put_folder(root, "talks"))
+    repack(url, packed := tmp_path / "train", 9)
+    received = packed.rename(tmp_path / "received")
+    uploaded = s3.put_folder(shutil.copytree(received, tmp_path / "up", ignore=shutil.ignore_patterns("deriv*")), "up")
+
+    s3.lines.clear()
+    assert (len(faceloom.open(received)), s3.lines) == (2, [])
+    assert (len(faceloom.open(uploaded)), s3.count("talks")) == (2, 0)

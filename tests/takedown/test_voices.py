@@ -6,6 +6,8 @@ from dataclasses import replace
 
 import pytest
 
+import faceloom
+from faceloom.errors import UserError
 from faceloom.managing.repack import repack
 from faceloom.people.run import find_people
 from faceloom.takedown.findings import Request
@@ -85,6 +87,29 @@ def test_samples_without_speech_stay_in_training(tmp_path, run, audio, stored, s
     anna, *others = make(root := tmp_path / "set", **statistics)
     assert run("takedown", root, "--track", anna)[0] == 0
     assert set(trained_on(root)) == set(others)
+
+
+@pytest.mark.parametrize(("stored", "statistics"), [("none", {}), ("kept", {"speech_share": 0.0})])
+def test_a_silent_sample_may_have_the_voice_in_its_longer_span(tmp_path, run, audio, stored, statistics):
+    audio.update(audio=stored, longer={"pts_s": [0, 6], "crop_xywh": [0, 0, 3, 2]})
+    anna, _, _, solo = make(root := tmp_path / "set", **statistics)
+    assert (run("takedown", root, "--track", anna)[0], trained_on(root)) == (1, [solo])
+
+
+@pytest.mark.parametrize("remedy", ["clean", "restore"])
+def test_a_repack_is_refused_while_its_build_withholds_a_voice(tmp_path, run, remedy):
+    anna, bob, carl, _ = make(root := tmp_path / "set")
+    repack(root, packed := tmp_path / "packed", 9, where=f"clip_id != '{anna}'")
+    take([root], Request(tracks=(anna,)))
+    with pytest.raises(UserError, match="2 samples that were taken down"):
+        faceloom.open(packed).samples()
+
+    if remedy == "clean":
+        run("takedown", root, packed)
+    else:
+        for track in (bob, carl):
+            press(root, "keep", "shot", track)
+    assert len(faceloom.open(packed)) == (1 if remedy == "clean" else 3)
 
 
 def test_a_repack_without_its_build_only_withholds_the_samples(tmp_path):

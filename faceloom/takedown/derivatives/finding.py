@@ -6,7 +6,7 @@ A *takedown* removes footage or a person from a dataset and from its *derivative
 - An *export* holds clips for another trainer. A *run* is a training run, and an *evaluation* holds copies of samples.
 - A *repack* is a dataset made of another's samples, and records that one as its *original*.
 - A *second cut* is a build that reuses another, and records that one as its *origin*.
-- An *unfinished* entry is the hidden folder of a repack that is being written, or whose command was killed.
+- An *unfinished* entry is the folder of a repack that is being written, or whose command was killed.
 
 A second cut also has entries for what was made from its origin, with the origin's entry in ``through``. They count only
 if the origin can no longer be found. A *block* is a group of clips that were committed together.
@@ -23,11 +23,12 @@ from pathlib import Path
 
 from faceloom.errors import UserError
 from faceloom.exports.record import RECORD, read_record
-from faceloom.host.messages.commands import format_command
+from faceloom.host.messages.commands import format_command, quote_path
 from faceloom.lineage.originals import list_original_states, list_state_ids
-from faceloom.lineage.ownership import find_other_owner, read_source_entries
+from faceloom.lineage.ownership import UnknownOwnerError, find_other_owner, read_source_entries
 from faceloom.lineage.recording import find_repacks, list_run_sources
 from faceloom.lineage.uses import RUN_RECORD_FILE
+from faceloom.shards.contents.new_dataset import is_unfinished_dataset
 from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
 from faceloom.shards.format.build_folder import (
     DATASET_FOLDER,
@@ -64,6 +65,7 @@ class LocatedDerivative:
         path: Where the derivative is today, unless there is a problem.
         problem: A message that says why a takedown cannot clean it, or an empty string.
         is_gone: Whether it was found at none of its possible paths, or the folder there does not confirm the entry.
+            It is False for a URL that was not opened.
         owner: The dataset from which it was really made, if ``origin`` is only a copy of that.
     """
 
@@ -117,11 +119,13 @@ def find_derivatives(root: Path, record: DatasetRecord, named: Sequence[Path]) -
         derivative = locate_derivative(root, record, entry, extra_paths)
         is_named = resolve(derivative.path) in map(resolve, named)
         is_exempt = derivative.problem or derivative.is_upstream or is_named
-        derivative = derivative if is_exempt else _check_ownership(derivative, record)
+        derivative = derivative if is_exempt else _check_ownership(derivative, record, named)
         if entry.kind != "unfinished":
             derivatives.append(derivative)
         elif not derivative.is_gone:
-            derivatives.append(replace(derivative, problem=_UNFINISHED_PROBLEM))
+            # If the folder cannot be looked into, no takedown will notice when it is gone.
+            advice = f"; {_advise_on_forgetting(root, entry)}" if derivative.problem else ""
+            derivatives.append(replace(derivative, problem=_UNFINISHED_PROBLEM + advice))
 
     # ``through`` is None for the dataset's own derivatives, so these are always yielded.
     located_names = {derivative.entry.name for derivative in derivatives if not derivative.problem}
@@ -178,24 +182,34 @@ def locate_derivative(
         path = location(entry.path)
     except (UserError, OSError, ValueError) as error:
         return LocatedDerivative(root, entry, path, f"it cannot be read: {getattr(error, 'strerror', None) or error}")
+    if path not in entry.list_candidate_paths(root):
+        problem = (
+            "its URL was not opened, because it may have been recorded for another dataset; if it is yours, add it to "
+            f"the command; {_advise_on_forgetting(root, entry)}"
+        )
+        return LocatedDerivative(root, entry, path, problem)
     command = format_command("verify", root, "--forget", DERIVATIVES_FOLDER)
     remedy = f"if it has moved, add its new path to the command; to stop tracking it, run: {command}"
     problem = f"it is no longer there, or is on another machine; {remedy}"
-    if path not in entry.list_candidate_paths(root):
-        problem = (
-            f"its URL was not opened, because it may have been recorded for another dataset; if it is yours, add it to "
-            f"the command; to stop tracking it, run: {command}"
-        )
     return LocatedDerivative(root, entry, path, problem, is_gone=True)
 
 
-def _check_ownership(derivative: LocatedDerivative, record: DatasetRecord) -> LocatedDerivative:
-    """Return a located derivative with its ``owner``, or with a ``problem`` if it does not confirm its entry.
+def _advise_on_forgetting(root: Path, entry: Derivative) -> str:
+    """Say how to forget a derivative that may still exist, and that ``verify --forget`` therefore keeps."""
+    return f"to stop tracking it, delete {quote_path(root / DERIVATIVES_FOLDER / entry.name)}"
+
+
+def _check_ownership(
+    derivative: LocatedDerivative, record: DatasetRecord, named: Sequence[Path] = ()
+) -> LocatedDerivative:
+    """Return a located derivative with its ``owner``, or with a ``problem`` if it does not confirm its entry or may
+    belong to another dataset.
 
     Anybody can write an entry, so it is never enough to make a takedown change another dataset.
 
     Args:
         record: The record of the dataset that has the entry.
+        named: The folders that the user has named.
     """
     root = derivative.origin
     path = derivative.path
@@ -209,7 +223,11 @@ def _check_ownership(derivative: LocatedDerivative, record: DatasetRecord) -> Lo
             problem = _UNCONFIRMED_PROBLEM.format(root, format_command("verify", root, "--forget", DERIVATIVES_FOLDER))
             return replace(derivative, problem=problem, is_gone=True)
     sources = list_run_sources(path) if derivative.entry.kind == "run" else ()
-    return replace(derivative, owner=find_other_owner(root, record, derivative.entry, path, sources))
+    try:
+        return replace(derivative, owner=find_other_owner(root, record, derivative.entry, path, sources, named))
+    except UnknownOwnerError as error:
+        advice = _advise_on_forgetting(root, derivative.entry)
+        return replace(derivative, problem=f"{error}; to clean it anyway, add it to the command; {advice}")
 
 
 def find_own_export(root: Path, record: DatasetRecord) -> Iterator[LocatedDerivative]:
@@ -302,7 +320,9 @@ def _is_derivative_at(path: Path, entry: Derivative, root: Path, record: Dataset
     # An export with ``through`` was made from the origin, so it cannot be checked against this dataset's record.
     if entry.kind == "export":
         return read_record(path).is_from_dataset(record) or entry.through is not None
-    if entry.kind in ("evaluation", "unfinished"):
+    if entry.kind == "unfinished":
+        return is_unfinished_dataset(path)
+    if entry.kind == "evaluation":
         return bool(file_names(path))
     if entry.kind == "run":
         return find_run_samples(path, root, record) is not None

@@ -235,12 +235,15 @@ class TakedownPlan:
         affected = {
             root: AffectedFiles(found, self._load_record(root)) for root, found in self._found_by_dataset.items()
         }
-        files = [*self.videos, *(file for each in affected.values() for file in each.iter_in_dataset())]
+        files = {file: each for each in affected.values() for file in each.iter_in_dataset()}
+        for run in filter(self._reach.covers, self.runs):
+            files |= dict.fromkeys(self._list_removed_videos(run), affected[run.origin])
         for outputs in self.outputs:
+            of_dataset = affected[outputs.dataset]
             if self._found_by_dataset[outputs.dataset].changes:
-                files += filter(None, (outputs.manifest, outputs.audit, outputs.sheet))
+                files |= dict.fromkeys(filter(None, (outputs.manifest, outputs.audit, outputs.sheet)), of_dataset)
             if outputs.export:
-                files += affected[outputs.dataset].iter_in_export(outputs.export)
+                files |= dict.fromkeys(of_dataset.iter_in_export(outputs.export), of_dataset)
         earlier_links = (link for root in affected for receipt in read_receipts(root) for link in receipt.links)
         return find_links(files, [link for link in earlier_links if link.target or not self._is_checked])
 

@@ -52,18 +52,23 @@ def find_lanes_with_voice(root: Path, samples: pa.Table, neighbours: pa.Table, k
 
 
 def _iter_ids_with_speech(root: Path, samples: pa.Table) -> Iterator[str]:
-    """Yield the ids of the samples that have audio, unless curation has measured that nobody speaks in it."""
+    """Yield the ids of the samples that have audio, unless curation has measured that nobody speaks in it.
+
+    A sample with a ``longer`` span always counts. Exports take that span's audio from the source, and neither its
+    presence nor its speech is recorded.
+    """
     rows = samples.select(["part", "clip_id"]).sort_by("part").to_pylist()
     for part, part_rows in groupby(rows, lambda row: row["part"]):
         ids = {row["clip_id"] for row in part_rows}
         ((_, fragment),) = iter_ledger_fragments(root, ["clip_id", "speech_share"], [part])
+        speechless_ids = set[str]()
         if "speech_share" in fragment.column_names:
-            ids.difference_update(fragment.filter(pc.field("speech_share") == 0)["clip_id"].to_pylist())
+            speechless_ids.update(fragment.filter(pc.field("speech_share") == 0)["clip_id"].to_pylist())
         try:
             index = read_index(index_path(root, part))
             for sample in ids:
                 meta = decode_field("meta.json", read_field(tar_path(root, part), index.entry(sample, "meta.json")))
-                if meta["audio"] == "kept":
+                if "longer" in meta or (meta["audio"] == "kept" and sample not in speechless_ids):
                     yield sample
         except (DamageError, KeyError):  # Damage must neither stop a takedown nor hide anything from it.
             yield from ids
