@@ -19,7 +19,8 @@ never from a measurement:
 
 A second face is above tolerance if it has at least 15 % of the main face's area or 0.5 % of the frame's, in over 5 % of
 the frames: 4 frames of a 5 s composite. A build may keep each of the two people, but no sample may show both.
-With ``--main-person``, no frame with the second in the same panel may be kept. Exits 1 if that is broken, or a clean clip is dropped.
+With ``--main-person``, no frame with the second in the same panel may be kept. Exits 1 if that is broken, or a
+clean clip is dropped.
 
 The first table is by case. A *leak* is a sample that must not exist, *lost* is a missing one, and *other rule* is a
 correct rejection by a rule not meant for it. Precision is the share of rejected clips that may be rejected. Recall is the
