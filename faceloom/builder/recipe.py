@@ -90,9 +90,8 @@ class BuildRecipe:
             config = self._load_config(defaults, *hardware_defaults)
             if begun is not None:  # A packaged config may have changed since.
                 config = as_begun(config, begun)
-            elif self.target is not None and "model" not in config.flow.model_fields_set:
-                # No trainer reads flow, even if a packaged config names a model for it.
-                config = config.model_copy(update={"flow": config.flow.model_copy(update={"model": "none"})})
+            elif self.target is not None:
+                config = _skip_unread_fields(config)
             return with_measures(config, self.measures)
 
         requested_config = load_with()
@@ -224,3 +223,13 @@ class BuildRecipe:
             tree["measures"]["transcript"] = {}
             tree["measures"] |= choose_transcript_defaults(self._load_config(tree)).get("measures", {})
         return tree
+
+
+def _skip_unread_fields(config: CurationConfig) -> CurationConfig:
+    """Turn off flow and face tokens, which no other trainer reads, where only a packaged config asks for them."""
+    sections = {
+        name: section.model_copy(update={key: "none"})
+        for name, section, key in (("flow", config.flow, "model"), ("face", config.face, "encoder"))
+        if key not in section.model_fields_set and getattr(section, key) != "none"
+    }
+    return config.model_copy(update=sections)

@@ -224,7 +224,7 @@ settings = load(config.CurationConfig, None, ["face.encoder=siglip", {siglip!r}]
 preflight.prepare(settings, Path({str(manifest)!r}), Path({str(tmp_path)!r}))
 for layer in ("flow", "face-tokens"):
     plan.prepare(Path({str(bare)!r}), layer, None, [{siglip!r}])
-workers.FlowWork(load(config.CurationConfig, None, ["flow.model=none"]))
+workers.FlowWork(load(config.CurationConfig, None, ["flow.model=none", "face.encoder=patches"]))
 assert "torch" not in sys.modules
 """
     subprocess.run([sys.executable, "-c", program], check=True)
