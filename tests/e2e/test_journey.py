@@ -21,6 +21,7 @@ from tests import fetched, videos
 from tests.curation.audio.test_whisper import random_whisper
 from tests.e2e.command import CHEAP_SETTINGS, committed, faceloom, kill_at, tree
 from tests.e2e.test_takedown import sets, traces
+from tests.takedown.test_doubts import press
 
 pytestmark = pytest.mark.e2e
 
@@ -160,7 +161,8 @@ def test_from_footage_to_a_checkpoint(tmp_path, man, run):
     assert alone in (out / "audit.html").read_text()  # it pictures the clips of the export
     assert run("verify", dataset)[0] == 0
 
-    # The latents of the others are still valid.
+    # The listener is restored in review, and the latents of the others are still valid.
+    press(dataset, "keep", "shot", left)
     steps = sets(*STEPS, "metrics.every=1", "validation.videos=0")
     train = shlex.split(encoded.partition("next: faceloom ")[2])
     told = faceloom(*train, "--out", tmp_path / "run", *steps).stdout

@@ -84,10 +84,10 @@ def test_no_trace_is_left_and_none_comes_back(tmp_path, footage, command):
         pq.write_table(pq.read_table(dataset / "ledger", columns=["clip_id", "person_id"]), scores)
         command("measure", dataset, "--table", scores, "--column", "person_id=actor", "--replace")
         command("measure", dataset, "--measure", tmp_path / "length.py", *sets("run.face.workers=1"))
-        command("copies", dataset)
         command("card", dataset)
         chosen = ("--for", "folder", "--frames", 5, "--where", "actor = 'bob'")
         command("export-clips", dataset, "--out", stored / "chosen", *chosen)
+        command("copies", dataset)  # from here on, Bob cannot be selected without her
         paired = ("--for", "nemo:wan-animate2", "--frames", 5, "--pairs", pairs)
         command("export-clips", dataset, "--out", stored / "paired", *paired)
         command("shards", "repack", dataset, "--out", made / "repacked")
