@@ -375,8 +375,9 @@ def export_clips(
     from faceloom.runtime.cluster import connect
     from faceloom.runtime.progress import progress_display
     from faceloom.shards.catalogue.parallel_map import allow_cluster
-    from faceloom.shards.dataset import DatasetRecord
+    from faceloom.shards.dataset import RECORD_NAME, DatasetRecord
     from faceloom.shards.format.finding import find_dataset
+    from faceloom.shards.format.inventory import has_file
     from faceloom.shards.format.unfinished import refuse_unfinished_build
     from faceloom.shards.query.selection import parse_sample_quota
     from faceloom.storage.runs import run_as_driver
@@ -404,7 +405,8 @@ def export_clips(
         # Only nodes that can reach the dataset and the output may work.
         require_on_nodes("folder", dataset_root := find_dataset(dataset))
         require_on_nodes("output", out)
-        if (record := DatasetRecord.load(dataset_root)).complete:  # Planning refuses an incomplete one.
+        # Planning refuses a missing or incomplete dataset.
+        if has_file(dataset_root, RECORD_NAME) and (record := DatasetRecord.load(dataset_root)).complete:
             refuse_unfinished_build(dataset_root, record.checksum)
         # If the command is refused before any clip is stored, do not leave a newly begun export behind.
         cleanup.enter_context(remove_export_on_refusal(dataset_root, out))

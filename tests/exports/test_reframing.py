@@ -103,7 +103,7 @@ def test_a_poster_that_the_sample_left_out_stays_out_of_the_new_crop(man, tmp_pa
     poster = np.repeat(cv2.resize(man[0], (130, 108))[None], len(man), axis=0)
     poster = np.pad(poster, ((0, 0), (18, 18), (22, 22), (0, 0)), mode="edge")
     wide = np.concatenate([man[:, :, :174], poster], axis=2)
-    dataset, _ = curated(tmp_path, wide, load_lean("demo", CHEAP))
+    dataset, _ = curated(tmp_path, wide, load_lean("demo", CHEAP), panel_xywh=[0, 0, 348, 144])  # ignore the seam
     (row,), _ = export(dataset, tmp_path / "wide", "musubi", 61, size="640x128")
     assert row["message"].startswith(("poster: ", "face_too_large: "))
     (row,), _ = export(dataset, tmp_path / "any", "folder", 80, size="384x128")
@@ -133,7 +133,7 @@ def test_a_new_crop_leaves_out_a_sign_only_if_that_costs_nothing(man, tmp_path):
     wide = np.pad(man[:, :, :174], ((0, 0), (0, 0), (100, 100), (0, 0)), mode="edge")
     config = load_lean("demo", CHEAP)
     beside, on_the_chin = [270, 10, 300, 30], [170, 100, 200, 120]
-    dataset, _ = curated(tmp_path, wide, config, signs_xyxy=[beside, on_the_chin])
+    dataset, _ = curated(tmp_path, wide, config, signs_xyxy=[beside, on_the_chin], panel_xywh=[0, 0, 374, 144])
     (row,), _ = export(dataset, tmp_path / "out", "folder", 40, size="224x128")
     x, y, w, h = json.loads((tmp_path / f"out/clips/{row['clip_id']}.json").read_text())["crop_xywh"]
     assert (x + w <= 270, y + h >= 120) == (True, True)

@@ -115,7 +115,7 @@ def test_samples_that_share_tokens_can_get_their_own(dataset, face, finished):
 def test_settings_may_change_until_the_first_part_is_committed(dataset):
     prepare(dataset, "flow", None, ["flow.scale=1"]).record.save(dataset)
     assert prepare(dataset, "flow").config.flow.scale == 1
-    assert prepare(dataset, "flow", "cpu").config.flow.scale == 0.3333
+    assert prepare(dataset, "flow", "cpu").config.flow.scale == 0.3
 
 
 @pytest.mark.parametrize(
