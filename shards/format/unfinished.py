@@ -148,7 +148,7 @@ def refuse_unfinished_build(dataset: Path | str, checksum: str) -> None:
         raise UserError(
             f"{scrubbed(str(dataset))}: the build has not finished its last steps, so the samples may include duplicates "
             "and people who were not selected, and captions may be missing; wait for the build, or run it again (see: "
-            f"faceloom status {scrubbed(quote_path(dataset))})"
+            f"faceloom status {quote_path(scrubbed(str(dataset)))})"
         )
 
 
