@@ -165,7 +165,7 @@ def test_ids_stay_when_people_grow_merge_and_split(tmp_path):
     assert first == second == a != third
 
 
-def test_another_cut_inherits_the_ids_but_not_the_choice(tmp_path):
+def test_another_cut_inherits_the_ids_and_the_choice(tmp_path):
     found(tmp_path / "old", TALK, VLOG)
     table = read_people(tmp_path / "old")
     renamed = pa.array([f"old-{name}" for name in table["person"].to_pylist()])
@@ -173,7 +173,7 @@ def test_another_cut_inherits_the_ids_but_not_the_choice(tmp_path):
     recut = video("talk", Seen(face("anna"), rule="yaw"), Seen(face("ben"), lane=1), Seen(face("anna", 1), 6))
     rows, before = found(tmp_path / "new", recut, reused=tmp_path / "old"), rows_of(tmp_path / "old")
     assert len(rows) == 3
-    assert all(row["person"] == before[name]["person"] and row["chosen"] for name, row in rows.items())
+    assert all(row["person"] == before[name]["person"] and not row["chosen"] for name, row in rows.items())
 
 
 def replaced(table, **columns):

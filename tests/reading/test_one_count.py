@@ -43,8 +43,9 @@ def list_cards(state, **asked):
     [
         ({"failing": ["other.mp4"]}, dict.fromkeys(ids(OTHER), "not in the export: it broke")),
         (
-            {"where": "source_key = 'a_proxy.mp4'"},
-            dict.fromkeys(ids(CAMERA, OTHER), UNCHOSEN)
+            {"failing": ["camera.mp4"], "where": "source_key <> 'other.mp4'"},
+            dict.fromkeys(ids(OTHER), UNCHOSEN)
+            | dict.fromkeys(ids(CAMERA), "not in the export: it broke")
             | dict.fromkeys(
                 ids(PROXY), "only in the export: is exported in place of a better duplicate that is not in the export"
             ),

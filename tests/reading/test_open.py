@@ -70,6 +70,10 @@ def test_a_release_opens_and_where_has_every_column_of_sql(tmp_path, release, na
         rows.sort_by("clip_id").to_pylist()
     )
     first = rows.to_pylist()[0]
+    if not (opened.path / "relations.parquet").exists():
+        with pytest.raises(UserError, match="until duplicates have been detected"):
+            ids(opened, where="person_group IS NULL")
+        del first["copy_of"], first["person_group"]
     where = " AND ".join(f'"{column}" IS {"" if value is None else "NOT"} NULL' for column, value in first.items())
     assert first["clip_id"] in ids(opened, where=where)
     assert first["clip_id"] not in ids(opened, where=f"NOT ({where})")
