@@ -15,6 +15,7 @@ from faceloom.captions.measured import FaceMotion
 from faceloom.landmarks.geometry import load_packaged_face, metric_landmarks
 from faceloom.landmarks.record import quantise
 from faceloom.landmarks.stored import read_pose, record_of
+from faceloom.reading.mix.mix import DatasetMix
 from faceloom.shards.format.clip_shards import ClipShard, ClipShardList
 from faceloom.shards.format.writer import Member, write_tar
 from tests.archives import unpack
@@ -72,8 +73,10 @@ def test_an_older_build_gives_the_poses_of_a_new_one_and_keeps_its_stored_field(
         assert max_angle_deg(sample["pose"], newer[key]) < 0.1 < 1 < max_angle_deg(older[key], newer[key])
 
 
-def test_a_mix_of_both_kinds_has_one_convention_and_leaves_new_poses_alone(builds):
+def test_a_mix_of_both_kinds_has_one_convention_and_leaves_new_poses_alone(builds, monkeypatch):
     newer = read_stored_poses(builds[1])
+    # Both builds have the same files, which a mix would read from the first one only.
+    monkeypatch.setattr(DatasetMix, "_exclude_duplicates", lambda mix, *_: mix.datasets)
     with faceloom.open(builds).loader(["pose"], 4, prefetch_mib=0) as loader:
         batch = next(loader)
     assert sorted(batch["__dataset__"].tolist()) == [0, 0, 1, 1]
