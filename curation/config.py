@@ -368,7 +368,7 @@ def keep_weight_versions(config: CurationConfig, begun_weights: WeightsConfig) -
 def other_than_default(config: CurationConfig) -> dict[str, Any]:
     """Return the settings that differ from the defaults, nested as in a configuration file below ``curate:``."""
     tree = values(config)
-    changes = diff_settings(values(CurationConfig()), tree)
+    changes = diff_settings(values(type(config)()), tree)
 
     # These defaults depend on other settings of their section.
     changes |= {name: tree[name] for name in ("sample_video", "sound") if name in changes}

@@ -42,8 +42,8 @@ SINCE = {
 }
 """Those of the defaults of 0.7.0 that differ. Datasets of version 0.1.0 go on with its own defaults."""
 PRESENT = {
-    "video": "b09075405cfe54b1800e22ca487ccfd41e59734dac7eb15935b18739c759a640",
-    "dataset": "30457d8362378bc69c3d5a083794785d877227394e1637237965d00950728c75",
+    "video": "140fa32121681c153541c6eb1417e3c519408d46280ed2ec9ccac95ff058b70a",
+    "dataset": "2703dd9e468623f3df1f5f1bc054e4ebe35b3a0a34d8caaeb29ef8ca36f7f983",
 }
 """Those of the same defaults with today's algorithms."""
 
@@ -61,9 +61,11 @@ def curation(config, folder):
     return prepare(config, manifest, folder).record
 
 
-def fingerprint_as_released(config, folder):
+def fingerprint_as_released(config, folder, lacking=()):
     """The fingerprints that plain ``curate`` gave these settings up to 0.7.0, by which its datasets are recognised."""
     tree = store_as_former_curate(curation(config, folder).config)
+    for key in lacking:
+        del tree["window"][key]
     fields = compute_fingerprints(config, tree)
     return {**fields, "dataset": fingerprint(config=tree, fields=fields)}
 
@@ -76,7 +78,8 @@ def test_default_settings_have_the_fingerprints_of_the_releases_before(tmp_path,
     assert {"video": dataset.fingerprints["video"], "dataset": dataset.config_fingerprint} == PRESENT, ORPHANED
     former = fingerprint_as_released(today, tmp_path)
     assert {name: former[name] for name in SINCE} == SINCE, ORPHANED
-    first = fingerprint_as_released(as_begun(today, {}), tmp_path)
+    begun = as_begun(CurationConfig(run={"block_clips": 256}), {})
+    first = fingerprint_as_released(begun, tmp_path, lacking=["avoid_extremes"])
     record_of(0).save(tmp_path)
     stage = {"name": "motion", "steps": 1, "lr": 1e-5, "trainable": [".*"]}
     animation = config.load(AnimateConfig, None, ["portrait.keep_look=false"])  # which a begun batch keeps
@@ -114,7 +117,7 @@ def later():
     [("motion.max_blinks=3", "motion.max_blinks: None → 3.0"), ("haze.most=0.5", "haze: None → {'most': 0.5}")],
 )
 def test_a_new_setting_counts_once_it_says_something_else_than_was_done_before(later, tmp_path, override, told):
-    before = curation(lean(), tmp_path)
+    before = curation(CurationConfig(), tmp_path)
     before.save(tmp_path)
     assert curation(later(), tmp_path) == before
     changed = config.load(later, None, [override])
