@@ -117,10 +117,10 @@ def later():
     [("motion.max_blinks=3", "motion.max_blinks: None → 3.0"), ("haze.most=0.5", "haze: None → {'most': 0.5}")],
 )
 def test_a_new_setting_counts_once_it_says_something_else_than_was_done_before(later, tmp_path, override, told):
-    before = curation(CurationConfig(), tmp_path)
+    before = curation(CurationConfig(measures={}), tmp_path)  # with measures, a record without blocks is not binding
     before.save(tmp_path)
-    assert curation(later(), tmp_path) == before
-    changed = config.load(later, None, [override])
+    assert curation(later(measures={}), tmp_path) == before
+    changed = config.load(later, None, [override], defaults=[{"measures": {}}])
     with pytest.raises(UserError, match=re.escape(told)):
         curation(changed, tmp_path)
     (tmp_path / "other").mkdir()

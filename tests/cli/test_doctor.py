@@ -70,12 +70,12 @@ def test_what_is_told_depends_on_the_gpu(run, monkeypatch):
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
     _, out, _ = run("doctor")
     assert "NVIDIA H200, 140.4 GiB, 137.7 GiB free, driver 470.1" in out
-    assert "--config cpu" in out
+    assert "chooses cheaper settings for CPUs" in out
     assert "too old for the installed torch" in out
     assert "CUDA_VISIBLE_DEVICES hides the GPU" in out
     monkeypatch.setattr(machine, "gpus", lambda: (Gpu("NVIDIA H200", 143771, 141000, "580.1"),))
     _, out, _ = run("doctor")
-    assert "run.flow.gpus=1" in out
+    assert "uses the GPU automatically" in out
     assert "the whole model stays on the GPU" in out
 
 

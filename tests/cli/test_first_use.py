@@ -56,9 +56,8 @@ def curate(true, tmp_path) -> tuple[str | Path, ...]:
 
 def test_curate_fetches_all_that_it_needs_and_says_so_in_a_line(run, cache, curate):
     _, _, err = run(*curate)
-    assert err.startswith(
-        f"note: fetching files that this machine does not have yet: {', '.join(NAMES)}\nerror: no Ray"
-    )
+    assert f"note: fetching files that this machine does not have yet: {', '.join(NAMES)}\nerror: no Ray" in err
+    assert err.count("fetching") == 1
     assert all(models.locate(name).usable for name in NAMES)
     assert "fetching" not in run(*curate)[2]
 
