@@ -11,6 +11,7 @@ from faceloom.builder.forecast import budget
 from faceloom.builder.forecast.budget import estimate, sample
 from faceloom.curation.ledger import Decision, write_fragment, write_telemetry
 from faceloom.curation.manifest.clips import Clip, write_manifest
+from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.preflight import CurationPlan, prepare
 from faceloom.curation.rules.outcome import Kept, Rejected
 from faceloom.errors import UserError
@@ -112,6 +113,7 @@ def test_the_command_prints_plan_and_estimate(tmp_path: Path, run: Run, monkeypa
 
     monkeypatch.setattr("faceloom.curation.run.Runner", Here)
     monkeypatch.setattr("faceloom.runtime.cluster.connect", lambda _: {"CPU": 2.0})
+    monkeypatch.setattr(ClusterHardware, "from_cluster", lambda _: ClusterHardware([{"CPU": 2.0}]))
     write_manifest([Clip("set", f"{number:02}", __file__) for number in range(6)], tmp_path / "m.parquet")
     command = ("curate", "--manifest", tmp_path / "m.parquet", "--out", tmp_path / "set", "--plan", "--sample", 4)
     command += ("--config", LEAN_DEMO, "--set", "run.block_clips=0")
