@@ -90,8 +90,8 @@ class BuildRecipe:
             config = self._load_config(defaults, *hardware_defaults)
             if begun is not None:  # A packaged config may have changed since.
                 config = as_begun(config, begun)
-            elif self.target is not None:
-                config = _skip_unread_fields(config)
+            if config.export.seconds:  # Only a build for a trainer has a clip duration.
+                config = _skip_unread_fields(config, begun or {})
             return with_measures(config, self.measures)
 
         requested_config = load_with()
@@ -225,11 +225,16 @@ class BuildRecipe:
         return tree
 
 
-def _skip_unread_fields(config: CurationConfig) -> CurationConfig:
-    """Turn off flow and face tokens, which no other trainer reads, where only a packaged config asks for them."""
+def _skip_unread_fields(config: CurationConfig, begun: Mapping[str, Any]) -> CurationConfig:
+    """Turn off flow and face tokens, which no other trainer reads, where only a packaged config asks for them.
+
+    Args:
+        begun: The settings of the existing build, if any. It keeps the fields that it has.
+    """
     sections = {
         name: section.model_copy(update={key: "none"})
         for name, section, key in (("flow", config.flow, "model"), ("face", config.face, "encoder"))
         if key not in section.model_fields_set and getattr(section, key) != "none"
+        if begun.get(name, {}).get(key, "none") == "none"
     }
     return config.model_copy(update=sections)

@@ -101,6 +101,15 @@ def test_the_differences_from_the_defaults_give_the_settings_again(overrides):
     )
 
 
+@pytest.mark.parametrize("name", ["demo", "quick", "skyreels_a1_mediapipe"])
+def test_a_build_for_a_trainer_gets_no_flow_or_tokens_from_a_packaged_config_and_can_be_repeated(name):
+    first = BuildRecipe("musubi", config=name).make_config(CPUS)
+    assert (first.flow.model, first.face.encoder) == ("none", "none")
+    for target in ("musubi", None):
+        again = BuildRecipe(target, config=name).make_config(CPUS, values(first) | {"run": {}})
+        assert store_config(again) == store_config(first)
+
+
 def test_a_limit_on_hands_turns_their_search_on():
     assert load(CurationConfig, None, ["occlusion.max_hand_share=0.1"]).occlusion.hands
 

@@ -115,8 +115,8 @@ def test_the_command_prints_plan_and_estimate(tmp_path: Path, run: Run, monkeypa
     monkeypatch.setattr("faceloom.runtime.cluster.connect", lambda _: {"CPU": 2.0})
     monkeypatch.setattr(ClusterHardware, "from_cluster", lambda _: ClusterHardware([{"CPU": 2.0}]))
     write_manifest([Clip("set", f"{number:02}", __file__) for number in range(6)], tmp_path / "m.parquet")
-    command = ("curate", "--manifest", tmp_path / "m.parquet", "--out", tmp_path / "set", "--plan", "--sample", 4)
-    command += ("--config", LEAN_DEMO, "--set", "run.block_clips=0")
+    command = ("curate", "--manifest", tmp_path / "m.parquet", "--out", tmp_path / "set", "--plan")
+    command += ("--config", LEAN_DEMO, "--set", "run.block_clips=0", "--sample", 4)
 
     code, told, _ = run(*command)
     assert code == 0
