@@ -1,5 +1,6 @@
 """``faceloom.open([a, b])``, and the guide's test pass."""
 
+import gc
 import json
 import pickle
 import re
@@ -108,6 +109,7 @@ def test_weights_hold_across_shapes_and_each_dataset_is_read_evenly(exports):
     assert keys(early + load(mix, 5, ["landmarks"], state=state)[0]) == keys(batches[:10])
     with pytest.raises(UserError, match="would ignore the weights"):
         next(iter(DataLoader(mix.torch("landmarks"), shuffle=True)))
+    gc.collect()  # or the forked worker may finalise what earlier tests have left
     assert len(list(DataLoader(clips, batch_sampler=sampler, num_workers=1))) == len(sampler)
     assert len(list(DataLoader(faceloom.open(exports).torch("landmarks"), shuffle=True))) == len(clips)
 
