@@ -23,12 +23,13 @@ from tests.takedown.test_takedown import take
 
 @pytest.fixture(autouse=True)
 def audio(monkeypatch):
-    """What ``meta.json`` says about the audio of all samples."""
+    """What ``meta.json`` says about the audio of all samples. The entry ``first`` changes that of the first."""
     meta, blank = {"audio": "kept", "source_wh": [100, 100], "crop_xywh": [0, 0, 3, 2]}, ledgers.blank_sample
 
     def sample(clip):
         made = blank(clip)
-        made["meta.json"] |= meta
+        first = meta.pop("first", {})
+        made["meta.json"] |= meta | first
         return made
 
     monkeypatch.setattr(ledgers, "blank_sample", sample)
@@ -91,9 +92,15 @@ def test_samples_without_speech_stay_in_training(tmp_path, run, audio, stored, s
 
 @pytest.mark.parametrize(("stored", "statistics"), [("none", {}), ("kept", {"speech_share": 0.0})])
 def test_a_silent_sample_may_have_the_voice_in_its_longer_span(tmp_path, run, audio, stored, statistics):
-    audio.update(audio=stored, longer={"pts_s": [0, 6], "crop_xywh": [0, 0, 3, 2]})
+    audio.update(audio=stored, longer={"pts_s": [0, 6], "crop_xywh": [0, 0, 3, 2]}, first={"audio": "kept"})
     anna, _, _, solo = make(root := tmp_path / "set", **statistics)
     assert (run("takedown", root, "--track", anna)[0], trained_on(root)) == (1, [solo])
+
+
+def test_a_longer_span_of_a_mute_video_has_no_voice(tmp_path, run, audio):
+    audio.update(audio="none", longer={"pts_s": [0, 6], "crop_xywh": [0, 0, 3, 2]})
+    anna, *others = make(root := tmp_path / "set")
+    assert (run("takedown", root, "--track", anna)[0], set(trained_on(root))) == (0, set(others))
 
 
 @pytest.mark.parametrize("remedy", ["clean", "restore"])

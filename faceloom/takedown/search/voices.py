@@ -9,6 +9,7 @@ block of clips that holds a row.
 from collections.abc import Iterator
 from itertools import groupby
 from pathlib import Path
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -54,24 +55,39 @@ def find_lanes_with_voice(root: Path, samples: pa.Table, neighbours: pa.Table, k
 def _iter_ids_with_speech(root: Path, samples: pa.Table) -> Iterator[str]:
     """Yield the ids of the samples that have audio, unless curation has measured that nobody speaks in it.
 
-    A sample with a ``longer`` span always counts. Exports take that span's audio from the source, and neither its
-    presence nor its speech is recorded.
+    A sample with a ``longer`` span counts if any sample of its video in the same block has audio. Exports take that
+    span's audio from the source, and its speech is not measured.
     """
     rows = samples.select(["part", "clip_id"]).sort_by("part").to_pylist()
     for part, part_rows in groupby(rows, lambda row: row["part"]):
         ids = {row["clip_id"] for row in part_rows}
-        ((_, fragment),) = iter_ledger_fragments(root, ["clip_id", "speech_share"], [part])
+        ((_, fragment),) = iter_ledger_fragments(root, ["clip_id", "source_key", "outcome", "speech_share"], [part])
         speechless_ids = set[str]()
         if "speech_share" in fragment.column_names:
             speechless_ids.update(fragment.filter(pc.field("speech_share") == 0)["clip_id"].to_pylist())
         try:
-            index = read_index(index_path(root, part))
+            metas = _read_video_metas(root, part, fragment, ids)
+            audible_sources = {meta["source_key"] for meta in metas.values() if meta["audio"] != "none"}
             for sample in ids:
-                meta = decode_field("meta.json", read_field(tar_path(root, part), index.entry(sample, "meta.json")))
-                if "longer" in meta or (meta["audio"] == "kept" and sample not in speechless_ids):
+                meta = metas[sample]
+                has_longer_audio = "longer" in meta and meta["source_key"] in audible_sources
+                if has_longer_audio or (meta["audio"] == "kept" and sample not in speechless_ids):
                     yield sample
         except (DamageError, KeyError):  # Damage must neither stop a takedown nor hide anything from it.
             yield from ids
+
+
+def _read_video_metas(root: Path, part: int, fragment: pa.Table, ids: set[str]) -> dict[str, dict[str, Any]]:
+    """Return the ``meta.json`` of each sample in a block that comes from the same video as one of ``ids``, by its id."""
+    source_by_id = {row["clip_id"]: row["source_key"] for row in fragment.to_pylist() if row["outcome"] == "kept"}
+    sources = {source_by_id[sample] for sample in ids}
+    index = read_index(index_path(root, part))
+    return {
+        sample: decode_field("meta.json", read_field(tar_path(root, part), index.entry(sample, "meta.json")))
+        | {"source_key": source}
+        for sample, source in source_by_id.items()
+        if source in sources
+    }
 
 
 def _make_lanes(root: Path, samples: pa.Table) -> Iterator[StoredLane]:
