@@ -289,6 +289,6 @@ def test_nobody_is_sent_to_the_preview_without_knowing_that_it_has_too_few_peopl
     assert advice.endswith("--config preview")
     assert (f"only {num_people} people" in advice) != is_enough
 
-    monkeypatch.setattr(_next_steps, "split_in_place", lambda *_: True)
+    monkeypatch.setattr("faceloom.splits.in_place.split_in_place", lambda *_: True)
     command = _next_steps.suggest_training(dataset, "latents", config.load(EncodeConfig, "preview").deciding)
     assert f"--hold-out-people {0.5 if is_enough else 0.1} " in command
