@@ -70,7 +70,7 @@ def audit_page(
         typer.Option(
             min=0,
             metavar="N",
-            help="Show at least N videos to label as good or bad, half of them kept and half rejected.",
+            help="Show at least N examples to mark as right or wrong, half of them kept and half rejected.",
         ),
     ] = 0,
     frames_of: Annotated[

@@ -194,3 +194,20 @@ def test_a_table_overrules_neither_an_undo_nor_a_drop(tmp_path):
     append_decisions(root, [ReviewDecision(action="undo", undoes=read_decisions(root)[-1].id)])
     assert import_marks(root, [saved]) == 0
     assert dropped(root) == {rows[1].clip.clip_id}
+
+
+def test_a_mark_on_a_stretch_reaches_that_stretch_or_nothing(tmp_path):
+    """The table was saved before the video was cut differently, which changed its id and made a sample of one part."""
+    root = tmp_path / "set"
+    talk(root, (0, 0, 4, "kept"), (0, 4, 8, "kept"), (1, 4, 8, "yaw"), (None, 8, 9.004, "no_face"))
+    rows = [f"{TALK.clip_id}/0,talk.mp4,4,8", "ff/1,talk.mp4,4,8", "ff/all,talk.mp4,8,9", "ff/1,talk.mp4,5,8"]
+    said = []
+    saved = table(tmp_path / "a.csv", *(f"{row},rejected,yaw,right," for row in rows))
+    assert import_marks(root, [saved], said.append) == 2
+    assert said == [f"2 marks refer to footage that is not in {root}"]
+    assert [(each.of, each.places[0].t0_s, each.places[0].face) for each in read_decisions(root)] == [
+        *(("stretch", 4, FACES[1]), ("stretch", 8, None))
+    ]
+    assert dropped(root) == set()
+    with pytest.raises(UserError, match="none of the videos"):  # although a sample has exactly this time span
+        import_marks(root, [table(tmp_path / "b.csv", f"{rows[0]},rejected,yaw,right,")])

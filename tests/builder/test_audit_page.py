@@ -135,8 +135,9 @@ def test_a_dropped_sample_is_counted_and_not_shown_as_kept(tmp_path, visit, run)
     found = visit.page.locator
     assert brightness(found(".gallery img")) == pytest.approx([100, 150], abs=2)
     assert "in 3 samples, of which 1 was dropped in review" in found(".figure.out").inner_text()
-    assert found(".example").count() == 2
-    assert clip.clip_id not in found(".example .id").all_inner_texts()
+    kept = found(".example", has_not=found(".why"))
+    assert kept.count() == 2
+    assert clip.clip_id not in kept.locator(".id code").all_inner_texts()
     found(".track").press("Home")
     assert found(".viewer .reason").inner_text() == "dropped in review"
 

@@ -18,7 +18,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.audit.explain import source_text
-from faceloom.audit.thresholds.reviews import Review, read_reviews, rows_of_reviews
+from faceloom.audit.thresholds.reviews import Review, match_stretch_reviews, read_reviews, rows_of_reviews
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
@@ -93,12 +93,13 @@ def read_marks(
         statistics: The statistics to include in the marks' rows.
 
     Returns:
-        One mark for each judged clip or stretch, in the order of the ledger, and a note if some judgements had no match.
+        One mark for each judged clip or stretch, in the order of the ledger, and notes on unusable judgements.
 
     Raises:
         UserError: If a table cannot be read, is about another dataset, or contradicts another table or a decision.
     """
-    reviews_by_table = {table: read_reviews(table, option, config) for table in tables}
+    notes: list[str] = []
+    reviews_by_table = {table: read_reviews(table, option, config, notes.append) for table in tables}
     reviews = [review for table_reviews in reviews_by_table.values() for review in table_reviews]
     marking_decisions = [(decision, place) for decision in decisions if is_mark(decision) for place in decision.places]
     if not reviews and not marking_decisions:
@@ -129,21 +130,18 @@ def read_marks(
     # Then match the tables, which must agree with the marks so far.
     num_missing = len(unmatched_places)
     for table, table_reviews in reviews_by_table.items():
-        if not (reviews_by_row := rows_of_reviews(subjects.rows, table_reviews)):
+        if not (reviews_by_subject := subjects.match_reviews(table_reviews)):
             raise UserError(
                 f"{table} matches none of the videos or samples in {root}; pass the dataset that it was saved from"
             )
-        num_missing += len(table_reviews) - len(reviews_by_row)
-        for row, review in reviews_by_row.items():
-            mark = subjects.make_mark(row, review, table)
-            shown_subject = subjects.get_shown_subject(row)
+        num_missing += len(table_reviews) - len(reviews_by_subject)
+        for subject, review in reviews_by_subject.items():
+            mark = subjects.make_mark(subject, review, table)
+            shown_subject = subjects.get_shown_subject(subject)
             marks[shown_subject] = _merge_marks(marks[shown_subject], mark, root) if shown_subject in marks else mark
 
-    notes = (
-        [f"{pluralize(num_missing, 'mark refers', 'marks refer')} to footage that is not in {root}"]
-        if num_missing
-        else []
-    )
+    if num_missing:
+        notes.append(f"{pluralize(num_missing, 'mark refers', 'marks refer')} to footage that is not in {root}")
     return [marks[subject] for subject in subjects.sort_subjects(marks)], notes
 
 
@@ -242,6 +240,16 @@ class _MarkSubjects:
         self._table = pa.table(columns)
         self._places = FaceSpanIndex(self._table)
 
+    def match_reviews(self, reviews: Sequence[Review]) -> dict[int, Review]:
+        """Return the reviews of a table by their subjects. Those without a match are left out."""
+        num_rows = len(self.rows)
+        stretches = self._table.select(["source_key", "t0_s", "t1_s"])
+        stretches = stretches.append_column("clip_id", self.rows["clip_id"].take(self._row_indices))
+        stretches = stretches.append_column("lane", pc.struct_field(self._stretches, "lane")).slice(num_rows)
+        return rows_of_reviews(self.rows, reviews) | {
+            num_rows + index: review for index, review in match_stretch_reviews(stretches, reviews).items()
+        }
+
     def find_best_match(self, place: FaceSpan, was_rejected: bool) -> int | None:
         """Return the subject that overlaps ``place`` the longest, or None if there is no match.
 
@@ -267,10 +275,10 @@ class _MarkSubjects:
         return None
 
     def get_shown_subject(self, subject: int) -> int:
-        """Return the subject that the audit page shows for ``subject``.
+        """Return the subject that a reviewer saw when judging ``subject``.
 
-        For a row without a sample, that is its longest stretch that the row's own rule rejected, if there is one. Any
-        other subject stands for itself.
+        For a row without a sample, the audit pages of earlier versions showed its longest stretch that the row's own
+        rule rejected, if there is one. Any other subject stands for itself.
         """
         if subject >= len(self.rows) or self._stretches[subject].is_valid:
             return subject

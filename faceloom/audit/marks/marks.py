@@ -73,11 +73,17 @@ def import_marks(root: Path, tables: Sequence[Path], say: Callable[[str], None] 
 
 
 def _make_decision(mark: ReviewMark) -> ReviewDecision:
-    """Convert a mark into a decision. Its id depends only on the clip id and the verdict, so that a second import is
+    """Convert a mark into a decision. Its id depends only on the footage and the verdict, so that a second import is
     noticed.
     """
     review = mark.review
     is_sample = mark.outcome == "kept"
+
+    # Leave the time span out of a sample's id. Otherwise, after the footage was cut differently, the same row of the
+    # table would be imported again, and drop whichever sample then has the clip's id. The stretches of a clip share
+    # its id, so they need their place.
+    place = mark.place
+    subject = [place.dataset, place.source, *place.span_s, place.face] if review.is_of_stretch else place.sample
 
     # For a sample, the rule is the one that the reviewer blames, if any. For a stretch, it is the one that rejected it.
     # The place is the time span and the face that the mark is about.
@@ -86,8 +92,6 @@ def _make_decision(mark: ReviewMark) -> ReviewDecision:
         of="clip" if is_sample else "stretch",
         text=review.note[:MAX_TEXT_CHARACTERS] or None,
         rule=review.rule if is_sample else mark.rule,
-        places=(mark.place,),
-        # Leave the time span out of the id. Otherwise, after the footage was cut differently, the same row of the table
-        # would be imported again, and drop whichever sample then has the clip's id.
-        id=fingerprint(clip=mark.place.sample, keep=review.keep)[:16],
+        places=(place,),
+        id=fingerprint(clip=subject, keep=review.keep)[:16],
     )

@@ -90,7 +90,8 @@ class AddedColumns:
                     )
                     self._columns.append(_ColumnSummary(record.name, column, tally))
         self._samples = 0
-        self._sampled_rows = self._example_rows = np.zeros(0, np.int64)
+        self._sampled_rows = np.zeros(0, np.int64)
+        self._example_rows: Sequence[int | None] = ()
 
     def survey(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> None:
         """Record the value range of each numeric column, and the value counts of the others, in the first pass."""
@@ -98,17 +99,18 @@ class AddedColumns:
             summary.filled |= cells.null_count < len(cells)
             summary.counts.survey(cells, is_kept, batch[ROW_COLUMN][0].as_py())
 
-    def choose(self, kept: _Flags, examples: Sequence[int], most_rows: int) -> None:
+    def choose(self, kept: _Flags, examples: Sequence[int | None], most_rows: int) -> None:
         """Discard the empty columns, and choose the rows whose values are embedded in the page.
 
         Args:
             kept: For each ledger row, whether it is a sample, ``[N]``.
-            examples: The ledger row numbers of the page's examples, in the page's order.
+            examples: The ledger row numbers of the page's examples, in the page's order. An example with None gets no
+                values.
             most_rows: If there are more samples than this, a seeded random subset of this size is embedded.
         """
         self._columns = [summary for summary in self._columns if summary.filled]
         self._sampled_rows = np.flatnonzero(kept)
-        self._example_rows = np.array(examples, np.int64)
+        self._example_rows = examples
         self._samples = len(self._sampled_rows)
         if self._samples > most_rows:
             self._sampled_rows = np.sort(np.random.default_rng(0).choice(self._sampled_rows, most_rows, replace=False))
@@ -116,7 +118,8 @@ class AddedColumns:
     def count(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> None:
         """Count the values of a batch, and collect those of the chosen rows, in the second pass."""
         sampled_indices = locate_rows_in_batch(batch, self._sampled_rows)
-        example_indices = locate_rows_in_batch(batch, np.sort(self._example_rows))
+        example_rows = np.array(sorted({row for row in self._example_rows if row is not None}), np.int64)
+        example_indices = locate_rows_in_batch(batch, example_rows)
         for summary, cells, is_kept in self._iter_column_cells(batch, values):
             numbers = summary.counts.count(cells, is_kept)
             summary.missing += int(np.isnan(numbers[is_kept]).sum())
@@ -131,7 +134,7 @@ class AddedColumns:
         """Return the summary and the packed values of every column, as the JSON data for ``assets/added.js``."""
         columns = []
         for summary in self._columns:
-            cells = [summary.examples[row] for row in self._example_rows.tolist()]
+            cells = [None if row is None else summary.examples[row] for row in self._example_rows]
             details = {
                 "sql": quote_identifier(summary.column.name),
                 "missing": summary.missing,

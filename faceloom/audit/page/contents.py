@@ -27,7 +27,6 @@ def rule_texts(config: CurationConfig | None = None) -> list[dict[str, Any]]:
             "name": rule.name,
             "label": label_outcome("rejected", rule.name, config),
             "asks": f"{describe(rule.value)} {'≤' if rule.at_most else '≥'} {describe(rule.threshold)}",
-            "at_most": rule.at_most,
         }
         for rule in rules_under(config)
     ]

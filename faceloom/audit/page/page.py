@@ -11,57 +11,44 @@ Terms:
 - A *spot check* is a reviewer's check of randomly drawn items.
 """
 
-import base64
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from importlib.resources import files
 from pathlib import Path
 from typing import Any
 
 import faceloom
-from faceloom.audit.explain import source_text
-from faceloom.audit.page.budget import DecodeBudget, open_decode_budget
+from faceloom.audit.page.budget import open_decode_budget
 from faceloom.audit.page.contents import rule_texts
-from faceloom.audit.page.examples import Example
-from faceloom.audit.page.exported import get_exported_prompt, make_exported_preview, read_exported_thumbnail
+from faceloom.audit.page.example_cards import build_example_cards
+from faceloom.audit.page.exported import read_exported_thumbnail
 from faceloom.audit.page.fields import SampleFieldReader
 from faceloom.audit.page.gallery import read_sample_thumbnail
 from faceloom.audit.page.people import name_main_sources
-from faceloom.audit.page.previews import Preview, make_sample_preview, make_source_previews
 from faceloom.audit.page.rules.charts import RebuildCommandFactory, chart_rules
 from faceloom.audit.page.rules.tried import read_tried_changes
 from faceloom.audit.page.shown import DisplayableSamples, ExportLookup
 from faceloom.audit.page.survey import AuditPageRequest, summarise_ledger
 from faceloom.audit.page.timelines.build import build_timelines
-from faceloom.audit.sources import WITHHELD_NOTE
 from faceloom.curation.accounting.account import TimeBreakdown
 from faceloom.curation.accounting.words import label_outcome
-from faceloom.curation.audio.said import WORDS_COLUMN
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.manifest.clips import Clip
-from faceloom.curation.pipeline.judged import SourceFinder
-from faceloom.curation.rules.redecide import NO_RULE
-from faceloom.curation.rules.statistics import own_texts
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
+from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.commands import quote_path
-from faceloom.host.messages.progress_hook import iter_with_progress
 from faceloom.html.page import assemble, is_page, to_script_json
-from faceloom.shards.contents.clips import PART_COLUMN
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import read_decisions
 from faceloom.shards.decisions.replaced import ReplacedRows
-from faceloom.shards.decisions.sample_captions import SampleCaptions
 from faceloom.shards.decisions.spot_checks import describe_latest_checks, list_spot_checks
 from faceloom.shards.format.build_folder import DATASET_FOLDER
 from faceloom.shards.format.commits import find_last_commit
 from faceloom.shards.format.finding import find_dataset
-from faceloom.shards.format.source_identity import SourceNames
 from faceloom.shards.side_tables.receipts import kept_out
-from faceloom.shards.side_tables.trigger import add_trigger_word
 from faceloom.storage.location import AnyPath, location
 from faceloom.storage.overwriting import refuse_foreign
 from faceloom.storage.urls import is_remote
@@ -77,9 +64,6 @@ _SCRIPTS = (
 )
 MOST_ROWS = 40_000
 """The page embeds the added columns of at most this many samples."""
-_MAX_TEXT_LENGTH = 400
-"""The number of characters that an example shows of each text column."""
-_CLIP_FIELDS = [clip_field.name for clip_field in fields(Clip)]
 
 
 @dataclass(frozen=True)
@@ -118,7 +102,7 @@ def write_page(
     Args:
         say: Receives progress messages.
         most_rows: If there are more samples than this, the page embeds the added columns of a random subset.
-        review: The minimum number of example clips to show, if there are that many.
+        review: The minimum number of examples to show, if there are that many.
         frames_of: Clip ids, source keys or ``dataset/key``. The timelines then have a thumbnail for each of their
             stretches, and for no others.
         export: If this export has any of the samples, the kept examples and the gallery are shown from its videos.
@@ -167,8 +151,8 @@ def write_page(
             displayable.dropped,
             budget,
         )
-        examples = _build_examples(
-            field_reader, export, outcomes.examples, source_names, withheld_rows, [*own_texts(config)], say, budget
+        examples = build_example_cards(
+            field_reader, config, export, outcomes.examples, source_names, withheld_rows, say, budget
         )
         rule_charts = chart_rules(field_reader, config, spent.account, spent.tallies, source_names, budget, second_cuts)
 
@@ -190,6 +174,7 @@ def write_page(
         "written": _format_last_commit_time(dataset),
         "clips": record.manifest.clips - ReplacedRows(dataset, record).count_clips(),
         "fingerprint": record.config_fingerprint,
+        "build": _identify_build(dataset, record),
         "rules": rule_texts(config),
         **outcomes.contents,
         **makeup,
@@ -241,6 +226,16 @@ def has_current_spot_checks(page: Path, dataset: Path) -> bool:
     return f'"checks":{to_script_json(descriptions)}'.encode() in read_bytes(page)
 
 
+def _identify_build(dataset: Path, record: DatasetRecord) -> str:
+    """Return a short id under which the browser keeps a reviewer's marks, and which names the saved table.
+
+    Most datasets have the same folder name and many the same settings, so it depends on the whole path. It stays the
+    same when the dataset grows or is reviewed.
+    """
+    path = dataset if is_remote(dataset) else dataset.resolve()
+    return fingerprint(path=ascii(str(path)), config=record.config_fingerprint)[:8]
+
+
 def _describe_checks(dataset: Path, record: DatasetRecord, config: CurationConfig) -> list[list[str]]:
     """Return the sentences on each of the dataset's latest spot checks, or an empty list if there are none."""
     if not (checks := list_spot_checks(read_decisions(dataset))):
@@ -253,110 +248,3 @@ def _format_last_commit_time(dataset: Path) -> str:
     """Return when the newest part of the ledger was written, in UTC and to the minute."""
     timestamp = find_last_commit(dataset)
     return datetime.fromtimestamp(timestamp, UTC).strftime("%Y-%m-%d %H:%M")
-
-
-def _build_examples(
-    field_reader: SampleFieldReader,
-    export: ExportLookup | None,
-    examples: Sequence[tuple[Example, Mapping[str, Any]]],
-    source_names: SourceNames,
-    withheld_rows: set[int],
-    text_columns: Sequence[str],
-    report_progress: Callable[[str], None],
-    budget: DecodeBudget | None,
-) -> list[dict[str, Any]]:
-    """Return the JSON data of each example, with its preview video, its caption and its text columns.
-
-    A kept clip is shown from the export if there is one, and otherwise from its stored sample. Any other clip is shown
-    from its source video.
-
-    Args:
-        examples: Each example with its ledger row.
-        withheld_rows: The row numbers of the examples whose source video must not be shown.
-        text_columns: The ledger columns whose text is shown with an example. The transcript's words are left out.
-    """
-    rows = [row for _, row in examples]
-    text_boxes = {row["clip_id"]: row.get("text_boxes") for row in rows}
-
-    # An exported sample shows its exported prompt instead, so its caption is not read.
-    captions = _read_captions(field_reader.dataset, [row for row in rows if not export or row["outcome"] != "kept"])
-    rejected_rows = [row for example, row in examples if row["outcome"] != "kept" and example.row not in withheld_rows]
-    sources = zip(
-        SourceFinder(field_reader.dataset).find(rejected_rows, [row[PART_COLUMN] for row in rejected_rows]),
-        rejected_rows,
-        strict=True,
-    )
-
-    # This iterator has one preview for each of `rejected_rows`, in the order in which the loop below needs them.
-    source_previews = make_source_previews(
-        [(source, _make_preview_clip(row), row.get("text_boxes")) for source, row in sources], budget
-    )
-
-    entries = []
-    for number, (example, row) in enumerate(iter_with_progress(examples, len(examples), "preview"), 1):
-        caption = captions.get(row["clip_id"])
-        if row["outcome"] == "kept" and export:
-            preview = make_exported_preview(export, row)
-            caption = get_exported_prompt(export, row)
-        elif row["outcome"] == "kept":
-            preview = make_sample_preview(field_reader, row[PART_COLUMN], row["clip_id"], text_boxes[row["clip_id"]])
-        elif example.row in withheld_rows:
-            preview = Preview(None, WITHHELD_NOTE)
-        else:
-            preview = next(source_previews)
-        texts = [
-            [name, row[name][:_MAX_TEXT_LENGTH]] for name in text_columns if row.get(name) and name != WORDS_COLUMN
-        ]
-        entry = _describe_example(example, row, source_names.format_row(row), preview)
-        entries.append(entry | {"caption": caption, "texts": texts})
-        report_progress(f"{number} of {len(examples)} previews")
-    return entries
-
-
-def _read_captions(dataset: Path, rows: Sequence[Mapping[str, Any]]) -> dict[str, str]:
-    """Return the captions of some ledger rows by clip id, with the dataset's trigger word added.
-
-    The trigger is the word by which a prompt calls up what a model has learned from the dataset.
-    """
-    captions = SampleCaptions(dataset)
-    text_by_clip = dict[str, str]()
-    for part in {row[PART_COLUMN] for row in rows}:
-        part_captions = captions.read(part, [row for row in rows if row[PART_COLUMN] == part])
-        text_by_clip |= {
-            clip_id: add_trigger_word(caption.text, captions.trigger) for clip_id, caption in part_captions.items()
-        }
-    return text_by_clip
-
-
-def _make_preview_clip(row: Mapping[str, Any]) -> Clip:
-    """Return the clip of a rejected ledger row, narrowed to the time span that its preview should show.
-
-    That is the stretch of the row's own sample, or else the longest stretch that the row's rule has rejected. Without
-    either, it is the whole clip.
-    """
-    clip = Clip(**{name: row[name] for name in _CLIP_FIELDS if name in row})
-    stretches = row.get("stretches") or ()
-    matching_stretches = [stretch for stretch in stretches if stretch["sample"] == row["clip_id"]]
-    matching_stretches = matching_stretches or [stretch for stretch in stretches if stretch["rule"] == row["rule"]]
-    if not matching_stretches:
-        return clip
-    longest = max(matching_stretches, key=lambda stretch: stretch["t1_s"] - stretch["t0_s"])
-    return replace(clip, t0_s=longest["t0_s"], t1_s=longest["t1_s"])
-
-
-def _describe_example(example: Example, row: Mapping[str, Any], source_name: str, preview: Preview) -> dict[str, Any]:
-    """Return an example's ledger row and its preview as JSON data, with the video in base64."""
-    return {
-        "rule": example.rule,
-        "clip": row["clip_id"],
-        "dataset": row["dataset"],
-        "source": source_text(source_name, row["t0_s"], row["t1_s"]),
-        "key": row["source_key"],
-        "start": row["t0_s"],
-        "end": row["t1_s"],
-        "licence": row["licence"],
-        "value": None if example.rule == NO_RULE else row["value"],
-        "threshold": None if example.rule == NO_RULE else row["threshold"],
-        "video": None if preview.video is None else base64.b64encode(preview.video).decode("ascii"),
-        "note": preview.note,
-    }

@@ -43,12 +43,16 @@ PREVIEW_CRF = 27
 _SUPERSAMPLING = 2
 """Landmarks are drawn on an image that is larger by this factor. Scaling it down then makes their lines thin and smooth."""
 _TEXT_BOX_RGB = (255, 60, 200)
+_FACE_BOX_RGB = (255, 225, 77)
+"""The colour with which the timelines mark a face too."""
 _DETECTION_INTERVAL = 6
 """Faces are detected in one of this many frames, and tracked in between."""
 _DEADLINE_S = 120.0
 """The time limit for making one preview from a source video."""
 _PreviewRequest = tuple[CuratedSource, Clip, Sequence[float] | None]
-"""A source video, the time span to show, and the boxes of its text lines as a flat list of fractions of the frame."""
+"""A source video, the time span to show, and the boxes of its text lines as a flat list. The clip's ``box`` marks the
+face that the preview is about. All boxes are in fractions of the frame.
+"""
 
 
 @dataclass(frozen=True)
@@ -87,7 +91,7 @@ def make_sample_preview(
         points = to_crop(dequantise(landmarks), meta["source_wh"], meta["crop_xywh"], size)
         text_corners = to_crop(_to_box_corners(text_boxes), meta["source_wh"], meta["crop_xywh"], size)
         pictures = [
-            _downsample(_draw_text_boxes(draw_on(resize_frame(frame, size), frame_points), text_corners))
+            _downsample(_draw_boxes(draw_on(resize_frame(frame, size), frame_points), text_corners, _TEXT_BOX_RGB))
             for frame, frame_points in zip(frames, points, strict=False)
         ]
         return Preview(encode_video(pictures, round(meta["fps"]), PREVIEW_CRF))
@@ -177,19 +181,20 @@ def _make_source_preview(
                 )
             frames = FrameReader(shrink_photo(probed)).frames(frame_indices[first : first + max_frames])
             note = "a single frame; run faceloom audit to get a video preview" if max_frames == 1 and num_spare else ""
-            return Preview(
-                encode_video(_iter_annotated_frames(frames, _to_box_corners(text_boxes)), PREVIEW_FPS, PREVIEW_CRF),
-                note,
-            )
+            pictures = _iter_annotated_frames(frames, _to_box_corners(text_boxes), _to_box_corners(clip.box))
+            return Preview(encode_video(pictures, PREVIEW_FPS, PREVIEW_CRF), note)
     except Exception as error:  # Any error should cost the page only this preview.
         return Preview(None, format_error_note(error))
 
 
-def _iter_annotated_frames(frames: Iterator[np.ndarray], text_corners: np.ndarray) -> Iterator[np.ndarray]:
+def _iter_annotated_frames(
+    frames: Iterator[np.ndarray], text_corners: np.ndarray, face_corners: np.ndarray
+) -> Iterator[np.ndarray]:
     """Yield the frames at preview size, with the landmarks of every face and a rectangle around each line of text.
 
     Args:
         text_corners: The top left and bottom right of each line, as fractions of the frame, ``[N, 2, 2]``.
+        face_corners: The same for the face that gets a rectangle too, ``[0 or 1, 2, 2]``.
     """
     faces: list[Face] = []
     for number, frame in enumerate(frames):
@@ -199,7 +204,8 @@ def _iter_annotated_frames(frames: Iterator[np.ndarray], text_corners: np.ndarra
         picture = resize_frame(frame, size)
         for face in faces:
             picture = draw_on(picture, face.points[:, :2] * np.array(size, np.float32))
-        yield _downsample(_draw_text_boxes(picture, text_corners * size))
+        picture = _draw_boxes(picture, face_corners * size, _FACE_BOX_RGB)
+        yield _downsample(_draw_boxes(picture, text_corners * size, _TEXT_BOX_RGB))
 
 
 def compute_preview_size(frame: np.ndarray) -> tuple[int, int]:
@@ -209,16 +215,16 @@ def compute_preview_size(frame: np.ndarray) -> tuple[int, int]:
     return _round_to_even(width * scale), _round_to_even(height * scale)
 
 
-def _to_box_corners(text_boxes: Sequence[float] | None) -> np.ndarray:
+def _to_box_corners(boxes: Sequence[float] | None) -> np.ndarray:
     """Reshape a flat list of boxes to the top left and bottom right corner of each, ``[N, 2, 2]``."""
-    return np.array(text_boxes or (), np.float32).reshape(-1, 2, 2)
+    return np.array(boxes or (), np.float32).reshape(-1, 2, 2)
 
 
-def _draw_text_boxes(picture: np.ndarray, corners_px: np.ndarray) -> np.ndarray:
+def _draw_boxes(picture: np.ndarray, corners_px: np.ndarray, rgb: tuple[int, int, int]) -> np.ndarray:
     """Draw a rectangle for each pair of corners ``[N, 2, 2]``, and return the image. The input may be modified."""
     picture = np.ascontiguousarray(picture)
     for top_left, bottom_right in corners_px.round().astype(int).tolist():
-        cv2.rectangle(picture, top_left, bottom_right, _TEXT_BOX_RGB, _SUPERSAMPLING)
+        cv2.rectangle(picture, top_left, bottom_right, rgb, _SUPERSAMPLING)
     return picture
 
 

@@ -10,11 +10,11 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from faceloom.audit.page.examples import Example, choose
+from faceloom.audit.page.examples import Example, ExampleCandidates
 from faceloom.audit.page.gallery import SampleGallery
 from faceloom.audit.what_if import rows_of_manifest
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.rules.redecide import FAILED, KEPT, OUTCOMES, Decisions, recorded
+from faceloom.curation.rules.redecide import KEPT, OUTCOMES, recorded
 from faceloom.shards.contents.batches import locate_rows_in_batch
 from faceloom.shards.contents.clips import ROW_COLUMN
 
@@ -25,21 +25,26 @@ class PageRowSampler:
     Pass every batch of the ledger to :meth:`survey`, call :meth:`choose`, and then pass every batch to
     :meth:`collect_chosen_rows`.
 
+    Args:
+        review: The minimum number of examples. With 0, the page gets none.
+
     Attributes:
         total: The number of rows that have been surveyed.
-        examples: The clips that are shown with a preview.
+        examples: The samples and the rejected footage that are shown with a preview.
         shown: The complete ledger row of each example, by its row number.
         gallery: Chooses the samples for the gallery at the top of the page.
     """
 
-    def __init__(self, config: CurationConfig) -> None:
+    def __init__(self, config: CurationConfig, review: int) -> None:
         self._config = config
+        self._review = review
+        self._candidates = ExampleCandidates(config)
         self.total = 0
         self.examples: list[Example] = []
         self.shown: dict[int, dict[str, Any]] = {}
         self.gallery = SampleGallery(np.zeros(0, bool))
         self._dataset_names: set[str] = set()
-        self._columns: dict[str, list[npt.NDArray[Any]]] = {}
+        self._outcomes: list[npt.NDArray[np.int8]] = []
         self._clip_counts = np.zeros(len(OUTCOMES), np.int64)
         self._num_samples = 0
         self._example_rows = np.zeros(0, np.int64)
@@ -52,37 +57,28 @@ class PageRowSampler:
     def survey(self, batch: pa.Table) -> None:
         """Record the decision of each row of a batch, in the first pass."""
         decisions = recorded(batch, self._config)
-        columns: dict[str, npt.NDArray[Any]] = {
-            "outcome": decisions.outcome,
-            "rule": decisions.rule,
-            "excess": decisions.value - decisions.threshold,
-        }
-        for name, column in columns.items():
-            self._columns.setdefault(name, []).append(column)
+        self._outcomes.append(decisions.outcome)
+        if self._review:
+            self._candidates.add(batch)
         self._dataset_names.update(batch["dataset"].unique().to_pylist())
         self._clip_counts += np.bincount(decisions.outcome[rows_of_manifest(batch)], minlength=len(OUTCOMES))
         self._num_samples += int(np.count_nonzero(decisions.outcome == KEPT))
         self.total += len(batch)
 
-    def choose(self, review: int, may_show: npt.NDArray[np.bool_]) -> npt.NDArray[np.int8]:
+    def choose(self, may_show: npt.NDArray[np.bool_]) -> npt.NDArray[np.int8]:
         """Choose the examples and the gallery's candidates, after the first pass.
 
         Args:
-            review: The minimum number of examples. With 0, the page gets none.
             may_show: For each row, whether it is a sample that may be shown, ``[N]``.
 
         Returns:
             The outcome code of every ledger row, ``[N]``.
         """
-        outcome, rule, excess = (np.concatenate(self._columns.pop(name)) for name in [*self._columns])
-        if review:
-            # Samples that must not be shown are passed as failed rows, which never become examples. Only the distance
-            # from the threshold matters, so it is passed as a value with a threshold of 0.
-            shown_outcome = np.where((outcome == KEPT) & ~may_show, np.int8(FAILED), outcome)
-            self.examples = choose(Decisions(shown_outcome, rule, excess, np.broadcast_to(0.0, self.total)), review)
-        self._example_rows = np.array(sorted(example.row for example in self.examples), np.int64)
+        if self._review:
+            self.examples = self._candidates.choose(self._review, may_show)
+        self._example_rows = np.unique(np.array([example.row for example in self.examples], np.int64))
         self.gallery = SampleGallery(may_show)
-        return outcome
+        return np.concatenate(self._outcomes)
 
     def collect_chosen_rows(self, batch: pa.Table) -> None:
         """Store the chosen rows that lie in this batch, in the second pass."""

@@ -68,7 +68,7 @@ class AuditPageRequest:
     Attributes:
         config: The configuration that the dataset was made with.
         most_rows: The maximum number of samples whose added columns are embedded in the page.
-        review: The minimum number of example clips.
+        review: The minimum number of examples.
         named: The clip ids or source keys whose stretches should all get a thumbnail.
         shown: Determines which samples may be shown. It receives the batches of the first pass.
     """
@@ -263,9 +263,9 @@ class _DecisionSurvey:
         self._kept_out = receipts.kept_out(request.dataset)
         self._failures = FailureTally()
         self._licences = LicenceTally()
-        self._row_sampler = PageRowSampler(request.config)
+        self._row_sampler = PageRowSampler(request.config, request.review)
         self._added_columns = AddedColumns(request.dataset, request.record, scratch)
-        self.first_columns = [*_FIRST_PASS_COLUMNS]
+        self.first_columns = [*_FIRST_PASS_COLUMNS, *(["stretches"] if request.review else [])]
         self.measures = self._added_columns.measures
 
     def survey(self, batch: pa.Table) -> None:
@@ -291,10 +291,9 @@ class _DecisionSurvey:
                 f"the ledger of {request.dataset} has no rows yet; run the same `build` or `curate` command until it "
                 "finishes a block"
             )
-        outcomes = row_sampler.choose(request.review, request.shown.get_row_mask())
-        self._added_columns.choose(
-            outcomes == KEPT, [example.row for example in row_sampler.examples], request.most_rows
-        )
+        outcomes = row_sampler.choose(request.shown.get_row_mask())
+        example_rows = [example.row if example.has_row_values else None for example in row_sampler.examples]
+        self._added_columns.choose(outcomes == KEPT, example_rows, request.most_rows)
 
     def count(self, batch: pa.Table, values: Mapping[str, pa.Table]) -> None:
         """Process a batch in the second pass. ``values`` is the result of :func:`collect_added_values` for it."""

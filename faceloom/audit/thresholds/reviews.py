@@ -3,10 +3,13 @@
 The audit page saves such a table. Each row names a clip, its *outcome* (kept or rejected), and a *verdict*, which says
 whether that outcome is right or wrong. The table may have passed through a spreadsheet. The *ledger* is the dataset's
 own table of per-clip results.
+
+A row may also name a rejected *stretch*, which is a time span of one *lane* (one face tracked through one shot) within
+a clip. Its id is then that of :func:`format_stretch_id`, and its times are those of the stretch.
 """
 
 import re
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -15,9 +18,10 @@ import pyarrow as pa
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.rules.table import rules_under
 from faceloom.errors import UserError
+from faceloom.host.messages.plural import pluralize
 from faceloom.storage.location import AnyPath, location
 from faceloom.tables import tables
-from faceloom.tables.cell_values import seconds
+from faceloom.tables.cell_values import is_missing, seconds
 from faceloom.text.cells import unguarded
 
 COLUMNS: tables.Columns = {
@@ -43,7 +47,7 @@ _LEADING_RULE_PATTERN = re.compile(r"\s*(\w+)\s*(:|$)")
 
 @dataclass(frozen=True)
 class Review:
-    """A person's judgement of one clip.
+    """A person's judgement of one clip or stretch.
 
     Attributes:
         source: The source key, which names the clip's video.
@@ -63,13 +67,32 @@ class Review:
     rule: str | None
     note: str
 
+    @property
+    def is_of_stretch(self) -> bool:
+        """Whether it is about a rejected stretch, rather than a row of the ledger."""
+        return "/" in self.clip_id
 
-def read_reviews(path: AnyPath, option: str = "--labels", config: CurationConfig | None = None) -> list[Review]:
+
+def format_stretch_id(clip_id: str, lane: int | None) -> str:
+    """Return the id of a rejected stretch in a table of reviews: ``CLIP/LANE``, or ``CLIP/all`` if it has no lane.
+
+    It must differ from the clip's id, which is also the id of the clip's first sample.
+    """
+    return f"{clip_id}/{'all' if lane is None else lane}"
+
+
+def read_reviews(
+    path: AnyPath,
+    option: str = "--labels",
+    config: CurationConfig | None = None,
+    say: Callable[[str], None] = lambda _: None,
+) -> list[Review]:
     """Read the reviews in a table. Rows without a verdict are skipped.
 
     Args:
         option: The command-line option that named the table, for error messages.
         config: The configuration whose rules a review can name.
+        say: Receives a message if any skipped rows have a note.
 
     Raises:
         UserError: If a row is invalid or contradicts an earlier one, or if no row has a verdict. The message names the
@@ -81,9 +104,11 @@ def read_reviews(path: AnyPath, option: str = "--labels", config: CurationConfig
     table = tables.Table(path, COLUMNS, _REQUIRED_COLUMNS, option, held=True)
     rule_names = {rule.name for rule in rules_under(config)}
     reviews: dict[tuple[str, str, float | None], Review] = {}
+    num_skipped_notes = 0
     for row in table:
         is_right = row.read("verdict", _parse_verdict)
         if is_right is None:
+            num_skipped_notes += not is_missing(note := row.cells.get("note")) and note != ""
             continue
         outcome = row.read("outcome", _parse_outcome)
         if outcome is None:
@@ -95,6 +120,11 @@ def read_reviews(path: AnyPath, option: str = "--labels", config: CurationConfig
     if not reviews:
         raise UserError(
             f"{path} has no verdict; write right or wrong in the column verdict, or save it from the audit page"
+        )
+    if num_skipped_notes:
+        say(
+            f"{pluralize(num_skipped_notes, 'row')} of {path} with a note but no verdict cannot be used; "
+            "write right or wrong in the column verdict"
         )
     return list(reviews.values())
 
@@ -146,7 +176,8 @@ def _parse_outcome(text: str) -> str:
 
 
 def rows_of_reviews(ledger: pa.Table, reviews: Sequence[Review]) -> dict[int, Review]:
-    """Match reviews to the rows of a ledger, and return them by row index. Reviews without a match are left out.
+    """Match reviews to the rows of a ledger, and return them by row index. Reviews without a match are left out,
+    and so are those of stretches.
 
     A review is matched by its clip id. A spreadsheet may have rounded an id that looks like a number, so the source and
     time span serve as a fallback, unless several rows share them, as those of two people can.
@@ -168,9 +199,36 @@ def rows_of_reviews(ledger: pa.Table, reviews: Sequence[Review]) -> dict[int, Re
         row = row_by_id.get(
             review.clip_id, row_by_span.get(_make_span_key(review.source, review.start_s, review.end_s), -1)
         )
-        if row >= 0:
+        if row >= 0 and not review.is_of_stretch:
             reviews_by_row[row] = review
     return reviews_by_row
+
+
+def match_stretch_reviews(stretches: pa.Table, reviews: Sequence[Review]) -> dict[int, Review]:
+    """Match the reviews of stretches to rejected stretches, and return them by index. Others are left out.
+
+    The source, the time span and the lane must be the same, so a review never reaches footage that was cut differently
+    or has become a sample. The clip's id may have changed, and only decides between sources of the same name.
+
+    Args:
+        stretches: Needs the columns ``clip_id``, ``source_key``, ``t0_s``, ``t1_s`` and ``lane``.
+    """
+    stretch_reviews = [review for review in reviews if review.is_of_stretch]
+    indices_by_span: dict[tuple[Any, ...], dict[str, int]] = {}
+    for index, stretch in enumerate(stretches.to_pylist() if stretch_reviews else ()):
+        stretch_id = format_stretch_id(stretch["clip_id"], stretch["lane"])
+        span = _make_span_key(stretch["source_key"], stretch["t0_s"], stretch["t1_s"])
+        indices_by_span.setdefault((*span, stretch_id.partition("/")[2]), {})[stretch_id] = index
+
+    reviews_by_index = {}
+    for review in stretch_reviews:
+        span = _make_span_key(review.source, review.start_s, review.end_s)
+        index_by_id = indices_by_span.get((*span, review.clip_id.partition("/")[2]), {})
+        if review.clip_id in index_by_id:
+            reviews_by_index[index_by_id[review.clip_id]] = review
+        elif len(index_by_id) == 1:
+            reviews_by_index |= dict.fromkeys(index_by_id.values(), review)
+    return reviews_by_index
 
 
 def _make_span_key(source: str, start_s: float | None, end_s: float | None) -> tuple[str, float, float | None]:

@@ -1,14 +1,14 @@
-// Example clips: kept ones, then rejected ones by rule.
+// The examples: samples, and then rejected footage by rule.
 class Examples {
   constructor(contents, reviews) {
     this.paused = matchMedia("(prefers-reduced-motion: reduce)").matches;
-    this.cards = contents.examples.map((example, i) => this.#card(example, contents.rules, reviews, i));
+    this.cards = contents.examples.map((example, i) => this.#card(example, reviews, i));
     this.button = h("button", { type: "button", hidden: !this.cards.some(({ video }) => video), onclick: () => this.#pauseAll(!this.paused) });
     const groups = new Map();
     contents.examples.forEach((example, i) => groups.set(example.rule, [...(groups.get(example.rule) ?? []), this.cards[i]]));
     this.element = h("section", { class: "examples" },
       h("header", {}, h("h2", {}, "Examples"), this.button),
-      h("p", { class: "intro" }, `Kept footage is shown as ${contents.exported ? "exported clips, with their prompts" : "stored samples"}. For each filter, the page shows the rejected video that is nearest to the threshold, and some random ones.`),
+      h("p", { class: "intro" }, `Kept footage is shown as ${contents.exported ? "exported clips, with their prompts" : "stored samples"}. For each filter, the page shows the rejected time span that is nearest to the threshold, and some random ones. A yellow box marks the usual position of the face that was rejected.`),
       this.cards.length ? reviews.element : null,
       h("div", { class: "groups" }, [...groups].map(([rule, cards]) => h("section", {},
         rule < 0 ? h("h3", { class: "kept" }, "kept") : h("h3", {}, `${contents.rules[rule].label} `, term(contents.rules[rule].name, contents.rules[rule].asks)),
@@ -22,7 +22,7 @@ class Examples {
     for (const { video } of this.cards) if (video) watcher.observe(video);
   }
 
-  #card(example, rules, reviews, i) {
+  #card(example, reviews, i) {
     const card = { paused: false, seen: false, video: null };
     let picture = h("p", { class: "gone" }, example.note || "no preview");
     if (example.video) {
@@ -32,12 +32,14 @@ class Examples {
       card.button = h("button", { type: "button", class: "preview", onclick: () => { card.paused = !card.paused; this.#play(card); } }, card.video);
       picture = card.button;
     }
-    card.id = h("p", { class: "id" }, h("code", {}, example.clip));
-    const why = example.rule < 0 ? null : h("p", { class: "why" }, `${formatted(example.value)}, required ${rules[example.rule].at_most ? "≤" : "≥"} ${formatted(example.threshold)}`);
+    card.id = h("p", { class: "id" }, example.rule < 0 ? "sample " : "video id ", h("code", {}, example.clip));
+    const why = example.why === null ? null : h("p", { class: "why" }, example.why);
+    const [start, end] = example.span;
+    const when = start || end !== null ? h("p", { class: "when" }, `${clock(start)} to ${end === null ? "the end" : clock(end)}`) : null;
     card.name = example.source;
     card.element = h("figure", { class: "example" }, picture,
       h("figcaption", {},
-        h("p", { class: "source", title: example.source }, h("bdi", {}, example.source)), why,
+        h("p", { class: "source", title: example.source }, h("bdi", {}, example.source)), when, why,
         example.caption ? h("p", { class: "caption" }, h("bdi", {}, example.caption)) : null,
         example.texts?.length ? h("dl", { class: "added-values texts" }, example.texts.flatMap(([name, text]) =>
           [h("dt", {}, name), h("dd", {}, h("bdi", {}, text))])) : null,

@@ -1,18 +1,52 @@
-// What a person says of the shown clips. It is kept in the browser, and saved as a table for `calibrate --labels` and `review --marks`.
+// A reviewer's marks on the examples. They are kept in the browser, and saved as a table for `calibrate --labels` and `review --marks`.
 
 const VERDICTS = { right: ["✓", "right", "r"], wrong: ["✗", "wrong", "w"] };
 const REVIEW_COLUMNS = ["clip_id", "source", "start", "end", "outcome", "reason", "verdict", "note"];
+
+// The verdicts and notes of one build, in the browser's storage, which all tabs and all pages from disk share.
+// Each has its own entry and is always read from there, so that no tab writes back an outdated copy of another's.
+class StoredMarks {
+  constructor(build) {
+    this.build = build;
+    // Some browsers store nothing for pages from disk. These marks then last as long as the page is open.
+    this.unstored = new Map();
+  }
+
+  #key(example, field) {
+    return `faceloom mark ${this.build} ${example.mark} ${field}`;
+  }
+
+  get(example, field) {
+    const key = this.#key(example, field);
+    try {
+      return this.unstored.get(key) ?? localStorage.getItem(key) ?? "";
+    } catch {
+      return "";
+    }
+  }
+
+  set(example, field, text) {
+    const key = this.#key(example, field);
+    try {
+      if (text) localStorage.setItem(key, text);
+      else localStorage.removeItem(key);
+      this.unstored.delete(key);
+    } catch {
+      this.unstored.set(key, text);
+    }
+  }
+}
 
 class Reviews {
   constructor(contents) {
     this.examples = contents.examples;
     this.rules = contents.rules;
-    this.place = `faceloom reviews ${contents.name} ${contents.fingerprint}`;
-    this.said = this.#read();
+    this.marks = new StoredMarks(contents.build);
     this.cards = [];
     this.count = h("span", { role: "status" });
-    const file = `${contents.name.replace(/^-|[^\p{L}\p{N}._-]/gu, "_")}-reviews.csv`; // needs no quotes in a shell
-    this.save = h("a", { class: "button", download: file }, "Save reviews");
+    const file = `${contents.title.replace(/^-|[^\p{L}\p{N}._-]/gu, "_")}-${contents.build}-reviews.csv`; // needs no quotes in a shell
+    // The click updates the table first, in case this tab has not yet heard of another one's last mark.
+    this.save = h("a", { class: "button", download: file, onclick: () => this.#update() }, "Save reviews");
     this.clear = h("button", { type: "button", onclick: () => this.#clear() }, "Clear");
     this.element = h("div", { class: "reviews" },
       h("p", {}, "Mark each example as right or wrong, depending on whether it was correctly kept or rejected. If a kept sample should have been rejected, start the note with the name of the filter that should have caught it, such as ", h("code", {}, "yaw: in profile"), ". Your marks stay in this browser until you clear them."),
@@ -20,23 +54,24 @@ class Reviews {
       h("p", { class: "saving" }, this.count, this.save, this.clear,
         h("span", { class: "next" }, "Then: ", h("code", {}, `faceloom calibrate ${contents.command} --labels ${file}`)),
         contents.review ? h("span", { class: "next" }, "To drop the bad samples: ", h("code", {}, `${contents.review} --marks ${file}`)) : null));
-    this.#tell();
+    window.addEventListener("storage", () => this.#update());
+    this.#update();
   }
 
   // The buttons and the note of example `i`, whose card is `figure`.
   controls(i, figure) {
-    const { clip } = this.examples[i];
     const buttons = Object.entries(VERDICTS).map(([verdict, [sign, word, key]]) => h("button", {
       type: "button", class: verdict, "aria-keyshortcuts": key, onclick: () => this.#mark(i, verdict),
     }, `${sign} ${word}`));
-    const note = h("input", { type: "text", placeholder: "note", "aria-label": `Note on ${this.examples[i].source}`, maxlength: 500, value: this.said[clip]?.note ?? "", oninput: () => this.#say(i, { note: note.value }) });
-    const card = { i, figure, buttons, note };
+    const note = h("input", { type: "text", placeholder: "note", "aria-label": `Note on ${this.examples[i].source}`, maxlength: 500, oninput: () => this.#set(i, "note", note.value) });
+    const hint = h("p", { class: "hint" }, "Choose right or wrong too, or this note will not count.");
+    const card = { i, figure, buttons, note, hint };
     this.cards[i] = card;
     figure.setAttribute("tabindex", "0");
     figure.setAttribute("aria-label", `${this.examples[i].source}, ${this.#outcome(i).filter(Boolean).join(": ")}`);
     figure.addEventListener("keydown", (event) => this.#key(event, card));
     this.#show(card);
-    return h("div", { class: "review" }, buttons, note);
+    return h("div", { class: "review" }, buttons, note, hint);
   }
 
   #outcome(i) {
@@ -61,72 +96,59 @@ class Reviews {
 
   // A second click on the same verdict takes it back.
   #mark(i, verdict) {
-    const before = this.said[this.examples[i].clip]?.verdict;
-    this.#say(i, { verdict: before === verdict ? "" : verdict });
+    this.#set(i, "verdict", this.#read(i).verdict === verdict ? "" : verdict);
   }
 
-  #say(i, words) {
-    const { clip } = this.examples[i];
-    const said = { verdict: "", note: "", ...this.said[clip], ...words };
-    if (said.verdict || said.note) this.said[clip] = said;
-    else delete this.said[clip];
-    this.#keep();
-    this.cards.filter((card) => this.examples[card.i].clip === clip).forEach((card) => this.#show(card));
-    this.#tell();
+  #read(i) {
+    const example = this.examples[i];
+    return { i, verdict: this.marks.get(example, "verdict"), note: this.marks.get(example, "note") };
   }
 
-  #show({ i, figure, buttons, note }) {
-    const said = this.said[this.examples[i].clip];
+  #set(i, field, text) {
+    this.marks.set(this.examples[i], field, text);
+    this.#update();
+  }
+
+  #show({ i, figure, buttons, note, hint }) {
+    const mark = this.#read(i);
     Object.keys(VERDICTS).forEach((verdict, k) => {
-      buttons[k].setAttribute("aria-pressed", String(said?.verdict === verdict));
-      figure.classList.toggle(verdict, said?.verdict === verdict);
+      buttons[k].setAttribute("aria-pressed", String(mark.verdict === verdict));
+      figure.classList.toggle(verdict, mark.verdict === verdict);
     });
-    if (document.activeElement !== note) note.value = said?.note ?? "";
+    if (note.value !== mark.note) note.value = mark.note;
+    hint.hidden = Boolean(mark.verdict) || !mark.note;
   }
 
-  #tell() {
-    const clips = new Set(this.examples.map(({ clip }) => clip));
-    const marked = [...clips].filter((clip) => this.said[clip]?.verdict).length;
-    this.count.textContent = `${marked} of ${clips.size} ${noun(clips.size, "example")} reviewed`;
-    this.clear.disabled = !Object.keys(this.said).length;
-    if (marked) this.save.href = `data:text/csv;charset=utf-8,${encodeURIComponent(this.#table())}`;
+  // Shows the stored marks on the cards and in the status, and puts them into the table that can be saved.
+  #update() {
+    this.cards.forEach((card) => this.#show(card));
+    const marks = this.examples.map((_, i) => this.#read(i)).filter(({ verdict, note }) => verdict || note);
+    const undecided = marks.filter(({ verdict }) => !verdict).length;
+    this.count.textContent = [
+      `${marks.length - undecided} of ${howMany(this.examples.length, "example")} reviewed`,
+      undecided && `${howMany(undecided, "note")} without a verdict`,
+      marks.length && this.marks.unstored.size && "this browser cannot keep your marks, so save them before you close the page",
+    ].filter(Boolean).join("; ");
+    this.clear.disabled = !marks.length;
+    if (marks.length) this.save.href = `data:text/csv;charset=utf-8,${encodeURIComponent(this.#table(marks))}`;
     else this.save.removeAttribute("href");
-    this.save.setAttribute("aria-disabled", String(!marked));
+    this.save.setAttribute("aria-disabled", String(!marks.length));
   }
 
   // With a byte order mark, without which Excel does not take the text for UTF-8.
-  #table() {
-    const rows = new Map();
-    this.examples.forEach(({ clip, key, start, end }, i) => {
-      const said = this.said[clip];
-      if (said?.verdict) rows.set(clip, [clip, asText(key), start, end ?? "", ...this.#outcome(i), said.verdict, asText(said.note)]);
+  #table(marks) {
+    const rows = marks.map(({ i, verdict, note }) => {
+      const [id, key, start, end] = this.examples[i].cells;
+      // A table with a control character, such as a pasted tab, would be refused.
+      return [id, asText(key), start, end ?? "", ...this.#outcome(i), verdict, asText(note.replace(/[\p{Cc}\p{Cs}]/gu, " "))];
     });
-    return `\ufeff${[REVIEW_COLUMNS, ...rows.values()].map((row) => `${row.map(csvCell).join(",")}\r\n`).join("")}`;
+    return `\ufeff${[REVIEW_COLUMNS, ...rows].map((row) => `${row.map(csvCell).join(",")}\r\n`).join("")}`;
   }
 
   #clear() {
     if (!confirm("Clear all marks and notes on this page?")) return;
-    this.said = {};
-    this.#keep();
-    this.cards.forEach((card) => this.#show(card));
-    this.#tell();
-  }
-
-  // Some browsers keep nothing for pages from disk; the marks then last as long as the page is open.
-  #read() {
-    try {
-      return JSON.parse(localStorage.getItem(this.place)) ?? {};
-    } catch {
-      return {};
-    }
-  }
-
-  #keep() {
-    try {
-      localStorage.setItem(this.place, JSON.stringify(this.said));
-    } catch {
-      // see above
-    }
+    for (const example of this.examples) for (const field of ["verdict", "note"]) this.marks.set(example, field, "");
+    this.#update();
   }
 }
 
