@@ -35,9 +35,29 @@ function nameEntries({ sources, photos = 0 }, entries) {
 // Whether several datasets have a source with the same key. It is set when the page starts.
 let hasNamesakes = false;
 
-// The name of a source where room is short: its file name, unless that would hide which dataset it is from.
+// How many of the page's sources have each ending, such as `take.mp4` and `day1/take.mp4`.
+const endingCounts = new Map();
+
+// The endings of a name, from its file name to the whole.
+function listEndings(source) {
+  return source.split("/").map((_, at, parts) => parts.slice(-at - 1).join("/"));
+}
+
+// Counts the endings of all sources that the page names. Not all of them have a timeline.
+function countEndings({ gallery, people, failures, examples, by_rule: rules }, timelines) {
+  const sources = new Set([
+    ...timelines.sources.map(({ key }) => key),
+    ...[...gallery, ...examples, ...failures.flatMap(({ told }) => told)].map(({ source }) => source),
+    ...people?.shown.flatMap(({ mostly_in: mostly }) => mostly) ?? [],
+    ...rules.cards.flatMap(({ nearest }) => nearest.flat()).map(({ source_key: source }) => source),
+  ]);
+  for (const ending of [...sources].flatMap(listEndings)) endingCounts.set(ending, (endingCounts.get(ending) ?? 0) + 1);
+}
+
+// The name of a source where room is short: its file name, with as many folders as tell it from the others.
+// It stays whole if that would hide which dataset it is from.
 function shortName(source) {
-  return hasNamesakes ? source : source.split("/").at(-1);
+  return hasNamesakes ? source : listEndings(source).find((ending) => endingCounts.get(ending) === 1) ?? source;
 }
 
 // The name of a source, to lie on a picture of it.
@@ -191,8 +211,7 @@ class Opening {
   }
 
   async #where(cause) {
-    this.timelines.search.value = "";
-    await this.timelines.choose(cause);
+    await this.timelines.find("", cause);
     goTo(".time");
   }
 }

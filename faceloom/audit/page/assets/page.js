@@ -11,6 +11,7 @@ async function start() {
 
   const causes = listCauses(contents);
   const timelines = new Timelines(contents.time, await unpackJson(contents.time.listed), causes, contents.people);
+  countEndings(contents, timelines);
   await timelines.show(0);
   const examples = new Examples(contents, new Reviews(contents));
   const rules = new RuleCards(contents, causes);

@@ -11,8 +11,7 @@ function peopleSection({ people, time }, timelines) {
   if (!people?.people) return null;
   const someLeftOut = people.shown.some(({ chosen }) => !chosen);
   const where = async (source) => {
-    timelines.search.value = source;
-    await timelines.choose(null);
+    await timelines.find(source);
     goTo(".time");
   };
   const sourceName = (source) => {

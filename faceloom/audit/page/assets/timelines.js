@@ -14,8 +14,9 @@ class Timelines {
     this.shown = [];
     this.turn = 0;
     this.search = h("input", { type: "text", placeholder: "Find a video", "aria-label": "Find a video", oninput: () => this.show(0) });
+    this.all = h("button", { type: "button", onclick: () => { this.find(""); this.search.focus(); } }, "Show all");
     this.count = h("span", { class: "unit", role: "status" });
-    this.pages = [["Previous", -1], ["Next", 1]].map(([text, by]) => h("button", { type: "button", onclick: () => this.show(this.page + by) }, text));
+    this.pages = [["Previous", -1], ["Next", 1]].map(([text, by]) => h("button", { type: "button", hidden: listed.length <= SOURCES_A_PAGE, onclick: () => this.show(this.page + by) }, text));
     this.list = h("ol", { class: "sources" });
     this.viewer = h("figure", { class: "viewer", "aria-live": "polite" });
     this.entries = causes.map((cause, at) => h("button", {
@@ -27,7 +28,7 @@ class Timelines {
       listed.length < time.sources ? h("p", { class: "note" }, `The totals cover all videos, but only ${whole.format(listed.length)} have a timeline: those with the most unused footage, overall and for each reason. To see another one, pass --frames-of VIDEO to faceloom audit.`) : null,
       h("div", { class: "beside" },
         h("div", {},
-          h("div", { class: "finder", hidden: listed.length <= SOURCES_A_PAGE }, this.search, this.count, this.pages),
+          h("div", { class: "finder" }, this.search, this.all, this.count, this.pages),
           this.list,
           h("p", { class: "unit keys" }, people ? "Each main person in a video has their own row, and the others share rows." : "Each person in the frame has their own row.", " Click a time span, or use ", ["←", "→", "↑", "↓"].map((key) => h("kbd", {}, key)), "; ", h("kbd", {}, "+"), h("kbd", {}, "−"), " zoom.")),
         this.viewer));
@@ -37,6 +38,12 @@ class Timelines {
   choose(cause) {
     this.cause = cause;
     return this.show(0);
+  }
+
+  // Shows the sources whose name contains `text`, and only where `cause` applies if there is one.
+  find(text, cause = null) {
+    this.search.value = text;
+    return this.choose(cause);
   }
 
   #drawn(number) {
@@ -60,7 +67,9 @@ class Timelines {
     this.list.replaceChildren(...this.shown.map(({ element }) => element));
     this.entries.forEach((entry, i) => entry.setAttribute("aria-pressed", i === at));
     if (cause) this.entries[at].hidden = false;
-    this.count.textContent = found.length ? `${whole.format(first + 1)} to ${whole.format(first + sources.length)} of ${whole.format(found.length)}` : "No video matches.";
+    this.all.hidden = !text && !cause;
+    const range = found.length > SOURCES_A_PAGE ? `${whole.format(first + 1)} to ${whole.format(first + sources.length)} of ` : "";
+    this.count.textContent = !found.length ? "No video matches." : `${range}${howMany(found.length, "video")}${this.all.hidden ? "" : `, filtered from ${whole.format(this.sources.length)}`}`;
     [this.pages[0].disabled, this.pages[1].disabled] = [page === 0, first + SOURCES_A_PAGE >= found.length];
     // Start with what tells most: a long stretch that has a frame.
     const wanted = cause ?? this.causes[0];
@@ -86,13 +95,15 @@ class Timelines {
         h("code", {}, `faceloom audit ${this.time.dataset} --frames-of ${stretch.clip} --out frames.html`));
     }
     const person = stretch.person === undefined && lane !== null && (face || stretch.located) && timeline.lines > 1 ? ` · person ${lane + 1}` : "";
+    // The message of a failure continues the name of its video, as in "a.mp4: is truncated".
+    const name = h("bdi", { class: "source" }, timeline.source.key), isFailure = cause.outcome === "failed" && stretch.why !== cause.label;
     this.viewer.replaceChildren(h("div", { class: "screen" }, frame), h("figcaption", {},
       h("h3", {}, swatch(cause), cause.label, " ", cause.because ? h("code", {}, cause.because) : null),
-      stretch.why && stretch.why !== cause.label ? h("p", { class: "reason" }, stretch.why) : null,
+      stretch.why && stretch.why !== cause.label ? h("p", { class: "reason" }, isFailure ? [name, ": "] : null, stretch.why) : null,
       h("p", { class: "when" }, t1 > t0 ? `${clock(t0)} to ${clock(t1)} · ${amount(t1 - t0)}${person}` : "length unknown"),
       stretch.person ? h("p", { class: "who" }, stretch.person.name === null ? "person" : h("bdi", {}, stretch.person.name), " ", h("code", {}, stretch.person.id)) : null,
       stretch.estimated ? h("p", { class: "unit" }, "The position of this sample in the video was not recorded, so it is estimated.") : null,
-      h("p", { class: "unit" }, h("bdi", { class: "source" }, timeline.source.key)),
+      isFailure ? null : h("p", { class: "unit" }, name),
       h("p", { class: "unit" }, stretch.sample ? "sample " : "video id ", h("code", {}, stretch.sample ?? stretch.clip))));
   }
 }

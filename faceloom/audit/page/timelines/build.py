@@ -114,7 +114,10 @@ class TimelineSourceSampler:
         named: Clip ids or source keys that the user has asked for.
     """
 
-    COLUMNS = (*dict.fromkeys([*COLUMNS, *judged.COLUMNS]), "track", "box", "single_shot", ROW_COLUMN, PART_COLUMN)
+    COLUMNS = (
+        *dict.fromkeys([*COLUMNS, *judged.COLUMNS]),
+        *("track", "box", "single_shot", "message", ROW_COLUMN, PART_COLUMN),
+    )
     """The ledger columns that are needed for the timelines."""
 
     def __init__(self, sources: int, named: Sequence[str]) -> None:
@@ -329,13 +332,15 @@ def build_timelines(
 
 
 def _read_stretch_table(dataset: Path, record: DatasetRecord, ledger: pa.Table) -> pa.Table:
-    """Return the stretches of some ledger rows, with the columns that say who is shown.
+    """Return the stretches of some ledger rows, with the columns that say who is shown, and a failure's ``message``.
 
     Time spans that the ledger lacks are read from the samples, for at most :data:`MAX_SPAN_LOOKUPS` clips.
     """
     window_frames = get_window_frames(record)
     spans = read_sample_spans(dataset, ledger, list_clips_without_span(ledger)[:MAX_SPAN_LOOKUPS], window_frames)
     table = build_stretch_table(ledger, window_frames, spans)
+    rows = pc.index_in(pc.coalesce(table["sample"], table["clip_id"]), ledger["clip_id"].combine_chunks())
+    table = table.append_column("message", ledger["message"].take(rows))
     return add_person_columns(dataset, table, ledger).combine_chunks()
 
 

@@ -165,13 +165,10 @@ def _pack_source(
         seconds_by_cause[cause] += row["seconds"]
         time_s, picture_index = source.frames.get(index, (None, None))
         face = source.boxes.get(index, row["face"])
-        review_note = "dropped in review" if row["sample"] in dropped_ids else ""
         stretches.append(
             [
                 *(round(row["t0_s"], 3), round(row["t1_s"], 3), line, row["lane"], cause),
-                review_note
-                if row["outcome"] == "kept"
-                else describe_stretch_outcome({**row, **source.cuts.get(index, {})}, config),
+                _describe_stretch({**row, **source.cuts.get(index, {})}, config, dropped_ids),
                 *(clip_indices.setdefault(row["clip_id"], len(clip_indices)), row["sample"], int(row["estimated"])),
                 face and [round(1000 * coordinate) for coordinate in face],
                 int(index in source.boxes),
@@ -184,3 +181,12 @@ def _pack_source(
         [[cause, round(cause_s, 3)] for cause, cause_s in seconds_by_cause.items()],
     ]
     return entry, {"clips": list(clip_indices), "note": source.note, "stretches": stretches, "people": people}
+
+
+def _describe_stretch(stretch: Mapping[str, Any], config: CurationConfig, dropped_ids: Container[str]) -> str:
+    """Return why a stretch is not used, or an empty string if it is."""
+    if stretch["outcome"] == "kept":
+        return "dropped in review" if stretch["sample"] in dropped_ids else ""
+    if stretch["outcome"] == "failed" and stretch["message"]:
+        return str(stretch["message"])
+    return describe_stretch_outcome(stretch, config)
