@@ -58,6 +58,8 @@ _TRIES_PER_STILL = 6
 """The number of candidates that may be decoded for each wanted still. Photos and video frames are counted separately."""
 _MIN_TRY_LIMIT = 20
 """The limit on decoded candidates is never lower than this."""
+_MIN_GAP_TO_DROPPED_S = 1.0
+"""A frame that replaces a dropped still is at least this far from it, so that it does not show the same moment."""
 _MAX_OPEN_SOURCES = 4
 MIN_TASKS = 64
 """People share a task only if that leaves this many tasks, and one for every two blocks, because a cluster's size suits
@@ -230,7 +232,34 @@ class _StillsSearch:
                 ),
                 existing_stills,
             )
+        self._replace_dropped_frames(candidates)
         return self._new_rows
+
+    def _replace_dropped_frames(self, candidates: Sequence[StillCandidate]) -> None:
+        """Fill the gaps that dropped video frames have left, with frames of other moments that may resemble them.
+
+        The footage of one scene often has no further pose, so the search for different stills finds nothing.
+        """
+        dropped_frames = [
+            row for row in self._job.kept if row["still_id"] in self._job.dropped and row["time_s"] is not None
+        ]
+        if not dropped_frames:
+            return
+        tried_ids = {row["still_id"] for row in self._new_rows}
+        other_moments = [
+            candidate
+            for candidate in candidates
+            if candidate.time_s is not None
+            and self._make_row(candidate)["still_id"] not in tried_ids
+            and not any(
+                row["source_key"] == candidate.lane["source_key"]
+                and abs(row["time_s"] - candidate.time_s) < _MIN_GAP_TO_DROPPED_S
+                for row in dropped_frames
+            )
+        ]
+        self._fill_quota(
+            StillCandidateQueue(other_moments), [row for row in self._existing_stills if row not in dropped_frames]
+        )
 
     def _list_candidates(self) -> tuple[list[StillCandidate], list[StillCandidate]]:
         """Return the untried candidates: the approved photos, and the others that pass the checks that need no pixels.

@@ -147,6 +147,22 @@ def test_the_export_follows_the_review_and_keeps_an_edited_prompt(out, build):
     assert prompts(out) == first | {photo["still_id"]: "zxq, reviewed"}
 
 
+def test_a_dropped_frame_is_replaced_by_another_moment_of_the_same_pose(tmp_path, run):
+    (footage := tmp_path / "footage").mkdir()
+    frames = np.stack(fetched.frames("demo/woman.mp4"))[[*range(256, 268), *range(268, 256, -1)] * 4]
+    (footage / "one pose.mp4").write_bytes(encode_sample(frames, 24, None, SampleVideoConfig()))
+    done(run("build", footage, "--out", out := tmp_path / "out", "--for", "musubi", "--stills", 2, *CHEAP))
+    (first,) = resolve_still_decisions(out / "dataset")
+
+    drop = decide(out, "drop", "still", places=[get_still_span(first)])
+
+    (second,) = (row for row in resolve_still_decisions(out / "dataset") if not row["left_out"])
+    assert prompts(out).keys() == {second["still_id"]}
+    assert abs(second["time_s"] - first["time_s"]) >= 1
+    decide(out, "undo", undoes=drop)
+    assert prompts(out).keys() == {first["still_id"]}
+
+
 def test_a_reviewer_keeps_a_rejected_photo_without_the_other_person(out, build):
     first, (astronaut,) = prompts(out), (row for row in rows_of(out, source_key="pair.jpg") if row["face"][0] > 0.5)
     for _ in range(2):
