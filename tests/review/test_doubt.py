@@ -49,3 +49,11 @@ def test_a_build_doubts_a_poor_picture_but_not_by_a_rule_that_is_off():
         "face spoilt by compression",
     ]
     assert doubts.share[2] == 0
+
+
+def test_a_value_far_from_its_limit_has_not_nearly_failed_although_the_others_are_further():
+    config = lean()
+    config = config.model_copy(update={"quality": config.quality.model_copy(update={"min_sharpness": 30})})
+    doubts = LimitProximity.from_statistics({"sharpness": np.array([174, 36, 500, 600, 700])}, 5, config)
+    assert doubts.describe_sample(0) is None
+    assert doubts.describe_sample(1)[1] == "sharpness is 36, rejected below 30"

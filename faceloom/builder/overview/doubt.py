@@ -34,6 +34,10 @@ _LENGTH_RULES = [
 _FRAMING_RULES = ["upscale", "padding", "head_cut_off", "off_centre"]
 _MIN_REPORTED_PROXIMITY = 0.5
 """A sample is reported as close to a threshold if its margin is at most half of the dataset's median margin."""
+_MAX_REPORTED_MARGIN = 0.5
+"""Its margin must also be at most this fraction of the threshold, because in good footage even half of the median
+margin is wide. A threshold of 0 gives no such scale.
+"""
 
 Floats = NDArray[np.float64]
 
@@ -106,7 +110,9 @@ class LimitProximity:
 
         Returns None if the sample is not close to any threshold.
         """
-        if self.share[row] < _MIN_REPORTED_PROXIMITY:
+        max_margin = _MAX_REPORTED_MARGIN * abs(self.threshold[row]) or np.inf
+        is_far = self.share[row] < 1 and abs(self.value[row] - self.threshold[row]) > max_margin
+        if self.share[row] < _MIN_REPORTED_PROXIMITY or is_far:
             return None
         rule = _list_scored_rules(self.config)[self.rule[row]]
         value = f"{self.value[row]:.3g}"
