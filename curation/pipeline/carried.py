@@ -216,6 +216,7 @@ def _apply_cuts(
     samples: list[Sample] = [sample for sample in carried if _get_cut_id(sample) is None]
     candidates: list[Sample] = [*chosen, *carried]
     sample_by_cut = {_get_cut_id(sample): sample for sample in candidates}
+    cut_by_id: dict[str | None, ReviewDecision] = {cut.id: cut for cut in cuts}
     for cut in cuts:
         if (cut_sample := sample_by_cut.pop(cut.id, None)) is None:
             continue
@@ -227,7 +228,7 @@ def _apply_cuts(
             sample
             for sample in samples
             if not is_same_face(_get_face(sample), _get_face(cut_sample))
-            or not is_displaced(_get_span_s(sample), cut_span_s, cut)
+            or not is_displaced(_get_span_s(sample), cut_by_id.get(_get_cut_id(sample)), cut_span_s, cut)
         ]
         samples.append(cut_sample)
     return samples

@@ -33,6 +33,7 @@ from faceloom.errors import UserError
 from faceloom.landmarks.record import interpolate_missing
 from faceloom.shards.decisions.cuts import FACE_NOT_FOUND_MESSAGE
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
+from faceloom.shards.decisions.origins import get_cut_origin, is_at_origin
 from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S, is_same_face
 from faceloom.shards.format.ledger_columns import CUT_COLUMN
 from faceloom.shards.schema import FRAMES
@@ -98,7 +99,7 @@ class ReviewerCutApplier:
                 # A cut that cannot be measured must not make the other clips from this footage fail.
                 self.refusals[cut.id] = f"it could not be measured ({error})"
             else:
-                lanes[index] = _add_cut_window(lanes[index], window, cut)
+                lanes[index] = _add_cut_window(lanes[index], window, cut, self._cuts)
                 self.refusals[cut.id] = None
         return lanes
 
@@ -216,27 +217,36 @@ def compute_cut_span_s(lane: AnalysedLane, window: Candidate, cut: ReviewDecisio
     return start_s, min(lane.frame_time_s(window.stop), max(start_s + t1_s - t0_s, lane.frame_time_s(window.stop - 2)))
 
 
-def is_displaced(span_s: tuple[float, float], cut_span_s: tuple[float, float], cut: ReviewDecision) -> bool:
+def is_displaced(
+    span_s: tuple[float, float], made_by: ReviewDecision | None, cut_span_s: tuple[float, float], cut: ReviewDecision
+) -> bool:
     """Return whether a sample of the same face must make way for a cut.
 
-    It must if it overlaps the cut's clip by more than :data:`OVERLAP_TOLERANCE_S`, or if more than half of it lies in a
-    place that the cut replaces (``cut.others``).
+    It must if it overlaps the cut's clip by more than :data:`OVERLAP_TOLERANCE_S`, or if it is the sample that the cut
+    moves. That one has the cut's origin (the span before any cut) or, if none is stored, lies mostly at ``cut.others``.
+
+    Args:
+        made_by: The earlier cut that has made the sample, if any.
     """
-    start_s, end_s = span_s
-    overlap_s, *replaced_overlaps_s = (
-        min(end_s, b) - max(start_s, a) for a, b in (cut_span_s, *(place.span_s for place in cut.others))
-    )
-    return overlap_s > OVERLAP_TOLERANCE_S or max(replaced_overlaps_s, default=0.0) > (end_s - start_s) / 2
+    if min(span_s[1], cut_span_s[1]) - max(span_s[0], cut_span_s[0]) > OVERLAP_TOLERANCE_S:
+        return True
+    place = cut.places[0]
+    if place.origin_s:
+        return is_at_origin(place.origin_s, get_cut_origin(made_by, place.source) if made_by else span_s)
+    return any(is_at_origin(other.span_s, span_s) for other in cut.others)
 
 
-def _add_cut_window(tiled: TiledLane, window: Candidate, cut: ReviewDecision) -> TiledLane:
+def _add_cut_window(
+    tiled: TiledLane, window: Candidate, cut: ReviewDecision, cuts: Sequence[ReviewDecision]
+) -> TiledLane:
     """Return a copy of the lane with the window of a cut added, and with the windows that are in its way displaced."""
     lane = tiled.lane
     assert lane.followed is not None
     cut_span_s = compute_cut_span_s(lane, window, cut)
 
     def is_in_way(other: Candidate) -> bool:
-        return is_displaced((lane.frame_time_s(other.start), lane.frame_time_s(other.stop)), cut_span_s, cut)
+        made_by = next((earlier_cut for earlier_cut in cuts if earlier_cut.id == other.texts.get(CUT_COLUMN)), None)
+        return is_displaced((lane.frame_time_s(other.start), lane.frame_time_s(other.stop)), made_by, cut_span_s, cut)
 
     # Displaced automatic windows stay in the tiling, and are only listed by their start frames. A lane that had no
     # window has no signature (its fingerprint for finding duplicate footage) yet.

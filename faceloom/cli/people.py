@@ -37,6 +37,7 @@ def people(
 ) -> None:
     """List the people in the footage, with each one's id, name, minutes of footage, and a place where they appear.
 
+    Samples that were dropped in review do not count as kept.
     If the dataset has changed since its faces were clustered by identity, they are clustered again first.
     """
     import pyarrow.compute as pc
@@ -44,7 +45,10 @@ def people(
     from faceloom.people.listing import list_people
     from faceloom.people.run import find_people
     from faceloom.shards.dataset import DatasetRecord
+    from faceloom.shards.decisions.decisions import list_active_decisions, read_decisions
+    from faceloom.shards.decisions.left_out import read_dropped
     from faceloom.shards.decisions.replaced import ReplacedRows
+    from faceloom.shards.decisions.verdicts import find_dropped_people
     from faceloom.shards.query.traits import read_traits
 
     with text_console(stderr=True).status("clustering faces by identity"):
@@ -57,6 +61,8 @@ def people(
             )
         replaced_rows = ReplacedRows(dataset, record)
         sample_traits = read_traits(dataset, record)
+        sample_traits = sample_traits.take(~sample_traits.mask_clips(read_dropped(dataset)["clip_id"]))
+        dropped_ids = find_dropped_people(list_active_decisions(read_decisions(dataset)), lanes)
         current_lanes = replaced_rows.drop_replaced(lanes)
         # A track is a lane that has samples. Decode the dictionary-encoded column into one track id per kept sample,
         # by which the samples' durations are added up for each person.
@@ -69,6 +75,8 @@ def people(
         )
     current_people = [person | {"replaced": False} for person in current_people]
     former_people = [person | {"replaced": True, "kept_s": 0.0} for person in former_people]
+    for person in current_people + former_people:
+        person["dropped"] = person["person"] in dropped_ids
     if as_json:
         print_json({"dataset": str(dataset), "people": current_people + former_people})
         return
@@ -90,6 +98,8 @@ def people(
         console.print(table)
     num_with_samples = sum(person["kept_s"] > 0 for person in current_people)
     details = f", and {len(former_people):,} more who appear only in replaced footage" if former_people else ""
+    if num_dropped := sum(person["dropped"] for person in current_people):
+        details = f", {num_dropped:,} dropped in review{details}"
     if num_unlisted := len(current_people) + len(former_people) - len(listed_people):
         details += f"; --all lists the other {num_unlisted:,}"
     typer.echo(
@@ -102,9 +112,10 @@ def _format_person_row(person: Mapping[str, Any]) -> list[str]:
     them.
 
     Args:
-        person: An entry of :func:`list_people`, with the additional key ``replaced``. Its ``kept_s`` is the duration of
-            the person's samples and ``seen_s`` that of all their lanes. ``seen`` is the moment that shows them best.
-            ``chosen`` is False if other people were chosen for exports and training, as with ``build --person``.
+        person: An entry of :func:`list_people`, with the additional keys ``replaced`` and ``dropped``. Its ``kept_s`` is
+            the duration of the person's samples that are not dropped, and ``seen_s`` that of all their lanes. ``seen`` is
+            the moment that shows them best. ``chosen`` is False if other people were chosen for exports and training,
+            as with ``build --person``.
     """
     from faceloom.curation.accounting.words import format_source_time
 
@@ -113,9 +124,12 @@ def _format_person_row(person: Mapping[str, Any]) -> list[str]:
     if face_box := best_moment["face"]:
         # The box is in fractions of the frame. Name the third of the frame's width that holds its centre.
         location_text += ", " + ("left", "middle", "right")[min(2, int(3 * (face_box[0] + face_box[2]) / 2))]
-    kept_text = f"{person['kept_s'] / 60:,.2f}" + (
-        " (replaced)" if person["replaced"] else "" if person["chosen"] else " (not selected)"
-    )
+    notes = {
+        " (replaced)": person["replaced"],
+        " (dropped)": person["dropped"],
+        " (not selected)": not person["chosen"],
+    }
+    kept_text = f"{person['kept_s'] / 60:,.2f}" + next((note for note, applies in notes.items() if applies), "")
     seen_text = f"{person['seen_s'] / 60:,.2f}"
     sources_text = f"{len(person['sources']):,}"
     return [person["person"], person["name"] or "", kept_text, seen_text, sources_text, location_text]

@@ -157,7 +157,11 @@ class DecisionTracer:
             can_cut = not is_unchanged and copy.is_whole and (decision.crop is None or copy.is_framed_alike)
             if t1_s - t0_s + 2 * margin_s > 0 and (decision.action != "cut" or can_cut):
                 times = {"t0_s": round(max(0.0, t0_s - margin_s), 3), "t1_s": round(t1_s + margin_s, 3)}
-                yield copy.place.model_copy(update=times)
+
+                # Only a cut keeps its origin. No sample is moved in a copy without it, so other decisions mean the
+                # footage that the reviewer saw.
+                origin_s = copy.place.origin_s if decision.action == "cut" else None
+                yield copy.place.model_copy(update={**times, "origin_s": origin_s})
 
     def _pin_place(self, place: FaceSpan, checksum: str, decision: ReviewDecision) -> Iterator[FaceSpan]:
         """Yield ``place`` pinned to the video with ``checksum``, once for each of that video's samples there, or once
@@ -302,4 +306,6 @@ def _find_place_copies(tracks: pa.Table, places: Sequence[Sequence[FaceSpan]]) -
                 copy_place = get_face_span(
                     new_track | {"t0_s": t0_s, "t1_s": t1_s, "face": place.face and new_track["face"]}
                 )
+                origin_s = place.origin_s and tuple(round(time_s + offset_s, 3) for time_s in place.origin_s)
+                copy_place = copy_place.model_copy(update={"origin_s": origin_s})
                 yield place, _PlaceCopy(copy_place, is_whole, is_framed_alike)

@@ -147,7 +147,9 @@ def _select_relevant_decisions(decisions: Sequence[ReviewDecision]) -> list[Revi
 
 def _hash_decisions(decisions: Sequence[ReviewDecision]) -> bytes:
     """Return the hexadecimal SHA-256 of ``decisions``, or empty bytes if there are none."""
-    text = "".join(decision.model_dump_json() for decision in decisions)
+    # Stored tables hold this hash. A person's places have no origin, and its null would make them all look outdated.
+    omitted = {name: {"__all__": {"origin_s"}} for name in ("places", "others")}
+    text = "".join(decision.model_dump_json(exclude=omitted) for decision in decisions)
     return hashlib.sha256(text.encode()).hexdigest().encode() if decisions else b""
 
 

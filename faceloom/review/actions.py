@@ -19,19 +19,20 @@ from typing import Annotated, Any
 import pyarrow.compute as pc
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from faceloom.curation.accounting.words import format_video_time
 from faceloom.errors import UserError
-from faceloom.host.messages.plural import pluralize
-from faceloom.people.names import validate_person_name
+from faceloom.people.names import normalise_person_name, validate_person_name
+from faceloom.review.conflict import Conflict
 from faceloom.review.cutting import CutRequest, CutTarget, mark_stretch
+from faceloom.review.messages import describe_batch, describe_still_excluded
 from faceloom.review.state import ReviewState
+from faceloom.review.undoing import make_undos
 from faceloom.shards.decisions.decisions import (
     MAX_TEXT_CHARACTERS,
-    TAKEDOWN_DOUBT_RULE,
     FaceSpan,
     ReviewAction,
     ReviewDecision,
     Scope,
+    find_batch,
 )
 from faceloom.shards.decisions.places import choose_anchor_spans, get_face_span
 from faceloom.shards.decisions.stills import get_still_span
@@ -40,18 +41,6 @@ MAX_BATCH_DECISIONS = 10_000
 """The maximum number of clips or stills that one request may change. Every reader of the dataset applies each decision."""
 _MAX_OTHER_PEOPLE = 2_000
 """The maximum number of people that a request to keep only one person may drop."""
-
-
-class Conflict(UserError):
-    """Somebody else has changed the caption that the reviewer was editing.
-
-    Attributes:
-        now: The current caption.
-    """
-
-    def __init__(self, now: str) -> None:
-        super().__init__(f"the caption was changed elsewhere to “{now}”; save again to replace it with yours")
-        self.now = now
 
 
 class DecisionRequest(BaseModel):
@@ -63,9 +52,10 @@ class DecisionRequest(BaseModel):
             It is checked for stretches, whose ids are row numbers.
         of: The kind of thing that the action applies to. None for an undo.
         target: The id of a clip (also for an action on its shot), a still, a person or a stretch. For an undo, it is
-            the id of the decision, or empty to undo the newest one.
+            the id of the decision, or empty if the reviewer has none left.
         text: The new caption or name.
-        was: The caption that the reviewer started editing, which serves to detect a :class:`Conflict`.
+        was: The caption or name that the reviewer started editing, which serves to detect a :class:`Conflict`.
+        confirmed: Whether the reviewer has answered the question of an earlier :class:`Conflict` with yes.
         lane: The id of a lane that identifies the person, instead of ``target``. It stays correct even if the page does
             not yet know that the person was split.
         only: When keeping a person, also drop everybody else.
@@ -83,6 +73,7 @@ class DecisionRequest(BaseModel):
     target: str = ""
     text: str = ""
     was: str | None = None
+    confirmed: bool = False
     lane: str = ""
     only: bool = False
     other: str = ""
@@ -109,7 +100,7 @@ def save_decisions(state: ReviewState, request_id: str, make_decisions: Callable
         request_id: The id of the page's request, which becomes ``ID``.
         make_decisions: Creates the decisions. It is not called for a repeated request.
     """
-    if not (batch := _find_batch(state, request_id)):
+    if not (batch := find_batch(state.decisions, request_id)):
         batch = [
             decision.model_copy(update={"id": f"{request_id}+{index}" if index else request_id})
             for index, decision in enumerate(make_decisions())
@@ -117,21 +108,13 @@ def save_decisions(state: ReviewState, request_id: str, make_decisions: Callable
         if not batch:
             raise UserError("there is no sample or still to change")
         state.add(*batch)
-    return _describe_batch(state, batch)
-
-
-def _find_batch(state: ReviewState, decision_id: str) -> list[ReviewDecision]:
-    """Return the saved decisions, undone or not, that come from the same request as the one with ``decision_id``."""
-    request_id = decision_id.partition("+")[0]
-    return [decision for decision in state.decisions if decision.id.partition("+")[0] == request_id]
+    return describe_batch(state, batch) + describe_still_excluded(state, batch)
 
 
 def _make_decisions(state: ReviewState, request: DecisionRequest) -> Iterator[ReviewDecision]:
     """Yield the decisions that carry out a request. Raise :class:`UserError` if it is invalid or out of date."""
     if request.action == "undo":
-        yield from (
-            ReviewDecision(action="undo", undoes=decision.id) for decision in _find_batch_to_undo(state, request.target)
-        )
+        yield from make_undos(state, request.target)
         return
 
     if request.only and (request.action, request.of) == ("keep", "person"):
@@ -165,19 +148,22 @@ def _make_decision_fields(state: ReviewState, request: DecisionRequest) -> dict[
         return _make_still_fields(state, request)
     if request.of == "person":
         return _make_person_fields(state, request)
-    row = state.clips.find_row(request.target)
+    row = state.find_sample_row(request.target)
     if request.of == "shot":
         return {"places": _find_shot_places(state, row, request)}
 
-    # A caption conflicts only if it is now neither the one that the reviewer started from nor the one being saved.
-    if (
-        request.action == "caption"
-        and request.was is not None
-        and state.get_caption(row) not in (request.was, request.text.strip())
-    ):
-        raise Conflict(state.get_caption(row))
-    (sample,) = state.clips.samples.slice(row, 1).to_pylist()
-    return {"places": [get_face_span(sample, request.target)], "text": request.text.strip() or None}
+    # A cut may have given the sample a new id and a new generated caption, which is nobody's edit.
+    sample = state.get_sample(row)
+    if request.action == "caption" and (sample["clip_id"] == request.target or row in state.verdicts.captions):
+        _check_unchanged("caption", state.get_caption(row), request.was, request.text.strip())
+    return {"places": [state.get_place(sample)], "text": request.text.strip() or None}
+
+
+def _check_unchanged(noun: str, current_text: str, seen_text: str | None, new_text: str) -> None:
+    """Raise :class:`Conflict` if a text is now neither the one that the reviewer started from nor the one being saved."""
+    if seen_text is not None and current_text not in (seen_text, new_text):
+        change = f"changed elsewhere to “{current_text}”" if current_text else "removed elsewhere"
+        raise Conflict(f"the {noun} was {change}; save again to replace it with yours", now=current_text)
 
 
 def _find_shot_places(state: ReviewState, row: int, request: DecisionRequest) -> list[FaceSpan]:
@@ -211,13 +197,8 @@ def _make_still_fields(state: ReviewState, request: DecisionRequest) -> dict[str
         if request.action != "keep":
             raise UserError("no still was made from this photo")
         still = state.stills.find_face(still)
-    current_caption = still["caption"] or ""
-    if (
-        request.action == "caption"
-        and request.was is not None
-        and current_caption not in (request.was, request.text.strip())
-    ):
-        raise Conflict(current_caption)
+    if request.action == "caption":
+        _check_unchanged("caption", still["caption"] or "", request.was, request.text.strip())
     return {"places": [get_still_span(still)], "text": request.text.strip() or None}
 
 
@@ -250,7 +231,9 @@ def _make_person_fields(state: ReviewState, request: DecisionRequest) -> dict[st
     row = _find_person(state, request)
     lanes = people.lanes.take(people.find_person_lanes(row))
     if request.action == "name":
-        return {"places": choose_anchor_spans(lanes), "text": validate_person_name(request.text) or None}
+        name = validate_person_name(request.text)
+        _check_name(state, row, name, request)
+        return {"places": choose_anchor_spans(lanes), "text": name or None}
 
     if request.action == "merge":
         other_row = people.find_row(request.other)
@@ -261,6 +244,8 @@ def _make_person_fields(state: ReviewState, request: DecisionRequest) -> dict[st
         first, second = sorted(
             (row, other_row), key=lambda person_row: (not people.names[person_row].is_valid, -people.seen_s[person_row])
         )
+        if not request.confirmed:
+            _check_merge(state, first, second)
         places, others = (
             choose_anchor_spans(people.lanes.take(people.find_person_lanes(person_row)))
             for person_row in (first, second)
@@ -283,64 +268,36 @@ def _make_person_fields(state: ReviewState, request: DecisionRequest) -> dict[st
     return {"places": choose_anchor_spans(lanes)}
 
 
-def _find_batch_to_undo(state: ReviewState, decision_id: str) -> list[ReviewDecision]:
-    """Return the batch that contains a decision, or that of the newest active decision if ``decision_id`` is empty.
-
-    Raises:
-        UserError: If there is no such batch.
-    """
-    # A takedown (the removal of a person on request) drops the samples that may show that person. Skip these drops, so
-    # that a reviewer who means to undo their own last step does not bring the samples back.
-    newest_id = next((decision.id for decision in reversed(state.in_force) if decision.rule != TAKEDOWN_DOUBT_RULE), "")
-    if not (batch := _find_batch(state, decision_id or newest_id)):
-        raise UserError("there is nothing to undo")
-    return batch
-
-
-def _describe_batch(state: ReviewState, batch: list[ReviewDecision]) -> str:
-    """Return the message that tells the reviewer what a batch of decisions did, such as "dropped 3 samples"."""
-    first_decision = batch[0]
-    if first_decision.undoes:
-        message = (
-            _describe_batch(state, undone_batch)
-            if (undone_batch := _find_batch(state, first_decision.undoes))
-            else "a decision"
+def _check_name(state: ReviewState, row: int, name: str, request: DecisionRequest) -> None:
+    """Raise :class:`Conflict` if the person at ``row`` was renamed elsewhere, or to ask before a name is given twice."""
+    people = state.people
+    _check_unchanged("name", state.get_person_name(row), request.was and normalise_person_name(request.was), name)
+    has_name = pc.equal(pc.utf8_lower(people.names), pc.utf8_lower(name))
+    namesake_ids = [person for person in people.ids.filter(has_name).to_pylist() if person != people.ids[row].as_py()]
+    if namesake_ids and not request.confirmed:
+        raise Conflict(
+            f"{people.describe(namesake_ids[0])} already has this name. If both are the same person, merge them "
+            "instead. Otherwise, choose another name, so that you can tell them apart",
+            confirm="Use the name twice",
         )
-        # Undoing an undo restores the original decision, so the two prefixes cancel out.
-        return message.removeprefix("undone: ") if message.startswith("undone: ") else f"undone: {message}"
-
-    # The batch of a cut or a stretch is one action on one subject, so its first decision describes it.
-    if len(batch) == 1 or first_decision.action == "cut" or first_decision.of == "stretch":
-        return _describe_decision(state, first_decision)
-
-    # Several decisions about people come from ``only``: a drop for each of the others, and then one keep.
-    if first_decision.of == "person":
-        return f"kept only one person, and dropped {pluralize(len(batch) - 1, 'other')}"
-    verb = {"drop": "dropped", "keep": "kept"}.get(first_decision.action, "changed the captions of")
-    return f"{verb} {pluralize(len(batch), _name_subject(first_decision))}"
 
 
-def _describe_decision(state: ReviewState, decision: ReviewDecision) -> str:
-    """Return a message that says what a single decision did, and where in the footage. It must not be an undo."""
-    place = decision.places[0]
-    source = state.source_names.format_row({"dataset": place.dataset, "source_key": place.source})
-    location = f"{source} at {format_video_time(place.t0_s)}" if place.t0_s is not None else source
-    if decision.action == "cut":
-        return f"cut a sample from {source}, {' to '.join(map(format_video_time, place.span_s))}"
-    if decision.of == "stretch":
-        no_clip_note = f"; no sample can be made from it, because {decision.text}" if decision.text else ""
-        return f"marked {location} as {'correctly' if decision.action == 'drop' else 'wrongly'} rejected{no_clip_note}"
-    verbs = {
-        "drop": "dropped",
-        "keep": "kept" if decision.of in ("clip", "still") else "restored",
-        "caption": "changed the caption of",
-        "name": "named",
-        "merge": "merged another person with",
-        "split": "split off",
-    }
-    return f"{verbs[decision.action]} the {_name_subject(decision)} in {location}"
+def _check_merge(state: ReviewState, first_row: int, second_row: int) -> None:
+    """Raise :class:`Conflict` to ask before a merge drops or restores one of the two people, or discards a name.
 
-
-def _name_subject(decision: ReviewDecision) -> str:
-    """Return the noun for what a decision is about. Stored decisions call a sample a ``clip``."""
-    return "sample" if decision.of == "clip" else str(decision.of)
+    The merged person gets the name of the one at ``first_row``.
+    """
+    people = state.people
+    ids = people.ids.take([first_row, second_row]).to_pylist()
+    will_be_dropped = state.is_dropped_if_merged(ids)
+    effects = [
+        f"{'drop' if will_be_dropped else 'restore'} all samples of {people.describe(person)}, because "
+        f"{people.describe(other)} {'is dropped' if will_be_dropped else 'was restored later'}"
+        for person, other in (ids, ids[::-1])
+        if (person in state.dropped_people) != will_be_dropped
+    ]
+    first_name, second_name = map(state.get_person_name, (first_row, second_row))
+    if second_name not in ("", first_name):
+        effects.append(f"replace the name “{second_name}” with “{first_name}”")
+    if effects:
+        raise Conflict(f"merging will {', and it will '.join(effects)}", confirm="Merge")

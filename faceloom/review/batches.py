@@ -3,6 +3,8 @@
 The request selects from a *listing*: the ordered rows that the server found for one query of the page, and has
 remembered. The page shows each row as a *card*. Each selected row gets a decision of its own, which is a line of the
 dataset's ``decisions.jsonl``.
+
+A listing keeps its rows while reviewers make decisions, so a request skips those that no longer match its query.
 """
 
 import re
@@ -13,11 +15,12 @@ import numpy as np
 from pydantic import BaseModel, ConfigDict, Field, NonNegativeInt
 
 from faceloom.errors import UserError
+from faceloom.host.messages.plural import pluralize
 from faceloom.review.actions import MAX_BATCH_DECISIONS, save_decisions
-from faceloom.review.listing import ListingQuery
+from faceloom.review.listing import ListingQuery, find_matching_rows
 from faceloom.review.state import ReviewState
 from faceloom.shards.decisions.decisions import MAX_TEXT_CHARACTERS, FaceSpan, ReviewDecision, Scope
-from faceloom.shards.decisions.places import RowIndices, get_face_span
+from faceloom.shards.decisions.places import RowIndices
 from faceloom.shards.decisions.stills import get_still_span
 
 _MAX_PREVIEW_EXAMPLES = 3
@@ -62,16 +65,22 @@ def preview_caption_changes(
         listing_rows: The rows of the request's listing, or None if the server no longer remembers it.
 
     Returns:
-        The number of selected clips or stills (``among``), the number of captions that would change (``captions``), and
-        a few pairs of old and new captions (``examples``).
+        The number of selected clips or stills (``among``), the selected positions that any request would skip
+        (``skipped``), the number of captions that would change (``captions``), and a few pairs of old and new captions
+        (``examples``).
 
     Raises:
         UserError: If the selection is invalid or out of date, a caption would be empty or too long, or too many would
             change.
     """
-    rows = _get_selected_rows(state, batch, listing_rows)
+    rows, skipped_positions = _select_rows(state, batch, listing_rows)
     changes = list(_compute_caption_changes(state, batch, rows).values())
-    return {"among": len(rows), "captions": len(changes), "examples": changes[:_MAX_PREVIEW_EXAMPLES]}
+    return {
+        "among": len(rows),
+        "skipped": skipped_positions if batch.positions else [],
+        "captions": len(changes),
+        "examples": changes[:_MAX_PREVIEW_EXAMPLES],
+    }
 
 
 def apply_batch_request(state: ReviewState, batch: BatchDecisionRequest, listing_rows: RowIndices | None) -> str:
@@ -84,9 +93,12 @@ def apply_batch_request(state: ReviewState, batch: BatchDecisionRequest, listing
         UserError: If the request is out of date, or cannot be carried out.
         OSError: If saving fails.
     """
+    skipped_positions: list[int] = []
 
     def make_decisions() -> Iterator[ReviewDecision]:
-        rows = _get_selected_rows(state, batch, listing_rows)
+        rows, skipped_positions[:] = _select_rows(state, batch, listing_rows)
+        if skipped_positions and not rows:
+            raise UserError("nothing that is selected still matches the filters")
         new_captions = dict[int, str]()
         if batch.action == "caption":
             new_captions = {
@@ -99,11 +111,18 @@ def apply_batch_request(state: ReviewState, batch: BatchDecisionRequest, listing
         for row, place in zip(rows, _find_places(state, scope, rows), strict=True):
             yield ReviewDecision(action=batch.action, of=scope, places=(place,), text=new_captions.get(row))
 
-    return save_decisions(state, batch.id, make_decisions)
+    message = save_decisions(state, batch.id, make_decisions)
+    if skipped_positions and batch.positions:
+        message += f"; skipped {pluralize(len(skipped_positions), 'other')} that no longer matched the filters"
+    return message
 
 
-def _get_selected_rows(state: ReviewState, batch: BatchDecisionRequest, listing_rows: RowIndices | None) -> list[int]:
-    """Return the rows of the clips or stills that a request selects, without rejected photos and frames.
+def _select_rows(
+    state: ReviewState, batch: BatchDecisionRequest, listing_rows: RowIndices | None
+) -> tuple[list[int], list[int]]:
+    """Return the rows of the clips or stills that a request applies to, and the selected positions that it skips.
+
+    It skips the cards that no longer match the listing's filters, and rejected photos and frames.
 
     Raises:
         UserError: If the listing shows neither clips nor stills, or is unknown or out of date.
@@ -113,21 +132,24 @@ def _get_selected_rows(state: ReviewState, batch: BatchDecisionRequest, listing_
     if listing_rows is None or batch.edition != state.edition or max(batch.positions or [-1]) >= len(listing_rows):
         raise UserError("the dataset has changed; reload the page")
 
+    # A search only sorts, so leave it out, and use the order that is already computed.
+    filters = batch.query.model_copy(update={"sort": "doubt", "reverse": False, "search": "", "like": ""})
+    positions = np.arange(len(listing_rows)) if batch.positions is None else np.array(sorted(batch.positions), np.intp)
+    rows = listing_rows[positions]
+    applies = np.isin(rows, find_matching_rows(state, filters))
+
     # In the view of stills, rejected photos and frames are numbered after ``stills.kept``. That lists the stills that
     # passed the filters, including those that a reviewer has dropped.
-    rows = listing_rows if batch.positions is None else listing_rows[sorted(batch.positions)]
-    selected_rows: list[int] = (rows[rows < len(state.stills.kept)] if batch.query.view == "stills" else rows).tolist()
-    return selected_rows
+    if batch.query.view == "stills":
+        applies &= rows < len(state.stills.kept)
+    return rows[applies].tolist(), positions[~applies].tolist()
 
 
 def _find_places(state: ReviewState, scope: Scope, rows: list[int]) -> list[FaceSpan]:
     """Return the place in the footage by which a decision identifies each of these rows of clips or stills."""
     if scope == "still":
         return [get_still_span(state.stills.kept[row]) for row in rows]
-    return [
-        get_face_span(sample, sample["clip_id"])
-        for sample in state.clips.samples.take(np.array(rows, np.intp)).to_pylist()
-    ]
+    return list(map(state.get_place, state.clips.samples.take(np.array(rows, np.intp)).to_pylist()))
 
 
 def _compute_caption_changes(

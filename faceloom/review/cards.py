@@ -177,6 +177,7 @@ def _make_clip_card(state: ReviewState, row: int, sample: Mapping[str, Any], lan
         - ``dropped_with``: the kinds of subject (clip, shot or person) of the decisions that drop the sample.
         - ``withheld``: a reason if it was dropped because it may show somebody who was removed on request.
         - ``prompt``: the text that the export gives its trainer, if the export lists the sample.
+        - ``cut``: the reviewer's cut. It ``restores`` the sample if it was made after all of its drops.
         - ``words``: the transcript.
         - ``doubt``: a description of the filter whose threshold the sample comes closest to.
     """
@@ -185,17 +186,18 @@ def _make_clip_card(state: ReviewState, row: int, sample: Mapping[str, Any], lan
     person_row = -1 if lane_row < 0 else int(people.of_lane[lane_row])
     caption = state.get_caption(row)
     cut = state.cuts.describe("clip", sample)
+    drops = state.verdicts.drops.get(row, ())
     return {
         "id": sample["clip_id"],
         "status": STATUSES[state.status[row]],
-        "dropped_with": sorted({str(drop.of) for drop in state.verdicts.drops.get(row, ())}),
-        "withheld": get_withheld_reason(state.verdicts.drops.get(row, ())),
+        "dropped_with": sorted({str(drop.of) for drop in drops}),
+        "withheld": get_withheld_reason(drops),
         "left_out": state.left_out[row].as_py() if state.status[row] == LEFT_OUT else None,
         "difference": _describe_difference(state, row),
         "caption": caption,
         "prompt": exported.rows[row].get("caption") if exported and exported.listed[row] else None,
         "behind": bool(state.get_unexported_mask()[row]),
-        "cut": cut,
+        "cut": cut and {**cut, "restores": bool(drops) and _is_made_before(state, drops[-1].id, cut["id"])},
         "words": state.clips.texts.read(row)[1],
         "person": None
         if person_row < 0
@@ -204,6 +206,11 @@ def _make_clip_card(state: ReviewState, row: int, sample: Mapping[str, Any], lan
         "values": [],
         **_describe_location(sample, state.source_names),
     }
+
+
+def _is_made_before(state: ReviewState, decision_id: str, other_id: str) -> bool:
+    """Return whether the decision with the first id is older than that with the second."""
+    return next(decision.id for decision in state.decisions if decision.id in (decision_id, other_id)) == decision_id
 
 
 def _describe_difference(state: ReviewState, row: int) -> tuple[str, str] | None:

@@ -23,8 +23,8 @@ class _EditorQuery(BaseModel):
     """The query string of a request from the editor.
 
     Attributes:
-        edition: The ``ReviewState.edition`` that the page showed. The request is refused if that has changed, because
-            the id of a stretch is its row number, which holds only within one edition.
+        edition: The ``ReviewState.edition`` that the page showed. A request about a stretch is refused if that has
+            changed, because its id is its row number, which holds only within one edition.
         at: The time in the source, in seconds, around which footage is shown. By default, the middle of the proposed cut.
     """
 
@@ -47,7 +47,7 @@ async def handle_editor_request(
     path_params = request.match_info
 
     def find_target(state: ReviewState) -> CutTarget:
-        if query.edition != state.edition:
+        if path_params["of"] == "stretch" and query.edition != state.edition:
             raise UserError("the dataset has changed; reload the page")
         return CutTarget.find(state, path_params["of"], path_params["id"])
 

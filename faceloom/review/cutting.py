@@ -57,6 +57,7 @@ class CutTarget:
         step_s: The interval in seconds between the times at which a clip can start.
         unmade: Its pending cut, if it has one.
         others: The ``(start, end)`` times of the other clips of the same face, as they will be after the update.
+        replaces: The place of the clip, with its origin (its span before any cut), or None for a stretch.
     """
 
     is_clip: bool
@@ -65,6 +66,7 @@ class CutTarget:
     step_s: float
     unmade: ReviewDecision | None
     others: list[tuple[float, float]]
+    replaces: FaceSpan | None
 
     @classmethod
     def find(cls, state: ReviewState, of: str, name: str) -> "CutTarget":
@@ -77,14 +79,15 @@ class CutTarget:
         samples = state.clips.samples
         config = state.clips.config
         is_clip = of == "clip"
-        row = samples.slice(state.clips.find_row(name), 1).to_pylist()[0] if is_clip else state.rejected.find(name)
+        row = state.get_sample(state.find_sample_row(name)) if is_clip else state.rejected.find(name)
         bounds = find_cut_bounds(state.dataset, get_face_span(row, row["clip_id"]), config, row["part"])
 
         # Find the other clips of this face. A cut that waits for the update counts instead of the clip that it will
         # replace.
         is_near = pc.field("part") == row["part"]
         is_near &= (pc.field("dataset") == row["dataset"]) & (pc.field("source_key") == row["source_key"])
-        is_near &= (pc.field("t1_s") > bounds.t0_s) & (pc.field("t0_s") < bounds.t1_s) & (pc.field("clip_id") != name)
+        is_near &= (pc.field("t1_s") > bounds.t0_s) & (pc.field("t0_s") < bounds.t1_s)
+        is_near &= pc.field("clip_id") != (row["clip_id"] if is_clip else "")
         pending_cut = state.cuts.find_pending_cut(of, row)
         other_waiting_cuts = [cut for cut in state.cuts.waiting if cut is not pending_cut]
         replaced_ids = {place.sample for cut in other_waiting_cuts for place in cut.others}
@@ -100,7 +103,8 @@ class CutTarget:
             if (place.dataset, place.source) == (row["dataset"], row["source_key"])
         ]
         other_spans = [place.span_s for place in nearby_places if is_same_face(place.face, row["face"])]
-        return cls(is_clip, row, bounds, 1 / config.video.fps, pending_cut, other_spans)
+        replaced_place = state.get_place(row) if is_clip else None
+        return cls(is_clip, row, bounds, 1 / config.video.fps, pending_cut, other_spans, replaced_place)
 
     def get_surrounding_footage(self, at_s: float | None) -> MediaItem:
         """Return the time span of the source that the editor plays.
@@ -172,12 +176,14 @@ class CutTarget:
                     "even the shortest sample here would replace a neighbouring one; press C to cut it anyway"
                 )
 
+        # A clip keeps its origin, by which the decisions about it find it again. That of a new clip is an empty span.
+        origin_s = self.replaces.origin_s if self.replaces else (round(cut.t0_s, 3), round(cut.t0_s, 3))
         decision = ReviewDecision(
             action="cut",
             of="clip" if self.is_clip else "stretch",
             rule=self.row.get("rule"),
-            places=(self._make_face_span(cut.t0_s, cut.t1_s),),
-            others=(get_face_span(self.row, self.row["clip_id"]),) if self.is_clip else (),
+            places=(self._make_face_span(cut.t0_s, cut.t1_s).model_copy(update={"origin_s": origin_s}),),
+            others=(self.replaces,) if self.replaces else (),
             crop=cut.crop,
         )
         yield snap_cut(decision, self.room)

@@ -11,6 +11,7 @@ trainer. Somebody who was *taken down* has been removed from the dataset on requ
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Literal, NamedTuple
 
 import numpy as np
@@ -49,8 +50,8 @@ class ListingQuery(BaseModel):
         status: One of :data:`STATUSES`, or ``all``. If it is empty, clips and stills that are left out of training are
             hidden, and so are people without clips or stills. ``rejected`` applies to photos and frames in the view of
             stills. ``doubtful`` selects people who may be the same as another person, or clips that may show somebody
-            who was taken down. ``exported`` selects the clips in the export, and ``not exported`` those that training
-            gets but the export lacks.
+            who was taken down. ``exported`` selects the clips or stills in the export, and ``not exported`` those that
+            are in use but missing from it.
         person: A person's id or name, or else a part of a name.
         source: A part of the source's key.
         text: A part of the caption, of a clip's transcript or of the reason for rejecting a still, or a whole clip or
@@ -116,8 +117,12 @@ def find_card_position(state: ReviewState, query: ListingQuery, rows: RowIndices
         row = int(card_id) if card_id.isdecimal() else -1
     elif query.view == "stills":
         row = pc.index(state.stills.ids, card_id).as_py()
+    elif query.view == "people":
+        row = pc.index(state.people.ids, card_id).as_py()
     else:
-        row = pc.index(state.people.ids if query.view == "people" else state.clips.samples["clip_id"], card_id).as_py()
+        row = -1
+        with suppress(UserError):
+            row = state.find_sample_row(card_id)
     positions = np.flatnonzero(rows == row)
     return int(positions[0]) if len(positions) else None
 
@@ -237,6 +242,10 @@ def _find_still_rows(state: ReviewState, query: ListingQuery) -> RowIndices:
     is_shown = _match_substring(state.source_names.format_rows(stills), query.source)
     if not query.status:
         is_shown &= to_numpy_mask(pc.not_equal(stills["status"], STATUSES[LEFT_OUT]))
+    elif query.status in ("exported", "not exported", "doubtful"):
+        is_shown &= to_numpy_mask(
+            pc.is_in(stills["still_id"], pa.array(state.stills.list_ids(query.status), pa.string()))
+        )
     elif query.status != "all":
         is_shown &= to_numpy_mask(pc.equal(stills["status"], query.status))
     if query.person:

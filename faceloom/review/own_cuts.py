@@ -13,7 +13,8 @@ from typing import Any
 from faceloom.curation.accounting.words import format_video_time
 from faceloom.shards.decisions.cuts import list_cuts, read_cuts
 from faceloom.shards.decisions.decisions import ReviewDecision
-from faceloom.shards.decisions.places import get_face_span, is_same_face
+from faceloom.shards.decisions.origins import get_sample_place, is_at_origin
+from faceloom.shards.decisions.places import is_same_face
 
 
 class ReviewerCuts:
@@ -21,13 +22,19 @@ class ReviewerCuts:
 
     Creating it raises :class:`UserError` if the ledger (the table of per-clip results) is damaged.
 
+    Args:
+        made_cuts: The cut that has made each sample, by sample id.
+
     Attributes:
         in_force: The active cuts, oldest first.
         waiting: The active cuts that have not been tried yet.
         behind: The number of cuts that wait to be made, or that were undone but are still in the dataset.
     """
 
-    def __init__(self, dataset: Path, decisions: Sequence[ReviewDecision]) -> None:
+    def __init__(
+        self, dataset: Path, decisions: Sequence[ReviewDecision], made_cuts: Mapping[str, ReviewDecision]
+    ) -> None:
+        self._made_cuts = made_cuts
         self.in_force = list_cuts(decisions)
         self._cut_states = read_cuts(dataset, decisions)
         self.behind = len(self._cut_states.waiting) + len(self._cut_states.undone)
@@ -43,15 +50,18 @@ class ReviewerCuts:
             kind: ``"clip"`` or ``"stretch"``.
             row: Its row in the table of samples or of stretches.
         """
-        row_place = get_face_span(row, row["clip_id"])
+        row_place = get_sample_place(row, self._made_cuts)
         for cut in reversed(self._pending_cuts):
             # Match by time, because ids change when a neighbour is cut. The cut of a clip names that clip in `others`.
             for place in (cut.others or cut.places) if cut.of == kind else ():
                 start_s, end_s = place.span_s
                 t0_s, t1_s = row_place.span_s
 
-                # Two spans match if either contains the middle of the other.
+                # Two spans match if either contains the middle of the other. A clip may have been moved since, so its
+                # origin (its span before any cut) is compared if that is known.
                 is_same_time = t0_s <= (start_s + end_s) / 2 < t1_s or start_s <= (t0_s + t1_s) / 2 < end_s
+                if place.origin_s and row_place.origin_s and kind == "clip":
+                    is_same_time = is_at_origin(place.origin_s, row_place.origin_s)
                 is_same_source = (place.dataset, place.source) == (row_place.dataset, row_place.source)
                 if is_same_time and is_same_source and is_same_face(place.face, row_place.face):
                     return cut

@@ -127,6 +127,11 @@ class ReviewPeople:
         """Return a person's name, or their id if they have no name."""
         return str(self.names[person_row].as_py() or self.ids[person_row].as_py())
 
+    def describe(self, person_id: str) -> str:
+        """Return the words by which a message names a person: ``NAME (ID)``, or the id if they have no name."""
+        row = pc.index(self.ids, person_id).as_py()
+        return f"{self.names[row].as_py()} ({person_id})" if row >= 0 and self.names[row].is_valid else person_id
+
     def count_clips_per_person(self, sample_mask: NDArray[np.bool_]) -> RowIndices:
         """Return how many of the samples that ``sample_mask[N]`` selects show each person, ``[P]``."""
         return np.bincount(self.clip_person_rows[sample_mask & (self.clip_person_rows >= 0)], minlength=len(self.ids))

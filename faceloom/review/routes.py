@@ -26,8 +26,9 @@ from faceloom.errors import UserError
 from faceloom.html.page import assemble
 from faceloom.reading.searching import get_query_vector
 from faceloom.review import cards
-from faceloom.review.actions import Conflict, DecisionRequest, apply_decision_request
+from faceloom.review.actions import DecisionRequest, apply_decision_request
 from faceloom.review.batches import BatchDecisionRequest, apply_batch_request, preview_caption_changes
+from faceloom.review.conflict import Conflict
 from faceloom.review.cut_routes import CUT_ROUTE, handle_editor_request
 from faceloom.review.listing import ListingQuery, count_filter_matches, find_card_position, find_matching_rows
 from faceloom.review.media.jobs import MediaItem, OverlaySignal
@@ -39,6 +40,7 @@ T = TypeVar("T")
 
 _SCRIPTS = (
     "server.js",
+    "saving.js",
     "grid.js",
     "many.js",
     "replacing.js",
@@ -364,13 +366,13 @@ class ReviewRoutes:
 async def error_middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
     """Turn the errors that users can cause into JSON responses with a ``message``.
 
-    The status is 409 for a caption that was changed elsewhere, 422 for any other :class:`UserError` or an ``OSError``,
+    The status is 409 for a :class:`Conflict`, 422 for any other :class:`UserError` or an ``OSError``,
     and 400 for a malformed request.
     """
     try:
         return await handler(request)
     except Conflict as error:
-        return web.json_response({"message": str(error), "now": error.now}, status=409)
+        return web.json_response({"message": str(error), **error.details}, status=409)
     except (UserError, OSError) as error:
         return web.json_response({"message": str(error)}, status=422)
     except ValidationError as error:

@@ -195,7 +195,7 @@ class SpotCheckRoutes:
             # An undo here takes back only a mark. If the newest line is a drop, the reviewer probably means that
             # instead.
             if check.is_finished and self._decisions[-1].action == "drop":
-                raise UserError("to undo the drops, run faceloom review without --spot-check and press U")
+                raise UserError("to undo the drops, run faceloom review without --spot-check, press U and confirm")
             if not (mark_ids := [mark_id for item in check.items for mark_id in item.marks]):
                 raise UserError("there is nothing to undo")
             self._append_decision(ReviewDecision(action="undo", undoes=mark_ids[-1]))

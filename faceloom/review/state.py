@@ -14,10 +14,12 @@ the number of samples.
 
 import secrets
 import time
+from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import copy_context
 from functools import cache
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -27,9 +29,11 @@ from numpy.typing import NDArray
 from faceloom.arrow.flags import Flags
 from faceloom.arrow.nulls import null_where
 from faceloom.builder.overview.run import ReviewOverview
+from faceloom.errors import UserError
 from faceloom.exports.record import RECORD, read_record
 from faceloom.exports.stills import STILLS_LIST
 from faceloom.exports.targets.target import CAPTION
+from faceloom.people.names import normalise_person_name
 from faceloom.people.run import find_people
 from faceloom.review.clips import ReviewClips
 from faceloom.review.columns import ReviewColumns
@@ -43,15 +47,18 @@ from faceloom.runtime.jobs.lease import EXPIRY_S
 from faceloom.runtime.jobs.lease_file import Holder, lease_path, read_holder
 from faceloom.shards.contents.kinds import DATASET_FILE_KINDS
 from faceloom.shards.contents.table import SampleTable
-from faceloom.shards.decisions.cuts import list_cuts, read_cut_samples
+from faceloom.shards.decisions.cuts import list_cuts, read_made_cuts
 from faceloom.shards.decisions.decisions import (
     DECISIONS_NAME,
+    FaceSpan,
     ReviewDecision,
     append_decisions,
     list_active_decisions,
     read_decisions,
     write_decisions,
 )
+from faceloom.shards.decisions.origins import get_sample_place
+from faceloom.shards.decisions.places import read_sample_spans
 from faceloom.shards.decisions.stills import STILLS_NAME
 from faceloom.shards.decisions.verdicts import DecisionResolver
 from faceloom.shards.format.source_identity import SourceNames
@@ -104,6 +111,7 @@ class ReviewState:
             Training does not get it.
         marks: Maps the place of each marked stretch to ``keep`` (wrongly rejected) or ``drop`` (rightly rejected). The
             place of a cut that was made from a stretch maps to ``cut``.
+        made_cuts: The cut that has made each sample, by sample id.
         dropped_people: The ids of the people who are dropped.
         source_names: Gives the name by which the page calls a source. Only sources with a face are compared, which
             spares a pass over the ledger.
@@ -187,7 +195,11 @@ class ReviewState:
 
         # Replace the parts of the state.
         if scope_future:
-            cut_samples = read_cut_samples(self.dataset, clips.replaced)
+            replaced_samples = clips.replaced.read_samples()
+            keys = ["part", "source_key"]
+            self.made_cuts = read_made_cuts(
+                self.dataset, pa.concat_tables([clips.samples.select(keys), replaced_samples.select(keys)]), decisions
+            )
 
             # ``instead`` lists the better copies that take a near-duplicate's place. It is null for all other samples.
             self._left_out_reasons, self._substitute_ids = clips.align_columns(
@@ -198,9 +210,9 @@ class ReviewState:
             # samples, so it also gets those that were replaced when their footage was processed again, and those that
             # cuts have made.
             self._resolver = DecisionResolver(
-                clips.samples, people.stored, clips.replaced.read_samples(), cut_samples, clips.replaced.restored
+                clips.samples, people.stored, replaced_samples, self.made_cuts, clips.replaced.restored
             )
-            self._find_people = cache(self._resolver.find_people)
+            self.find_people = cache(self._resolver.find_people)
             self.columns = ReviewColumns(self.dataset, clips)
             self.source_names = SourceNames.from_rows(clips.samples, people.lanes)
         if must_reload_clips or "stills" in changed_groups:
@@ -269,8 +281,59 @@ class ReviewState:
         have changed.
         """
         if self._cuts is None:
-            self._cuts = ReviewerCuts(self.dataset, self.decisions)
+            self._cuts = ReviewerCuts(self.dataset, self.decisions, self.made_cuts)
         return self._cuts
+
+    def find_sample_row(self, clip_id: str) -> int:
+        """Return the row of a sample, even by an id that it had before a cut was applied to it or to a neighbour.
+
+        Raises:
+            UserError: If the dataset no longer has the sample.
+        """
+        replaced = self.clips.replaced
+        if pc.index(replaced.recut_ids, clip_id).as_py() < 0:
+            return self.clips.find_row(clip_id)
+        former_samples = read_sample_spans(self.dataset, sorted(replaced.recut_parts))
+        rows = [
+            row
+            for sample in former_samples.filter(pc.field("clip_id") == clip_id).to_pylist()
+            for row in self._resolver.find_sample(self.get_place(sample))
+        ]
+        if len(rows) != 1:
+            raise UserError("a cut has replaced this sample with another one")
+        return rows[0]
+
+    def get_sample(self, row: int) -> dict[str, Any]:
+        """Return one row of the table of samples as a dictionary."""
+        return dict(self.clips.samples.slice(row, 1).to_pylist()[0])
+
+    def get_place(self, sample: Mapping[str, Any]) -> FaceSpan:
+        """Return the place by which a decision names a sample, given its row of the table of samples."""
+        return get_sample_place(sample, self.made_cuts)
+
+    def get_person_name(self, row: int) -> str:
+        """Return the name of the person at ``row``, or an empty string.
+
+        A new name counts even if ``people.parquet`` cannot be updated yet, because a command is changing the dataset.
+        """
+        for decision in reversed(self.in_force) if self._is_people_file_stale else ():
+            if decision.action == "name" and self.people.ids[row].as_py() in self.find_people(decision):
+                return normalise_person_name(decision.text or "")
+        return self.people.names[row].as_py() or ""
+
+    def is_dropped_if_merged(self, person_ids: Iterable[str]) -> bool:
+        """Return whether these people would be dropped as one person: whether their latest drop or keep is a drop."""
+        ids = set(person_ids)
+        actions = (
+            decision.action for decision in self._list_person_verdicts() if ids.intersection(self.find_people(decision))
+        )
+        return [*actions][-1:] == ["drop"]
+
+    def _list_person_verdicts(self) -> list[ReviewDecision]:
+        """Return the active decisions that drop or restore a person, oldest first."""
+        return [
+            decision for decision in self.in_force if decision.of == "person" and decision.action in ("drop", "keep")
+        ]
 
     def get_caption(self, row: int) -> str:
         """Return the current caption of the sample at ``row``: a reviewer's if there is one, and otherwise the
@@ -355,11 +418,10 @@ class ReviewState:
             if decision.of == "stretch"
             for place in decision.places
         }
-        person_decisions = (
-            decision for decision in self.in_force if decision.of == "person" and decision.action in ("drop", "keep")
-        )
         last_action_by_person = {
-            person: decision.action for decision in person_decisions for person in self._find_people(decision)
+            person: decision.action
+            for decision in self._list_person_verdicts()
+            for person in self.find_people(decision)
         }
         self.dropped_people = {person for person, action in last_action_by_person.items() if action == "drop"}
         self.revision += 1

@@ -33,6 +33,7 @@ from faceloom.shards.decisions.stills import (
     resolve_lane_decisions,
     resolve_still_decisions,
 )
+from faceloom.shards.decisions.verdicts import get_withheld_reason
 from faceloom.shards.format.photos import PHOTO_RULE, are_photos
 from faceloom.shards.format.tracks import TAKEN_DOWN_RULE
 from faceloom.shards.side_tables.prompts import read_prompts
@@ -99,6 +100,18 @@ class ReviewStills:
         approved_ids = list_approved_stills(decisions)
         self.behind |= {face["clip_id"] for face in self._faces if face["still_id"] in approved_ids}
         self._applied_decisions = decisions
+
+    def list_ids(self, status: str) -> list[str]:
+        """Return the ids of the stills that are ``exported``, ``not exported`` although in use, or ``doubtful`` after a
+        takedown.
+        """
+        if status == "doubtful":
+            return [still["still_id"] for still in self.kept if get_withheld_reason(still["drops"])]
+        if self.prompts is None:
+            return []
+        if status == "exported":
+            return list(self.prompts)
+        return list({still["still_id"] for still in self.kept if not still["left_out"]} - self.prompts.keys())
 
     def find_face(self, photo: StillRow) -> StillRow:
         """Return the row of ``stills.parquet`` that a decision to keep a rejected photo refers to: that of its tallest

@@ -18,6 +18,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.cuts import read_made_cuts
 from faceloom.shards.decisions.decisions import (
     TAKEDOWN_DOUBT_RULE,
     FaceSpan,
@@ -103,9 +104,8 @@ def _iter_doubt_statuses(root: Path, doubts: Sequence[DoubtfulTrack]) -> Iterato
 
     # Apply the decisions that were not undone to the samples, to learn which are withheld now. None stands for the
     # table of people, without which a decision about a person applies only to its own places.
-    withheld_rows = (
-        DecisionResolver(samples, None, restored=replaced.restored).resolve(list_active_decisions(decisions)).withheld
-    )
+    resolver = DecisionResolver(samples, None, None, read_made_cuts(root, samples, decisions), replaced.restored)
+    withheld_rows = resolver.resolve(list_active_decisions(decisions)).withheld
     earlier_drops = (
         (decision.time, place)
         for decision in decisions

@@ -250,6 +250,21 @@ def read_cut_samples(root: Path, replaced: ReplacedRows, parts: Iterable[int] | 
     return pa.concat_tables(tables)
 
 
+def read_made_cuts(root: Path, samples: pa.Table, decisions: Sequence[ReviewDecision]) -> dict[str, ReviewDecision]:
+    """Return the cut that has made each sample, by sample id, for at least the cut samples among ``samples``.
+
+    Args:
+        samples: A table with ``part`` and ``source_key``.
+        decisions: All decisions, because the sample of an undone cut stays until the dataset is updated.
+    """
+    if not (cuts := {decision.id: decision for decision in decisions if decision.action == "cut"}):
+        return {}
+    sources = pa.array({place.source for cut in cuts.values() for place in cut.places})
+    parts = samples["part"].filter(pc.is_in(samples["source_key"], sources))
+    rows = read_cut_samples(root, read_replaced(root), sorted(parts.unique().to_pylist())).to_pylist()
+    return {row["clip_id"]: cuts[row[CUT_COLUMN]] for row in rows if row[CUT_COLUMN] in cuts}
+
+
 def iter_piece_revisions(root: Path, part_by_piece: Mapping[str, int]) -> Iterator[tuple[int, list[Row]]]:
     """Yield blocks, latest first, each with the ledger rows of the given pieces and of all that cuts have replaced.
 

@@ -75,6 +75,8 @@ class FaceSpan(BaseModel):
             a sample without a stretch, as in a repacked dataset.
         file: The checksum of the video that the reviewer saw, if that has been overwritten since. The place is then
             found only by ``sample``, even if it has a time.
+        origin_s: The time span that the sample had before any cut moved it. A decision that has it follows the sample
+            through cuts, and does not reach other samples that are moved there.
     """
 
     model_config = ConfigDict(frozen=True, extra="forbid", allow_inf_nan=False)
@@ -86,6 +88,7 @@ class FaceSpan(BaseModel):
     face: tuple[float, float, float, float] | None = None
     sample: str | None = None
     file: str | None = None
+    origin_s: tuple[float, float] | None = None
 
     @model_validator(mode="after")
     def _validate_location(self) -> Self:
@@ -94,6 +97,8 @@ class FaceSpan(BaseModel):
             raise ValueError("each entry of places needs t0_s and t1_s, or a sample")
         if self.t0_s is not None and self.t1_s is not None and self.t1_s < self.t0_s:
             raise ValueError("t1_s is before t0_s")
+        if self.origin_s and self.origin_s[1] < self.origin_s[0]:
+            raise ValueError("origin_s ends before it starts")
         return self
 
     @property
@@ -354,6 +359,12 @@ def list_active_decisions(decisions: Sequence[ReviewDecision], *, of_checks: boo
         elif (decision.action == "check") == of_checks:
             active_decisions.append(decision)
     return active_decisions[::-1]
+
+
+def find_batch(decisions: Iterable[ReviewDecision], decision_id: str) -> list[ReviewDecision]:
+    """Return the decisions that were made together with this one. Their ids are ``ID``, ``ID+1`` and so on."""
+    batch_id = decision_id.partition("+")[0]
+    return [decision for decision in decisions if decision.id.partition("+")[0] == batch_id]
 
 
 def append_decisions(root: Path, decisions: Iterable[ReviewDecision]) -> None:

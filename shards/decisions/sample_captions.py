@@ -13,6 +13,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from faceloom.shards.decisions.cuts import read_made_cuts
 from faceloom.shards.decisions.decisions import list_active_decisions, read_decisions
 from faceloom.shards.decisions.places import read_sample_spans
 from faceloom.shards.decisions.replaced import ReplacedRows, read_replaced
@@ -51,8 +52,9 @@ class SampleCaptions:
         self._stored = StoredCaptions(root)
         prompts = read_prompts(root)
         self.trigger = None if prompts is None else prompts.trigger
-        decisions = list_active_decisions(read_decisions(root)) if reviewed else []
-        self._decisions = [decision for decision in decisions if decision.action == "caption"]
+        decisions = read_decisions(root) if reviewed else []
+        self._decisions = [decision for decision in list_active_decisions(decisions) if decision.action == "caption"]
+        self._cuts = [decision for decision in decisions if decision.action == "cut"]
 
         # Samples are replaced when their clip is processed again, and restored if they count again after that. They
         # tell whether a video has changed since a reviewer captioned it, so they are read only if there are such
@@ -115,13 +117,13 @@ class SampleCaptions:
         relevant_decisions = [
             decision for decision in self._decisions if any(place.source in sources for place in decision.places)
         ]
+        if not relevant_decisions:
+            return {}
 
-        # The two None arguments are the people and the cuts, on which captions do not depend. The result is keyed by
-        # the row in `samples`.
+        # Captions do not depend on the people, who are passed as None. The result is keyed by the row in `samples`.
+        cuts = read_made_cuts(self._root, samples, self._cuts)
         texts = (
-            DecisionResolver(samples, None, self._replaced, None, self._restored).resolve(relevant_decisions).captions
-            if relevant_decisions
-            else {}
+            DecisionResolver(samples, None, self._replaced, cuts, self._restored).resolve(relevant_decisions).captions
         )
         return {samples["clip_id"][row].as_py(): text for row, text in texts.items()}
 

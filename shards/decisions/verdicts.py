@@ -8,7 +8,7 @@ captioned.
 Other terms:
 
 - A *lane* is one face tracked through one shot, and a *track* is a lane that has samples.
-- A *cut* is a decision that turns a chosen time span into a sample.
+- A *cut* is a decision that turns a chosen time span into a sample. A sample's *origin* is its span before any cut.
 - A sample is *replaced* if its clip was processed again under a new id, and *restored* if it counts again after that.
 - A *takedown* removes a person or footage. It also drops the samples that may show that person.
 - A *part* is the number of a block of clips.
@@ -20,8 +20,8 @@ Other terms:
 """
 
 import math
-from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
@@ -30,7 +30,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from faceloom.shards.decisions.cuts import read_cut_samples
+from faceloom.shards.decisions.cuts import read_made_cuts
 from faceloom.shards.decisions.decisions import (
     TAKEDOWN_DOUBT_RULE,
     FaceSpan,
@@ -38,17 +38,21 @@ from faceloom.shards.decisions.decisions import (
     list_active_decisions,
     read_decisions,
 )
-from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S, SAMPLE_SPANS_SCHEMA, FaceSpanIndex, read_sample_spans
+from faceloom.shards.decisions.origins import MIN_SAME_SAMPLE_OVERLAP, get_sample_place, is_at_origin
+from faceloom.shards.decisions.places import (
+    OVERLAP_TOLERANCE_S,
+    SAMPLE_SPANS_SCHEMA,
+    FaceSpanIndex,
+    is_same_face,
+    read_sample_spans,
+)
 from faceloom.shards.decisions.replaced import list_recut_ids, read_replaced, select_outdated
 from faceloom.shards.decisions.sample_places import SAMPLE_ID_COLUMNS, iter_sample_spans
-from faceloom.shards.format.ledger_columns import CUT_COLUMN
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.reviewed_people import get_decision_targets
 
 PEOPLE_SPAN_COLUMNS = ["dataset", "source_key", "t0_s", "t1_s", "face", "track", "person"]
 """The columns of ``people.parquet`` that are needed to resolve decisions about people."""
-_MIN_CAPTION_OVERLAP = 0.5
-"""A caption applies to a sample if more than this fraction of the sample lies within the captioned place."""
 _Spans = tuple[tuple[float, float], ...]
 """Time spans within one sample, as pairs of start and end in seconds. A sample without a time counts as lasting from 0
 to 1.
@@ -104,28 +108,17 @@ def read_verdicts(
     Raises:
         UserError: If a file cannot be read.
     """
-    decisions = [decision for decision in list_active_decisions(read_decisions(root)) if _is_about_samples(decision)]
+    all_decisions = read_decisions(root)
+    decisions = [decision for decision in list_active_decisions(all_decisions) if _is_about_samples(decision)]
     if not decisions:
         return ReviewVerdicts(SAMPLE_SPANS_SCHEMA.empty_table())
     people = read_people(root, PEOPLE_SPAN_COLUMNS) if any(decision.of == "person" for decision in decisions) else None
     samples = read_sample_spans(root, parts)
     replaced = read_replaced(root)
-    cuts = _read_made_cuts(root, samples, decisions)
+    cuts = read_made_cuts(root, samples, all_decisions)
     return DecisionResolver(samples, people, replaced.read_samples(replaced_in), cuts, replaced.restored).resolve(
         decisions
     )
-
-
-def _read_made_cuts(root: Path, samples: pa.Table, decisions: Sequence[ReviewDecision]) -> pa.Table | None:
-    """Return the rows of :func:`read_cut_samples` for the parts with a source that a cut names, or None if there is no
-    cut.
-    """
-    if not (
-        sources := {place.source for decision in decisions if decision.action == "cut" for place in decision.places}
-    ):
-        return None
-    parts = samples["part"].filter(pc.is_in(samples["source_key"], pa.array(sources)))
-    return read_cut_samples(root, read_replaced(root), sorted(parts.unique().to_pylist()))
 
 
 def find_dropped_and_kept(
@@ -145,9 +138,10 @@ def find_dropped_and_kept(
         The :data:`SAMPLE_ID_COLUMNS` of the dropped samples, and of the approved ones. Both tables are empty if no
         active decision is a drop.
     """
+    all_decisions = read_decisions(root)
     decisions = [
         decision
-        for decision in list_active_decisions(read_decisions(root))
+        for decision in list_active_decisions(all_decisions)
         if _is_about_samples(decision) and decision.action != "caption"
     ]
     if not any(decision.action == "drop" for decision in decisions):
@@ -180,7 +174,7 @@ def find_dropped_and_kept(
         is_dropped |= np.asarray(pc.is_in(samples["track"], _find_dropped_tracks(person_decisions, lanes, people)))
 
     # For the samples of the named sources, the full resolution overrides that result.
-    cuts = _read_made_cuts(root, named_source_samples, decisions)
+    cuts = read_made_cuts(root, named_source_samples, all_decisions)
     verdicts = DecisionResolver(named_source_samples, lanes, replaced, cuts, restored).resolve(decisions)
     is_dropped[np.asarray(samples["is_named"], bool)] = np.isin(
         np.arange(len(named_source_samples)), list(verdicts.drops)
@@ -198,12 +192,20 @@ def _find_dropped_tracks(decisions: Sequence[ReviewDecision], lanes: pa.Table, p
         lanes: At least those rows of ``people`` that the decisions name.
         people: All rows of ``people.parquet``.
     """
+    dropped_people = pa.array(find_dropped_people(decisions, lanes), pa.string())
+    return people["track"].filter(pc.is_in(people["person"], dropped_people))
+
+
+def find_dropped_people(decisions: Sequence[ReviewDecision], lanes: pa.Table) -> set[str]:
+    """Return the ids of the people whom the active ``decisions`` drop, given the rows of ``people.parquet``."""
     lane_index = FaceSpanIndex(lanes)
     last_action = {
-        person: decision.action for decision in decisions for person in people_of(decision, lane_index, lanes)
+        person: decision.action
+        for decision in decisions
+        if decision.of == "person" and decision.action in ("drop", "keep")
+        for person in people_of(decision, lane_index, lanes)
     }
-    dropped_people = pa.array([person for person, action in last_action.items() if action == "drop"], pa.string())
-    return people["track"].filter(pc.is_in(people["person"], dropped_people))
+    return {person for person, action in last_action.items() if action == "drop"}
 
 
 def people_of(decision: ReviewDecision, lanes: FaceSpanIndex, people: pa.Table) -> list[str]:
@@ -250,7 +252,7 @@ class DecisionResolver:
         people: The :data:`PEOPLE_SPAN_COLUMNS` of ``people.parquet``. If it is None or empty, a decision about a person
             applies only to its own places.
         replaced: The dataset's replaced samples.
-        cuts: The result of :func:`read_cut_samples`, which says which cut has made which sample.
+        cuts: The cut that has made each sample, by sample id, as :func:`read_made_cuts` returns them.
         restored: The ids of the restored samples. They share only the name of their source with the other samples, not
             its footage.
     """
@@ -260,11 +262,11 @@ class DecisionResolver:
         samples: pa.Table,
         people: pa.Table | None,
         replaced: pa.Table | None = None,
-        cuts: pa.Table | None = None,
+        cuts: Mapping[str, ReviewDecision] | None = None,
         restored: Collection[str] = (),
     ) -> None:
         self._restored = restored
-        self._cut_by_sample = {} if cuts is None else {row["clip_id"]: row[CUT_COLUMN] for row in cuts.to_pylist()}
+        self._cut_by_sample = cuts or {}
         replaced = SAMPLE_SPANS_SCHEMA.empty_table() if replaced is None else replaced
         outdated_samples = select_outdated(replaced)
         self._outdated_ids = set(outdated_samples["clip_id"].to_pylist())
@@ -290,6 +292,7 @@ class DecisionResolver:
           holds until all of that overlap is kept again.
         - A sample is approved once decisions to keep clips cover all of it.
         - A caption applies to the samples that lie mostly within its clip.
+        - A decision that stores the origin of its sample follows that sample through cuts, and through their undoing.
         - A cut frees the sample that it made from earlier drops. A cut that is waiting or was refused frees nothing.
         """
         self._index_decisions(
@@ -311,7 +314,8 @@ class DecisionResolver:
                     active_drops.setdefault(row, []).append((decision, spans))
                     unapproved_spans.pop(row, None)
                 elif decision.action == "cut":
-                    if self._cut_by_sample.get(self._samples["clip_id"][row].as_py()) == decision.id:
+                    cut = self._cut_by_sample.get(self._samples["clip_id"][row].as_py())
+                    if cut is not None and cut.id == decision.id:
                         active_drops.pop(row, None)
                 elif decision.action == "keep":
                     remaining_drops = (
@@ -351,6 +355,10 @@ class DecisionResolver:
         """
         assert self._people is not None
         return people_of(decision, self._lane_index, self._people)
+
+    def find_sample(self, place: FaceSpan) -> list[int]:
+        """Return the rows that the sample at ``place`` has now, even if cuts have moved it or given it another id."""
+        return list(self._find_place_rows(place, MIN_SAME_SAMPLE_OVERLAP))
 
     def _can_lift_drop(self, keep: ReviewDecision, drop: ReviewDecision) -> bool:
         """Return whether the decision ``keep`` lifts ``drop`` where they overlap.
@@ -403,16 +411,66 @@ class DecisionResolver:
         else:  # If nobody has identified people, a person is known only by the decision's places.
             spans_by_row = {}
             for place in decision.places:
-                rows = self._sample_index.find_overlapping(
-                    place, _MIN_CAPTION_OVERLAP if decision.action == "caption" else 0.0
-                )
-                if place.t0_s is None and place.sample in self._outdated_ids:  # Any new sample may be the same footage.
-                    rows = self._sample_index.find_source_rows(place)
-                for row in rows.tolist():
+                if decision.of == "clip" and decision.action != "cut":
+                    rows = self._find_place_rows(place, MIN_SAME_SAMPLE_OVERLAP * (decision.action == "caption"))
+                else:
+                    rows = self._find_overlapping_rows(place, 0.0)
+                for row, spans in rows.items():
                     if not self._restored or self._is_same_file(row, place):
-                        spans_by_row[row] = (*spans_by_row.get(row, ()), *self._get_overlap_span(row, place))
+                        spans_by_row[row] = (*spans_by_row.get(row, ()), *spans)
         self._rows_by_decision[decision.id] = spans_by_row
         return spans_by_row
+
+    def _find_overlapping_rows(self, place: FaceSpan, min_overlap: float) -> dict[int, _Spans]:
+        """Map each sample that has more than the fraction ``min_overlap`` within ``place`` to that overlap."""
+        rows = self._sample_index.find_overlapping(place, min_overlap)
+        if place.t0_s is None and place.sample in self._outdated_ids:  # Any new sample may be the same footage.
+            rows = self._sample_index.find_source_rows(place)
+        return {row: self._get_overlap_span(row, place) for row in rows.tolist()}
+
+    def _find_place_rows(self, place: FaceSpan, min_overlap: float) -> dict[int, _Spans]:
+        """Map each sample that a decision about the sample at ``place`` concerns to the affected spans, following cuts.
+
+        Args:
+            min_overlap: The fraction of a sample that must lie within the place, unless a cut has moved either.
+        """
+        if place.t0_s is None or place.file:
+            return self._find_overlapping_rows(place, min_overlap)
+        cut_places = self._cut_places.get((place.dataset, place.source), {})
+
+        if place.origin_s:
+            # Compare origins only. A sample that was merely moved over this one, or away from it, is another sample.
+            at_origin = place.model_copy(update={"t0_s": place.origin_s[0], "t1_s": place.origin_s[1]})
+            rows = self._find_overlapping_rows(
+                at_origin, min_overlap if at_origin == place else MIN_SAME_SAMPLE_OVERLAP
+            )
+            rows = {row: spans for row, spans in rows.items() if row not in cut_places}
+        else:
+            rows = self._find_overlapping_rows(place, min_overlap)
+
+        # A place without an origin means its footage. It follows only the cuts that store one, so that a file without
+        # any keeps its meaning, and only if it is at an origin itself, which the sample of a cut is not.
+        for row, cut_place in cut_places.items():
+            cut = self._cut_by_sample[str(cut_place.sample)]
+            can_follow = place.origin_s or (cut.places[0].origin_s and place.sample not in self._cut_by_sample)
+            if (
+                can_follow
+                and is_at_origin(place.origin_s or place.span_s, cut_place.origin_s or cut_place.span_s)
+                and is_same_face(place.face, cut_place.face)
+            ):
+                rows[row] = self._get_whole_span(row)
+        return rows
+
+    @cached_property
+    def _cut_places(self) -> dict[tuple[str, str], dict[int, FaceSpan]]:
+        """The places, with their origins, of the samples that cuts have made, by source and then by row."""
+        if not self._cut_by_sample:
+            return {}
+        rows = np.flatnonzero(pc.is_in(self._samples["clip_id"], pa.array(list(self._cut_by_sample))))
+        places = defaultdict[tuple[str, str], dict[int, FaceSpan]](dict)
+        for row, sample in zip(rows.tolist(), self._samples.take(rows).to_pylist(), strict=True):
+            places[sample["dataset"], sample["source_key"]][row] = get_sample_place(sample, self._cut_by_sample)
+        return places
 
     @cached_property
     def _lane_index(self) -> FaceSpanIndex:

@@ -324,13 +324,15 @@ def test_quick_keys_and_a_busy_export_hit_the_right_people(tab, server, build):
 
     stranger, him = (build.person_of(clip)["person"] for clip in (build.alone[0], build.his[0]))
     with Lease(lease_path(build.export), "export"):
-        server.decide("merge", "person", him, other=stranger)
+        merge = {"id": "1" * 16, "other": stranger, "confirmed": True}
+        server.decide("merge", "person", him, **merge)
         assert len(server.cards(view="people")) == 3
     server.get("summary")
     assert len(server.cards(view="people")) == 2
 
     # A list of what is not reviewed is shorter when it is opened again.
-    tab.press("u", "u", "u")
+    server.decide("undo", target=merge["id"])
+    tab.press("u", "u")
     tab.page.select_option("[name=status]", "new")
     tab.settle()
     tab.page.focus("#grid")

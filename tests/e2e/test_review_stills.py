@@ -8,8 +8,9 @@ import numpy as np
 import pytest
 from PIL import Image
 
+from faceloom.shards.decisions.stills import get_still_span
 from tests.e2e.command import shared_cluster
-from tests.e2e.test_stills import make_build, prompts, still_of
+from tests.e2e.test_stills import decide, make_build, prompts, still_of
 from tests.review.serving import opened, served
 
 pytestmark = pytest.mark.e2e
@@ -40,7 +41,9 @@ def test_stills_are_seen_dropped_and_captioned_and_the_export_follows(once, brow
         tab.press("2")
         assert "2 stills" in tab.text("#card-0")
         tab.wait_for("[...sheet.querySelectorAll('img')].filter(image => image.naturalWidth).length === 2")
-        tab.press("4", "Control+a", "d")
+        tab.press("4", "Control+a")
+        assert tab.text("#many h2") == "3 stills selected"  # not the rejected images
+        tab.press("d")
         assert (tab.text("#said"), tab.text("#update")) == ("Dropped 3 stills", "Update export (3) W")
         tab.press("u", "d")
         assert tab.shown()[photo] == "dropped"
@@ -54,5 +57,18 @@ def test_stills_are_seen_dropped_and_captioned_and_the_export_follows(once, brow
         tab.press("Enter", "w")
         assert prompts(out) == {photo: "zxq, a woman indoors", frame: "zxq, <b>she</b> is indoors"}
         assert tab.text("#update") == "Update export W"
-        tab.press("u")
+        tab.page.select_option("[name=status]", label="in the export")
+        tab.settle()
+        assert tab.shown().keys() == {photo, frame}
+        assert server.cards(view="stills", status="not exported") == []
+        tab.click("#undo")
         assert "decisions about 2 stills have not been applied" in server.stop()
+
+
+def test_a_restored_still_is_not_in_the_export_until_the_update(once, tmp_path):
+    out = shutil.copytree(once("stills", make_build) / "out", tmp_path / "out")
+    photo = still_of(out, "astronaut.png")
+    decide(out, "drop", "still", places=[get_still_span(photo)])
+    with served(out) as server:
+        server.decide("keep", "still", photo["still_id"])
+        assert [card["id"] for card in server.cards(view="stills", status="not exported")] == [photo["still_id"]]

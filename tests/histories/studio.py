@@ -237,7 +237,8 @@ def _recall(runner, clip):
     if not Path(clip.path).exists() or clip.duplicate_of or (video := Path(clip.path).read_bytes()) not in _takes:
         return _decide(runner, clip)
     cuts = runner.earlier.cuts.get(replace(clip, revision=None).clip_id, ()) if runner.earlier else ()
-    key = video, clip.t0_s, clip.t1_s, runner.plan.record.config_fingerprint, *(cut.places[0].span_s for cut in cuts)
+    moves = ((cut.places[0].span_s, cut.places[0].origin_s) for cut in cuts)
+    key = video, clip.t0_s, clip.t1_s, runner.plan.record.config_fingerprint, *moves
     if key not in _decided:
         _decided[key] = [(_disguise(each, _takes[video]), fields) for each, fields in _decide(runner, clip)], cuts
     results, first_cuts = _decided[key]

@@ -41,6 +41,10 @@ class Server:
         assert response.status_code == status, response.text
         return response.json()
 
+    def undo_latest(self):
+        """Accept the offer that a tab without decisions of its own gets."""
+        return self.decide("undo", target=self.decide("undo", status=409)["latest"]["id"])
+
     def stop(self):
         """Returns what it printed after its address."""
         self.process.terminate()

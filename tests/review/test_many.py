@@ -68,7 +68,7 @@ def test_clicks_and_keys_select_several_and_one_undo_takes_them_back(tab, server
     tab.press("Shift+U", "Home", "Shift+ArrowRight", "k")
     assert set(read(root)) == wanted - {clips[1]}
     for left in (wanted, set()):
-        server.decide("undo")  # as on another day
+        server.undo_latest()  # as on another day
         assert set(read(root)) == left
     tab.press("Control+a", "Escape", "Home", "d")
     assert set(read(root)) == {clips[0]}
@@ -86,7 +86,7 @@ def test_all_that_the_filters_show_is_dropped_and_only_one_person_is_kept(tab, r
     tab.click("#drop-many")
     assert set(read(root)) == theirs
     tab.press("u", "o")
-    assert tab.text("#said") == "Kept only one person, and dropped 5 others"
+    assert tab.text("#said") == f"Kept only {people[clip]}, and dropped 5 others"
     assert set(read(root)) == {each for each, person in people.items() if person} - theirs
     tab.press("u")
     assert read(root) == {}

@@ -20,7 +20,6 @@ from faceloom.shards.decisions.decisions import (
 from faceloom.shards.decisions.places import SAMPLE_SPANS_SCHEMA, FaceSpanIndex
 from faceloom.shards.decisions.verdicts import DecisionResolver
 from faceloom.shards.format.inventory import add_to_inventory
-from faceloom.shards.format.ledger_columns import CUT_COLUMN
 
 LEFT, RIGHT = (0.1, 0.2, 0.3, 0.6), (0.32, 0.2, 0.52, 0.6)
 TEXT = '=1+1 "she"\r\n<b>说话</b> \u2028 é 🙂 \\'
@@ -197,8 +196,29 @@ def test_only_a_cut_that_was_made_frees_its_clip_of_a_drop():
     drop, cut = said("drop", at(0, 4)), said("cut", at(0, 4), others=(at(0, 4),), crop=(0, 0, 0.5, 1))
     assert judged([at(0, 4)], drop, cut).drops == {0: [drop]}
     # Another length may have moved its start.
-    made = DecisionResolver(table([at(1, 4)]), None, cuts=pa.table({"clip_id": ["0"], CUT_COLUMN: [cut.id]}))
+    made = DecisionResolver(table([at(1, 4)]), None, cuts={"0": cut})
     assert (made.resolve([drop, cut]).drops, made.resolve([cut, drop]).drops) == ({}, {0: [drop]})
+
+
+def from_origin(place, *origin_s):
+    return place.model_copy(update={"origin_s": origin_s or place.span_s})
+
+
+def test_decisions_without_an_origin_follow_only_a_cut_that_has_one():
+    decisions = [said("caption", at(0, 4), text="moved"), said("drop", at(0, 4)), said("drop", at(4, 6.5), of="shot")]
+    for place, captions, drops in ((at(6, 10), {}, 1), (from_origin(at(6, 10), 0, 4), {0: "moved"}, 2)):
+        cut = said("cut", place, others=(at(0, 4),))
+        verdicts = DecisionResolver(table([at(6, 10)]), None, cuts={"0": cut}).resolve([cut, *decisions])
+        assert (verdicts.captions, len(verdicts.drops[0])) == (captions, drops)
+
+
+def test_a_sample_cut_from_rejected_footage_shares_no_decision_with_its_neighbours():
+    rescued, displaced = from_origin(at(3, 7), 3, 3), from_origin(at(0, 4))
+    cut = said("cut", rescued, of="stretch")
+    made = DecisionResolver(table([at(3, 7), at(3, 7, RIGHT)]), None, cuts={"0": cut, "1": cut})
+    assert not made.resolve([cut, said("drop", displaced)]).drops
+    assert set(made.resolve([cut, said("drop", rescued)]).drops) == {0}
+    assert not judged([at(0, 4)], said("drop", rescued)).drops  # once the cut is undone
 
 
 @pytest.mark.parametrize(
@@ -206,6 +226,7 @@ def test_only_a_cut_that_was_made_frees_its_clip_of_a_drop():
     [
         ('"t1_s": 4', '"t1_s": 0', "a later t1_s"),
         ('"t1_s": 4', '"t1_s": "0:04"', "t1_s: .*number"),
+        ('"t1_s": 4', '"t1_s": 4, "origin_s": [2, 1]', "origin_s ends before"),
         ('"t0_s": 0, "t1_s": 4', '"sample": "x"', "needs t0_s"),
         ('"of"', '"crop": [0, 0, 640, 480], "of"', "fractions of the frame"),
         ('"of"', '"crop": [0, 0, NaN, 1], "of"', "fractions of the frame"),

@@ -6,11 +6,11 @@ import secrets
 import pyarrow as pa
 import pytest
 
-from faceloom.errors import UserError
 from faceloom.managing.repack import repack
 from faceloom.people.run import find_people
 from faceloom.review import cards
 from faceloom.review.actions import DecisionRequest, apply_decision_request
+from faceloom.review.conflict import Conflict
 from faceloom.review.listing import ListingQuery, find_matching_rows
 from faceloom.review.state import ReviewState
 from faceloom.shards.dataset import DatasetRecord
@@ -66,9 +66,12 @@ def test_a_doubtful_track_is_out_until_it_is_restored_and_is_doubted_again_for_t
     take([root, earlier], request := Request(persons=(people[0],)))
     assert trained_on(root) == trained_on(earlier) == tracks[2:]
     assert (take([root, earlier], request), verify(root), verify(earlier)) == ({}, [], [])
-    press(root, "undo")
-    with pytest.raises(UserError, match="nothing to undo"):
+    with pytest.raises(Conflict, match="nothing to undo") as offer:
         press(root, "undo")
+    press(root, "undo", target=offer.value.details["latest"]["id"])
+    with pytest.raises(Conflict, match="nothing to undo") as offer:
+        press(root, "undo")
+    assert offer.value.details["latest"] is None
     assert show_doubtful(root, "clips") == {tracks[1]}
 
     press(root, "keep", restored, tracks[1])

@@ -4,17 +4,17 @@ const nameOf = (person) => person.name ?? person.id;
 const shownValue = (value) => (typeof value === "number" ? formatted(value) : String(value ?? "–"));
 
 function decideAndGoOn(wish) {
-  server.decide(wish);
+  saving.decide(wish);
   grid.select(grid.selected + 1);
 }
 
 // `who` names the person to the server.
 function personActions(person, who) {
   const action = person.dropped ? "keep" : "drop";
-  const run = () => server.decide({ action, of: "person", ...who });
+  const run = () => saving.decide({ action, of: "person", ...who });
   return [
     { key: "p", name: "drop-person", label: person.dropped ? "Restore person" : "Drop person", run },
-    { key: "o", name: "only-person", label: "Keep only this person", run: () => server.decide({ action: "keep", of: "person", only: true, ...who }) },
+    { key: "o", name: "only-person", label: "Keep only this person", run: () => saving.decide({ action: "keep", of: "person", only: true, ...who }) },
   ];
 }
 
@@ -66,12 +66,12 @@ const clipsView = {
   actions(card) {
     const [target, person] = [card.id, card.person];
     const shot = card.dropped_with.includes("shot");
-    const split = () => server.decide({ action: "split", of: "person", lane: person.lane, lanes: [person.lane] });
+    const split = () => saving.decide({ action: "split", of: "person", lane: person.lane, lanes: [person.lane] });
     return [
       { key: "k", name: "keep", kind: "keep", label: card.status === "dropped" ? "Restore" : "Keep", run: () => decideAndGoOn({ action: "keep", of: "clip", target }) },
       { key: "d", name: "drop", kind: "drop", label: "Drop", run: () => decideAndGoOn({ action: "drop", of: "clip", target }) },
       ...cutActions("clip", card, "Move or crop"),
-      { key: "s", name: "drop-shot", label: shot ? "Restore shot" : "Drop shot", run: () => server.decide({ action: shot ? "keep" : "drop", of: "shot", target }) },
+      { key: "s", name: "drop-shot", label: shot ? "Restore shot" : "Drop shot", run: () => saving.decide({ action: shot ? "keep" : "drop", of: "shot", target }) },
       ...(person ? [...personActions(person, { lane: person.lane }), { key: "x", name: "split", label: "Somebody else", run: split }] : []),
       { key: "m", name: "more", label: "More like this", run: () => filters.change({ like: target, search: "" }) },
       { key: "l", name: "select-down", label: "Select down to here", run: () => many.span(0, grid.selected) },

@@ -8,13 +8,13 @@ const cutBadge = ({ cut }) => cut && badge(CUT_BADGES[cut.state], `own ${cut.sta
 
 function cutFact({ cut }) {
   const when = server.summary.export ? "when you update the export" : "by the next build";
-  const words = cut && { made: "applied, regardless of the filters", waiting: `${cut.note}; will be applied ${when}`, undone: `will be undone ${when}`, refused: `refused: ${cut.note}` };
+  const words = cut && { made: "applied, regardless of the filters", waiting: `${cut.note}; will be applied ${when}${cut.restores ? ", which also restores the sample" : ""}`, undone: `will be undone ${when}`, refused: `refused: ${cut.note}` };
   return ["Your cut", words?.[cut.state]];
 }
 
 function cutActions(of, card, label) {
   const edit = { key: "c", name: "cut", label, run: () => cutter.open(of, card) };
-  const back = { key: "b", name: "uncut", label: "Undo cut", run: () => server.decide({ action: "undo", target: card.cut.id }) };
+  const back = { key: "b", name: "uncut", label: "Undo cut", run: () => saving.decide({ action: "undo", target: card.cut.id }) };
   return card.cut && card.cut.state !== "undone" ? [edit, back] : [edit];
 }
 
@@ -148,9 +148,9 @@ const cutter = {
     if (subject.of === "clip" && !this.unsaved) return this.dialog.close();
     const corners = crop && [crop[0], crop[1], crop[0] + crop[2], crop[1] + crop[3]].map((value, at) => Number(clamp(value / frame[at % 2], 0, 1).toFixed(5)));
     this.enter("saving");
-    const error = await server.decide({ action: "cut", ...subject, cut: { t0_s: start, t1_s: cutSpan.end(this.cut), crop: corners } });
+    const result = await saving.decide({ action: "cut", ...subject, cut: { t0_s: start, t1_s: cutSpan.end(this.cut), crop: corners } }, null);
     if (subject !== this.subject) return;
-    if (error) this.enter("ready", `Not saved: ${error.message}`);
+    if (result instanceof Error) this.enter("ready", `Not saved: ${result.message}`);
     else this.dialog.close();
   },
 

@@ -57,16 +57,18 @@ const filters = {
     clearTimeout(this.timer);
     this.form.setAttribute("aria-busy", true);
     const searches = query.search || query.like;
+    const searchedBefore = grid.listing?.query.search + grid.listing?.query.like;
+    if (grid.listing?.error && byId("said").textContent === sentence(grid.listing.error.message)) say("");
     if (searches) say("searching… The first search takes longer.");
     try {
       await grid.show(VIEWS[query.view], query, id);
       if (searches) say("Press L to select all samples from the first to the current one, then D to drop them.");
     } catch (error) {
-      // The clips that are still shown must not pass for the best matches.
-      if (searches && query === this.query && grid.listing?.query.search + grid.listing?.query.like !== searches) await this.change({ search: "", like: "" });
+      // A search that is refused is taken out of the filters, so that the samples are shown again.
+      if (searches && query === this.query && searchedBefore !== searches) await this.change({ search: "", like: "" });
       complain(error);
     }
-    const counts = this.active().length && grid.listing?.query === query ? await ask("counts", query).catch(complain) : null;
+    const counts = this.active().length && grid.listing?.query === query && !grid.listing.error ? await ask("counts", query).catch(complain) : null;
     if (query !== this.query) return;
     this.showActive(counts);
     this.form.setAttribute("aria-busy", false);

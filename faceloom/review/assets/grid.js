@@ -15,11 +15,19 @@ const grid = {
   onSelection: () => {},
 
   // Starts a new listing, at the card with this id if it has one. Its order stays until the next listing.
+  // If it cannot be fetched, the grid shows the error, because the earlier cards would pass for its result.
   async show(view, query, id = "") {
-    const listing = { name: randomId(), query, edition: server.summary.edition, pages: new Map(), total: 0, age: 0, fetching: false };
+    const listing = { name: randomId(), query, edition: server.summary.edition, pages: new Map(), total: 0, age: 0, fetching: false, error: null };
     this.latest = listing;
-    const selected = await this.fetchPage(listing, 0, id) ?? 0;
-    if (selected >= PAGE) await this.fetchPage(listing, Math.floor(selected / PAGE));
+    let selected = 0;
+    try {
+      const found = await this.fetchPage(listing, 0, id);
+      listing.isFound = found !== null;
+      selected = found ?? 0;
+      if (selected >= PAGE) await this.fetchPage(listing, Math.floor(selected / PAGE));
+    } catch (error) {
+      Object.assign(listing, { error, total: 0, pages: new Map() });
+    }
     if (this.latest !== listing) return;
     Object.assign(this, { view, listing, selected });
     this.box.className = query.view;
@@ -28,6 +36,14 @@ const grid = {
     many.set();
     this.box.scrollTop = 0;
     this.reveal();
+    if (listing.error) throw listing.error;
+  },
+
+  // Returns whether the cards are those of the present filters. If not, it tells the reviewer that nothing was done.
+  checkCurrent() {
+    const isCurrent = this.listing?.query === filters.query;
+    if (!isCurrent) say("nothing was done, because the filters were still loading; try again", true);
+    return isCurrent;
   },
 
   // The cards stay until their new contents are there.
@@ -54,7 +70,7 @@ const grid = {
   // One request at a time, so that fast scrolling skips pages.
   async fetchFor(indices) {
     const listing = this.listing;
-    const pages = [...new Set(indices.map((index) => Math.floor(index / PAGE)))];
+    const pages = listing.error ? [] : [...new Set(indices.map((index) => Math.floor(index / PAGE)))];
     const page = pages.find((each) => listing.pages.get(each)?.age !== listing.age);
     for (const each of listing.pages.keys()) if (listing.pages.size > 40 && !pages.includes(each)) listing.pages.delete(each);
     this.box.setAttribute("aria-busy", page !== undefined);
@@ -89,7 +105,8 @@ const grid = {
     this.sheet.style.height = `${Math.min(this.whole, TALLEST)}px`;
     const window = this.box.clientHeight;
     this.speed = this.whole > TALLEST ? (this.whole - window) / (TALLEST - window) : 1;
-    byId("empty").textContent = this.view.nothing;
+    byId("empty").textContent = this.listing.error ? `${sentence(this.listing.error.message)}.` : this.view.nothing;
+    byId("empty").classList.toggle("wrong", Boolean(this.listing.error));
     byId("empty").hidden = this.listing.total > 0;
     this.sheet.replaceChildren();
     this.drawn.clear();
@@ -137,7 +154,7 @@ const grid = {
     if (!card || card === slot.card) return slot;
     const address = this.view.picture(card);
     if (address !== slot.address) slot.picture.replaceChildren(pictures.of(address));
-    slot.text.replaceChildren(...this.view.lines(card).filter(Boolean));
+    slot.text.replaceChildren(...[...this.view.lines(card), unsaved.has(card) && badge("not saved", "unsaved")].filter(Boolean));
     slot.element.dataset.id = card.id;
     return Object.assign(slot, { card, address });
   },
@@ -182,9 +199,10 @@ const facts = (pairs) => h("dl", {}, pairs.filter(([, value]) => value).flatMap(
 // An action is { key, name, label, run, kind }: a key for the keyboard, and a button for the mouse.
 function buttons(actions) {
   return h("div", { class: "actions" }, actions.map(({ key, name, label, run, kind }) => {
+    const decide = onSingleClick(() => grid.checkCurrent() && run());
     const onclick = (event) => {
       if (event.detail) grid.box.focus(); // after a click, Space should play, and not press this again
-      run();
+      decide(event);
     };
     return h("button", { type: "button", id: name, class: kind, "aria-keyshortcuts": key, onclick }, label, " ", h("kbd", {}, sentence(key)));
   }));

@@ -3,7 +3,7 @@
 const POLL_MS = 2000;
 const COMMON_KEYS = [
   ["← → ↑ ↓", "move the selection; also Home, End, Page Up and Page Down"], ["Space", "play or pause"], ["R", "play from the start"], ["A", "audio on or off"],
-  ["U, Ctrl+Z", "undo; with Shift, redo"], ["1 2 3 4", "switch to samples, people, rejected footage or stills"], ["/", "go to the filters; Enter or Esc returns to the grid"],
+  ["U, Ctrl+Z", "undo what you did in this tab; with Shift, redo"], ["1 2 3 4", "switch to samples, people, rejected footage or stills"], ["/", "go to the filters; Enter or Esc returns to the grid"],
   [", .", "step back or forward in the video"], ["V", "overlay the landmarks, control drawing or flow mask"], ["W", "update the export"],
 ];
 
@@ -33,11 +33,11 @@ function showSummary(summary, before) {
   else if (before && summary.revision !== before.revision) grid.outdate();
 }
 
-// After a cut, clips have other ids. The selection then keeps its position.
+// After a cut, samples have other ids, which the server knows. If the selected card is gone, its position is kept.
 async function listAgain() {
   const [id, position] = [grid.current?.id, grid.selected];
   await filters.list(id);
-  if (grid.current?.id !== id) grid.select(position);
+  if (!grid.listing.isFound) grid.select(position);
   filters.suggest();
 }
 
@@ -76,6 +76,7 @@ async function updateExport() {
 async function poll() {
   try {
     server.learn(await ask("summary"));
+    if (grid.listing?.error && !grid.listing.error.isRefusal) await listAgain();
   } catch (error) {
     showNotice(error.message);
   }
@@ -100,7 +101,7 @@ function keyOf(event) {
 
 function commandFor(event) {
   const key = keyOf(event);
-  const undo = () => (event.shiftKey ? server.undo("undone", "done") : server.undo());
+  const undo = () => (event.shiftKey ? saving.undo("undone", "done") : saving.undo());
   if (event.ctrlKey || event.metaKey) return !event.repeat && { z: undo, a: many.possible && (() => many.all()) }[key];
   if (event.altKey) return null;
   const step = { arrowleft: -1, arrowright: 1, arrowup: -grid.columns, arrowdown: grid.columns, pageup: -grid.perScreen, pagedown: grid.perScreen, home: -Infinity, end: Infinity }[key];
@@ -111,7 +112,7 @@ function commandFor(event) {
   const card = grid.current;
   const among = (actions) => actions.find((action) => action.key === key)?.run;
   const own = many.ticked.size ? among(many.actions()) : card && (among(grid.view.actions(card)) ?? grid.view.shortcuts[key]);
-  return own || {
+  return own ? () => grid.checkCurrent() && own() : {
     u: undo,
     w: updateExport,
     v: () => signals.next().catch(complain),
@@ -132,7 +133,7 @@ function commandFor(event) {
 
 document.addEventListener("keydown", (event) => {
   if (cutter.dialog.open) return cutter.onKey(event);
-  if (byId("keys").open || replacing.dialog.open || event.isComposing || !server.summary) return;
+  if (document.querySelector("dialog[open]") || event.isComposing || !server.summary) return;
   const isTyping = event.target.matches("input, select, textarea");
   const leaves = filters.form.contains(event.target) && ["Enter", "Escape"].includes(event.key);
   const command = isTyping ? leaves && (() => grid.box.focus()) : commandFor(event);
@@ -142,7 +143,7 @@ document.addEventListener("keydown", (event) => {
 });
 
 window.addEventListener("beforeunload", (event) => {
-  if (server.waiting || cutter.unsaved || Editor.all.some((editor) => editor.unsaved)) event.preventDefault();
+  if (server.waiting || cutter.unsaved || unsaved.entries.length || Editor.all.some((editor) => editor.isChanged)) event.preventDefault();
 });
 
 async function start() {
@@ -151,10 +152,11 @@ async function start() {
   document.title = `${name}: review`;
   byId("filtering").open = !matchMedia("(max-width: 760px)").matches;
   matchMedia("(max-width: 760px)").addEventListener("change", ({ matches }) => { byId("filtering").open = !matches; });
-  const clicks = { overlay: () => signals.next().catch(complain), undo: () => server.undo(), update: updateExport, "show-keys": showKeys, "select-all": () => many.all(), replace: () => replacing.open() };
+  const clicks = { overlay: () => signals.next().catch(complain), undo: () => saving.undo(), update: updateExport, "show-keys": showKeys, "select-all": () => many.all(), replace: () => replacing.open() };
   for (const view of Object.keys(VIEWS)) clicks[`view-${view}`] = () => filters.switchTo(view);
   for (const [id, run] of Object.entries(clicks)) byId(id).addEventListener("click", () => { grid.box.focus(); run(); });
   filters.form.elements.person.addEventListener("focus", () => filters.suggest());
+  unsaved.draw();
   server.onSummary = showSummary;
   grid.onSelection = showSelection;
   server.learn(await ask("summary"));

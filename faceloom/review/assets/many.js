@@ -13,27 +13,43 @@ const many = {
     return { listing: name, query, edition, positions: this.ticked.size ? [...this.ticked] : null };
   },
 
-  set(positions = []) {
-    Object.assign(this, { ticked: new Set(positions), range: null });
+  set(positions = [], range = null) {
+    Object.assign(this, { ticked: new Set(positions), range });
     const count = this.ticked.size;
     this.element.hidden = !count;
     if (count) refill(this.element, h("h2", {}, `${whole.format(count)} ${noun(count, grid.view.noun)} selected`), buttons(this.actions()));
     grid.draw();
   },
 
+  // A listing keeps the cards that no longer match its filters, and the view of stills has rejected images. The server
+  // skips both, so ask it which they are, and untick them.
+  async tick(positions) {
+    this.set(positions);
+    const { ticked, scope } = this;
+    if (!ticked.size) return;
+    server.count(1);
+    await Promise.all([server.queue, new Promise((resolve) => setTimeout(resolve, 100))]);
+    const found = ticked === this.ticked && await ask("batch/preview", { ...scope, action: "keep", id: randomId() }).catch(complain);
+    server.count(-1);
+    if (ticked !== this.ticked || !found?.skipped.length) return;
+    for (const position of found.skipped) ticked.delete(position);
+    this.set(ticked, this.range);
+    say(`${whole.format(found.skipped.length)} not selected: ${grid.view === stillsView ? "rejected, or " : ""}no longer matching the filters`);
+  },
+
   toggle(index) {
     if (!this.possible) return;
     if (!this.ticked.delete(index)) this.ticked.add(index);
-    this.set(this.ticked);
+    this.tick(this.ticked);
   },
 
   span(from, to, before = []) {
     const [length, most] = [Math.abs(to - from) + 1, server.summary.most_at_once];
     if (length > most) return say(`at most ${whole.format(most)} can be selected at once; narrow the filters`, true);
-    this.set([...before, ...Array.from({ length }, (_, at) => Math.min(from, to) + at)]);
+    this.tick([...before, ...Array.from({ length }, (_, at) => Math.min(from, to) + at)]);
   },
 
-  all() { if (this.possible) this.span(0, grid.listing.total - 1); },
+  all() { if (this.possible && grid.checkCurrent()) this.span(0, grid.listing.total - 1); },
 
   // With Shift, it ticks all cards on the way.
   moveTo(index, { shiftKey }) {
@@ -54,7 +70,9 @@ const many = {
     const { scope } = this;
     this.set();
     grid.box.focus();
-    if (await server.decide({ action, ...scope }) && scope.listing === grid.listing.name) this.set(scope.positions);
+    const count = scope.positions.length;
+    const result = await saving.decide({ action, ...scope }, `${whole.format(count)} ${noun(count, grid.view.noun)}`);
+    if (result instanceof Error && scope.listing === grid.listing.name) this.set(scope.positions);
   },
 
   actions() {

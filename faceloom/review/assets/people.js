@@ -50,19 +50,19 @@ const peopleView = {
     this.merging = other ? null : card;
     if (!other) say(`now select the person to merge with ${nameOf(card)}, and press M again`);
     else if (other.id === card.id) say("nobody was merged");
-    else server.decide({ action: "merge", of: "person", target: other.id, other: card.id });
+    else saving.decide({ action: "merge", of: "person", target: other.id, other: card.id });
     grid.outdate();
   },
 
   split(card) {
     if (!this.chosen.size) return say("first select the faces that show somebody else");
-    server.decide({ action: "split", of: "person", target: card.id, lanes: [...this.chosen] });
+    saving.decide({ action: "split", of: "person", target: card.id, lanes: [...this.chosen] });
     this.chosen.clear();
     grid.box.focus();
   },
 
   name: new Editor(h("input", { id: "person-name", dir: "auto", autocomplete: "off" }), ["Name ", h("kbd", {}, "N")],
-    (target, { text }) => ({ action: "name", of: "person", target, text })),
+    (target, { text, was }) => ({ action: "name", of: "person", target, text, was })),
   above: h("div"),
   below: h("div"),
 
@@ -85,7 +85,7 @@ const peopleView = {
     if (!found || key !== this.below.dataset.key) return;
     if (!start) {
       const similar = found.similar.map((other) => {
-        const onclick = () => server.decide({ action: "merge", of: "person", target: card.id, other: other.id });
+        const onclick = onSingleClick(() => saving.decide({ action: "merge", of: "person", target: card.id, other: other.id }));
         return h("button", { type: "button", onclick }, pictures.of(faceOf(other.lane)), `Merge ${nameOf(other)}`);
       });
       refill(this.below,

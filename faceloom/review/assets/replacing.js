@@ -6,7 +6,7 @@ const replacing = {
   wish: null,
 
   open() {
-    if (!many.possible) return;
+    if (!many.possible || !grid.checkCurrent()) return;
     this.scope = many.scope;
     byId("replace-where").textContent = `Replace in the captions of the ${many.ticked.size ? "selected" : "shown"} ${grid.view.noun}s`;
     this.dialog.showModal();
@@ -35,5 +35,5 @@ const replacing = {
 };
 
 replacing.form.addEventListener("input", () => replacing.count());
-replacing.form.addEventListener("submit", () => server.decide(replacing.wish));
+replacing.form.addEventListener("submit", () => saving.decide(replacing.wish, `by replacing “${replacing.wish.find}”`));
 byId("replace-none").addEventListener("click", () => replacing.dialog.close());

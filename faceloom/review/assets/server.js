@@ -17,7 +17,7 @@ async function ask(path, body) {
     throw new Error(isText ? await response.text() : "a proxy refused the request (403); you may have to log in there again");
   }
   const answer = await response.json().catch(() => ({ message: `the server returned an error (${response.status}); see its terminal for details` }));
-  throw Object.assign(new Error(answer.message), answer);
+  throw Object.assign(new Error(answer.message), answer, { isRefusal: response.status < 500 });
 }
 
 function say(text, isWrong = false) {
@@ -26,6 +26,9 @@ function say(text, isWrong = false) {
 }
 
 const complain = (error) => say(error.message, true);
+
+// The first click on a button may show the next card, which the second click of a double click must not decide about.
+const onSingleClick = (run) => (event) => { if (event.detail <= 1) run(event); };
 
 const server = {
   summary: null,
@@ -58,40 +61,6 @@ const server = {
     this.waiting += more;
     byId("counts").setAttribute("aria-busy", this.waiting > 0);
   },
-
-  async send(wish, edition = this.summary.edition) {
-    const id = randomId();
-    const answer = await ask(wish.listing ? "batch" : "decisions", { edition, ...wish, id });
-    say(answer.said);
-    this.learn(answer.summary);
-    return id;
-  },
-
-  // Resolves to the error, if there was one.
-  decide(wish) {
-    const edition = this.summary.edition;
-    return this.inTurn(async () => {
-      pile.push("done", await this.send(wish, edition));
-      pile.write("undone", []);
-    });
-  },
-
-  // This tab's own decisions come first. After them, the server takes the newest of all.
-  undo(from = "done", to = "undone") {
-    return this.inTurn(async () => {
-      const ids = pile.read(from);
-      if (!ids.length && from === "undone") return say("there is nothing to redo");
-      pile.push(to, await this.send({ action: "undo", target: ids.pop() ?? "" }));
-      pile.write(from, ids);
-    });
-  },
-};
-
-// The ids of this tab's decisions. They outlast a reload.
-const pile = {
-  read: (name) => JSON.parse(sessionStorage.getItem(location.pathname + name) ?? "[]"),
-  write: (name, ids) => sessionStorage.setItem(location.pathname + name, JSON.stringify(ids.slice(-1000))),
-  push(name, id) { this.write(name, [...this.read(name), id]); },
 };
 
 // A browser opens six connections to a server. Pictures get only some, so that no decision waits for them.

@@ -20,7 +20,7 @@ const check = {
     const actions = [...(result ? drop : marks), ["u", "undo", "Undo the last mark"]];
     this.keys = Object.fromEntries(actions.map(([key, action]) => [key, () => this.send(action)]));
     byId("panel").replaceChildren(h("h2", {}, title), ...more.map((text) => h("p", { class: "soft" }, text)),
-      h("div", { class: "actions" }, actions.map(([key, , text, kind]) => h("button", { type: "button", class: kind, onclick: this.keys[key] }, text, " ", h("kbd", {}, key.toUpperCase())))));
+      h("div", { class: "actions" }, actions.map(([key, , text, kind]) => h("button", { type: "button", class: kind, onclick: onSingleClick(this.keys[key]) }, text, " ", h("kbd", {}, key.toUpperCase())))));
     byId("position").textContent = result ? "" : `${whole.format(at + 1)} of ${whole.format(total)}`;
     player.show(result ? "" : `${form}/${at}`, "", at + 1 < total && `footage/${at + 1}`);
     say(said);

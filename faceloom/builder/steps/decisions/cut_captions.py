@@ -21,7 +21,9 @@ from faceloom.curation import ledger
 from faceloom.curation.cutting.shared_tokens import EncodedFields
 from faceloom.curation.execution.writing import BlockCaptioning, CaptionFunction
 from faceloom.shards.contents.clips import ClipTable
-from faceloom.shards.decisions.cuts import Row
+from faceloom.shards.decisions.cuts import Row, list_cuts
+from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions
+from faceloom.shards.decisions.origins import get_cut_origin
 from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.format.ledger_columns import CUT_COLUMN
 from faceloom.shards.side_tables.analysis import ClipTables
@@ -60,7 +62,8 @@ def carry_captions(dataset: Path, pieces: Sequence[Row], clip_format: ClipFormat
     describe = None if prompts is None else partial(caption_sample, clip_format, prompts.caption)
 
     # The empty tuple says that no block is exempt from captioning.
-    return BlockCaptioning(partial(_find_caption, earlier_captions, describe), ())
+    cuts = {cut.id: cut for cut in list_cuts(read_decisions(dataset))}
+    return BlockCaptioning(partial(_find_caption, earlier_captions, cuts, describe), ())
 
 
 def _with_sample_time(row: Row) -> Row:
@@ -74,6 +77,7 @@ def _with_sample_time(row: Row) -> Row:
 
 def _find_caption(
     earlier_captions: _CaptionsByLane,
+    cuts: Mapping[str, ReviewDecision],
     describe: CaptionFunction | None,
     decision: ledger.Decision,
     fields: EncodedFields,
@@ -82,10 +86,11 @@ def _find_caption(
     """Return the caption for a new sample, preferably that of an earlier sample of its lane that covers its midpoint.
 
     The earlier caption is kept if both samples come from the same cut, or both from none. Otherwise, the clip was
-    moved. A user's caption then still applies, but a generated one does not, because it described another crop and
-    time.
+    moved. A user's caption then comes along from the clip's origin (its span before any cut), but a generated one does
+    not, because it described another crop and time.
 
     Args:
+        cuts: The active cuts by id.
         describe: Generates a caption if no earlier one applies. Without it, the result is None in that case.
         decision: The outcome of curation for the new sample, from which its ledger row is made. It is not a reviewer's.
         fields: The sample's encoded fields, for ``describe``.
@@ -100,20 +105,23 @@ def _find_caption(
     new_row = _with_sample_time(ledger.row(decision, None))
     candidates = reversed(earlier_captions.get(tuple(map(new_row.get, _LANE_COLUMNS)), ()))
     middle_s = (new_row["t0_s"] + new_row["t1_s"]) / 2
+    origin_middle_s = middle_s
+    if cut := cuts.get(new_row.get(CUT_COLUMN) or ""):
+        t0_s, t1_s = get_cut_origin(cut, new_row["source_key"])
+        origin_middle_s = (t0_s + t1_s) / 2 if t0_s < t1_s else middle_s
     user_caption = None
 
     # Go from the newest sample to the oldest. One that is known to come from another version of the file does not
     # count.
     for old_row, caption in candidates:
-        if (
-            old_row.get("file_checksum") in (None, new_row["file_checksum"])
-            and old_row["t0_s"] <= middle_s < old_row["t1_s"]
-        ):
-            if old_row.get(CUT_COLUMN) == new_row.get(CUT_COLUMN):
-                return caption
+        if old_row.get("file_checksum") not in (None, new_row["file_checksum"]):
+            continue
+        if old_row.get(CUT_COLUMN) == new_row.get(CUT_COLUMN) and old_row["t0_s"] <= middle_s < old_row["t1_s"]:
+            return caption
 
-            # A caption counts as the user's unless a build wrote it, or it is a ``measured`` sentence made from the
-            # sample's statistics.
-            if not caption.source.startswith(BUILD_SOURCE_PREFIX) and caption.source != "measured":
-                user_caption = user_caption or caption
+        # A caption counts as the user's unless a build wrote it, or it is a ``measured`` sentence made from the
+        # sample's statistics.
+        is_from_user = not caption.source.startswith(BUILD_SOURCE_PREFIX) and caption.source != "measured"
+        if is_from_user and old_row["t0_s"] <= origin_middle_s < old_row["t1_s"]:
+            user_caption = user_caption or caption
     return user_caption or (describe(decision, fields, analysis) if describe else None)

@@ -1,0 +1,48 @@
+"""Identify a sample across the cuts that move it, so that a reviewer's decisions stay with it.
+
+A *cut* is a decision that turns a chosen time span into a sample, which then has another id and other times. A sample's
+*origin* does not change: it is the time span that the sample had before its first cut. A sample that was cut from
+rejected footage had none, so its origin is an empty span at the start of that cut.
+
+A *place* is a time span of one face in a source video, by which a decision names its subject. The review page stores the
+sample's origin in it.
+"""
+
+from collections.abc import Mapping
+from typing import Any
+
+from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
+from faceloom.shards.decisions.places import get_face_span
+
+MIN_SAME_SAMPLE_OVERLAP = 0.5
+"""A place stands for a sample if more than this fraction of the sample lies within it."""
+
+
+def get_sample_place(sample: Mapping[str, Any], cuts: Mapping[str, ReviewDecision]) -> FaceSpan:
+    """Return the place of a sample with its id and, if it has a time, its origin.
+
+    Args:
+        sample: A row of ``SAMPLE_SPANS_SCHEMA``.
+        cuts: The cut that has made each sample, by sample id.
+    """
+    place = get_face_span(sample, sample["clip_id"])
+    if place.t0_s is None:
+        return place
+    cut = cuts.get(sample["clip_id"])
+    return place.model_copy(update={"origin_s": get_cut_origin(cut, place.source) if cut else place.span_s})
+
+
+def get_cut_origin(cut: ReviewDecision, source: str) -> tuple[float, float]:
+    """Return the origin of the sample that a cut makes in the video with the key ``source``.
+
+    If the cut does not store one, it is the span of the sample that the cut replaces.
+    """
+    place = next((place for place in cut.places if place.source == source), cut.places[0])
+    replaced_spans = (other.span_s for other in cut.others if other.source == place.source)
+    return place.origin_s or next(replaced_spans, (place.span_s[0], place.span_s[0]))
+
+
+def is_at_origin(span_s: tuple[float, float], origin_s: tuple[float, float]) -> bool:
+    """Return whether a time span stands for the sample with this origin: it equals the origin, or covers most of it."""
+    overlap_s = min(span_s[1], origin_s[1]) - max(span_s[0], origin_s[0])
+    return span_s == origin_s or overlap_s > MIN_SAME_SAMPLE_OVERLAP * (origin_s[1] - origin_s[0])

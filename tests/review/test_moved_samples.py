@@ -1,0 +1,264 @@
+"""Decisions stay with a sample while cuts move it, and while updates give it new ids.
+
+The video has five takes, and each frame shows its take's number, so the pixels say where a sample lies. A *slot* is the
+time of one take. ``FACELOOM_HISTORIES=20`` runs so many random histories.
+"""
+
+import os
+import random
+import secrets
+from collections import Counter
+from dataclasses import dataclass, field
+
+import pytest
+
+from faceloom.builder.steps.update import update_export
+from faceloom.shards.side_tables.captions import Caption, read_captions, write_captions
+from tests.histories import conftest as histories
+from tests.review.serving import opened, served
+
+studio = histories.studio
+TAKES = 0, 1, 4, 5, 8
+SLOT_S, CLIP_S = 4.17, 65 / 16
+FIRST_SLOTS = 0, 1, 3
+
+
+@pytest.fixture
+def server(studio):
+    studio.put("talk", *TAKES)
+    studio.build({"window.most": 3})
+    assert studio.exported() == [(TAKES[slot], "plain") for slot in FIRST_SLOTS]
+    with served(studio.out) as server:
+        yield server
+
+
+def list_cards(server):
+    """The page's card in each slot, after the poll by which it learns of an update."""
+    server.get("summary")
+    cards = server.cards(sort="time")
+    return {round(float(card["time"].split()[0].removeprefix("0:")) / SLOT_S): card for card in cards}
+
+
+def span_of(slot):
+    return {"t0_s": slot * SLOT_S, "t1_s": slot * SLOT_S + CLIP_S}
+
+
+def update(studio):
+    """Update the export, and return the caption in each slot. Training must get the same."""
+    update_export(studio.dataset, studio.export)
+    assert studio.exported() == studio.trained()
+    return {TAKES.index(take): caption for take, caption in studio.exported()}
+
+
+def move_in_editor(tab, card, seconds):
+    tab.go_to(card["id"])
+    tab.press("c", *["Shift+L"] * seconds, "Enter")
+    assert "your cut: pending" in tab.text(f"[data-id='{card['id']}']")
+
+
+def test_a_sample_that_is_moved_and_then_dropped_stays_dropped(studio, server, browser):
+    with opened(browser, server, "#sort=time") as tab:
+        move_in_editor(tab, list_cards(server)[3], 4)
+        tab.press("d")
+        assert update(studio).keys() == {0, 1}
+        tab.wait_for("document.querySelector('.badge.own.made') !== null")
+        assert tab.shown()[list_cards(server)[4]["id"]] == "dropped"
+
+        tab.press("b")  # without its cut, it is still the sample that was dropped
+        assert update(studio).keys() == {0, 1}
+
+
+def test_a_caption_moves_with_its_sample(studio, server, browser):
+    with opened(browser, server, "#sort=time") as tab:
+        tab.go_to((card := list_cards(server)[1])["id"])
+        tab.page.fill("#caption", "mine")
+        tab.press("Enter")
+        move_in_editor(tab, card, 3)
+    assert update(studio) == {0: "plain", 2: "mine", 3: "plain"}
+
+
+def test_a_caption_from_a_table_moves_with_its_sample_and_not_to_another(studio, server):
+    cards = list_cards(server)
+    own = {cards[slot]["id"]: Caption(f"of slot {slot}", "table") for slot in (0, 3)}
+    write_captions(studio.dataset, 0, read_captions(studio.dataset, 0) | own)
+    server.decide("cut", "clip", cards[0]["id"], cut=span_of(2))
+    server.decide("cut", "clip", cards[1]["id"], cut=span_of(3))
+    assert update(studio) == {2: "of slot 0", 3: "plain"}
+
+
+@pytest.mark.parametrize(
+    ("moved", "captions"), [(0, {2: "plain", 1: "typed", 3: "plain"}), (1, {2: "typed", 0: "plain", 3: "plain"})]
+)
+def test_a_caption_is_saved_although_an_update_renames_its_sample_while_it_is_typed(
+    studio, server, browser, moved, captions
+):
+    cards = list_cards(server)
+    with opened(browser, server, "#sort=time") as tab:
+        tab.go_to(cards[1]["id"])
+        tab.press("e", "Control+a", *"typ")
+        server.decide("cut", "clip", cards[moved]["id"], cut=span_of(2))
+        update(studio)
+        tab.wait_for(f"!document.querySelector(`[data-id='{cards[1]['id']}']`)")
+        tab.press(*"ed", "Enter")
+        assert tab.page.is_hidden("#unsaved")
+        tab.wait_for("document.querySelector('[aria-selected=true]').textContent.includes('typed')")
+    assert update(studio) == captions
+
+
+def test_a_caption_for_a_sample_that_a_cut_has_replaced_stays_on_the_page(studio, server, browser):
+    cards = list_cards(server)
+    with opened(browser, server, "#sort=time") as tab:
+        tab.page.fill("#caption", "a long text")
+        server.decide("cut", "clip", cards[1]["id"], cut=span_of(0))
+        update(studio)
+        tab.wait_for(f"!document.querySelector(`[data-id='{cards[0]['id']}']`)")
+        tab.press("Enter")
+        assert "“a long text” (a cut has replaced this sample" in tab.text("#unsaved")
+    assert update(studio) == {0: "plain", 3: "plain"}
+
+
+def test_moved_samples_keep_their_decisions_in_a_new_build(studio, server, tmp_path):
+    cards = list_cards(server)
+    server.decide("cut", "clip", cards[0]["id"], cut=span_of(2))
+    server.decide("drop", "clip", cards[0]["id"])
+    server.decide("cut", "clip", cards[1]["id"], cut=span_of(4))
+    update(studio)
+    server.decide("caption", "clip", list_cards(server)[4]["id"], text="mine")
+    server.stop()
+    studio.build({"window.most": 3}, out=tmp_path / "again", reuse=studio.out)
+    assert studio.trained(dataset=tmp_path / "again/dataset") == [(TAKES[3], "plain"), (TAKES[4], "mine")]
+
+
+def test_undoing_a_cut_that_was_replaced_brings_no_earlier_one_back(server):
+    for slot in (2, 4, 3):
+        server.decide("cut", "clip", list_cards(server)[0]["id"], cut=span_of(slot), id=f"{slot:016}")
+    assert "already taken back" in server.decide("undo", None, f"{4:016}", 409)["message"]
+    assert server.get("summary")["export"]["behind"] == 1
+
+
+@dataclass(eq=False)
+class Step:
+    """One action of a reviewer. A sample is named by its first slot. ``value`` is a caption, or the slot of a cut."""
+
+    action: str
+    samples: list[int]
+    value: object = None
+    id: str = field(default_factory=lambda: secrets.token_hex(8))
+    is_active: bool = True
+    replaces: "Step | None" = None
+
+
+class Model:
+    """``slots`` says where the last update has put each sample, and ``made_by`` by which cut."""
+
+    def __init__(self):
+        self.steps = []
+        self.update()
+
+    def update(self):
+        self.slots, self.made_by = {slot: slot for slot in FIRST_SLOTS}, {}
+        self.applied = [step for step in self.steps if step.is_active and step.action == "cut"]
+        for cut in self.applied:
+            (sample,) = cut.samples
+            self.slots = {other: slot for other, slot in self.slots.items() if slot != cut.value} | {sample: cut.value}
+            self.made_by[sample] = cut
+
+    def list_steps(self, sample):
+        return [step for step in self.steps if step.is_active and sample in step.samples]
+
+    def find_pending_cut(self, sample):
+        cuts = [step for step in self.list_steps(sample) if step.action == "cut" and step not in self.applied]
+        return cuts[-1] if cuts else None
+
+    def describe(self, sample):
+        status, caption = "new", "plain"
+        for step in self.list_steps(sample):
+            if step.action == "caption":
+                caption = step.value
+            elif step.action != "cut":
+                status = {"drop": "dropped", "keep": "kept"}[step.action]
+            elif step is self.made_by.get(sample) and status == "dropped":
+                status = "new"
+        return status, caption
+
+    def list_trained(self):
+        described = {slot: self.describe(sample) for sample, slot in self.slots.items()}
+        return sorted((TAKES[slot], caption) for slot, (status, caption) in described.items() if status != "dropped")
+
+
+class Reviewer:
+    """A tab, which knows the ids of the samples and its list of those not reviewed only as of its last look."""
+
+    def __init__(self, server, model):
+        self.server, self.model, self.done = server, model, []
+        self.look()
+
+    def look(self):
+        cards = list_cards(self.server)
+        self.ids = {sample: cards[slot]["id"] for sample, slot in self.model.slots.items()}
+        self.listing = {"listing": secrets.token_hex(4), "query": {"status": "new"}}
+        self.server.request("POST", "cards", json=self.listing | {"start": 0, "count": 0})
+        self.listed = [sample for sample in self.ids if self.model.describe(sample)[0] == "new"]
+        self.edition = self.server.get("summary")["edition"]
+
+    def decide(self, action, sample, value):
+        step = Step(action, [sample], value)
+        fields = {"caption": {"text": value}, "cut": {"cut": action == "cut" and span_of(value)}}.get(action, {})
+        exists = sample in self.model.slots
+        self.server.decide(action, "clip", self.ids[sample], 200 if exists else 422, id=step.id, **fields)
+        if exists and action == "cut" and (pending := self.model.find_pending_cut(sample)):
+            step.replaces, pending.is_active = pending, False
+        return self.record(step) if exists else "replaced sample"
+
+    def keep_all(self):
+        step = Step("keep", [sample for sample in self.listed if self.model.describe(sample)[0] == "new"])
+        batch = self.listing | {"id": step.id, "edition": self.edition, "action": "keep"}
+        is_possible = bool(step.samples) and self.edition == self.server.get("summary")["edition"]
+        assert self.server.request("POST", "batch", json=batch).ok == is_possible
+        return f"{self.record(step)} all" if is_possible else "refused batch"
+
+    def undo(self):
+        step = self.done.pop() if self.done else None
+        is_possible = step is not None and step.is_active
+        self.server.decide("undo", None, step.id if step else "", 200 if is_possible else 409)
+        if is_possible:
+            step.is_active = False
+            if step.replaces:
+                step.replaces.is_active = True
+        return "undo" if is_possible else "refused undo"
+
+    def record(self, step):
+        self.model.steps.append(step)
+        self.done.append(step)
+        return step.action
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("FACELOOM_HISTORIES", "2"))))
+def test_the_page_training_and_the_export_follow_two_reviewers(studio, server, seed):
+    draw, model, tally = random.Random(seed), Model(), Counter()
+    reviewers = [Reviewer(server, model) for _ in range(2)]
+    actions = [*("drop", "keep", "caption") * 6, *("cut", "undo") * 10, *("update", "look") * 6, *["keep all"] * 4]
+    for number, action in enumerate([*draw.sample(actions, len(actions)), "update"]):
+        reviewer = draw.choice(reviewers)
+        if action == "update":
+            update_export(studio.dataset, studio.export)
+            model.update()
+            assert studio.exported() == model.list_trained()
+            assert server.get("summary")["export"]["behind"] == 0
+        elif action in ("look", "undo", "keep all"):
+            action = getattr(reviewer, action.replace(" ", "_"))()
+        else:
+            value = {"caption": f"text {number}", "cut": draw.randrange(len(TAKES))}.get(action)
+            action = reviewer.decide(action, draw.choice(sorted(reviewer.ids)), value)
+        tally[action] += 1
+
+        shown = {
+            slot: (card["status"], card["caption"], (card["cut"] or {}).get("state") == "waiting")
+            for slot, card in list_cards(server).items()
+        }
+        assert shown == {
+            slot: (*model.describe(sample), bool(model.find_pending_cut(sample)))
+            for sample, slot in model.slots.items()
+        }, (number, model.steps)
+        assert studio.trained() == model.list_trained(), (number, model.steps)
+    assert all(tally[action] for action in ("drop", "keep", "caption", "cut", "undo")), tally

@@ -1,0 +1,242 @@
+"""Slips of the hand, failures and a second reviewer, in a browser. None may lose a decision or misapply it."""
+
+import json
+
+import pyarrow.parquet as pq
+import pytest
+
+from faceloom.shards.decisions.decisions import read_decisions
+from faceloom.shards.format.leases import lease_for_writing
+from tests.duplicates.test_best_copies import CAMERA, PROXY, built, ids, trained_on
+from tests.review import test_many
+from tests.review.serving import opened, served
+from tests.review.test_many import read, read_people
+from tests.takedown.test_doubts import make
+
+root, server, tab = test_many.root, test_many.server, test_many.tab
+
+
+def show(tab, status):
+    tab.page.select_option("[name=status]", status)
+    tab.settle()
+    tab.page.focus("#grid")
+
+
+def press_at_once(tab, *keys):
+    """Press the keys without giving the page time to hear from the server in between."""
+    events = [{"key": key[-1], "ctrlKey": key.startswith("Control"), "bubbles": True} for key in keys]
+    tab.page.evaluate("all => all.forEach(each => grid.dispatchEvent(new KeyboardEvent('keydown', each)))", events)
+
+
+@pytest.mark.parametrize("is_quick", [False, True])
+def test_keeping_all_that_is_not_reviewed_restores_nothing(tab, server, root, is_quick):
+    show(tab, "new")
+    mine, theirs = list(tab.shown())[:2]
+    tab.press("d")
+    server.decide("drop", "clip", theirs)
+    rest = len(read_people(root)) - 2
+    if is_quick:
+        press_at_once(tab, "Control+a", "k")
+        tab.settle()
+        assert tab.text("#said").startswith(f"Kept {rest} samples; skipped 2")
+    else:
+        tab.press("Control+a")
+        assert tab.text("#many h2") == f"{rest} samples selected"
+        tab.press("k")
+    assert (set(read(root)), server.get("summary")["counts"]["kept"]) == ({mine, theirs}, rest)
+
+
+def test_a_filter_that_is_refused_shows_and_changes_nothing(tab, root):
+    tab.page.select_option("[name=column]", "face_height_px")
+    tab.page.select_option("[name=comparison]", "<=")
+    tab.page.fill("[name=value]", "100,5")
+    tab.press("Enter", "Control+a", "d", "h")
+    assert read_decisions(root) == []
+    assert (tab.shown(), tab.page.is_visible("#replacing")) == ({}, False)
+    assert "'100,5' is not a number" in tab.text("#empty")
+    tab.page.fill("[name=value]", "10000.5")
+    tab.settle()
+    assert tab.shown()
+    assert "not a number" not in tab.text("#said")
+
+
+def test_nothing_is_decided_while_a_filter_loads(tab, root):
+    tab.press("t")
+    waiting = []
+    tab.page.route("**/cards", lambda route: waiting.append(route))
+    tab.page.fill("[name=source]", "no such video")
+    press_at_once(tab, "d", "h", "Control+a", "k")
+    tab.page.click("#drop-many")
+    tab.page.click("#replace")
+    assert "still loading" in tab.text("#said")
+    assert not tab.page.is_visible("#replacing")
+    tab.page.unroute("**/cards")
+    tab.wait_for("!document.querySelector('.card')")
+    assert read_decisions(root) == []
+
+
+def test_an_unknown_order_in_the_address_is_named(browser, server):
+    with opened(browser, server, "#sort=near:nope") as tab:
+        assert "no filter with the rule name 'nope'" in tab.text("#empty")
+        tab.page.select_option("[name=sort]", "time")
+        tab.settle()
+        assert tab.shown()
+
+
+def test_undo_takes_back_only_ones_own_decisions(tab, browser, server, root):
+    first, second = list(tab.shown())[:2]
+    with opened(browser, server, "#sort=time") as other:
+        other.press("ArrowRight", "d")
+        tab.press("d", "u", "u", "u")
+        assert set(read(root)) == {second}
+        assert "nothing to undo" in tab.text("#said")
+        tab.press("Shift+U")
+        assert set(read(root)) == {first, second}
+
+        # Somebody else's decision takes a click. Its owner is then told, and has nothing to redo.
+        tab.press("u", "u")
+        tab.click("#undo-latest")
+        assert read(root) == {}
+        other.press("u")
+        assert "already taken back elsewhere" in other.text("#said.wrong")
+        other.press("Shift+U")
+        assert (other.text("#said"), read(root)) == ("There is nothing to redo", {})
+
+
+def test_a_double_click_drops_one_sample(tab, root):
+    first, second = list(tab.shown())[:2]
+    tab.page.dblclick("#drop", delay=40)
+    tab.settle()
+    assert set(read(root)) == {first}
+    tab.click("#drop")
+    assert set(read(root)) == {first, second}
+
+
+def test_a_failed_save_stays_marked_until_it_is_saved(tab, root):
+    clips = list(tab.shown())
+    tab.page.route("**/decisions", lambda route: route.abort(), times=3)
+    tab.press("d", "d", "d", "k")
+    assert "Kept the sample" in tab.text("#said")
+    tab.reload()
+    assert tab.page.locator("#unsaved li").count() == 3
+    assert [each.get_attribute("data-id") for each in tab.page.locator(".card:has(.unsaved)").all()] == clips[:3]
+
+    tab.click("#unsaved .retry")
+    tab.go_to(clips[1])
+    tab.press("k")  # a later decision about the same sample takes its place
+    tab.click("#unsaved .discard")
+    assert (set(read(root)), tab.page.is_hidden("#unsaved")) == ({clips[0]}, True)
+
+
+def test_undo_after_a_failed_save_leaves_the_decision_before_it(tab, root):
+    first = next(iter(tab.shown()))
+    tab.press("d")
+    tab.page.route("**/decisions", lambda route: route.abort(), times=1)
+    tab.press("d", "u")
+    assert (set(read(root)), tab.page.is_hidden("#unsaved")) == ({first}, True)
+
+
+def test_a_decision_whose_answer_was_lost_is_saved_once(tab, root):
+    tab.page.route("**/decisions", lambda route: (route.fetch(), route.abort()), times=1)
+    tab.page.fill("#caption", "mine")
+    tab.press("Enter")
+    assert "“mine”" in tab.text("#unsaved")
+    tab.click("#unsaved .retry")
+    assert [each.text for each in read_decisions(root)] == ["mine"]
+    assert tab.page.is_hidden("#unsaved")
+    assert tab.page.is_hidden(".editor .wrong")
+
+
+def test_keeping_a_duplicate_says_that_it_stays_excluded(tmp_path, browser):
+    root = built(tmp_path / "set", CAMERA, PROXY)
+    with served(root) as server, opened(browser, server, "#status=left+out") as tab:
+        tab.press("k")
+        assert "but it stays excluded, because it is a copy of camera.mp4" in tab.text("#said")
+        assert trained_on(root) == ids(CAMERA)
+        server.decide("drop", "clip", *ids(CAMERA))  # as the message advises
+        assert trained_on(root) == ids(PROXY)
+        assert "excluded" not in server.decide("keep", "clip", *ids(PROXY))["said"]
+
+
+@pytest.fixture
+def people(tmp_path):
+    """The server of a dataset with three people who have one sample each, the dataset, and their ids."""
+    person_ids, _ = make(root := tmp_path / "set", 0, 3, 6)
+    with served(root) as server:
+        yield server, root, person_ids
+
+
+def read_names(root):
+    return {lane["person"]: lane["person_name"] for lane in pq.read_table(root / "people.parquet").to_pylist()}
+
+
+def test_two_tabs_that_name_one_person_conflict(browser, people):
+    server, root, (person, *_) = people
+    with opened(browser, server, f"#view=people&at={person}") as tab:
+        tab.page.fill("#person-name", "Bea")
+        assert server.decide("name", "person", person, text="Anna", was="")["said"] == f"named {person} “Anna”"
+        tab.press("Enter")
+        assert "changed elsewhere to “Anna”" in tab.text("#said.wrong")
+        assert (read_names(root)[person], tab.page.input_value("#person-name")) == ("Anna", "Bea")
+        tab.press("n", "Enter")
+        assert (read_names(root)[person], tab.page.is_hidden("#unsaved")) == ("Bea", True)
+
+    with lease_for_writing(root, "build"):  # The table of people cannot follow now.
+        server.decide("name", "person", person, text="Cy", was="Bea")
+        assert server.decide("name", "person", person, 409, text="Di", was="Bea")["now"] == "Cy"
+
+
+def test_a_name_is_given_twice_only_after_a_warning(browser, people):
+    server, root, (first, second, _) = people
+    server.decide("name", "person", first, text="Anna")
+    with opened(browser, server, f"#view=people&at={second}") as tab:
+        for answer, name in (("#disagree", None), ("#agree", "anna")):
+            tab.page.fill("#person-name", "anna")
+            tab.page.keyboard.press("Enter")
+            assert f"Anna ({first}) already has this name" in tab.page.text_content("#question[open]")
+            tab.click(answer)
+            assert (read_names(root)[second], tab.page.input_value("#person-name")) == (name, name or "")
+
+
+def test_the_page_says_first_what_a_merge_would_drop_and_rename(browser, people):
+    server, root, (anna, bo, third) = people
+    for person, name in ((anna, "Anna"), (bo, "Bo")):
+        server.decide("name", "person", person, text=name)
+    assert server.decide("drop", "person", bo)["said"] == f"dropped Bo ({bo})"
+    with opened(browser, server, "#view=people") as tab:
+        for answer, num_trained in (("#disagree", 2), ("#agree", 1)):
+            tab.go_to(anna)
+            tab.press("m")
+            tab.go_to(bo)
+            tab.page.keyboard.press("m")
+            question = tab.page.text_content("#question[open]")
+            assert f"drop all samples of Anna ({anna}), because Bo ({bo}) is dropped" in question
+            assert "replace the name “Bo” with “Anna”" in question
+            tab.click(answer)
+            assert len(trained_on(root)) == num_trained
+        assert tab.text("#said") == f"Merged Bo ({bo}) into Anna ({anna})"
+        tab.press("u")
+
+    # The later decision holds for both, and a merge that changes nothing else needs no answer.
+    server.decide("keep", "person", third)
+    assert "restore all samples of Bo" in server.decide("merge", "person", bo, 409, other=third)["message"]
+    server.decide("merge", "person", anna, other=third)
+
+
+def test_the_list_of_people_shows_who_is_dropped(people, run):
+    server, root, (anna, bo, third) = people
+
+    def list_people():
+        return {
+            each["person"]: (each["dropped"], each["kept_s"])
+            for each in json.loads(run("people", root, "--json")[1])["people"]
+        }
+
+    before = list_people()
+    assert all(kept_s > 0 and not is_dropped for is_dropped, kept_s in before.values())
+    server.decide("drop", "person", anna)
+    server.decide("drop", "clip", server.cards(person=bo)[0]["id"])
+    assert list_people() == {anna: (True, 0), bo: (False, 0), third: before[third]}
+    *rows, total = run("people", root)[1].splitlines()
+    assert [row.split()[0] for row in rows if "0.00 (dropped)" in row] == [anna]
+    assert total == "3 people, 1 with samples, 1 dropped in review"
