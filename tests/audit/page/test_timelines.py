@@ -150,6 +150,12 @@ def test_a_rejected_piece_of_such_a_source_has_no_preview(visit, talk, tmp_path)
     assert page.locator(".reasons li:has(img) .tag").all_inner_texts() == ["other.mp4"]
 
 
+def test_a_rejected_part_beside_somebody_who_was_taken_down_has_no_preview(visit, talk, tmp_path):
+    write_whole_dataset(tmp_path / "set", [show(talk, (0, 0, 8, "kept"), (0, 8, 20, "yaw"), (1, 0, 20, "taken_down"))])
+    page = opened(visit, tmp_path / "set", review=1)
+    assert "perhaps by a takedown" in page.locator(".example", has=page.locator(".why")).locator(".gone").inner_text()
+
+
 def test_of_many_sources_the_page_has_a_sample_and_those_that_were_named(visit, tmp_path, monkeypatch):
     monkeypatch.setattr(_timelines, "MAX_TIMELINE_SOURCES", 60)
     dataset = write_ledger(tmp_path / "set", with_stretches(made_up_ledger(200), 6))
