@@ -211,3 +211,12 @@ def test_a_mark_on_a_stretch_reaches_that_stretch_or_nothing(tmp_path):
     assert dropped(root) == set()
     with pytest.raises(UserError, match="none of the videos"):  # although a sample has exactly this time span
         import_marks(root, [table(tmp_path / "b.csv", f"{rows[0]},rejected,yaw,right,")])
+
+
+def test_a_mark_on_a_sample_stores_where_the_sample_was_before_any_cut(tmp_path, monkeypatch):
+    rows = talk(tmp_path / "set", (0, 0, 4, "kept"), (0, 12, 16, "kept"))
+    cut = at("cut", "clip", 12, 16, others=at("keep", "clip", 5, 9).places)
+    monkeypatch.setattr("faceloom.audit.marks.marks.read_made_cuts", lambda *_: {rows[1].clip.clip_id: cut})
+    import_marks(tmp_path / "set", [reviewed(tmp_path / "a.csv", rows, {0: "", 1: ""})])
+    places = [decision.places[0] for decision in read_decisions(tmp_path / "set")]
+    assert [(place.span_s, place.origin_s) for place in places] == [((0, 4), (0, 4)), ((12, 16), (5, 9))]

@@ -4,7 +4,7 @@ A *mark* is a reviewer's judgement that a sample, or a rejected time span (*stre
 *decisions* are the dataset's log of what reviewers did.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from faceloom.audit.marks.marked import ReviewMark, read_marks
@@ -14,6 +14,7 @@ from faceloom.fingerprint import fingerprint
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.decisions.cuts import read_made_cuts
 from faceloom.shards.decisions.decisions import (
     DECISIONS_NAME,
     MAX_TEXT_CHARACTERS,
@@ -22,6 +23,8 @@ from faceloom.shards.decisions.decisions import (
     read_decisions,
 )
 from faceloom.shards.decisions.left_out import get_dropped_ids
+from faceloom.shards.decisions.origins import get_sample_place
+from faceloom.shards.decisions.places import read_sample_spans
 
 
 def import_marks(root: Path, tables: Sequence[Path], say: Callable[[str], None] = lambda _: None) -> int:
@@ -44,11 +47,15 @@ def import_marks(root: Path, tables: Sequence[Path], say: Callable[[str], None] 
             f"{pluralize(num_skipped, 'mark refers', 'marks refer')} to footage that is neither kept nor rejected in {root}"
         )
 
-    known_ids = {decision.id for decision in read_decisions(root)}
+    decisions = read_decisions(root)
+    known_ids = {decision.id for decision in decisions}
+    made_cuts = read_made_cuts(root, read_sample_spans(root), decisions)
 
     # The scope `not_dropped` leaves out the samples that reviewers have dropped, and those that were replaced.
     dropped_ids = get_dropped_ids(SampleTable(root).read_left_out("not_dropped"))
-    new_decisions = [decision for decision in map(_make_decision, usable_marks) if decision.id not in known_ids]
+    new_decisions = [
+        decision for mark in usable_marks if (decision := _make_decision(mark, made_cuts)).id not in known_ids
+    ]
     accepted_decisions = [
         decision
         for decision in new_decisions
@@ -72,17 +79,22 @@ def import_marks(root: Path, tables: Sequence[Path], say: Callable[[str], None] 
     return len(accepted_decisions)
 
 
-def _make_decision(mark: ReviewMark) -> ReviewDecision:
+def _make_decision(mark: ReviewMark, made_cuts: Mapping[str, ReviewDecision]) -> ReviewDecision:
     """Convert a mark into a decision. Its id depends only on the footage and the verdict, so that a second import is
     noticed.
+
+    Args:
+        made_cuts: The cut that has made each sample, by sample id.
     """
     review = mark.review
     is_sample = mark.outcome == "kept"
+    place = mark.place
+    if is_sample:  # Its place needs the sample's origin, so that the decision follows it through cuts.
+        place = get_sample_place(place.model_dump() | {"source_key": place.source, "clip_id": place.sample}, made_cuts)
 
     # Leave the time span out of a sample's id. Otherwise, after the footage was cut differently, the same row of the
     # table would be imported again, and drop whichever sample then has the clip's id. The stretches of a clip share
     # its id, so they need their place.
-    place = mark.place
     subject = [place.dataset, place.source, *place.span_s, place.face] if review.is_of_stretch else place.sample
 
     # For a sample, the rule is the one that the reviewer blames, if any. For a stretch, it is the one that rejected it.
