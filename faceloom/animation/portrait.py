@@ -166,7 +166,7 @@ def read_portrait(path: AnyPath, reader: FaceReader, config: PortraitConfig) -> 
     face_px = face_height_px(record)
     if face_px < config.min_face_px:
         raise UserError(
-            f"{path}: the face is {face_px:.0f} px high, but at least {config.min_face_px:g} px are needed; pass a "
+            f"{path}: the face is {int(face_px)} px high, but at least {config.min_face_px:g} px are needed; pass a "
             "larger image with --portrait"
         )
 

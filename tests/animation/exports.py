@@ -12,8 +12,11 @@ from faceloom.training.run_folder import EXPORT_RECORD
 from tests.training.tiny import GRID
 
 
-def save_export(folder: Path) -> Path:
-    """Write a model of one layer and random weights for thumbnails, cells of 120 px in 480×720, and return ``folder``."""
+def save_export(folder: Path, *, sees_face: bool = False) -> Path:
+    """Write a model of one layer and random weights for thumbnails, cells of 120 px in 480×720, and return ``folder``.
+
+    A new face projector outputs zeros, so guidance has an effect only with ``sees_face``.
+    """
     tree = {
         "model": {
             "init": "scratch",
@@ -27,6 +30,9 @@ def save_export(folder: Path) -> Path:
     with torch.random.fork_rng():
         torch.manual_seed(0)
         model = build_model(config.model, config.codec, GRID, guider=True)
+        if sees_face:
+            for parameter in model.face.parameters():
+                torch.nn.init.normal_(parameter, std=0.1)
     return _write(folder, "diffusers", model, config, "relative")
 
 

@@ -10,6 +10,8 @@ import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
+from fractions import Fraction
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -21,9 +23,10 @@ from playwright.sync_api import Browser, Page
 
 from faceloom.animation.animate_config import AnimateConfig
 from faceloom.animation.app.gate import Gate, names_address
-from faceloom.animation.app.page import Studio, serving
 from faceloom.animation.app.page import page as build_page
-from faceloom.animation.app.work import PreviewAsk, Previewer, check_limits
+from faceloom.animation.app.page import serving
+from faceloom.animation.app.studio import Studio
+from faceloom.animation.app.work import PreviewAsk, Previewer, VideoConverter, check_limits
 from faceloom.errors import UserError
 from tests import videos
 from tests.animation.exports import save_export
@@ -202,7 +205,7 @@ def test_a_driver_may_begin_before_his_face_is_seen(previewer, man, tmp_path):
         in previewer(PreviewAsk("driving", path, CONFIG), lambda *_: None).told
     )
     faceless = videos.write(tmp_path / "faceless.mp4", shots[:12], rate=12)
-    with pytest.raises(UserError, match=r"faceless.mp4: no face found in the first 1 s"):
+    with pytest.raises(UserError, match=r"faceless.mp4: no face found in the whole video \(1.0 s\)"):
         previewer(PreviewAsk("driving", faceless, CONFIG), lambda *_: None)
 
 
@@ -214,7 +217,7 @@ def test_uploads_beyond_the_limits_are_refused_before_they_are_decoded(man, tmp_
     heavy = tmp_path / "heavy.png"
     heavy.write_bytes(bytes(2_000_000))
     for kind, path, message in [
-        ("driving", long, r"long.mp4 is 2 s .* limit of 1 s"),
+        ("driving", long, r"long.mp4 is 2.5 s .* limit of 1 s"),
         ("driving", large, r"large.mp4 is 176x144 px.* limit of 0.02 megapixels"),
         ("portrait", picture, r"large.png is 176x144 px.* limit of 0.02 megapixels"),
         ("portrait", heavy, r"heavy.png is 2 MB .* limit of 1 MB"),
@@ -223,12 +226,51 @@ def test_uploads_beyond_the_limits_are_refused_before_they_are_decoded(man, tmp_
             check_limits(kind, path, tight)
 
 
+@pytest.mark.parametrize(
+    ("rate", "num_frames", "length"), [(5, 303, "60.6"), (50, 3002, "60.04"), (30_000 / 1001, 1799, None)]
+)
+def test_a_video_just_over_the_limit_is_not_said_to_be_as_long_as_the_limit(tmp_path, rate, num_frames, length):
+    frames = [np.zeros((16, 16, 3), np.uint8)] * num_frames
+    path = videos.write(tmp_path / "long.mp4", frames, rate=Fraction(rate).limit_denominator(1001))
+    refusal = pytest.raises(UserError, match=f"is {length} s long, which exceeds the limit of 60 s")
+    with refusal if length else nullcontext():
+        check_limits("driving", path, CONFIG)
+
+
+def test_a_playable_copy_has_the_same_frames_at_a_limited_size_and_rate(tmp_path):
+    frames = [videos.numbered(3 * index, 722, 1442) for index in range(12)]  # far enough apart for lossy codecs
+    original = videos.write(tmp_path / "fast.avi", frames, rate=60, codec="mpeg4")
+    with av.open(str(VideoConverter(CONFIG, tmp_path)(original, lambda *_: None))) as copy:
+        stream = copy.streams.video[0]
+        assert (stream.codec_context.name, stream.width, stream.height, stream.average_rate) == ("h264", 1280, 640, 30)
+        indices = [round(videos.number_of(frame) / 3) for frame in videos.to_arrays(copy.decode(stream))]
+        assert indices == [0, 2, 4, 6, 8, 10]
+    with pytest.raises(UserError, match=r"limit of 0\.1 s"):
+        VideoConverter(AnimateConfig.model_validate({"app": {"max_seconds": 0.1}}), tmp_path)(original, lambda *_: None)
+
+
+def test_previews_and_results_are_deleted_after_an_hour(tmp_path):
+    for name, age_s in (("old", 3700), ("new", 3500)):
+        (tmp_path / name).mkdir()
+        for path in (tmp_path / name / "result.mp4", tmp_path / f"{name}.jpg", tmp_path / name):
+            path.touch()
+            os.utime(path, (time.time() - age_s,) * 2)
+    studio = Studio("model", CONFIG, tmp_path)
+    studio._maker = SimpleNamespace(ask=_raising(UserError("no model")))
+    with pytest.raises(UserError, match="no model"):
+        studio.animate({"path": "/x"}, {"path": "/y"}, 10, 3.0, 0, "auto", lambda *_: None)
+    assert sorted(path.name for path in tmp_path.rglob("*")) == ["new", "new.jpg", "result.mp4"]
+
+
 def test_errors_on_the_page_name_uploads_as_they_were_called_and_no_options_of_the_command(tmp_path):
     studio = Studio("model", CONFIG, tmp_path)
     told = f"{tmp_path / 'x1'} does not exist; pass another file with --driving"
     studio._previewer = SimpleNamespace(ask=_raising(UserError(told)))
     shown, text, fine = studio.preview("driving", {"path": str(tmp_path / "x1"), "orig_name": "talk.mp4"}, "auto")
     assert (shown, text, fine) == (None, "talk.mp4 does not exist", False)
+    like_advice = "take 1; me with --bob.mp4"
+    _, text, _ = studio.preview("driving", {"path": str(tmp_path / "x1"), "orig_name": like_advice}, "auto")
+    assert text == f"{like_advice} does not exist"
 
 
 def test_settings_that_the_page_does_not_offer_are_refused(tmp_path):

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
+import av
 import cv2
 import numpy as np
 from numpy.typing import NDArray
@@ -28,16 +29,23 @@ from faceloom.landmarks.face_reader import FaceReader
 from faceloom.landmarks.landmarker import Box, landmark_box
 from faceloom.landmarks.record import LandmarkRecord
 from faceloom.video.files.given_files import image_size, naming
-from faceloom.video.probe import FrameReader, probe, sample_indices
+from faceloom.video.mp4 import Mp4Writer
+from faceloom.video.probe import FrameReader, Probe, probe, sample_indices
+from faceloom.video.sample_video import sound_blocks
 
 _PREVIEW_PX = 640
 """The length of the longer side of a preview image."""
 _GREEN = (60, 220, 110)
 _YELLOW = (255, 200, 40)
 _SEARCH_FPS = 4
-"""The rate at which the start of a driving video is sampled to find a face for the preview."""
-_MAX_SEARCH_FRAMES = 20
-"""The number of sampled frames after which the preview gives up finding a face."""
+"""The rate at which a driving video is sampled to find a face for the preview."""
+_MIN_LEAD_IN_S = 1.0
+"""If the first face appears this late or later, the preview suggests trimming the start."""
+_MAX_COPY_PX = 1280
+"""The limit on the longer side of a playable copy. It leaves enough detail to animate with a part that the user trims."""
+_MAX_COPY_FPS = 30.0
+_MAX_STEM_BYTES = 80
+"""The limit on each upload's part of a result's name. Gradio cuts names off at 200 bytes."""
 
 
 @dataclass(frozen=True)
@@ -104,8 +112,10 @@ class Previewer:
         """Return the first sampled frame of a driving video that shows a face, annotated, and a description for the user."""
         with naming(request.path, "driving"):
             video_info = probe(str(request.path))
-            # Search beyond the first frame, because many videos begin with a fade or a title.
-            frame_indices = sample_indices(video_info.pts_s, _SEARCH_FPS)[:_MAX_SEARCH_FRAMES]
+            length_s = _measure_length_s(video_info)
+
+            # Search the whole video, as the animation does, because it may begin with a title of any length.
+            frame_indices = sample_indices(video_info.pts_s, _SEARCH_FPS)
             for index, frame in zip(frame_indices.tolist(), FrameReader(video_info).frames(frame_indices), strict=True):
                 # ``still`` returns the landmarks of one image, and raises if it finds no face.
                 try:
@@ -115,14 +125,42 @@ class Previewer:
                 time_s = float(video_info.pts_s[index] - video_info.pts_s[0])
                 time_phrase = "in the first frame" if index == 0 else f"at {time_s:.1f} s"
                 audio_phrase = "with audio" if video_info.has_audio else "without audio"
-
-                # ``duration_s`` ends where the last frame starts, so add the length of that frame.
-                length_s = video_info.duration_s + (1 / video_info.fps if video_info.fps else 0)
-                return marked(frame, record, None), (
+                description = (
                     f"Face found {time_phrase}. The video is {length_s:.1f} s long, {size_of(frame)}, {audio_phrase}."
                 )
-            searched_s = len(frame_indices) / _SEARCH_FPS
-            raise UserError(f"no face found in the first {searched_s:g} s; the person must look towards the camera")
+                if time_s >= _MIN_LEAD_IN_S:
+                    description += " The portrait holds still until the face appears; trim the start to skip that."
+                return marked(frame, record, None), description
+            raise UserError(
+                f"no face found in the whole video ({length_s:.1f} s); choose one that shows a face from the front, at "
+                "least a tenth of the frame high"
+            )
+
+
+class VideoConverter:
+    """Writes copies of driving videos to ``folder``, as H.264 in MP4, for browsers that cannot play the originals."""
+
+    def __init__(self, config: AnimateConfig, folder: Path) -> None:
+        self._config = config
+        self._folder = folder
+
+    def __call__(self, ask: Path, report: Report) -> Path:  # noqa: ARG002 - the page shows only that it is busy
+        """Convert a video and return the copy's path. Raise :class:`UserError` if it is unreadable or exceeds a limit."""
+        check_limits("driving", ask, self._config)
+        copy_path = self._folder / f"{secrets.token_hex(8)}.mp4"
+        with naming(ask, "driving"):
+            video_info = probe(str(ask))
+            fps = min(video_info.fps or 1.0, _MAX_COPY_FPS)
+            frame_indices = sample_indices(video_info.pts_s, fps)
+            scale = min(1.0, _MAX_COPY_PX / max(video_info.width, video_info.height))
+            even_size = [max(2, int(side * scale) // 2 * 2) for side in (video_info.width, video_info.height)]
+            audio_blocks = iter(_read_audio(video_info, len(frame_indices) / fps))
+            with Mp4Writer(
+                str(copy_path), fps, audio_blocks, crf=20, preset="ultrafast", faststart=True, quick=True
+            ) as writer:
+                for frame in FrameReader(video_info).frames(frame_indices):
+                    writer.add(cv2.resize(frame, even_size, interpolation=cv2.INTER_AREA))
+        return copy_path
 
 
 class Maker:
@@ -141,8 +179,12 @@ class Maker:
         """Generate the video, and a second one that shows it beside the uploads. Raise :class:`UserError` if that fails."""
         check_limits("portrait", ask.portrait, ask.config)
         check_limits("driving", ask.driving, ask.config)
-        name = secrets.token_hex(8)
-        pair = Pair(ask.portrait, ask.driving, self._folder / f"{name}.mp4", self._folder / f"{name}_beside.mp4")
+
+        # Downloads keep these file names. Each job has its own folder, because users' names may be equal.
+        folder = self._folder / secrets.token_hex(8)
+        folder.mkdir()
+        name = f"{_shorten_stem(ask.portrait)}_{_shorten_stem(ask.driving)}"
+        pair = Pair(ask.portrait, ask.driving, folder / f"{name}.mp4", folder / f"{name}_side-by-side.mp4")
         prepared = prepare(pair, self._pipeline, self._reader, ask.config, report)
         return animate(prepared, self._pipeline, ask.config, report)
 
@@ -155,7 +197,8 @@ def check_limits(kind: Literal["portrait", "driving"], path: Path, config: Anima
     limits = config.app
     size_mb = path.stat().st_size / 1e6
     if size_mb > limits.max_mb:
-        raise UserError(f"{path} is {size_mb:.0f} MB in size, which exceeds the limit of {limits.max_mb} MB")
+        size_text = _format_above(size_mb, limits.max_mb)
+        raise UserError(f"{path} is {size_text} MB in size, which exceeds the limit of {limits.max_mb} MB")
     if kind == "portrait":
         width, height = image_size(path)
     else:
@@ -163,16 +206,44 @@ def check_limits(kind: Literal["portrait", "driving"], path: Path, config: Anima
             video_info = probe(str(path))
         width = video_info.width
         height = video_info.height
+
+        # The last frame only has to start within the limit, so that one minute at 29.97 fps (60.03 s) is accepted.
         if video_info.duration_s > limits.max_seconds:
+            length_text = _format_above(_measure_length_s(video_info), limits.max_seconds)
             raise UserError(
-                f"{path} is {video_info.duration_s:.0f} s long, which exceeds the limit of {limits.max_seconds:g} s; "
-                "trim it"
+                f"{path} is {length_text} s long, which exceeds the limit of {limits.max_seconds:g} s; trim it"
             )
     if width * height > limits.max_megapixels * 1e6:
         raise UserError(
             f"{path} is {width}x{height} px, which exceeds the limit of {limits.max_megapixels:g} megapixels; "
             "scale it down"
         )
+
+
+def _measure_length_s(video_info: Probe) -> float:
+    """Return the length of a video as a player shows it, which is up to the end of its last frame."""
+    return video_info.duration_s + (1 / video_info.fps if video_info.fps else 0)
+
+
+def _format_above(value: float, limit: float) -> str:
+    """Format a value that exceeds a limit with one decimal, or with as many as it takes to show that it does."""
+    decimals = next((decimals for decimals in range(1, 7) if round(value, decimals) > limit), 7)
+    return f"{value:.{decimals}f}".removesuffix(".0")
+
+
+def _read_audio(video_info: Probe, length_s: float) -> list[NDArray[np.float32]]:
+    """Return a video's audio in blocks, or no blocks if it has none that can be decoded."""
+    if not video_info.has_audio:
+        return []
+    try:
+        return list(sound_blocks(video_info.path, float(video_info.pts_s[0]), length_s, video_info.joined))
+    except (av.FFmpegError, ValueError):
+        return []
+
+
+def _shorten_stem(path: Path) -> str:
+    """Return an upload's name without its suffix, cut off at the length limit. Gradio has removed unsafe characters."""
+    return path.stem.encode()[:_MAX_STEM_BYTES].decode(errors="ignore")
 
 
 def size_of(picture: NDArray[np.uint8]) -> str:

@@ -8,7 +8,8 @@ import torch
 
 from bench.training.learning.puppets import _draw_puppet, _move_face, write_puppets
 from faceloom.animation.animate_config import AnimateConfig
-from faceloom.animation.app.page import Studio, page
+from faceloom.animation.app.page import page
+from faceloom.animation.app.studio import Studio
 from faceloom.animation.checkpoint import find_checkpoint
 from faceloom.cli.demo import _keep_model
 from faceloom.config import load
