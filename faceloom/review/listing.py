@@ -290,7 +290,7 @@ def _evaluate_condition(values: pa.Array, condition: Condition) -> Flags:
         return to_numpy_mask(_COMPARISONS[comparison](values, float(value)))
     except ValueError:
         raise UserError(
-            f"{column} is a numeric column, but {value!r} is not a number; enter a value such as 0.5"
+            f"the column {column} is numeric, but {value!r} is not a number; enter a value such as 0.5"
         ) from None
 
 

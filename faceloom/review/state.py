@@ -59,6 +59,7 @@ from faceloom.shards.decisions.decisions import (
 )
 from faceloom.shards.decisions.origins import get_sample_place
 from faceloom.shards.decisions.places import read_sample_spans
+from faceloom.shards.decisions.replaced import list_recut_ids
 from faceloom.shards.decisions.stills import STILLS_NAME
 from faceloom.shards.decisions.verdicts import DecisionResolver
 from faceloom.shards.format.source_identity import SourceNames
@@ -291,7 +292,9 @@ class ReviewState:
             UserError: If the dataset no longer has the sample.
         """
         replaced = self.clips.replaced
-        if pc.index(replaced.recut_ids, clip_id).as_py() < 0:
+
+        # The second test, which reads files, excludes a sample whose video has been overwritten since.
+        if pc.index(replaced.recut_ids, clip_id).as_py() < 0 or clip_id not in list_recut_ids(replaced.read_samples()):
             return self.clips.find_row(clip_id)
         former_samples = read_sample_spans(self.dataset, sorted(replaced.recut_parts))
         rows = [
