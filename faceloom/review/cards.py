@@ -186,7 +186,7 @@ def _make_clip_card(state: ReviewState, row: int, sample: Mapping[str, Any], lan
     person_row = -1 if lane_row < 0 else int(people.of_lane[lane_row])
     caption = state.get_caption(row)
     cut = state.cuts.describe("clip", sample)
-    drops = state.verdicts.drops.get(row, ())
+    drops = state.verdicts.drops.get(row, [])
     return {
         "id": sample["clip_id"],
         "status": STATUSES[state.status[row]],

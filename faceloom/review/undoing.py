@@ -35,4 +35,6 @@ def _describe_latest(state: ReviewState) -> dict[str, str] | None:
     # A takedown (the removal of a person on request) drops the samples that may show that person. These are restored
     # one by one, after looking at them.
     latest = next((decision for decision in reversed(state.in_force) if decision.rule != TAKEDOWN_DOUBT_RULE), None)
-    return latest and {"id": latest.id, "said": describe_batch(state, find_batch(state.decisions, latest.id))}
+    if latest is None:
+        return None
+    return {"id": latest.id, "said": describe_batch(state, find_batch(state.decisions, latest.id))}
