@@ -231,6 +231,19 @@ def test_a_result_is_named_after_the_uploads_and_goes_when_one_changes(browser, 
             wait_for_no_result(page)
 
 
+def test_a_result_goes_before_the_next_preview_is_ready(browser, address, files, monkeypatch):
+    released = threading.Event()
+    with opened(browser, address) as page:
+        upload_pair(page, files / "man.png", files / "talk.mp4")
+        animate(page)
+        monkeypatch.setattr(Studio, "preview", lambda *_: released.wait() and (None, "", False))
+        try:
+            page.click("#portrait button[aria-label='Remove Image']")
+            wait_for_no_result(page)
+        finally:
+            released.set()
+
+
 def test_a_job_is_stopped_when_its_upload_changes(browser, address, files, monkeypatch):
     started, released, ended = threading.Event(), threading.Event(), threading.Event()
     finished = []

@@ -222,6 +222,30 @@ def page(studio: Studio, config: AnimateConfig) -> Any:
 
         # With `preprocess=False`, handlers get Gradio's description of an upload, and Gradio does not decode the file.
         event_options: dict[str, Any] = {"preprocess": False, "api_visibility": "private"}
+        job = button.click(
+            make,
+            [tab_state, inputs["portrait"], inputs["driving"], steps, guidance, seed, stitch],
+            [result, summary, download],
+            concurrency_id="animate",
+            concurrency_limit=1,
+            show_progress="full",
+            show_progress_on=[result],
+            **event_options,
+        )
+        # `cancels` removes a job from the queue and discards its result, but cannot interrupt one that is running.
+        # Gradio runs the listeners of an event one after the other, so this one must precede the previews. Otherwise
+        # it would cancel a job that is started as soon as a preview enables the button.
+        gr.on(
+            [upload.change for upload in inputs.values()],
+            remove_result,
+            tab_state,
+            [result, summary, download],
+            cancels=[job],
+            show_progress="hidden",
+            trigger_mode="multiple",
+            **event_options,
+        )
+
         preview_handlers = {"portrait": look_at_portrait, "driving": look_at_driver}
         for kind, handler in preview_handlers.items():
             # The portrait's preview outlines the animated crop, so it is also redone when ``stitch`` changes.
@@ -245,28 +269,6 @@ def page(studio: Studio, config: AnimateConfig) -> Any:
             concurrency_limit=1,
             show_progress="minimal",
             show_progress_on=[inputs["driving"]],
-            trigger_mode="always_last",
-            **event_options,
-        )
-
-        job = button.click(
-            make,
-            [tab_state, inputs["portrait"], inputs["driving"], steps, guidance, seed, stitch],
-            [result, summary, download],
-            concurrency_id="animate",
-            concurrency_limit=1,
-            show_progress="full",
-            show_progress_on=[result],
-            **event_options,
-        )
-        # `cancels` removes a job from the queue and discards its result, but cannot interrupt one that is running.
-        gr.on(
-            [upload.change for upload in inputs.values()],
-            remove_result,
-            tab_state,
-            [result, summary, download],
-            cancels=[job],
-            show_progress="hidden",
             trigger_mode="always_last",
             **event_options,
         )
