@@ -58,7 +58,7 @@ def move_in_editor(tab, card, seconds):
 
 def test_a_sample_that_is_moved_and_then_dropped_stays_dropped(studio, server, browser):
     with opened(browser, server, "#sort=time") as tab:
-        move_in_editor(tab, list_cards(server)[3], 4)
+        move_in_editor(tab, list_cards(server)[3], 5)  # so far that nothing of it overlaps
         tab.press("d")
         assert update(studio).keys() == {0, 1}
         tab.wait_for("document.querySelector('.badge.own.made') !== null")
