@@ -379,10 +379,17 @@ def append_decisions(root: Path, decisions: Iterable[ReviewDecision]) -> None:
     if is_remote(root) or not _ends_with_whole_line(path):
         write_decisions(root, [*read_decisions(root), *decisions])
         return
-    with path.open("ab") as file:
-        file.write(b"".join(decision.to_json_line() for decision in decisions))
-        file.flush()
-        os.fsync(file.fileno())
+    size_before = path.stat().st_size
+    try:
+        with path.open("ab") as file:
+            file.write(b"".join(decision.to_json_line() for decision in decisions))
+            file.flush()
+            os.fsync(file.fileno())
+    except OSError:
+        # A full disk may have taken a part of the line, or all but its line break, in which case it would count.
+        with suppress(OSError):
+            os.truncate(path, size_before)
+        raise
 
     # Count the distinct lines, because a reader counts identical ones once.
     with suppress(UserError):  # The decisions are saved, so the reviewer must not see an error.
@@ -394,7 +401,13 @@ def write_decisions(root: Path, decisions: Iterable[ReviewDecision]) -> None:
     """Replace ``decisions.jsonl`` atomically, and record the file and its number of decisions in the dataset's inventory."""
     lines = [decision.to_json_line() for decision in decisions]
     write_atomic(root / DECISIONS_NAME, b"".join(lines))
-    add_to_inventory(root, [DECISIONS_NAME], decisions=len(lines))
+    try:
+        add_to_inventory(root, [DECISIONS_NAME], decisions=len(lines))
+    except UserError:
+        # The decisions are saved, so the reviewer must not see an error. A count that is too low does no harm, but one
+        # that is too high would look like lost decisions.
+        if len(lines) < read_inventory(root).decisions:
+            raise
 
 
 def _ends_with_whole_line(path: Path) -> bool:

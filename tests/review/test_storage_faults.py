@@ -158,10 +158,6 @@ def test_the_page_keeps_a_failed_decision_until_it_can_be_saved(browser, storage
         assert "Traceback" not in server.stop()
 
 
-_TORN_LINE = pytest.mark.xfail(strict=True, reason="append_decisions leaves the part of the line that fitted")
-
-
-@pytest.mark.parametrize("storage", ["s3", "read-only", pytest.param("full", marks=_TORN_LINE)], indirect=True)
 def test_a_failed_decision_leaves_the_log_whole(storage, dataset):
     with served(storage.put(dataset), environment=storage.environment) as server:
         sample = server.cards(1)[0]["id"]
@@ -199,7 +195,6 @@ def test_a_failed_batch_saves_nothing_and_counts_once_when_it_is_repeated(storag
         assert set(samples) <= {verdicts.samples["clip_id"][row].as_py() for row in verdicts.drops}
 
 
-@pytest.mark.xfail(strict=True, reason="write_decisions raises if only the inventory cannot be written")
 @pytest.mark.parametrize("storage", ["s3", "full"], indirect=True)
 def test_a_decision_that_reached_the_log_is_not_reported_as_failed(storage, dataset):
     """Otherwise the reviewer could discard it, although it counts."""
