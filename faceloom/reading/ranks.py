@@ -93,6 +93,11 @@ def is_called_by_script() -> bool:
     return not any(_get_module_name(frame).startswith(frameworks) for frame in _walk_stack())
 
 
+def is_called_by_data_loader() -> bool:
+    """Return whether a ``DataLoader`` is fetching samples, in its own process or in a worker."""
+    return any(_get_module_name(frame) == "torch.utils.data._utils.fetch" for frame in _walk_stack())
+
+
 def resume_in_lightning() -> None:
     """Make a calling Lightning loop load its pending loader states now. Outside Lightning, this does nothing.
 

@@ -68,6 +68,10 @@ _LENGTH_TOO_LONG_WARNING = (
 )
 
 
+class DrawnIndex(int):
+    """An index from :class:`ShapeSampler`. Its type tells a mix that the draw has followed the mix's weights."""
+
+
 class _BatchSizeWithState(int):
     """A batch size that also carries a sampler's other arguments.
 
@@ -187,7 +191,7 @@ class ShapeSampler(torch.utils.data.Sampler[list[int]]):
                 else min(first_position + self._batch_size, len(order))
             )
             yield [
-                index_offset + order.at(epoch * len(order) + position % len(order))[1]
+                DrawnIndex(index_offset + order.at(epoch * len(order) + position % len(order))[1])
                 for position in range(first_position, stop)
             ]
 

@@ -10,7 +10,7 @@ from itertools import chain, islice
 
 import pyarrow as pa
 import pytest
-from torch.utils.data import DataLoader
+from torch.utils.data import DataLoader, Subset
 
 import faceloom
 from faceloom.errors import UserError
@@ -107,8 +107,12 @@ def test_weights_hold_across_shapes_and_each_dataset_is_read_evenly(exports):
         assert max(wide := [counts[0, key] for key in "abcdefg"]) - min(wide) <= 1
     early, state = load(mix, 5, ["landmarks"])
     assert keys(early + load(mix, 5, ["landmarks"], state=state)[0]) == keys(batches[:10])
-    with pytest.raises(UserError, match="would ignore the weights"):
-        next(iter(DataLoader(mix.torch("landmarks"), shuffle=True)))
+    for samples in (mix.torch("landmarks"), clips, Subset(clips, [0, 1])):  # `clips` has handed out a sampler.
+        for options in ({"shuffle": True}, {"batch_size": None}):
+            with pytest.raises(UserError, match="would ignore the weights"):
+                next(iter(DataLoader(samples, **options)))
+    singly = DataLoader(clips, batch_size=None, sampler=[*chain(*sampler)])
+    assert len(list(singly)) == sum(map(len, sampler))
     gc.collect()  # or the forked worker may finalise what earlier tests have left
     assert len(list(DataLoader(clips, batch_sampler=sampler, num_workers=1))) == len(sampler)
     assert len(list(DataLoader(faceloom.open(exports).torch("landmarks"), shuffle=True))) == len(clips)

@@ -15,14 +15,13 @@ from contextlib import suppress
 from itertools import chain
 from typing import Any
 
-from torch.utils.data import get_worker_info
-
 from faceloom.errors import UserError
 from faceloom.reading.clips import ClipDataset
 from faceloom.reading.mix.blend import MixLayout, MixPlan
 from faceloom.reading.mix.encoders import describe_encoders, refuse_differences
 from faceloom.reading.mix.keys import DATASET_INDEX_KEY, MixKeys
-from faceloom.reading.shapes import ShapeSampler
+from faceloom.reading.ranks import is_called_by_data_loader
+from faceloom.reading.shapes import DrawnIndex
 from faceloom.shards.plan import DatasetShape, Plan
 from faceloom.shards.reader import make_all_taken_down_error
 from faceloom.shards.reading.gaps import TakenDown
@@ -47,7 +46,6 @@ class MixedClipDataset(ClipDataset):
     def __init__(self, listed: Sequence[ClipDataset | None], quotas: Sequence[int] | None, keys: MixKeys) -> None:
         self.keys = keys
         self.listed = listed
-        self._has_sampler = False
         self.places = [list_index for list_index, dataset in enumerate(listed) if dataset is not None]
         """For each dataset that has samples, its index in the user's list."""
         self._parts = [dataset for dataset in listed if dataset is not None]
@@ -65,11 +63,18 @@ class MixedClipDataset(ClipDataset):
         return self.groups.starts[-1]
 
     def __getitem__(self, index: int) -> dict[str, Any]:
-        """Return a decoded sample. One that was taken down is replaced by another, from a different dataset if necessary."""
+        """Return a decoded sample. One that was taken down is replaced by another, from a different dataset if necessary.
+
+        Raises:
+            UserError: If the mix has weights, and a ``DataLoader`` asks for an index that :meth:`sampler` did not draw.
+        """
+        if self.groups.quotas and not isinstance(index, DrawnIndex) and is_called_by_data_loader():
+            raise UserError(
+                "this DataLoader would ignore the weights of the mix; use DataLoader(samples, "
+                "batch_sampler=samples.sampler(n)), or open the mix without weights"
+            )
         if not -len(self) <= (index := operator.index(index)) < len(self):
             raise IndexError(f"sample {index} of {len(self)}")
-        if get_worker_info() is not None:  # A `DataLoader` without batches does not call `__getitems__`.
-            self._check_weights_apply()
         mix_index = index % len(self)
         layout = self.groups
 
@@ -87,24 +92,6 @@ class MixedClipDataset(ClipDataset):
                 clip["__key__"] = self.keys.get_key(self.places[dataset], clip["__key__"])
                 return clip
         raise make_all_taken_down_error([nonempty_dataset.reader for nonempty_dataset in self._parts])
-
-    def __getitems__(self, indexes: Sequence[int]) -> list[dict[str, Any]]:
-        """Return the samples of a ``DataLoader``'s batch."""
-        self._check_weights_apply()
-        return [self[index] for index in indexes]
-
-    def _check_weights_apply(self) -> None:
-        """Raise :class:`UserError` if the mix has weights, but :meth:`sampler`, which applies them, was never called."""
-        if self.groups.quotas and not self._has_sampler:
-            raise UserError(
-                "this DataLoader would ignore the weights of the mix; use DataLoader(samples, "
-                "batch_sampler=samples.sampler(n)), or open the mix without weights"
-            )
-
-    def sampler(self, *arguments: Any, **options: Any) -> ShapeSampler:
-        """Return a batch sampler that applies the mix's weights; see :meth:`ClipDataset.sampler` for the arguments."""
-        self._has_sampler = True
-        return super().sampler(*arguments, **options)
 
     def make_plan(self, seed: int, batch: int) -> Plan:
         """Create the plan, or endless sample order, that a loader follows. ``batch`` is the global batch size."""
