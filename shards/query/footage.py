@@ -44,6 +44,11 @@ _THRESHOLD_PATTERN = re.compile(r"[<>]|\bBETWEEN\b")
 """Matches a comparison by size in SQL that DuckDB has written, which spells inequality as ``!=``."""
 _LINK_COLUMNS = ("clip_id", "of_clip", "track", "dataset", "source_key", "duplicate_of")
 """The ledger columns from which rows with the same footage are linked."""
+_HELD_OUT_NAME_SQL = """regexp_extract(
+    lower(concat(dataset, '/', source_key)),
+    '(^|[/_. -])((test|testing|val|valid|validation|eval|evaluation|hold.?out|held.?out)([_. -]?(set|data|videos))?)/', 2
+)"""
+"""The word, such as ``test``, by which a row's dataset or one of its folders is named as held out, or else empty."""
 _MAX_EXAMPLES = 3
 _QUOTE_ESCAPE = ("'", "''")
 """The arguments of ``str.replace`` that escape a text for an SQL string."""
@@ -137,7 +142,8 @@ def find_unselected_rows(
     Returns:
         The rows' ``clip_id``, ``#footage`` and ``is_excluded``. A row is *excluded* if the condition singles it out, as
         ``source_key <> 'a'`` and ``split = 'train'`` do with the video ``a`` and with the videos of another split. It is
-        not if the condition merely asks for other videos, as ``source_key = 'b'`` does.
+        not if the condition merely asks for other videos, as ``source_key = 'b'`` does, unless the row is in a folder or
+        dataset that is named as held out, and of which the condition asks for nothing.
     """
     text_columns = [name for name, is_number in identifying_columns.items() if not is_number]
     terms = [
@@ -161,11 +167,18 @@ def find_unselected_rows(
         # A user's table of samples has no value for an identical file, which has no samples, and does not mean to
         # exclude it. So null counts as true for such a file.
         return connection.sql(f"""
-            SELECT "#id" AS clip_id, "#own_footage" AS "#footage", {is_excluded} AS is_excluded FROM (
-                SELECT * REPLACE ({", ".join(blanks)}), clip_id AS "#id",
-                    "#links"."#footage" AS "#own_footage", [{", ".join(ranks)}] AS "#ranks"
-                FROM {_CLIPS_SQL} WHERE NOT coalesce(({") AND (".join(terms) or "true"}), "#same_bytes")
-            ) AS ledger""").to_arrow_table()  # noqa: S608
+            WITH "#unselected_rows" AS MATERIALIZED (
+                SELECT "#id" AS clip_id, "#own_footage" AS "#footage", {is_excluded} AS is_excluded FROM (
+                    SELECT * REPLACE ({", ".join(blanks)}), clip_id AS "#id",
+                        "#links"."#footage" AS "#own_footage", [{", ".join(ranks)}] AS "#ranks"
+                    FROM {_CLIPS_SQL} WHERE NOT coalesce(({") AND (".join(terms) or "true"}), "#same_bytes")
+                ) AS ledger
+            ), "#held_out" AS (
+                SELECT clip_id FROM "#rows" WHERE {_HELD_OUT_NAME_SQL} <> '' QUALIFY
+                    bool_and(clip_id IN (SELECT clip_id FROM "#unselected_rows")) OVER (PARTITION BY {_HELD_OUT_NAME_SQL})
+            )
+            SELECT * REPLACE (is_excluded OR clip_id IN (FROM "#held_out") AS is_excluded) FROM "#unselected_rows"
+            """).to_arrow_table()  # noqa: S608
 
     # A term that parses names, for example as numbers, may fail on a blank one. Its intent is then unknown.
     with suppress(duckdb.ConversionException, duckdb.InvalidInputException):

@@ -156,6 +156,30 @@ def test_a_condition_may_ask_for_a_video_or_a_quality_that_has_copies(dataset, t
     assert set(pq.read_table(tmp_path / "out/ledger")["source_key"].to_pylist()) == taken
 
 
+@pytest.mark.parametrize(
+    ("folder", "where", "taken"),
+    [
+        ("test", "source_key LIKE 'train/%'", None),
+        ("hdtf/Val_Set", "starts_with(source_key, 'train')", None),
+        ("held-out", "source_key IN ('train/camera.mp4', 'other.mp4')", None),
+        ("test", "source_key LIKE 'train/%' OR source_key LIKE 'test/%'", {"train/camera.mp4"}),
+        ("test", "with_copies(source_key LIKE 'train/%')", {"train/camera.mp4"}),
+        ("test", "face_height_px > 0", {"train/camera.mp4", "other.mp4"}),
+        ("contest", "source_key LIKE 'train/%'", {"train/camera.mp4"}),
+        ("test shoot", "source_key LIKE 'train/%'", {"train/camera.mp4"}),
+    ],
+)
+def test_asking_for_the_training_folder_gives_no_duplicate_of_the_test_folder(tmp_path, folder, where, taken):
+    twin = Clip("set", f"{folder}/twin.mp4", "/twin.mp4", duplicate_of="train/camera.mp4")
+    others = OTHER[0] + [Decision(twin, Rejected("duplicate", 1, 0))], OTHER[1]
+    dataset = faceloom.open(built(tmp_path / "dataset", video("train/camera.mp4"), others))
+    if taken:
+        assert set(dataset.samples(where=where)["source_key"].to_pylist()) == taken
+    else:
+        with pytest.raises(UserError, match=r"'train/camera\.mp4' shares footage with"):
+            dataset.samples(where=where)
+
+
 def test_no_version_of_a_listed_video_reaches_a_reader_a_repack_or_an_export(dataset, tmp_path):
     join_table(dataset, table(dataset, "video,test\ncamera,true"))
     where = "test IS NULL"
