@@ -44,7 +44,7 @@ from faceloom.lineage.recording import record_run
 from faceloom.shards.cache import shared_cache
 from faceloom.shards.loader import resume
 from faceloom.splits.sample_people import find_first_samples
-from faceloom.storage.whole_files import file_names, remove_folder
+from faceloom.storage.whole_files import file_names, remove_folder, resolve
 from faceloom.training import rehearsal
 from faceloom.training.batches.datasets import Batches, HeldOut, TrainingData
 from faceloom.training.batches.prepared import Prepared, Recipe
@@ -59,7 +59,13 @@ from faceloom.training.checkpoints.saving import (
     count_checkpoint_bytes,
 )
 from faceloom.training.config import TrainConfig
-from faceloom.training.course import claim_run_folder, resolve_loss_weight, restore_activation_settings
+from faceloom.training.course import (
+    STARTED_FROM_KEY,
+    claim_run_folder,
+    find_start_checkpoint,
+    resolve_loss_weight,
+    restore_activation_settings,
+)
 from faceloom.training.cpu_models.preview import get_preview_note
 from faceloom.training.diffusion.schedule import NoiseSchedule
 from faceloom.training.distributed.dividing import check_batch
@@ -106,7 +112,7 @@ from faceloom.training.step_report import Reporter
 from faceloom.training.validation.cadence import count_verdict_samples, find_first_verdict_step, list_validation_steps
 from faceloom.training.validation.guard import ValidationGuard
 from faceloom.training.validation.headcount import Headcount
-from faceloom.training.validation.leakage import list_lineage_notes
+from faceloom.training.validation.leakage import list_lineage_notes, refuse_learned_validation_footage
 from faceloom.training.validation.people import count_run_people
 from faceloom.training.validation.run import Validation
 from faceloom.training.validation.strangers import pair_with_other_people
@@ -232,6 +238,8 @@ class _TrainingRun:
 
         self._headcount = run_on_rank_zero(world, self._count_people)
         """How many people the run has, or None if it cannot give a verdict whatever their number."""
+
+        run_on_rank_zero(world, self._check_start_has_not_seen_held_out)
 
         # Claim the run's folder, and record which datasets the run uses.
         self._course = run_on_rank_zero(world, lambda: claim_run_folder(job, self._build_record(), data.plan))
@@ -710,6 +718,13 @@ class _TrainingRun:
         # The plan has two ways of shuffling, and a resumed run must keep the one with which it began.
         data.plan.adopt_window_mode(self._resumed_digest)
         return data
+
+    def _check_start_has_not_seen_held_out(self) -> None:
+        """Raise :class:`UserError` if the checkpoint of ``--from`` was trained on the validation footage."""
+        job = self._job
+        if job.held_out is not None and job.start is not None and find_start_checkpoint(job):
+            record = self._build_record() | {STARTED_FROM_KEY: str(resolve(job.start))}
+            refuse_learned_validation_footage(record, job.data, job.held_out)
 
     def _build_record(self) -> dict[str, Any]:
         """Return the contents of ``run.json``, in the form that :func:`faceloom.training.run_folder.claim` takes."""

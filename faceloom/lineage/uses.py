@@ -126,9 +126,19 @@ def read_uses(
     record = json.loads(read_bytes(run / RUN_RECORD_FILE))
     if not isinstance(record, dict):
         return []
+    uses = list_uses(record, search_paths, read_stored_uses(run), branches)
+    return [use for use in uses if rehearsed or not (use.trains and record.get("rehearsal"))]
 
+
+def list_uses(
+    record: Mapping[str, Any],
+    search_paths: Sequence[Path],
+    stored_uses: Iterable[DatasetUse] = (),
+    branches: Collection[Path] = (),
+) -> list[DatasetUse]:
+    """Return the uses of the run whose ``run.json`` is, or will be, ``record``; see :func:`read_uses`."""
     # Take the run's own samples from the lineage file where it has them, and otherwise from the datasets.
-    uses = list(read_stored_uses(run))
+    uses = list(stored_uses)
     for use, state, skipped_ids in _iter_own_uses(record):
         matching_uses = [
             stored_use
@@ -150,7 +160,7 @@ def read_uses(
             if parent not in branches:  # A later run may have taken the folder of its parent.
                 inherited_uses = read_uses(parent, search_paths, branches={*branches, parent})
         uses += [replace(use, parent=use.parent or str(parent)) for use in inherited_uses if use.trains]
-    return [use for use in uses if rehearsed or not (use.trains and record.get("rehearsal"))]
+    return uses
 
 
 def write_uses(run: Path, uses: Sequence[DatasetUse]) -> None:

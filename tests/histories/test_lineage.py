@@ -1,6 +1,7 @@
 """A build knows the runs of its repacks and their branches, and a run knows what its data was made from."""
 
 import json
+import re
 import shlex
 import shutil
 from pathlib import Path
@@ -125,9 +126,16 @@ def test_a_branch_says_that_an_earlier_run_was_trained_on_its_held_out_people(ta
     train_briefly(BRANCH, training := repack(talks, "a", "a"), parent=RUN)
     delete(talks, whole, RUN)
 
-    told = train_briefly(TWIG, training, held_out=repack(talks, "b", "b"), parent=BRANCH)
+    with pytest.raises(UserError, match=re.escape(f"the earlier run {RUN.absolute()} was trained on footage")):
+        train_briefly(TWIG, training, held_out=repack(talks, "b", "b"), parent=BRANCH)
+    assert not TWIG.exists()
 
-    assert f"shares 1 person with the data of the earlier run {RUN.absolute()}," in told
+
+def test_a_branch_may_validate_on_other_footage_of_a_person_whom_its_parent_has_seen(talks, later):
+    train_briefly(RUN, other := repack(talks, "b", "b"), later.out)
+    told = train_briefly(BRANCH, other, held_out=repack(talks, "a", "a"), parent=RUN)
+
+    assert f"with the data of the earlier run {RUN.absolute()}," in told
     assert told.count(" shares ") == 1
 
 
@@ -201,9 +209,11 @@ def test_only_the_link_of_a_repack_has_the_path_of_its_build(talks):
 def test_a_split_in_place_knows_what_its_parent_has_learned(talks):
     assert " shares " not in train_briefly(RUN, talks.out, hold_out_people=0.5)
     train_briefly(BRANCH, talks.out, parent=RUN, hold_out_people=0)
-    told = train_briefly(TWIG, talks.out, parent=BRANCH, hold_out_people=0.5)
+    with pytest.raises(UserError, match=re.escape(f"the earlier run {BRANCH.absolute()} was trained on footage")):
+        train_briefly(TWIG, talks.out, parent=BRANCH, hold_out_people=0.5)
+    train_briefly(TWIG, talks.out, parent=BRANCH, hold_out_people=0)
+    assert " shares " not in train_briefly("inheriting", talks.out, parent=RUN)
 
-    assert f"shares 1 person with the data of the earlier run {BRANCH.absolute()}," in told
     source = "a.mp4" if takes_below(RUN) == {0, 1} else "b.mp4"
-    assert take_down(talks, "--source", source) == ({"run", "branch", "twig"}, True)
+    assert take_down(talks, "--source", source) == ({"run", "branch", "twig", "inheriting"}, True)
     assert takes_below(RUN) == takes_below(TWIG) == set()

@@ -3,6 +3,7 @@
 import shutil
 from dataclasses import dataclass
 
+from faceloom.errors import UserError
 from tests.histories.runs import TRAINABLE, encode, take_down, train_briefly
 from tests.histories.studio import OF_STRANGER, takes_below
 from tests.histories.test_histories import History, run_histories
@@ -66,7 +67,18 @@ class TrainingHistory(History):
         if name != "out":
             data, held_out = self.base / name / "it", next((self.base / name).glob("*-held-out"), None)
         share = 0.5 * (name == "out" and len(list_people(wanted)) > 1 and self.random.random() < 0.7)
-        told = train_briefly(out, data, held_out=held_out, parent=parent and self.base / parent, hold_out_people=share)
+        start = parent and self.base / parent
+        try:
+            told = train_briefly(out, data, held_out=held_out, parent=start, hold_out_people=share)
+        except UserError as error:
+            if "was trained on footage that this run holds out" not in str(error):
+                raise
+            assert self.runs[parent].learned & (takes_below(held_out) if held_out else wanted)
+            assert not out.exists()
+            self.tally["refused"] += 1
+            held_out = None
+            share = 0
+            told = train_briefly(out, data, parent=start, hold_out_people=0)
         self.told.append(f"{out.name} from {parent}: {told}")
         held = takes_below(out)
         own = wanted - held if name == "out" else takes_below(data)
@@ -76,6 +88,7 @@ class TrainingHistory(History):
         is_shared = bool(list_people(run.learned - self.model.erased) & list_people(held))
         assert ("is outdated" in told, " shares " in told) == (is_outdated, is_shared)
         assert "was not found" not in told
+        assert not (run.learned - self.model.erased) & held
         self.tally.update({"outdated": is_outdated, "shared": is_shared, "in place": bool(share)})
 
     def delete_folder(self, name):

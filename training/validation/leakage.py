@@ -2,8 +2,8 @@
 
 Validation says little about new faces if the model was trained on the same people. This module looks for four kinds of
 overlap: the same person, the same source video, a copy of the same footage, and a similar face. A new run has
-already excluded the held-out footage, so these notes concern what cannot be undone or may be intended: the data of
-earlier runs, and the same person in other footage.
+already excluded the held-out footage from its own data, and is refused if it starts from a run that was trained on that
+footage. The notes concern what may be intended: the same person in other footage.
 
 A *build* is a dataset that was made from footage, and a *repack* is a copy of some or all of its samples. A *clip* is
 here one tracked face, with all its samples. A *signature* is a clip's stored fingerprint for finding copies and similar
@@ -11,11 +11,12 @@ faces. A dataset's checksum changes when it grows or footage is removed, and eac
 *lineage* lists the samples that it used, and those on which the runs that it started from were trained.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -29,7 +30,7 @@ from faceloom.host.messages.plural import pluralize
 from faceloom.lineage.faces import find_lookalike_tracks
 from faceloom.lineage.originals import UNREADABLE, find_originals, list_original_states, list_state_ids
 from faceloom.lineage.outdated import describe_outdated
-from faceloom.lineage.uses import DatasetUse, hash_samples, read_uses
+from faceloom.lineage.uses import DatasetUse, hash_samples, list_uses, read_uses
 from faceloom.people.sources import list_sample_people
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.source_identity import identify_sources
@@ -91,8 +92,58 @@ def list_lineage_notes(run: Path, data: Sequence[Path], held_out: Path | None) -
     return [*filter(None, notes)]
 
 
+def refuse_learned_validation_footage(record: Mapping[str, Any], data: Sequence[Path], held_out: Path) -> None:
+    """Raise :class:`UserError` if a new run would validate on footage on which an earlier run has trained its weights.
+
+    Args:
+        record: The run's future ``run.json``, with the checkpoint that it starts from.
+    """
+    roots = [*dict.fromkeys([*data, held_out])]
+    learned = None
+    # The run's notes report data that cannot be read.
+    with suppress(*UNREADABLE):
+        for parent, val_set, train_sets in _iter_comparisons(list_uses(record, roots), roots, held_out):
+            if parent and (found_sets := [*filter(None, train_sets)]) and _shares_footage(val_set, found_sets):
+                learned = parent
+                break
+    if learned:
+        raise UserError(
+            f"the earlier run {learned} was trained on footage that this run holds out of {held_out}, so validation "
+            "would overrate the model; pass --held-out with other footage, --hold-out-people 0, or no --from"
+        )
+
+
+def _shares_footage(val_set: _ClipSet, train_sets: Sequence[_ClipSet]) -> bool:
+    """Return whether a validation set has a source video or a duplicate in common with a training set."""
+    return bool(
+        _count_shared_people_and_sources(val_set, train_sets)[1]
+        or any(
+            pc.any(pc.is_in(val_set.clips["clip_id"], train_set.clips["clip_id"].combine_chunks())).as_py()
+            for train_set in train_sets
+            if val_set.version_checksums & train_set.version_checksums
+        )
+        or _find_signature_matches([val_set, *train_sets])[0]
+    )
+
+
 def _iter_overlap_notes(uses: Sequence[DatasetUse], roots: Sequence[Path], held_out: Path) -> Iterator[str | None]:
-    """Compare the validation samples with the training samples of this run, and then of each earlier run.
+    """Yield a note for each problem that :func:`_iter_comparisons` shows, and None for a comparison that found nothing."""
+    for parent, val_set, train_sets in _iter_comparisons(uses, roots, held_out):
+        train_label = f"the data of the earlier run {parent}" if parent else "the training data"
+        yield _describe_overlap(
+            val_set,
+            [*filter(None, train_sets)],
+            train_label,
+            "to measure that, start a run without --from" if parent else _SPLIT_ADVICE,
+        )
+        if not all(train_sets):
+            yield f"note: the people of {val_set.name} may have been trained on: {train_label} was not found"
+
+
+def _iter_comparisons(
+    uses: Sequence[DatasetUse], roots: Sequence[Path], held_out: Path
+) -> Iterator[tuple[str | None, _ClipSet, list[_ClipSet | None]]]:
+    """Pair the validation samples with the training samples of this run, and then of each earlier run.
 
     Args:
         uses: The run's lineage. Each entry lists the samples of one dataset that were used for training or validation.
@@ -101,7 +152,7 @@ def _iter_overlap_notes(uses: Sequence[DatasetUse], roots: Sequence[Path], held_
         held_out: The validation dataset. All of it is compared if the lineage does not identify the samples.
 
     Yields:
-        A note for each problem, and None for a comparison that found nothing.
+        The earlier run or None, the validation set, and the training sets, with None for each that was not found.
     """
     # A resumed run may have changed its validation data, so take the latest entry.
     *_, val_use = (use for use in uses if not use.trains)
@@ -130,16 +181,7 @@ def _iter_overlap_notes(uses: Sequence[DatasetUse], roots: Sequence[Path], held_
 
     train_uses = [use for use in (*current_uses, *earlier_uses) if use not in split_uses]
     for parent in dict.fromkeys(use.parent for use in train_uses):
-        train_label = f"the data of the earlier run {parent}" if parent else "the training data"
-        train_sets = [_load_used_clips(use, search_paths) for use in train_uses if use.parent == parent]
-        yield _describe_overlap(
-            val_set,
-            [*filter(None, train_sets)],
-            train_label,
-            "to measure that, start a run without --from" if parent else _SPLIT_ADVICE,
-        )
-        if not all(train_sets):
-            yield f"note: the people of {val_set.name} may have been trained on: {train_label} was not found"
+        yield parent, val_set, [_load_used_clips(use, search_paths) for use in train_uses if use.parent == parent]
 
 
 def _get_shared_fraction(use: DatasetUse, other: DatasetUse) -> float | None:
