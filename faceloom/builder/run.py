@@ -145,8 +145,12 @@ class BuildRunner:
 
             # Apply reviews. Their notes are printed at once, because after an interruption, the next run has nothing
             # left to inherit or report.
-            setup.print_lines(steps.run(BuildStep.DECISIONS, _inherit_decisions_and_captions, dataset, setup.reused))
+            setup.print_lines(steps.run(BuildStep.DECISIONS, _inherit_decisions, dataset, setup.reused))
             setup.print_lines(steps.run(BuildStep.CUTS, make_cuts, dataset, request))
+
+            # Captions are inherited after the cuts, because a sample that was cut from rejected footage exists only now.
+            for reused_dataset in setup.reused:
+                setup.print_lines(inherit_captions(dataset, reused_dataset))
 
             # Annotate the samples.
             config = setup.config
@@ -218,20 +222,15 @@ def _list_unasked_steps(setup: BuildSetup) -> list[BuildStep]:
     return [step for step, is_asked in is_requested.items() if not is_asked]
 
 
-def _inherit_decisions_and_captions(dataset: Path, reused: Sequence[Path]) -> list[str]:
-    """Carry the dataset's decisions over to its new footage, and inherit the decisions and captions of ``reused``
-    datasets.
+def _inherit_decisions(dataset: Path, reused: Sequence[Path]) -> list[str]:
+    """Carry the dataset's decisions over to its new footage, and inherit the decisions of ``reused`` datasets.
 
     Returns:
         The lines to print.
     """
     if not reused:
         return sync_decisions(dataset, None)
-    return [
-        line
-        for reused_dataset in reused
-        for line in (*sync_decisions(dataset, reused_dataset), *inherit_captions(dataset, reused_dataset))
-    ]
+    return [line for reused_dataset in reused for line in sync_decisions(dataset, reused_dataset)]
 
 
 def _read_sidecar_files(setup: BuildSetup) -> list[str]:

@@ -6,7 +6,8 @@ source video, time span and face. Captions are stored per *part*, the files of o
 *Source* has two meanings here. A sample's source is its video, which ``dataset`` and ``source_key`` name. A caption's
 ``source`` says who wrote it, such as ``table`` for a table that was passed to ``faceloom captions``. A sample is
 *replaced* if its clip was processed again or is no longer listed. It is then still stored, but does not count. A *face
-span* is a time span of one face in one video.
+span* is a time span of one face in one video. A *cut* is a reviewer's choice of a sample's time, and a sample's *origin*
+is its time span before any cut.
 """
 
 from collections import defaultdict
@@ -15,14 +16,19 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from faceloom.captions.selection import clean_captions
 from faceloom.duplicates.renaming import SourceName, SourceRenaming
 from faceloom.host.messages.plural import pluralize
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS
-from faceloom.shards.decisions.places import FaceSpanIndex, get_face_span, list_committed_parts, read_sample_spans
+from faceloom.shards.decisions.cuts import read_made_cuts
+from faceloom.shards.decisions.decisions import read_decisions
+from faceloom.shards.decisions.origins import get_sample_place
+from faceloom.shards.decisions.places import FaceSpanIndex, list_committed_parts, read_sample_spans
 from faceloom.shards.decisions.replaced import ReplacedRows, read_replaced
 from faceloom.shards.decisions.sample_captions import CAPTION_FROM_LABEL, SampleCaptions
+from faceloom.shards.decisions.verdicts import DecisionResolver
 from faceloom.shards.format.leases import lease_for_writing
 from faceloom.shards.side_tables.caption_origins import BUILD_SOURCE_PREFIX
 from faceloom.shards.side_tables.captions import FROM_FILE, Caption, StoredCaptions, by_clip, write_captions
@@ -37,7 +43,8 @@ def inherit_captions(dataset: Path, earlier: Path) -> list[str]:
 
     A sample gets the caption of the earlier sample that it overlaps most, provided that they share at least half of the
     shorter one. Failing that, it gets the caption of its source, if the source had several samples and a table gave all
-    of them the same one. A sample that already has such an irreplaceable caption keeps it.
+    of them the same one. A sample that already has such an irreplaceable caption keeps it. Samples that cuts have moved
+    are compared at their origins.
     """
     replaced = read_replaced(earlier)
     if not (captioned_samples := _read_inheritable_captions(earlier, replaced)):
@@ -52,10 +59,9 @@ def inherit_captions(dataset: Path, earlier: Path) -> list[str]:
         for entry in captioned_samples
         if not renaming.is_other_video((entry[0]["dataset"], entry[0]["source_key"]))
     ]
-    caption_by_row = _match_by_overlap(captioned_samples, samples, renaming)
-    caption_by_source = _find_source_captions(
-        captioned_samples, replaced.drop_replaced(read_sample_spans(earlier)), renaming
-    )
+    earlier_samples = replaced.drop_replaced(read_sample_spans(earlier))
+    caption_by_row = _match_by_origin(captioned_samples, earlier_samples, samples, renaming)
+    caption_by_source = _find_source_captions(captioned_samples, earlier_samples, renaming)
 
     # Each sample of a video that had captions gets an offer, which is None if no caption fits.
     offers_by_part: dict[int, dict[str, Caption | None]] = defaultdict(dict)
@@ -119,17 +125,28 @@ def _read_inheritable_captions(earlier: Path, replaced: ReplacedRows) -> _Captio
     return captioned_samples
 
 
-def _match_by_overlap(
-    captioned_samples: _CaptionedSamples, samples: pa.Table, renaming: SourceRenaming
+def _match_by_origin(
+    captioned_samples: _CaptionedSamples, earlier_samples: pa.Table, samples: pa.Table, renaming: SourceRenaming
 ) -> dict[int, Caption]:
-    """Return the caption of the earlier sample that overlaps most, by row of ``samples``, where the overlap is large
-    enough.
+    """Return the caption of the earlier sample whose origin overlaps most, by row of ``samples``, where the overlap is
+    large enough.
     """
+    earlier_cuts = read_made_cuts(renaming.earlier, earlier_samples, read_decisions(renaming.earlier))
+    cuts = read_made_cuts(renaming.dataset, samples, read_decisions(renaming.dataset))
+    is_cut = np.asarray(pc.is_in(samples["clip_id"], pa.array(list(cuts), pa.string())), bool)
+    resolver = DecisionResolver(samples, None, cuts=cuts)
     span_index = FaceSpanIndex(samples)
     best_by_row = dict[int, tuple[float, Caption]]()
     for old_sample, caption in captioned_samples:
-        for span in renaming.rename_face_spans((get_face_span(old_sample, old_sample["clip_id"]),)):
-            for row in span_index.find_overlapping(span).tolist():
+        for place in renaming.rename_face_spans((get_sample_place(old_sample, earlier_cuts),)):
+            # The sample of a cut follows its origin, as for a decision. Any other sample still lies at its origin.
+            if cuts:
+                best_by_row |= {row: (np.inf, caption) for row in resolver.find_sample(place) if is_cut[row]}
+            span = place
+            if place.origin_s:
+                span = place.model_copy(update={"t0_s": place.origin_s[0], "t1_s": place.origin_s[1]})
+            rows = span_index.find_overlapping(span)
+            for row in rows[~is_cut[rows]].tolist():
                 starts, ends = np.array([[span.t0_s, span_index.t0_s[row]], [span.t1_s, span_index.t1_s[row]]], float)
                 # A sample without times was matched by its id, which counts as a full overlap. Its duration is NaN, so
                 # the test is written as `not ... <`, which NaN passes.

@@ -20,10 +20,13 @@ from faceloom.exports.outcomes import committed_parts, read_outcome_fragments
 from faceloom.exports.storage import find_files
 from faceloom.exports.targets.target import Target
 from faceloom.exports.updates.edits import EDITED_BACKUP_GLOB, back_up_edited_texts, is_edited
-from faceloom.shards.decisions.cuts import find_renamed_samples
-from faceloom.shards.decisions.places import FaceSpanIndex, get_face_span
+from faceloom.shards.decisions.cuts import find_renamed_samples, read_made_cuts
+from faceloom.shards.decisions.decisions import read_decisions
+from faceloom.shards.decisions.origins import MIN_SAME_SAMPLE_OVERLAP, get_sample_place
+from faceloom.shards.decisions.places import FaceSpanIndex
 from faceloom.shards.decisions.replaced import ReplacedRows, list_recut_ids, read_replaced
 from faceloom.shards.decisions.sample_places import iter_sample_spans
+from faceloom.shards.decisions.verdicts import DecisionResolver
 from faceloom.storage.whole_files import move_file
 
 
@@ -61,7 +64,7 @@ def back_up_recut_texts(
 
 
 def restore_recut_texts(dataset: Path, out: Path, target: Target) -> None:
-    """Move each backed-up caption of a replaced clip to an exported clip that lies mostly within the old one's time span.
+    """Move each backed-up caption of a replaced clip to its sample's present clip, wherever cuts have moved that.
 
     A clip whose own caption file is edited does not receive one.
     """
@@ -77,13 +80,21 @@ def restore_recut_texts(dataset: Path, out: Path, target: Target) -> None:
 
     samples = pa.concat_tables(iter_sample_spans(dataset, None))
     old_samples = samples.filter(pc.field("clip_id").isin(recut_ids))
-    current_samples = replaced.drop_replaced(samples.filter(pc.is_in(samples["source_key"], old_samples["source_key"])))
+    source_samples = samples.filter(pc.is_in(samples["source_key"], old_samples["source_key"]))
+    current_samples = replaced.drop_replaced(source_samples)
+    cuts = read_made_cuts(dataset, source_samples, read_decisions(dataset))
+    resolver = DecisionResolver(current_samples, None, cuts=cuts)
     span_index = FaceSpanIndex(current_samples)
+    ids_without_origin = {clip_id for clip_id, cut in cuts.items() if not cut.places[0].origin_s}
     for old_sample in reversed(old_samples.to_pylist()):
-        # A successor shows the same face, and has more than half of its own duration within the old clip's span.
-        successors = current_samples.take(
-            span_index.find_overlapping(get_face_span(old_sample, old_sample["clip_id"]), 0.5)
-        )
+        # A cut that stores no origin (its sample's span before any cut) may be linked to that sample only by time.
+        place = get_sample_place(old_sample, cuts)
+        rows = resolver.find_sample(place) or [
+            row
+            for row in span_index.find_overlapping(place, MIN_SAME_SAMPLE_OVERLAP).tolist()
+            if ids_without_origin & {old_sample["clip_id"], current_samples["clip_id"][row].as_py()}
+        ]
+        successors = current_samples.take(pa.array(rows, pa.int64()))
         for row in _iter_exported_rows(out, set(successors["part"].to_pylist()), successors["clip_id"]):
             if not is_edited(file := out / target.file("caption", row["clip_id"]), row["caption"]):
                 move_file(backup_by_id[old_sample["clip_id"]], file)

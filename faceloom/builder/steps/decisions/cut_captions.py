@@ -21,9 +21,9 @@ from faceloom.curation import ledger
 from faceloom.curation.cutting.shared_tokens import EncodedFields
 from faceloom.curation.execution.writing import BlockCaptioning, CaptionFunction
 from faceloom.shards.contents.clips import ClipTable
-from faceloom.shards.decisions.cuts import Row, list_cuts
+from faceloom.shards.decisions.cuts import Row
 from faceloom.shards.decisions.decisions import ReviewDecision, read_decisions
-from faceloom.shards.decisions.origins import get_cut_origin
+from faceloom.shards.decisions.origins import get_cut_origin, is_at_origin
 from faceloom.shards.decisions.replaced import read_replaced
 from faceloom.shards.format.ledger_columns import CUT_COLUMN
 from faceloom.shards.side_tables.analysis import ClipTables
@@ -61,8 +61,10 @@ def carry_captions(dataset: Path, pieces: Sequence[Row], clip_format: ClipFormat
     prompts = read_prompts(dataset)
     describe = None if prompts is None else partial(caption_sample, clip_format, prompts.caption)
 
+    # Undone cuts are included, because earlier samples may come from them.
+    cuts = {decision.id: decision for decision in read_decisions(dataset) if decision.action == "cut"}
+
     # The empty tuple says that no block is exempt from captioning.
-    cuts = {cut.id: cut for cut in list_cuts(read_decisions(dataset))}
     return BlockCaptioning(partial(_find_caption, earlier_captions, cuts, describe), ())
 
 
@@ -83,14 +85,13 @@ def _find_caption(
     fields: EncodedFields,
     analysis: Callable[[], ClipTables],
 ) -> Caption | None:
-    """Return the caption for a new sample, preferably that of an earlier sample of its lane that covers its midpoint.
+    """Return the caption for a new sample, preferably one that it had under an earlier id.
 
-    The earlier caption is kept if both samples come from the same cut, or both from none. Otherwise, the clip was
-    moved. A user's caption then comes along from the clip's origin (its span before any cut), but a generated one does
-    not, because it described another crop and time.
+    If its latest caption is the user's, that is kept wherever the sample has moved. Any other caption is kept only if
+    the sample had it with the same cut, or with none, because it describes one crop and time.
 
     Args:
-        cuts: The active cuts by id.
+        cuts: All cuts by id.
         describe: Generates a caption if no earlier one applies. Without it, the result is None in that case.
         decision: The outcome of curation for the new sample, from which its ledger row is made. It is not a reviewer's.
         fields: The sample's encoded fields, for ``describe``.
@@ -105,11 +106,7 @@ def _find_caption(
     new_row = _with_sample_time(ledger.row(decision, None))
     candidates = reversed(earlier_captions.get(tuple(map(new_row.get, _LANE_COLUMNS)), ()))
     middle_s = (new_row["t0_s"] + new_row["t1_s"]) / 2
-    origin_middle_s = middle_s
-    if cut := cuts.get(new_row.get(CUT_COLUMN) or ""):
-        t0_s, t1_s = get_cut_origin(cut, new_row["source_key"])
-        origin_middle_s = (t0_s + t1_s) / 2 if t0_s < t1_s else middle_s
-    user_caption = None
+    is_latest = True
 
     # Go from the newest sample to the oldest. One that is known to come from another version of the file does not
     # count.
@@ -119,9 +116,27 @@ def _find_caption(
         if old_row.get(CUT_COLUMN) == new_row.get(CUT_COLUMN) and old_row["t0_s"] <= middle_s < old_row["t1_s"]:
             return caption
 
-        # A caption counts as the user's unless a build wrote it, or it is a ``measured`` sentence made from the
-        # sample's statistics.
-        is_from_user = not caption.source.startswith(BUILD_SOURCE_PREFIX) and caption.source != "measured"
-        if is_from_user and old_row["t0_s"] <= origin_middle_s < old_row["t1_s"]:
-            user_caption = user_caption or caption
-    return user_caption or (describe(decision, fields, analysis) if describe else None)
+        if is_latest and _is_same_sample(old_row, new_row, cuts):
+            # A caption counts as the user's unless a build wrote it, or it is a ``measured`` sentence made from the
+            # sample's statistics.
+            if not caption.source.startswith(BUILD_SOURCE_PREFIX) and caption.source != "measured":
+                return caption
+            is_latest = False
+    return describe(decision, fields, analysis) if describe else None
+
+
+def _is_same_sample(old_row: Row, new_row: Row, cuts: Mapping[str, ReviewDecision]) -> bool:
+    """Return whether two rows of one lane are versions of one sample, by their origins (their spans before any cut)."""
+
+    def get_origin(row: Row) -> tuple[float, float]:
+        cut = cuts.get(row.get(CUT_COLUMN) or "")
+        return get_cut_origin(cut, row["source_key"]) if cut else (row["t0_s"], row["t1_s"])
+
+    cut = cuts.get(new_row.get(CUT_COLUMN) or "")
+    if cut is None or cut.places[0].origin_s:
+        return is_at_origin(get_origin(old_row), get_origin(new_row))
+
+    # A cut without a stored origin says only where its sample last was. If it names none, it takes over the one that it
+    # overlaps.
+    t0_s, t1_s = get_origin(new_row) if cut.others else (new_row["t0_s"], new_row["t1_s"])
+    return bool(old_row["t0_s"] <= (t0_s + t1_s) / 2 < old_row["t1_s"])
