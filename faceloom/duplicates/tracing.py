@@ -10,7 +10,8 @@ then applies only to the samples of that video.
 
 A place has its source's ``dataset`` and key (``source``), the id of the ``sample`` that the reviewer saw, and, if it is
 pinned, the checksum ``file``. A decision's action may ``drop`` or ``keep`` footage, give it a ``caption``, or ``cut`` a
-new clip from it, which replaces the clip at the decision's ``others``.
+new clip from it, which replaces the clip at the decision's ``others``. A place's *origin* is the time span that its
+sample had before any cut, by which decisions follow a sample that cuts move.
 """
 
 from collections import defaultdict
@@ -32,7 +33,8 @@ from faceloom.duplicates.tracks import SCHEMA, TRACKS_TABLE, join_signatures, li
 from faceloom.shards.catalogue.tables import VOLUME_BLOCKS, Catalogue
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
-from faceloom.shards.decisions.places import FaceSpanIndex, get_face_span, read_sample_spans
+from faceloom.shards.decisions.origins import is_at_origin
+from faceloom.shards.decisions.places import FaceSpanIndex, get_face_span, is_same_face, read_sample_spans
 from faceloom.shards.side_tables.signatures import LOOKS_PER_S
 
 _MARGINS_S = {"drop": -1 / LOOKS_PER_S, "keep": 1 / LOOKS_PER_S}
@@ -49,11 +51,13 @@ class _PlaceCopy(NamedTuple):
     Attributes:
         is_whole: Whether the copy covers the whole time span of the reviewed place.
         is_framed_alike: Whether the copy is not mirrored, and has the face at nearly the same position.
+        offset_s: How much later the footage comes in the copy.
     """
 
     place: FaceSpan
     is_whole: bool
     is_framed_alike: bool
+    offset_s: float
 
 
 def is_about_footage(decision: ReviewDecision) -> bool:
@@ -104,6 +108,12 @@ class DecisionTracer:
         self._copies = defaultdict[FaceSpan, list[_PlaceCopy]](list)
         for place, copy in self._search():
             self._copies[place].append(copy)
+        self._carried_cuts = defaultdict[str, list[tuple[FaceSpan, _PlaceCopy]]](list)
+        """The place of each cut that is carried over, with its copy, by the checksum of the reviewed video."""
+        for cut in (decision for decision in decisions if decision.action == "cut"):
+            for place in cut.places:
+                for copy in self._list_cut_copies(place, cut):
+                    self._carried_cuts[self._files[place]].append((place, copy))
 
     def trace_decision(self, decision: ReviewDecision) -> ReviewDecision:
         """Return ``decision`` with all places that now show its footage. Places in overwritten videos are pinned, and
@@ -133,7 +143,7 @@ class DecisionTracer:
             return
         source = (place.dataset, place.source)
         current_checksums = self._renaming.sources
-        is_unchanged = not place.file and current_checksums.get(source) == checksum
+        is_unchanged = self._is_unchanged(place)
         other_names = [name for name in self._renaming.by_file.get(checksum, ()) if name != source or not is_unchanged]
 
         # The place stays if its video is unchanged, if it is already pinned, or if neither its video nor its name is
@@ -149,19 +159,58 @@ class DecisionTracer:
         for dataset, key in other_names:
             yield place.model_copy(update={"dataset": dataset, "source": key, "sample": None, "file": None})
 
-        # A cut makes a new clip. So it moves to a copy only if the reviewed source has changed, and the copy can give
-        # the same clip.
-        for copy in self._copies[place]:
-            margin_s = _MARGINS_S.get(decision.action, 0.0)
-            (t0_s, t1_s) = copy.place.span_s
-            can_cut = not is_unchanged and copy.is_whole and (decision.crop is None or copy.is_framed_alike)
-            if t1_s - t0_s + 2 * margin_s > 0 and (decision.action != "cut" or can_cut):
-                times = {"t0_s": round(max(0.0, t0_s - margin_s), 3), "t1_s": round(t1_s + margin_s, 3)}
+        if decision.action == "cut":
+            for copy in self._list_cut_copies(place, decision):
+                yield copy.place.model_copy(update=_widen_span(copy.place.span_s, 0.0))
+        else:
+            yield from self._trace_into_copies(place, decision)
 
-                # Only a cut keeps its origin. No sample is moved in a copy without it, so other decisions mean the
-                # footage that the reviewer saw.
-                origin_s = copy.place.origin_s if decision.action == "cut" else None
-                yield copy.place.model_copy(update={**times, "origin_s": origin_s})
+    def _is_unchanged(self, place: FaceSpan) -> bool:
+        """Return whether the video that the reviewer saw at ``place`` still has that name."""
+        return not place.file and self._renaming.sources.get((place.dataset, place.source)) == self._files[place]
+
+    def _list_cut_copies(self, place: FaceSpan, cut: ReviewDecision) -> list[_PlaceCopy]:
+        """Return the copies of a cut's place to which the cut is carried over.
+
+        A cut makes a new clip. So it moves to a copy only if the reviewed source has changed, and the copy can give the
+        same clip.
+        """
+        return [
+            copy
+            for copy in self._copies[place]
+            if not self._is_unchanged(place) and copy.is_whole and (cut.crop is None or copy.is_framed_alike)
+        ]
+
+    def _trace_into_copies(self, place: FaceSpan, decision: ReviewDecision) -> Iterator[FaceSpan]:
+        """Yield the counterparts in other copies of the place of a drop, a keep or a caption."""
+        margin_s = _MARGINS_S.get(decision.action, 0.0)
+
+        # The decision goes wherever a cut of its sample goes, even if the copy lacks the footage that the reviewer saw.
+        moves = [
+            copy
+            for cut_place, copy in self._carried_cuts[self._files[place]]
+            if decision.of == "clip"
+            and cut_place.origin_s
+            and is_at_origin(place.origin_s or place.span_s, cut_place.origin_s)
+            and is_same_face(place.face, cut_place.face)
+        ]
+        for move in moves:
+            yield move.place.model_copy(update=_widen_span(_shift_span(place.span_s, move.offset_s), margin_s))
+
+        for copy in self._copies[place]:
+            times = _widen_span(copy.place.span_s, margin_s)
+            if times["t1_s"] == times["t0_s"]:
+                continue
+            if place.origin_s == place.span_s:
+                # The sample had not been moved. The origin keeps the decision from reaching one that is moved here.
+                yield copy.place.model_copy(update={**times, "origin_s": (times["t0_s"], times["t1_s"])})
+            elif not place.origin_s or not any(
+                (move.place.dataset, move.place.source) == (copy.place.dataset, copy.place.source)
+                and is_at_origin(move.place.span_s, copy.place.span_s)
+                for move in moves
+            ):
+                # No cut puts the sample here in this copy, so the decision means the footage that the reviewer saw.
+                yield copy.place.model_copy(update={**times, "origin_s": None})
 
     def _pin_place(self, place: FaceSpan, checksum: str, decision: ReviewDecision) -> Iterator[FaceSpan]:
         """Yield ``place`` pinned to the video with ``checksum``, once for each of that video's samples there, or once
@@ -227,6 +276,18 @@ class DecisionTracer:
             ):
                 if searches_all_sources or copy.place.source == place.source:
                     yield place, copy
+
+
+def _shift_span(span_s: tuple[float, float], offset_s: float) -> tuple[float, float]:
+    """Return a time span that is later by ``offset_s``, rounded to milliseconds."""
+    offset_s = round(offset_s, 3)  # Origins that differ by a millisecond must stay different.
+    return round(span_s[0] + offset_s, 3), round(span_s[1] + offset_s, 3)
+
+
+def _widen_span(span_s: tuple[float, float], margin_s: float) -> dict[str, float]:
+    """Return the ``t0_s`` and ``t1_s`` of a time span with a margin at each end, starting no earlier than the video."""
+    t0_s = round(max(0.0, span_s[0] - margin_s), 3)
+    return {"t0_s": t0_s, "t1_s": max(t0_s, round(span_s[1] + margin_s, 3))}
 
 
 def _iter_tracks(root: Path, rows: pa.Table) -> Iterator[pa.Table]:
@@ -306,6 +367,6 @@ def _find_place_copies(tracks: pa.Table, places: Sequence[Sequence[FaceSpan]]) -
                 copy_place = get_face_span(
                     new_track | {"t0_s": t0_s, "t1_s": t1_s, "face": place.face and new_track["face"]}
                 )
-                origin_s = place.origin_s and tuple(round(time_s + offset_s, 3) for time_s in place.origin_s)
+                origin_s = place.origin_s and _shift_span(place.origin_s, offset_s)
                 copy_place = copy_place.model_copy(update={"origin_s": origin_s})
-                yield place, _PlaceCopy(copy_place, is_whole, is_framed_alike)
+                yield place, _PlaceCopy(copy_place, is_whole, is_framed_alike, offset_s)

@@ -11,7 +11,7 @@ are the time for which that face was tracked in the shot. A row's ``part`` is th
 Times are in seconds from the first frame of the source video.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -23,6 +23,7 @@ from faceloom.errors import UserError
 from faceloom.review.media.jobs import MAX_STRETCH_VIDEO_S, MediaItem
 from faceloom.review.state import ReviewState
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
+from faceloom.shards.decisions.origins import make_new_origin
 from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S, get_face_span, is_same_face
 
 _CONTEXT_S = 4.0
@@ -58,6 +59,7 @@ class CutTarget:
         unmade: Its pending cut, if it has one.
         others: The ``(start, end)`` times of the other clips of the same face, as they will be after the update.
         replaces: The place of the clip, with its origin (its span before any cut), or None for a stretch.
+        decisions: All decisions so far, including those that were undone.
     """
 
     is_clip: bool
@@ -67,6 +69,7 @@ class CutTarget:
     unmade: ReviewDecision | None
     others: list[tuple[float, float]]
     replaces: FaceSpan | None
+    decisions: Sequence[ReviewDecision]
 
     @classmethod
     def find(cls, state: ReviewState, of: str, name: str) -> "CutTarget":
@@ -104,7 +107,9 @@ class CutTarget:
         ]
         other_spans = [place.span_s for place in nearby_places if is_same_face(place.face, row["face"])]
         replaced_place = state.get_place(row) if is_clip else None
-        return cls(is_clip, row, bounds, 1 / config.video.fps, pending_cut, other_spans, replaced_place)
+        return cls(
+            is_clip, row, bounds, 1 / config.video.fps, pending_cut, other_spans, replaced_place, state.decisions
+        )
 
     def get_surrounding_footage(self, at_s: float | None) -> MediaItem:
         """Return the time span of the source that the editor plays.
@@ -176,8 +181,9 @@ class CutTarget:
                     "even the shortest sample here would replace a neighbouring one; press C to cut it anyway"
                 )
 
-        # A clip keeps its origin, by which the decisions about it find it again. That of a new clip is an empty span.
-        origin_s = self.replaces.origin_s if self.replaces else (round(cut.t0_s, 3), round(cut.t0_s, 3))
+        # A clip keeps its origin, by which the decisions about it find it again.
+        source = self.row["source_key"]
+        origin_s = self.replaces.origin_s if self.replaces else make_new_origin(cut.t0_s, source, self.decisions)
         decision = ReviewDecision(
             action="cut",
             of="clip" if self.is_clip else "stretch",

@@ -197,10 +197,7 @@ class ReviewState:
         # Replace the parts of the state.
         if scope_future:
             replaced_samples = clips.replaced.read_samples()
-            keys = ["part", "source_key"]
-            self.made_cuts = read_made_cuts(
-                self.dataset, pa.concat_tables([clips.samples.select(keys), replaced_samples.select(keys)]), decisions
-            )
+            self.made_cuts = read_made_cuts(self.dataset, clips.samples, decisions)
 
             # ``instead`` lists the better copies that take a near-duplicate's place. It is null for all other samples.
             self._left_out_reasons, self._substitute_ids = clips.align_columns(

@@ -234,9 +234,7 @@ def read_cuts(root: Path, decisions: Sequence[ReviewDecision]) -> Cuts:
 
 
 def read_cut_samples(root: Path, replaced: ReplacedRows, parts: Iterable[int] | None = None) -> pa.Table:
-    """Return the ``clip_id`` and the :data:`CUT_COLUMN` of the ledger rows that cuts have made, in ``parts`` or in all
-    parts.
-    """
+    """Return the ``clip_id`` and the :data:`CUT_COLUMN` of the samples that cuts have made, in ``parts`` or in all parts."""
     tables = [_CUT_SAMPLES_SCHEMA.empty_table()]
     if replaced.recut_parts:
         # A cut's rows are written into a later block than the rows that they replace.
@@ -244,14 +242,17 @@ def read_cut_samples(root: Path, replaced: ReplacedRows, parts: Iterable[int] | 
         later_parts = [
             part for part in (list_committed_parts(root) if parts is None else parts) if part > first_recut_part
         ]
-        for _, rows in iter_ledger_fragments(root, ["clip_id", CUT_COLUMN], later_parts):
+        for _, rows in iter_ledger_fragments(root, ["clip_id", "outcome", CUT_COLUMN], later_parts):
             if CUT_COLUMN in rows.column_names:
-                tables.append(rows.select(_CUT_SAMPLES_SCHEMA.names).drop_null().cast(_CUT_SAMPLES_SCHEMA))
+                samples = rows.filter(pc.field("outcome") == "kept")
+                tables.append(samples.select(_CUT_SAMPLES_SCHEMA.names).drop_null().cast(_CUT_SAMPLES_SCHEMA))
     return pa.concat_tables(tables)
 
 
 def read_made_cuts(root: Path, samples: pa.Table, decisions: Sequence[ReviewDecision]) -> dict[str, ReviewDecision]:
     """Return the cut that has made each sample, by sample id, for at least the cut samples among ``samples``.
+
+    It includes the samples that were replaced for later cuts, because decisions may name them.
 
     Args:
         samples: A table with ``part`` and ``source_key``.
@@ -260,8 +261,10 @@ def read_made_cuts(root: Path, samples: pa.Table, decisions: Sequence[ReviewDeci
     if not (cuts := {decision.id: decision for decision in decisions if decision.action == "cut"}):
         return {}
     sources = pa.array({place.source for cut in cuts.values() for place in cut.places})
-    parts = samples["part"].filter(pc.is_in(samples["source_key"], sources))
-    rows = read_cut_samples(root, read_replaced(root), sorted(parts.unique().to_pylist())).to_pylist()
+    if not (parts := samples["part"].filter(pc.is_in(samples["source_key"], sources)).unique().to_pylist()):
+        return {}
+    replaced = read_replaced(root)
+    rows = read_cut_samples(root, replaced, sorted(replaced.recut_parts.union(parts))).to_pylist()
     return {row["clip_id"]: cuts[row[CUT_COLUMN]] for row in rows if row[CUT_COLUMN] in cuts}
 
 

@@ -2,13 +2,13 @@
 
 A *cut* is a decision that turns a chosen time span into a sample, which then has another id and other times. A sample's
 *origin* does not change: it is the time span that the sample had before its first cut. A sample that was cut from
-rejected footage had none, so its origin is an empty span at the start of that cut.
+rejected footage had none, so its origin is an empty span near the start of that cut, which no other sample has.
 
 A *place* is a time span of one face in a source video, by which a decision names its subject. The review page stores the
 sample's origin in it.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
@@ -40,6 +40,18 @@ def get_cut_origin(cut: ReviewDecision, source: str) -> tuple[float, float]:
     place = next((place for place in cut.places if place.source == source), cut.places[0])
     replaced_spans = (other.span_s for other in cut.others if other.source == place.source)
     return place.origin_s or next(replaced_spans, (place.span_s[0], place.span_s[0]))
+
+
+def make_new_origin(t0_s: float, source: str, decisions: Iterable[ReviewDecision]) -> tuple[float, float]:
+    """Return the origin for a sample that is cut from rejected footage at ``t0_s`` in the video with the key ``source``.
+
+    It differs from the origin of every cut among ``decisions``, since a sample that began there may have been moved.
+    """
+    taken_origins = {get_cut_origin(decision, source) for decision in decisions if decision.action == "cut"}
+    time_s = round(t0_s, 3)
+    while (time_s, time_s) in taken_origins:
+        time_s = round(time_s + 0.001, 3)
+    return time_s, time_s
 
 
 def is_at_origin(span_s: tuple[float, float], origin_s: tuple[float, float]) -> bool:

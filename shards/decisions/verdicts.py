@@ -38,7 +38,7 @@ from faceloom.shards.decisions.decisions import (
     list_active_decisions,
     read_decisions,
 )
-from faceloom.shards.decisions.origins import MIN_SAME_SAMPLE_OVERLAP, get_sample_place, is_at_origin
+from faceloom.shards.decisions.origins import MIN_SAME_SAMPLE_OVERLAP, get_cut_origin, get_sample_place, is_at_origin
 from faceloom.shards.decisions.places import (
     OVERLAP_TOLERANCE_S,
     SAMPLE_SPANS_SCHEMA,
@@ -293,6 +293,7 @@ class DecisionResolver:
         - A sample is approved once decisions to keep clips cover all of it.
         - A caption applies to the samples that lie mostly within its clip.
         - A decision that stores the origin of its sample follows that sample through cuts, and through their undoing.
+        - If an active cut has made no sample in this dataset, a drop or keep of its sample also applies to that footage.
         - A cut frees the sample that it made from earlier drops. A cut that is waiting or was refused frees nothing.
         """
         self._index_decisions(
@@ -308,8 +309,10 @@ class DecisionResolver:
         # be approved.
         active_drops: dict[int, list[tuple[ReviewDecision, _Spans]]] = {}
         unapproved_spans: dict[int, _Spans] = {}
+        unmade_places = self._group_unmade_places(decisions)
         for decision in filter(_is_about_samples, decisions):
-            for row, spans in self._find_affected_rows(decision).items():
+            spans_by_row = self._find_rows_at_unmade_cuts(decision, unmade_places) | self._find_affected_rows(decision)
+            for row, spans in spans_by_row.items():
                 if decision.action == "drop":
                     active_drops.setdefault(row, []).append((decision, spans))
                     unapproved_spans.pop(row, None)
@@ -421,6 +424,40 @@ class DecisionResolver:
         self._rows_by_decision[decision.id] = spans_by_row
         return spans_by_row
 
+    def _group_unmade_places(self, decisions: Sequence[ReviewDecision]) -> dict[tuple[str, str], list[FaceSpan]]:
+        """Return, by source, the places of the cuts among ``decisions`` that have made no sample of the present footage."""
+        made_cut_ids = {
+            cut.id
+            for sample, cut in self._cut_by_sample.items()
+            if sample not in self._outdated_ids and sample not in self._restored
+        }
+        places = defaultdict(list)
+        for decision in decisions:
+            if decision.action == "cut" and decision.id not in made_cut_ids:
+                for place in decision.without_overwritten().places:
+                    origin_s = get_cut_origin(decision, place.source)
+                    places[place.dataset, place.source].append(place.model_copy(update={"origin_s": origin_s}))
+        return places
+
+    def _find_rows_at_unmade_cuts(
+        self, decision: ReviewDecision, unmade_places: Mapping[tuple[str, str], Sequence[FaceSpan]]
+    ) -> dict[int, _Spans]:
+        """Map each automatic sample that has the footage of a dropped or kept cut, in place of the cut, to the overlap.
+
+        This happens if a build with other settings refuses the cut. The result must not be cached, as undos change it.
+        """
+        spans_by_row: dict[int, _Spans] = {}
+        for place in decision.places if decision.of == "clip" and decision.action in ("drop", "keep") else ():
+            if any(
+                place.origin_s == cut_place.origin_s and is_at_origin(cut_place.span_s, place.span_s)
+                for cut_place in unmade_places.get((place.dataset, place.source), ())
+            ):
+                cut_rows = self._cut_places.get((place.dataset, place.source), {})
+                for row, spans in self._find_overlapping_rows(place, 0.0).items():
+                    if row not in cut_rows and self._is_same_file(row, place):
+                        spans_by_row[row] = (*spans_by_row.get(row, ()), *spans)
+        return spans_by_row
+
     def _find_overlapping_rows(self, place: FaceSpan, min_overlap: float) -> dict[int, _Spans]:
         """Map each sample that has more than the fraction ``min_overlap`` within ``place`` to that overlap."""
         rows = self._sample_index.find_overlapping(place, min_overlap)
@@ -449,13 +486,14 @@ class DecisionResolver:
             rows = self._find_overlapping_rows(place, min_overlap)
 
         # A place without an origin means its footage. It follows only the cuts that store one, so that a file without
-        # any keeps its meaning, and only if it is at an origin itself, which the sample of a cut is not.
+        # any keeps its meaning.
+        made_by = self._cut_by_sample.get(str(place.sample))
+        origin_s = place.origin_s or (get_cut_origin(made_by, place.source) if made_by else place.span_s)
         for row, cut_place in cut_places.items():
             cut = self._cut_by_sample[str(cut_place.sample)]
-            can_follow = place.origin_s or (cut.places[0].origin_s and place.sample not in self._cut_by_sample)
             if (
-                can_follow
-                and is_at_origin(place.origin_s or place.span_s, cut_place.origin_s or cut_place.span_s)
+                (place.origin_s or cut.places[0].origin_s)
+                and is_at_origin(origin_s, cut_place.origin_s or cut_place.span_s)
                 and is_same_face(place.face, cut_place.face)
             ):
                 rows[row] = self._get_whole_span(row)

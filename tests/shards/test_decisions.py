@@ -212,6 +212,18 @@ def test_decisions_without_an_origin_follow_only_a_cut_that_has_one():
         assert (verdicts.captions, len(verdicts.drops[0])) == (captions, drops)
 
 
+def test_a_drop_holds_for_its_footage_while_its_cut_has_made_no_sample():
+    moved = from_origin(at(8, 12), 0, 4)
+    cut, drop = said("cut", moved, others=(from_origin(at(0, 4)),)), said("drop", moved)
+    samples = table([at(0, 4), at(9, 13), at(13, 17), at(9, 13, RIGHT)])
+    refused = DecisionResolver(samples, None)
+    assert set(refused.resolve([cut, drop]).drops) == {0, 1}
+    assert not refused.resolve([cut, drop, said("keep", moved)]).drops
+    assert set(refused.resolve([drop]).drops) == {0}  # once the cut is undone
+    redone = DecisionResolver(samples, None, cuts={"replaced": cut})
+    assert set(redone.resolve([cut, drop]).drops) == {0}
+
+
 def test_a_sample_cut_from_rejected_footage_shares_no_decision_with_its_neighbours():
     rescued, displaced = from_origin(at(3, 7), 3, 3), from_origin(at(0, 4))
     cut = said("cut", rescued, of="stretch")
