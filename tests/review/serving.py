@@ -86,6 +86,20 @@ class Tab(Visit):
         self.page.click(selector)
         self.settle()
 
+    def fail_next_save(self, is_stored=False):
+        """Give the next decision no answer. With ``is_stored``, it reaches the server first."""
+        failed = []
+
+        def handle(route):
+            if failed:  # The route stays, so that interception is never switched off during a request.
+                return route.fallback()
+            failed.append(route)
+            if is_stored:
+                route.fetch()
+            return route.abort()
+
+        self.page.route("**/decisions", handle)
+
     def settle(self):
         self.wait_for("document.querySelector('[aria-busy=true]') === null")
 

@@ -13,6 +13,8 @@ from dataclasses import dataclass, field
 import pytest
 
 from faceloom.builder.steps.update import update_export
+from faceloom.shards.decisions.decisions import ReviewDecision, append_decisions
+from faceloom.shards.decisions.places import get_face_span, read_sample_spans
 from faceloom.shards.side_tables.captions import Caption, read_captions, write_captions
 from tests.histories import conftest as histories
 from tests.review.serving import opened, served
@@ -48,6 +50,14 @@ def update(studio):
     update_export(studio.dataset, studio.export)
     assert studio.exported() == studio.trained()
     return {TAKES.index(take): caption for take, caption in studio.exported()}
+
+
+def cut_rejected(server, slot, **more):
+    """Cut a new sample in ``slot``, starting from a card of rejected footage. Returns whether there is such a card."""
+    server.get("summary")
+    if cards := server.cards(view="rejected"):
+        server.decide("cut", "stretch", cards[0]["id"], cut=span_of(slot), **more)
+    return bool(cards)
 
 
 def move_in_editor(tab, card, seconds):
@@ -129,6 +139,58 @@ def test_moved_samples_keep_their_decisions_in_a_new_build(studio, server, tmp_p
     assert studio.trained(dataset=tmp_path / "again/dataset") == [(TAKES[3], "plain"), (TAKES[4], "mine")]
 
 
+def test_two_samples_that_were_cut_from_the_same_rejected_footage_stay_apart(studio, server):
+    assert cut_rejected(server, 2)
+    update(studio)
+    server.decide("caption", "clip", (first := list_cards(server)[2]["id"]), text="first")
+    server.decide("cut", "clip", first, cut=span_of(4))
+    update(studio)
+    assert cut_rejected(server, 2)
+    assert update(studio) == {0: "plain", 1: "plain", 2: "plain", 3: "plain", 4: "first"}
+
+
+def test_a_caption_follows_a_sample_that_an_older_release_has_cut(studio, server):
+    def find_place(slot):
+        rows = read_sample_spans(studio.dataset).to_pylist()
+        (row,) = (row for row in rows if row["clip_id"] == list_cards(server)[slot]["id"])
+        return get_face_span(row, row["clip_id"])
+
+    moved = (place := find_place(0)).model_copy(update=span_of(2) | {"sample": None})
+    append_decisions(studio.dataset, [ReviewDecision(action="cut", of="clip", places=[moved], others=[place])])
+    update(studio)
+    append_decisions(studio.dataset, [ReviewDecision(action="caption", of="clip", places=[find_place(2)], text="old")])
+    server.decide("cut", "clip", list_cards(server)[2]["id"], cut=span_of(4))
+    assert update(studio) == {1: "plain", 3: "plain", 4: "old"}
+    assert list_cards(server)[4]["caption"] == "old"
+
+
+def test_moved_samples_keep_their_decisions_in_a_copy_that_starts_later(studio, server):
+    cards = list_cards(server)
+    server.decide("cut", "clip", cards[0]["id"], cut=span_of(2))
+    server.decide("drop", "clip", cards[0]["id"])
+    server.decide("cut", "clip", cards[1]["id"], cut=span_of(4))
+    update(studio)
+    server.decide("caption", "clip", (moved := list_cards(server)[4]["id"]), text="between moves")
+    server.decide("caption", "clip", cards[3]["id"], text="displaced")
+    server.decide("cut", "clip", moved, cut=span_of(3))
+    server.stop()
+
+    studio.put("talk", *TAKES[2:])
+    studio.build({"window.most": 3})
+    assert studio.trained() == studio.exported() == [(TAKES[3], "between moves")]
+
+
+def test_a_cut_that_could_not_be_undone_stays_listed(server, browser):
+    server.decide("cut", "clip", list_cards(server)[0]["id"], cut=span_of(2))
+    with opened(browser, server, "#sort=time") as tab:
+        tab.fail_next_save()
+        tab.press("b")
+        assert "Not saved: undo the cut in talk.mp4" in tab.text("#unsaved")
+        assert tab.page.locator(".card:has(.unsaved)").count() == 1
+        tab.click("#unsaved .retry")
+        assert (list_cards(server)[0]["cut"], tab.page.is_hidden("#unsaved")) == (None, True)
+
+
 def test_undoing_a_cut_that_was_replaced_brings_no_earlier_one_back(server):
     for slot in (2, 4, 3):
         server.decide("cut", "clip", list_cards(server)[0]["id"], cut=span_of(slot), id=f"{slot:016}")
@@ -138,14 +200,26 @@ def test_undoing_a_cut_that_was_replaced_brings_no_earlier_one_back(server):
 
 @dataclass(eq=False)
 class Step:
-    """One action of a reviewer. A sample is named by its first slot. ``value`` is a caption, or the slot of a cut."""
+    """One action of a reviewer. ``value`` is a caption, or the slot of a cut.
+
+    A sample is named by its first slot or, if it was cut from rejected footage, by a negative number.
+    """
 
     action: str
     samples: list[int]
     value: object = None
     id: str = field(default_factory=lambda: secrets.token_hex(8))
-    is_active: bool = True
-    replaces: "Step | None" = None
+    undos: "list[Step]" = field(default_factory=list)
+    companions: "list[Step]" = field(default_factory=list)
+    """What the same action has done besides: a cut undoes the pending cut of its sample."""
+
+    @property
+    def is_active(self):
+        return not any(undo.is_active for undo in self.undos)
+
+    def undo(self):
+        self.undos.append(undo := Step("undo", []))
+        return undo
 
 
 class Model:
@@ -190,7 +264,7 @@ class Reviewer:
     """A tab, which knows the ids of the samples and its list of those not reviewed only as of its last look."""
 
     def __init__(self, server, model):
-        self.server, self.model, self.done = server, model, []
+        self.server, self.model, self.done, self.undone = server, model, [], []
         self.look()
 
     def look(self):
@@ -207,8 +281,16 @@ class Reviewer:
         exists = sample in self.model.slots
         self.server.decide(action, "clip", self.ids[sample], 200 if exists else 422, id=step.id, **fields)
         if exists and action == "cut" and (pending := self.model.find_pending_cut(sample)):
-            step.replaces, pending.is_active = pending, False
+            step.companions.append(pending.undo())
         return self.record(step) if exists else "replaced sample"
+
+    def cut_rejected(self):
+        """The same footage is cut again and again, but not while such a cut is pending, which it might replace."""
+        samples = {sample for step in self.model.steps for sample in step.samples if sample < 0}
+        step = Step("cut", [-1 - len(samples)], 2)
+        if any(map(self.model.find_pending_cut, samples)) or not cut_rejected(self.server, step.value, id=step.id):
+            return "nothing to cut"
+        return f"{self.record(step)} rejected"
 
     def keep_all(self):
         step = Step("keep", [sample for sample in self.listed if self.model.describe(sample)[0] == "new"])
@@ -218,14 +300,28 @@ class Reviewer:
         return f"{self.record(step)} all" if is_possible else "refused batch"
 
     def undo(self):
-        step = self.done.pop() if self.done else None
-        is_possible = step is not None and step.is_active
-        self.server.decide("undo", None, step.id if step else "", 200 if is_possible else 409)
+        return "undo" if self.take_back(self.done, self.undone) else "refused undo"
+
+    def redo(self):
+        return "redo" if self.take_back(self.undone, self.done) else "refused redo"
+
+    def take_back(self, source, target):
+        """Undo the last action of the list ``source``, and add the undo to ``target``. It must change something."""
+        if not source:
+            self.server.decide("undo", None, "", 409)
+            return False
+        step = source.pop()
+        batch, was_active = [step, *step.companions], step.is_active
+        before = [each.is_active for each in self.model.steps]
+        undo, *undo.companions = (each.undo() for each in batch)
+        is_possible = was_active if step.action != "undo" else before != [each.is_active for each in self.model.steps]
+        self.server.decide("undo", None, step.id, 200 if is_possible else 409, id=undo.id)
         if is_possible:
-            step.is_active = False
-            if step.replaces:
-                step.replaces.is_active = True
-        return "undo" if is_possible else "refused undo"
+            target.append(undo)
+        else:
+            for each in batch:
+                each.undos.pop()
+        return is_possible
 
     def record(self, step):
         self.model.steps.append(step)
@@ -237,15 +333,16 @@ class Reviewer:
 def test_the_page_training_and_the_export_follow_two_reviewers(studio, server, seed):
     draw, model, tally = random.Random(seed), Model(), Counter()
     reviewers = [Reviewer(server, model) for _ in range(2)]
-    actions = [*("drop", "keep", "caption") * 6, *("cut", "undo") * 10, *("update", "look") * 6, *["keep all"] * 4]
-    for number, action in enumerate([*draw.sample(actions, len(actions)), "update"]):
+    actions = [*("drop", "keep", "caption") * 6, *("cut", "undo") * 10, *("update", "look") * 6]
+    actions += ("keep all", "cut rejected") * 4 + ("redo",) * 6
+    for number, action in enumerate(["cut rejected", "update", "look", *draw.sample(actions, len(actions)), "update"]):
         reviewer = draw.choice(reviewers)
         if action == "update":
             update_export(studio.dataset, studio.export)
             model.update()
             assert studio.exported() == model.list_trained()
             assert server.get("summary")["export"]["behind"] == 0
-        elif action in ("look", "undo", "keep all"):
+        elif action in ("look", "undo", "redo", "keep all", "cut rejected"):
             action = getattr(reviewer, action.replace(" ", "_"))()
         else:
             value = {"caption": f"text {number}", "cut": draw.randrange(len(TAKES))}.get(action)
@@ -261,4 +358,4 @@ def test_the_page_training_and_the_export_follow_two_reviewers(studio, server, s
             for sample, slot in model.slots.items()
         }, (number, model.steps)
         assert studio.trained() == model.list_trained(), (number, model.steps)
-    assert all(tally[action] for action in ("drop", "keep", "caption", "cut", "undo")), tally
+    assert all(tally[action] for action in ("drop", "keep", "caption", "cut", "cut rejected", "undo", "redo")), tally

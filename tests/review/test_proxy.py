@@ -2,6 +2,7 @@
 
 import dataclasses
 import re
+import secrets
 import shutil
 from urllib.parse import urlsplit
 
@@ -40,6 +41,7 @@ def test_the_page_works_at_the_named_origin_and_at_no_other(server, browser, tmp
         opened(browser, server, "#status=new", ignore_https_errors=True) as tab,
     ):
         before = count_dropped(tab)
+        clip = next(iter(tab.shown()))
         tab.press("d")
         tab.reload()
         assert count_dropped(tab) == before + 1
@@ -53,15 +55,20 @@ def test_the_page_works_at_the_named_origin_and_at_no_other(server, browser, tmp
         other.wait_for_selector(r"text=/not from 'https:..other.localhost|the host 'other.localhost/")
         assert not other.query_selector(".card")
 
-        # A page of that origin knows the token, and tries to undo the drop.
+        # A page of that origin knows the token, and tries to restore the sample.
         other.goto(f"https://other.localhost:{urlsplit(server.url).port}{PREFIX}/")
-        wish = {"id": "0" * 16, "edition": "", "action": "undo"}
+        wish = {"id": secrets.token_hex(8), "edition": "", "action": "keep", "of": "clip", "target": clip}
         post = (
             "([url, wish]) => fetch(url, {method: 'POST', mode: 'no-cors', body: JSON.stringify(wish)}).catch(() => {})"
         )
         other.evaluate(post, [server.url + "decisions", wish])
         tab.reload()
         assert count_dropped(tab) == before + 1
+
+        # The same request works from the page itself.
+        tab.page.evaluate("wish => ask('decisions', wish)", wish)
+        tab.reload()
+        assert count_dropped(tab) == before
 
 
 def test_the_origin_must_match_in_full(server):

@@ -131,17 +131,38 @@ def test_a_failed_save_stays_marked_until_it_is_saved(tab, root):
 def test_undo_after_a_failed_save_leaves_the_decision_before_it(tab, root):
     first = next(iter(tab.shown()))
     tab.press("d")
-    tab.page.route("**/decisions", lambda route: route.abort(), times=1)
+    tab.fail_next_save()
     tab.press("d", "u")
     assert (set(read(root)), tab.page.is_hidden("#unsaved")) == ({first}, True)
 
 
-def test_a_decision_whose_answer_was_lost_is_saved_once(tab, root):
-    tab.page.route("**/decisions", lambda route: (route.fetch(), route.abort()), times=1)
+def test_discarding_takes_back_a_decision_whose_answer_was_lost(tab, root):
+    tab.fail_next_save(is_stored=True)
+    tab.press("d")
+    assert len(read(root)) == 1
+    tab.fail_next_save()
+    tab.click("#unsaved .discard")
+    assert tab.page.is_visible("#unsaved")
+    tab.click("#unsaved .discard")
+    assert (set(read(root)), tab.page.is_hidden("#unsaved")) == (set(), True)
+
+    tab.fail_next_save(is_stored=True)
+    tab.page.fill("#caption", "mine")
+    tab.press("Enter", "e", "Escape")
+    assert [each.action for each in read_decisions(root)] == ["drop", "undo", "caption", "undo"]
+    assert tab.page.input_value("#caption") != "mine"
+
+
+@pytest.mark.parametrize("from_field", [False, True])
+def test_a_decision_whose_answer_was_lost_is_saved_once(tab, root, from_field):
+    tab.fail_next_save(is_stored=True)
     tab.page.fill("#caption", "mine")
     tab.press("Enter")
     assert "“mine”" in tab.text("#unsaved")
-    tab.click("#unsaved .retry")
+    if from_field:
+        tab.press("e", "Enter")
+    else:
+        tab.click("#unsaved .retry")
     assert [each.text for each in read_decisions(root)] == ["mine"]
     assert tab.page.is_hidden("#unsaved")
     assert tab.page.is_hidden(".editor .wrong")

@@ -163,6 +163,6 @@ def test_a_name_from_two_lists_is_refused_unless_it_is_one_person(tmp_path, run)
         assert [each["source"] for each in found["sources"]] == [source]
 
     people = lanes(root)
-    press(root, "merge", "person", people["a.mp4", 0, 0], other=people["b.mp4", 0, 0])
+    press(root, "merge", "person", people["a.mp4", 0, 0], other=people["b.mp4", 0, 0], confirmed=True)
     (found,) = find([root], Request(persons=("Actor_01",))).found
     assert found.rows["source_key"].to_pylist() == ["a.mp4", "b.mp4"]

@@ -14,7 +14,7 @@ function cutFact({ cut }) {
 
 function cutActions(of, card, label) {
   const edit = { key: "c", name: "cut", label, run: () => cutter.open(of, card) };
-  const back = { key: "b", name: "uncut", label: "Undo cut", run: () => saving.decide({ action: "undo", target: card.cut.id }) };
+  const back = { key: "b", name: "uncut", label: "Undo cut", run: () => saving.decide({ action: "undo", target: card.cut.id }, `the cut in ${whereOf(card)}`) };
   return card.cut && card.cut.state !== "undone" ? [edit, back] : [edit];
 }
 

@@ -9,7 +9,8 @@ class Editor {
     field.addEventListener("keydown", (event) => {
       if (event.isComposing || event.keyCode === 229) return; // Enter and Escape belong to the input method
       if (event.key === "Escape") {
-        unsaved.discard(wishOf(this.began.target, {}));
+        const failed = this.failedWish(this.began.target);
+        if (failed) saving.discard(failed);
         this.began = null;
       } else if (event.key !== "Enter" || event.shiftKey) return;
       event.preventDefault();
@@ -46,7 +47,9 @@ class Editor {
     const draft = { text, was: this.sending.get(began.target)?.text.trim() ?? failed?.was ?? began.was };
     this.sending.set(began.target, draft);
     this.show();
-    const isSaved = await saving.decide(this.wishOf(began.target, draft), began.subject) === true;
+    const wish = this.wishOf(began.target, draft);
+    if (failed?.text === text) wish.id = failed.id; // so that it counts once, even if only the answer was lost
+    const isSaved = await saving.decide(wish, began.subject) === true;
     if (this.sending.get(began.target) === draft) {
       this.sending.delete(began.target);
       if (isSaved && this.target === began.target && text.trim() && grid.current?.id === began.target) this.saved = text.trim();

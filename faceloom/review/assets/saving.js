@@ -37,7 +37,7 @@ const saving = {
         pile.write("undone", []);
         return true;
       } catch (error) {
-        if (subject !== null && wish.action !== "undo") unsaved.add(wish, subject, error);
+        if (subject !== null && !error.spent) unsaved.add(wish, subject, error);
         throw error;
       }
     });
@@ -65,9 +65,21 @@ const saving = {
     });
   },
 
+  // If no answer came, the server may have saved the wish, so it is undone. It stays listed until that is certain.
+  discard(wish) {
+    return server.inTurn(async () => {
+      const entry = unsaved.find(wish);
+      if (entry?.isUnanswered) {
+        const undo = { edition: server.summary.edition, id: randomId(), action: "undo", target: entry.wish.id };
+        await this.send(undo).catch((error) => { if (!error.spent) throw error; });
+      }
+      unsaved.discard(wish);
+    });
+  },
+
   // It may be somebody else's decision, so undoing it takes a click, which pressing U once too often cannot give.
   offerUndo({ id, said }) {
-    const onclick = () => this.decide({ action: "undo", target: id });
+    const onclick = () => this.decide({ action: "undo", target: id }, `“${said}”`);
     byId("said").append(`. The latest decision was made elsewhere: ${said} `, h("button", { type: "button", id: "undo-latest", onclick }, "Undo that"));
   },
 };
@@ -80,12 +92,13 @@ const unsaved = {
 
   keyOf: ({ action, of, target, lane, other, listing, positions, find }) => String([action === "keep" ? "drop" : action, of, target, lane, other, listing, positions, find]),
   find(wish) { return this.entries.find((entry) => this.keyOf(entry.wish) === this.keyOf(wish)); },
-  has(card) { return this.entries.some(({ wish }) => wish.target === card.id && (wish.of !== "stretch" || wish.edition === server.summary.edition)); },
+  has(card) { return this.entries.some(({ wish }) => wish.target && [card.id, card.cut?.id].includes(wish.target) && (wish.of !== "stretch" || wish.edition === server.summary.edition)); },
 
   // After a conflict, the reviewer has seen the other text, so saving again replaces it.
   add(wish, subject, error) {
+    const isUnanswered = error.isRefusal === undefined || this.entries.some((entry) => entry.wish.id === wish.id && entry.isUnanswered);
     this.discard(wish);
-    this.set([...this.entries, { wish: { ...wish, was: error.now ?? wish.was }, subject, reason: error.message }]);
+    this.set([...this.entries, { wish: { ...wish, was: error.now ?? wish.was }, subject, reason: error.message, isUnanswered }]);
     pile.push("done", wish.id); // so that an undo takes this back, and not the decision before it
   },
 
@@ -105,7 +118,7 @@ const unsaved = {
   },
 
   describe({ wish: { action, of, text, listing }, subject }) {
-    const kind = listing ? "" : { clip: "the sample in ", stretch: "the footage in ", person: "the person " }[of] ?? `the ${of} in `;
+    const kind = listing || !of ? "" : { clip: "the sample in ", stretch: "the footage in ", person: "the person " }[of] ?? `the ${of} in `;
     return `${action} ${kind}${subject}${text ? `: “${text}”` : ""}`;
   },
 
@@ -115,7 +128,7 @@ const unsaved = {
     byId("unsaved").replaceChildren(...this.entries.map((entry) => h("li", {},
       h("p", { dir: "auto" }, h("b", { class: "wrong" }, "Not saved: "), this.describe(entry), h("span", { class: "soft" }, ` (${entry.reason})`)),
       button("retry", "Save again", () => saving.decide(entry.wish, entry.subject)),
-      button("discard", "Discard", () => this.discard(entry.wish)))));
+      button("discard", "Discard", () => saving.discard(entry.wish)))));
   },
 };
 
