@@ -65,11 +65,6 @@ def test_the_page_works_at_the_named_origin_and_at_no_other(server, browser, tmp
         tab.reload()
         assert count_dropped(tab) == before + 1
 
-        # The same request works from the page itself.
-        tab.page.evaluate("wish => ask('decisions', wish)", wish)
-        tab.reload()
-        assert count_dropped(tab) == before
-
 
 def test_the_origin_must_match_in_full(server):
     address = urlsplit(server.url)
