@@ -363,6 +363,7 @@ class LedgerLookup:
         if (
             len(name) == YOUTUBE_ID_LENGTH
             and not is_key
+            and index.count_youtube_files(name) > 1
             and has_mixed_case(name)
             and len(videos := self.find_by_youtube_id(name)) > 1
         ):
@@ -389,7 +390,9 @@ class LedgerLookup:
             yield drop_other_splits(index.by_end.get(loosen_name(name), ()))
 
         def matches_spelling(video: int) -> bool:
-            if f"/{index.names[video][0]}".endswith(f"/{name}"):  # This usual case is much quicker to check.
+            # These usual cases are much quicker to check.
+            key = f"/{index.names[video][0]}"
+            if key.endswith(ending := f"/{name}") or key.rpartition(".")[0].endswith(ending):
                 return True
             forms = (form for video_name in index.names[video] for form in (video_name, video_name.rpartition(".")[0]))
             return any(f"/{form}".endswith(f"/{name}") or name.endswith(f"/{form}") for form in forms)

@@ -102,6 +102,10 @@ class VideoIndex:
             return [(video, file) for video, file in files if not file.is_cut and not file.follows_dash]
         return files
 
+    def count_youtube_files(self, youtube_id: str) -> int:
+        """Return the number of indexed videos whose file names have this YouTube id."""
+        return len(self._files_by_id.get(youtube_id, ()))
+
     def list_similar_videos(self, file_name: str) -> list[int]:
         """Return the videos whose file names differ from a loose one only in separators, or in what yt-dlp appends."""
         return self._by_similar_name.get(_unify_separators(file_name), [])
