@@ -219,9 +219,9 @@ def run(
 
     def stage(name: str) -> PoolSpec[Item, Result]:
         def create() -> Any:
-            return apply_placement(ray.remote(Worker), num_cpus=asked["CPU"], num_gpus=asked["GPU"]).remote(
-                name, chain.notes
-            )
+            custom = {kind: amount for kind, amount in asked.items() if kind not in ("CPU", "GPU")}
+            worker = ray.remote(resources=custom)(Worker) if custom else ray.remote(Worker)
+            return apply_placement(worker, num_cpus=asked["CPU"], num_gpus=asked["GPU"]).remote(name, chain.notes)
 
         asked = {"CPU": 0.5, "GPU": 0.0, **(needs or {}).get(name, {})}
         own: dict[str, Any] = {"needs": asked, **options}

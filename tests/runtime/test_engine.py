@@ -37,7 +37,7 @@ from tests.runtime.chain import Chain, Item, run
 @pytest.fixture(scope="module", autouse=True)
 def _cluster() -> Iterator[None]:
     cluster = Cluster()
-    add_node(cluster, 2)
+    add_node(cluster, 2, resources={"room": 1})
     ray.init(cluster.address, log_to_driver=False, logging_level="error")
     yield
     disconnect()
@@ -533,5 +533,6 @@ def test_tasks_wait_out_an_outage_and_the_lease_is_checked_before_each(tmp_path,
 
 def test_an_item_does_not_wait_for_a_fresh_worker_that_has_no_room(chain, monkeypatch):
     monkeypatch.setattr("faceloom.runtime.pools.pool._PROMISED_S", 0.5)
-    items, needs = [Item("a", {"work": "die once"}), Item("b")], {"work": {"CPU": ray.cluster_resources()["CPU"]}}
-    assert run(chain, items, workers=2, needs=needs).outcomes == {"made": 2}
+    items = [Item("a", {"work": "die once"}), Item("b")]
+    # Only this test uses the resource, so its one worker fits whatever earlier tests still hold.
+    assert run(chain, items, workers=2, needs={"work": {"room": 1}}).outcomes == {"made": 2}
