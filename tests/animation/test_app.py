@@ -92,7 +92,22 @@ def says(page: Page, element: str, text: str) -> None:
     wait_for(page, f"document.querySelector('#{element}')?.innerText.includes({json.dumps(text)})")
 
 
+_WATCH_WORKERS = """() => {
+  if (window.loadingWorkers) return;
+  window.loadingWorkers = new Set();
+  window.Worker = class extends Worker {
+    constructor(...parameters) {
+      super(...parameters);
+      loadingWorkers.add(this);
+      this.addEventListener("message", ({data}) => data.type === "LOAD" && loadingWorkers.delete(this));
+    }
+  };
+}"""
+"""Lists the workers in which Gradio is still loading FFmpeg. Until that is done, a trim returns the whole video."""
+
+
 def upload(page: Page, element: str, path: Path) -> None:
+    page.evaluate(_WATCH_WORKERS)
     page.set_input_files(f"#{element} input[type=file]", str(path))
 
 
@@ -108,6 +123,7 @@ def cut_in_half(page: Page) -> None:
     page.mouse.down()
     page.mouse.move(line["x"] + line["width"] / 2, end["y"] + end["height"] / 2)
     page.mouse.up()
+    wait_for(page, "loadingWorkers.size === 0")
     page.click("#driving .edit-buttons button >> nth=0")
 
 
