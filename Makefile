@@ -6,22 +6,21 @@
 #                      this installs Slurm, eSpeak NG and iproute2, and downloads SigLIP, wav2vec2 and SAM 2.1, and
 #                      DiffSynth-Studio into a temporary folder
 #   make test-lowest   run the tests with the oldest supported versions of the libraries, in .venv/lowest
-#   make test-newest   run the tests with the newest Python and libraries, and the wheel, in .venv/newest
+#   make test-newest   run the tests with the newest libraries, and the wheel, in .venv/newest
 #   make test-install  its quick part: install only the wheel there, and build one real video outside the checkout
-#   make test-pins     check that constraints.txt resolves for each supported Python, on x86-64 and aarch64
+#   make test-pins     check that constraints.txt resolves on x86-64 and aarch64
 #   make lint          run ruff and mypy
 #   make docs          write the reference pages that come from the code, and build the manual into site/
 #   make bench         compare with other projects and with bare kernels
-# PYTHON=python3.12 make setup   uses another interpreter (3.11 to 3.14)
+# PYTHON=/path/to/python make setup   names the interpreter, if it is not on the PATH
 
-PYTHON ?= python3
+# LiteRT and Ray have no wheels for a newer one.
+PYTHON_VERSION := $(shell cat .python-version)
+PYTHON ?= python$(PYTHON_VERSION)
 VENV := .venv
 CONSTRAINTS := constraints.txt
 DEFERRED := skip
 BIN := $(VENV)/bin
-# 3.11.2 is Debian 12's. LiteRT has no wheel for 3.15.
-PYTHONS := 3.11.2 3.12 3.13 3.14
-NEWEST_PYTHON := $(lastword $(PYTHONS))
 NEWEST := $(VENV)/newest
 
 # opencv's wheel needs libGL and glib, and that of mediapipe, which tests compare with, libEGL and libGLESv2. Minimal images
@@ -73,9 +72,10 @@ libraries = [ "$$(uname -s)" != Linux ] || \
 	$(call apt,$(2),Some of these libraries are missing: $(1))
 
 machine:
-	@$(PYTHON) -c 'import sys; sys.exit(not 11 <= sys.version_info[1] <= $(NEWEST_PYTHON:3.%=%))' || \
-	{ echo "$(PYTHON) is not Python 3.11 to $(NEWEST_PYTHON); choose one that is: make PYTHON=python3.12 $(MAKECMDGOALS)"; exit 1; }
-	@$(PYTHON) -c 'import ensurepip' 2>/dev/null || $(call apt,python3-venv,$(PYTHON) cannot make virtual environments)
+	@$(PYTHON) -V 2>/dev/null | grep -qF 'Python $(PYTHON_VERSION).' || \
+	{ echo "Faceloom needs Python $(PYTHON_VERSION), and $(PYTHON) is missing or another version."; \
+	  echo "Install it, as with 'uv python install $(PYTHON_VERSION)', or name it: make PYTHON=/path/to/python $(MAKECMDGOALS)"; exit 1; }
+	@$(PYTHON) -c 'import ensurepip' 2>/dev/null || $(call apt,python$(PYTHON_VERSION)-venv,$(PYTHON) cannot make virtual environments)
 	@$(call libraries,$(NATIVE_LIBRARIES),$(DEBIAN_PACKAGES))
 
 graphics: machine
@@ -139,27 +139,20 @@ test-newest: test-install graphics browser nginx
 	$(BIN)/uv pip install --python $(NEWEST) --compile-bytecode "$$(echo $(NEWEST)/dist/*.whl)[dev]"
 	PATH="$$PATH:$(abspath $(VENV))/nginx/usr/sbin" $(call suite,$(NEWEST)/bin)
 
-# The environment is new each time, so it has what a user gets today. Its Python is the machine's, else conda-forge's if
-# micromamba is there, else the one that uv downloads.
+# The environment is new each time, so it has what a user gets today.
 test-install: $(BIN)/uv
-	python=$$($(BIN)/uv python find --system $(NEWEST_PYTHON) 2>/dev/null) || \
-	if command -v micromamba >/dev/null; then \
-	  python=$(abspath $(VENV))/python$(NEWEST_PYTHON); \
-	  [ -x "$$python/bin/python" ] || micromamba create -qy -p "$$python" -c conda-forge python=$(NEWEST_PYTHON); \
-	else \
-	  python=$(NEWEST_PYTHON); \
-	fi && $(BIN)/uv venv --clear --python "$$python" $(NEWEST)
+	$(BIN)/uv venv --clear --python $(BIN)/python $(NEWEST)
 	$(BIN)/uv build --wheel --python $(NEWEST) --out-dir $(NEWEST)/dist
 	$(BIN)/uv pip install --quiet --python $(NEWEST) $(NEWEST)/dist/*.whl
 	$(NEWEST)/bin/faceloom models fetch
 	PYTHONDONTWRITEBYTECODE= $(NEWEST)/bin/python -P tests/systems/first_build.py
 
 test-pins: $(BIN)/uv
-	@for python in $(PYTHONS); do for processor in x86_64 aarch64; do \
-	  echo "resolving constraints.txt for Python $$python on $$processor"; \
+	@for processor in x86_64 aarch64; do \
+	  echo "resolving constraints.txt for $$processor"; \
 	  $(BIN)/uv pip compile --quiet pyproject.toml --all-extras --constraint constraints.txt --only-binary :all: \
-	    --python $(BIN)/python --python-version $$python --python-platform $$processor-manylinux_2_36 >/dev/null || exit 1; \
-	done; done
+	    --python $(BIN)/python --python-platform $$processor-manylinux_2_36 >/dev/null || exit 1; \
+	done
 
 bench: models
 	$(BIN)/python -m bench.curation

@@ -51,7 +51,7 @@ available_node_types:
     resources: {"CPU": 0}
     node_config:
       InstanceType: m6i.2xlarge
-      # This is Amazon's name for its newest image of Ubuntu 24.04 with Python 3.12 and NVIDIA's driver. The other nodes get
+      # This is Amazon's name for its newest image of Ubuntu 24.04 with NVIDIA's driver. The other nodes get
       # the same image, even if there is a newer one by then. An image of your own (ami-…) with everything installed starts in
       # a minute.
       ImageId: &image resolve:ssm:/aws/service/deeplearning/ami/x86_64/base-oss-nvidia-driver-gpu-ubuntu-24.04/latest/ami-id
@@ -114,7 +114,9 @@ setup_commands:
   - >-
     sudo apt-get -o DPkg::Lock::Timeout=600 install -qy --no-install-recommends
     python3-venv libgl1 libglib2.0-0
-  - test -x ~/venv/bin/python || python3 -m venv ~/venv
+  # The image's own Python is too old, so uv downloads the version in .python-version.
+  - test -x ~/uv/bin/uv || { python3 -m venv ~/uv && ~/uv/bin/pip install -q --constraint ~/faceloom/constraints.txt uv; }
+  - test -x ~/venv/bin/python || ~/uv/bin/uv venv --seed --python "$(cat ~/faceloom/.python-version)" ~/venv
   - ~/venv/bin/python -m pip install -q --constraint ~/faceloom/constraints.txt --editable "$HOME/faceloom[s3]"
   - grep -q 'venv/bin' ~/.bashrc || sed -i '1i export PATH=$HOME/venv/bin:$PATH RAY_AUTH_MODE=token' ~/.bashrc
   # If this fetch fails, the node still starts. Its first worker tries again, and reports what is missing if that fails, too.

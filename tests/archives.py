@@ -7,6 +7,4 @@ from pathlib import Path
 def unpack(archive: Path, folder: Path, under: str = "") -> None:
     """Write the files of a tar whose names begin with ``under`` into ``folder``."""
     with tarfile.open(archive) as tar:
-        # Python has filters since 3.11.4, and Debian 12 has 3.11.2.
-        tar.extraction_filter = getattr(tarfile, "data_filter", None)
         tar.extractall(folder, [member for member in tar if member.name.startswith(under)])  # noqa: S202 - our own

@@ -29,7 +29,7 @@ jobs:
     timeout-minutes: 180
     # As root on Debian, make installs the system packages itself.
     container:
-      image: python:${{ contains(matrix.command, 'test-newest') && '3.14' || '3.11' }}-bookworm
+      image: python:3.14-bookworm
       # Ray keeps its objects in /dev/shm. Tests kill drivers, so an init process must reap the workers.
       options: --init --shm-size 8g
       volumes:
@@ -42,19 +42,12 @@ jobs:
           persist-credentials: false
       - run: ${{ matrix.command }}
 
-  pinned:
-    name: make test, ${{ matrix.python }}, ${{ matrix.system }}
-    strategy:
-      fail-fast: false
-      matrix:
-        system: [ubuntu-24.04, ubuntu-24.04-arm]
-        python: ["3.11", "3.12", "3.13", "3.14"]
-        exclude:
-          - { system: ubuntu-24.04, python: "3.11" } # the job above has all tests
-    runs-on: ${{ matrix.system }}
+  arm:
+    name: make test, aarch64
+    runs-on: ubuntu-24.04-arm
     timeout-minutes: 60
     container:
-      image: python:${{ matrix.python }}-bookworm
+      image: python:3.14-bookworm
       options: --init --shm-size 8g
       volumes:
         - /usr/local/lib/android:/android
@@ -64,18 +57,15 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: make test PYTHON=python${{ matrix.python }}
+      - run: make test
 
   # The test suite needs Linux, so this job does what a user would.
   installed:
-    name: pip install, ${{ matrix.python }}, ${{ matrix.system }}
+    name: pip install, ${{ matrix.system }}
     strategy:
       fail-fast: false
       matrix:
         system: [macos-15, windows-2025, ubuntu-24.04-arm]
-        python: >-
-          ${{ fromJSON((github.event_name == 'push' || github.event_name == 'pull_request')
-          && '["3.14"]' || '["3.11", "3.12", "3.13", "3.14"]') }}
     runs-on: ${{ matrix.system }}
     timeout-minutes: 60
     env:
@@ -92,7 +82,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@v6
         with:
-          python-version: ${{ matrix.python }}
+          python-version-file: .python-version
       - run: python -m pip install --no-cache-dir .
       - run: faceloom --help
       - run: python tests/systems/check.py

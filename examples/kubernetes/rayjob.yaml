@@ -8,7 +8,7 @@ spec:
   backoffLimit: 2                       # each retry gets a new cluster, and the build resumes
   shutdownAfterJobFinishes: true
   rayClusterSpec:
-    rayVersion: "2.60.0"                # must match the version in the image
+    rayVersion: "2.61.0"                # must match the version in the image
     authOptions: {mode: token}          # KubeRay makes a Secret with a token, and gives it to all pods
     headGroupSpec:
       rayStartParams: {num-cpus: "0"}   # keeps workers off the head, which runs the driver

@@ -11,7 +11,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import NotRequired
+from typing import NotRequired, TypedDict
 
 from pydantic import TypeAdapter, ValidationError
 from rich.console import Console, Group
@@ -19,7 +19,6 @@ from rich.live import Live
 from rich.progress import BarColumn, MofNCompleteColumn, TaskProgressColumn, TextColumn, TimeElapsedColumn
 from rich.progress import Progress as Bar
 from rich.text import Text
-from typing_extensions import TypedDict  # pydantic takes typing's only from Python 3.12 on
 
 from faceloom.host.messages.plural import pluralize
 
