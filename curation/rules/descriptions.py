@@ -107,6 +107,7 @@ DESCRIPTIONS = {
     "acoustics_music": "confidence that the audio contains music, from 0 to 1",
     "acoustics_snr_db": "level of the audio above the background noise in its pauses, from -10 to 60",
     "acoustics_bandwidth_hz": "highest frequency in the audio, up to 8000",
+    "backlight_light": "brightness of the highlights in the face, or 1.5 times that of the white of an eye if that is more",
     "company_share": "fraction of the crop that shows people in the background",
     "cover_time_s": "time for which the mouth or eyes are covered",
 }

@@ -22,7 +22,7 @@ _DISPLAYED_REASONS = {
     "the face is blurred or enlarged: its finest detail is {} wide": (
         "the face is blurred or upscaled: its finest detail is {} wide"
     ),
-    "the face is in the dark: its highlights reach {}": "the face is underexposed: its highlights reach only {}",
+    "the face is in the dark: its highlights reach {}": "the face is underexposed: the light on it reaches only {}",
     "the voice is only {} above the background": "the voice is only {} above the background noise",
     "the audio reaches only {}": "the audio bandwidth is only {}",
     "people in the background are found in {} of the crop": "people in the background cover {} of the crop",

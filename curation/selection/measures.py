@@ -36,6 +36,11 @@ NOSE_LANDMARK = BELOW_NOSE_TIP
 """The index of the landmark on the nose, whose position tells the faces in a frame apart."""
 MAX_NOSE_DISTANCE = 0.05
 """Two results belong to the same face if their noses are at most this far apart in x and y, as a fraction of the frame."""
+_FIX_TAGS = {"backlight": "eye whites"}
+"""The addition to the cache key of each of Faceloom's measures whose results have changed since a release.
+
+Raising the measure's ``revision`` instead would change a build's fingerprint, and so refuse the builds of that release.
+"""
 
 
 @dataclass(frozen=True)
@@ -204,15 +209,22 @@ class StoredMeasure:
                 None if window.text_boxes is previous_boxes else window.text_boxes,
             )
 
+        # A result from before a fix is used only without the footage, to read a dataset's analysis as it was made.
+        inputs = [self.kind.identity, self._get_window_key(window, _hash_shot)]
+        unfixed_inputs = None
+        if self.kind.is_ours and self.name in _FIX_TAGS:
+            unfixed_inputs = inputs
+            inputs = [*inputs, _FIX_TAGS[self.name]]
+        may_adopt = self.kind.is_ours and not (unfixed_inputs and self.store.footage)
+
         # The key covers the head poses, so it changes when an earlier build's track is fitted in a newer geometry. A
         # user's measure may read the poses, but Faceloom's own do not, so their results stay valid.
-        inputs = [self.kind.identity, self._get_window_key(window, _hash_shot)]
-        if self.kind.is_ours and self.store.list_adopted_results(TRACKS_TABLE):
+        if may_adopt and self.store.list_adopted_results(TRACKS_TABLE):
             former_inputs = [self.kind.identity, self._get_window_key(window, self._hash_shot_before_refit)]
             self.store.adopt(MEASURES_TABLE, inputs, former_inputs)
 
         try:
-            result = self.store.get(MEASURES_TABLE, inputs, compute_result)
+            result = self.store.get(MEASURES_TABLE, inputs, compute_result, former_inputs=unfixed_inputs)
         except NotAnalysed:
             if self.kind.decides:
                 self.unseen.append(UnmeasuredSpan(self.name, t0_s, t1_s))

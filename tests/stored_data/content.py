@@ -83,6 +83,8 @@ def assert_same_content(made: Path, released: Path, layer: str) -> None:
             del flow["p995"]  # which is among the statistics, too
             flow.pop("dtype", None)
         now, then = meta.pop("statistics"), before.pop("statistics")
+        if "backlight_light" in then:  # The releases did not read the eyes, which can only add light.
+            assert now["backlight_light"] >= then.pop("backlight_light")
         of_the_release = {name: now.get(name) for name in then}  # statistics may be added
         assert of_the_release == pytest.approx(then, rel=0.1, abs=0.05), "clips would be decided otherwise; raise VIDEO"
         assert meta == before, "samples are made or described otherwise; raise VIDEO"
