@@ -54,7 +54,7 @@ from faceloom.curation.planning.fingerprints import compute_fingerprints, list_s
 from faceloom.curation.planning.later_runs import (
     continue_first_run,
     describe_run,
-    has_other_first_run,
+    recover_first_defaults,
     recover_first_record,
     update_to_present_algorithms,
 )
@@ -85,7 +85,6 @@ from faceloom.curation.rules.table import RULES, rules_under
 from faceloom.curation.stored_settings import (
     DECLARATIONS,
     as_begun,
-    as_former_curate,
     read_weight_versions,
 )
 from faceloom.errors import UserError
@@ -328,10 +327,10 @@ def prepare_plan(
     # A dataset that has blocks of other algorithms goes on describing the run that began it.
     block_runs = BlockRuns(out)
     first_record = old_record or recover_first_record(block_runs, config, run, record)
-    if first_record is None and has_other_first_run(block_runs, run) and as_former_curate(config) != config:
+    if first_record is None and (first_config := recover_first_defaults(block_runs, config, run)) != config:
         # The record is lost, and with it the defaults that applied when the same command wrote the blocks.
         return prepare_plan(
-            as_former_curate(config),
+            first_config,
             manifest_path,
             out,
             limit,

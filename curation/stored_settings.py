@@ -127,6 +127,9 @@ _LAST_CURATE_DEFAULTS: Mapping[str, Mapping[str, object]] = {
 }
 """The defaults of plain ``curate`` in 0.7.0, where they differ from what a tree implies."""
 
+_LAST_BUILD_DEFAULTS: Mapping[str, Mapping[str, object]] = {"motion": {"max_yaw_deg": 60.0}}
+"""The defaults of ``build`` in 0.7.0, where they differ from today's."""
+
 _ADDED_TO_PAPER_CONFIG = ("landmarks.backend", "window.min_take_frames")
 """The settings that the packaged config ``skyreels_a1`` once left at their defaults."""
 
@@ -360,6 +363,14 @@ def as_former_curate(config: CurationConfig) -> CurationConfig:
     return as_begun(config, _LAST_CURATE_DEFAULTS)
 
 
+def as_former_build(config: CurationConfig) -> CurationConfig:
+    """Return ``config`` with the defaults that ``build`` had in 0.7.0, wherever the user has set nothing."""
+    tree = store_config(config)
+    for path, value in leaves(_LAST_BUILD_DEFAULTS).items():
+        set_leaf(tree, path, value)
+    return as_begun(config, tree)
+
+
 def select_former_defaults(config: CurationConfig) -> dict[str, Any]:
     """Return those settings of ``config`` that have the default of an earlier release, as a nested mapping."""
     settings = leaves(values(config))
@@ -373,7 +384,7 @@ def select_former_defaults(config: CurationConfig) -> dict[str, Any]:
 def _list_former_defaults() -> list[tuple[str, object]]:
     """Return the dotted name and value of each default that a release has had. A setting may have several."""
     implied = {name: _get_implied(name) for name in CurationConfig.model_fields}
-    return [*leaves(implied).items(), *leaves(_LAST_CURATE_DEFAULTS).items()]
+    return [item for tree in (implied, _LAST_CURATE_DEFAULTS, _LAST_BUILD_DEFAULTS) for item in leaves(tree).items()]
 
 
 @cache

@@ -43,8 +43,9 @@ class MotionConfig(Section):
     """Minimum change of expression, measured as the mean deviation of all blendshapes over time."""
     min_expression_strength: float | None = Field(None, ge=0)
     """Minimum intensity of the expression, whether it changes or is held. It applies in either ``mode``."""
-    max_yaw_deg: float = 60.0
-    """Maximum yaw (turning the head to the side), in degrees. 95 % of the frames must be below it."""
+    max_yaw_deg: float = 53.0
+    """Maximum yaw (turning the head to the side), in degrees. 95 % of the frames must be below it. Large turns measure
+    too small: the default is a true turn of about 60°."""
     max_held_yaw_deg: float | None = Field(40.0, ge=0)
     """Maximum sustained yaw, in degrees. At least 10 % of the frames must be below it."""
     max_pitch_deg: float = 30.0

@@ -14,6 +14,8 @@ from faceloom.curation.config import (
 )
 from faceloom.curation.planning.fingerprints import compute_fingerprints, compute_run_fingerprint
 from faceloom.curation.stored_settings import (
+    as_former_build,
+    as_former_curate,
     has_former_algorithms,
     migrate,
     store_as_former_curate,
@@ -64,6 +66,19 @@ def update_to_present_algorithms(
 def has_other_first_run(block_runs: BlockRuns, run: LaterRun) -> bool:
     """Return whether a dataset's first committed block has other settings or algorithms than ``run``."""
     return block_runs.read(list_committed_parts(block_runs.root)[:1]) not in ([], [run.config_fingerprint])
+
+
+def recover_first_defaults(block_runs: BlockRuns, config: CurationConfig, run: LaterRun) -> CurationConfig:
+    """Return ``config`` with the defaults of the earlier release that may have begun a dataset whose record is lost.
+
+    Args:
+        run: The planned run. If it matches the first block, ``config`` is returned unchanged.
+    """
+    if not has_other_first_run(block_runs, run):
+        return config
+    build_config = as_former_build(config)
+    build_run = describe_run(build_config, compute_fingerprints(build_config))
+    return as_former_curate(config) if has_other_first_run(block_runs, build_run) else build_config
 
 
 def recover_first_record(

@@ -6,11 +6,13 @@ from pathlib import Path
 
 import pytest
 
+from faceloom.builder.recipe import BuildRecipe
 from faceloom.config import leaves, load, values
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.ledger import Decision, write_fragment
 from faceloom.curation.manifest.clips import Clip, write_manifest
 from faceloom.curation.preflight import prepare
+from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.stored_settings import as_begun, has_former_algorithms, migrate, recorded_config, store_config
 from faceloom.errors import UserError
@@ -56,6 +58,19 @@ def test_a_begun_dataset_gets_no_later_default(release, source):
     assert continued.flow.scale == (begun if source else defaults)["flow.scale"]
     assert continued.measures.keys() <= tree.get("measures", {}).keys()
     assert as_begun(load(CurationConfig, source, ["window.most=7"]), tree).window.most == 7
+
+
+@pytest.mark.parametrize("source", [None, "cpu", "quick", "build"])
+def test_only_a_new_dataset_gets_the_lower_limit_on_yaw(source):
+    tree = read_tree("dd856615")
+    begun = recorded_config(tree)
+    continued = (
+        as_begun(load(CurationConfig, source), tree),
+        BuildRecipe(config=source).make_config(begun=values(begun)),
+        reconfigured(begun, source, []),
+    )
+    assert [config.motion.max_yaw_deg for config in continued] == [60, 60, 60]
+    assert BuildRecipe(config=source).make_config().motion.max_yaw_deg == 53
 
 
 def test_plain_curate_has_the_present_algorithms():

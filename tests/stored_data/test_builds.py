@@ -311,6 +311,30 @@ def test_added_footage_cannot_change_its_thresholds(run):
     assert "motion.max_roll_deg" in error
 
 
+@pytest.mark.parametrize("release", [PRESENT], indirect=True)
+@pytest.mark.usefixtures("_here")
+def test_a_build_without_options_adds_footage_with_the_former_limit_on_yaw(run):
+    list_another_clip()
+
+    done(run(*BUILD[:2], "--out", FINISHED))
+
+    assert rows(DATASET)["fourth.mp4"]["outcome"] == "kept"
+    assert DatasetRecord.load(DATASET).latest_run.config["motion"]["max_yaw_deg"] == 60
+
+
+@pytest.mark.parametrize("release", [PRESENT], indirect=True)
+@pytest.mark.usefixtures("_here")
+def test_a_lost_record_is_written_again_with_the_former_limit_on_yaw(run):
+    released = DatasetRecord.load(DATASET)
+    (DATASET / "dataset.json").unlink()
+
+    done(run(*BUILD, "--out", FINISHED))
+
+    record = DatasetRecord.load(DATASET)
+    assert (record.config["motion"]["max_yaw_deg"], record.config_fingerprint) == (60, released.config_fingerprint)
+    assert "every file is intact" in done(run("verify", DATASET))
+
+
 @pytest.mark.usefixtures("_here")
 def test_a_lost_block_is_made_again_and_the_others_stay(run, release):
     outcomes = {key: row["outcome"] for key, row in rows(DATASET).items()}

@@ -45,6 +45,15 @@ def read_analysis(dataset, answers):
     }
 
 
+def pop_backlight(analysis):
+    """Remove the rows of ``backlight`` from a result of ``read_analysis``, and return their values."""
+    lights = []
+    for rows in analysis.values():
+        lights += [dict(row["numbers"])["backlight_light"] for row in rows if row.get("measure") == "backlight"]
+        rows[:] = [row for row in rows if row.get("measure") != "backlight"]
+    return lights
+
+
 def test_it_is_read_as_the_release_read_it(answers):
     assert read_extended() == answers
 
@@ -101,15 +110,16 @@ def test_its_skipped_span_is_read_without_the_footage(run, answers):
     assert re.search(r"0:03\.2 to 0:11\.2 .*no_face", done(run("explain", DATASET, "leaving.mp4")))
 
 
-def test_reuse_computes_no_analysis(run, answers, monkeypatch, task_file):
+def test_reuse_computes_no_analysis_but_the_fixed_backlight(run, answers, monkeypatch, task_file):
     """The keys of the analysis hash the names of settings and of dataclass fields, so renaming one loses stored work."""
     computed = []
     get = AnalysisStore.get
 
     def get_and_record(store, table, inputs, compute, *arguments, **options):
         def record_and_compute():
-            computed.append(table.name)
-            return compute()
+            result = compute()
+            computed.append(getattr(result, "measure", table.name))
+            return result
 
         return get(store, table, inputs, record_and_compute, *arguments, **options)
 
@@ -117,10 +127,14 @@ def test_reuse_computes_no_analysis(run, answers, monkeypatch, task_file):
     monkeypatch.setattr(studio, "_workers", {})
     monkeypatch.setattr(AnalysisStore, "get", get_and_record)
 
-    done(run(*EXTENDED, "--out", "again", "--reuse", "extended"))
+    done(run(*EXTENDED, "--out", "again", "--reuse", "extended", "--set", "motion.max_yaw_deg=60"))
 
-    assert computed == []
-    assert read_analysis(Path("again/dataset"), answers) == read_analysis(DATASET, answers)
+    analysis, released = (read_analysis(dataset, answers) for dataset in (Path("again/dataset"), DATASET))
+    lights, released_lights = pop_backlight(analysis), pop_backlight(released)
+    assert computed == ["backlight"] * len(released_lights)
+    assert analysis == released
+    assert all(light >= former for light, former in zip(lights, released_lights, strict=True))
+    assert lights != released_lights
     # The fingerprints decide whether videos, flow and faces are copied.
     assert DatasetRecord.load(Path("again/dataset")).fingerprints == DatasetRecord.load(DATASET).fingerprints
 

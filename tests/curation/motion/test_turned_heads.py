@@ -13,10 +13,12 @@ from faceloom.curation.rules.table import first_failure
 @pytest.mark.parametrize(
     ("angles", "settings", "rule"),
     [
-        ((10, 55, 55, 20), [], None),
-        ((-45, -55, -55, -45), [], "profile"),
+        ((10, 52, 52, 20), [], None),
+        ((-45, -52, -52, -45), [], "profile"),
+        ((10, 55, 55, 20), [], "yaw"),
         ((10, 70, 70, 20), [], "yaw"),
-        ((10, 55, 55, 20), ["motion.max_yaw_deg=50"], "yaw"),
+        ((10, 52, 52, 20), ["motion.max_yaw_deg=50"], "yaw"),
+        ((10, 55, 55, 20), ["motion.max_yaw_deg=60"], None),
     ],
 )
 def test_a_head_may_turn_away_if_it_comes_back(angles, settings, rule):
