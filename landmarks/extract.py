@@ -24,11 +24,13 @@ def extract(
     canonical: CanonicalFace,
     in_place: bool = False,
     correct: FaceCorrector | None = None,
+    fps: float = 12,
 ) -> LandmarkRecord:
     """Track the largest face of the first frame that shows one through the remaining frames, and return its record.
 
     Each frame is searched around the face's last position. If it is not there, the largest face of the whole frame is
-    taken, whoever's it is. A frame without a face is NaN, and not marked as ``found``. Nothing is smoothed.
+    taken, whoever's it is. A frame without a face is NaN, and not marked as ``found``. Nothing is smoothed, but lips
+    that the mesh has parted by mistake are corrected.
 
     Args:
         frames: Uint8 RGB frames ``[H, W, 3]`` of any size, which must be the same for all. A portrait is one frame.
@@ -36,6 +38,7 @@ def extract(
         canonical: The average face against which poses are measured.
         in_place: Skip the detector while the face stays where it was last detected, as is done for exported clips.
         correct: Chooses the face of each frame. It replaces the search of the whole frame.
+        fps: The rate of the frames.
 
     Raises:
         UserError: If no frame shows a face. The message has no file name, so the caller must add it.
@@ -45,6 +48,7 @@ def extract(
     width = height = 0
     last_box: Box | None = None
     face: Face | None = None
+    lip_corrector = landmarker.create_lip_corrector(fps)
     for frame_index, frame in enumerate(frames):
         height, width = frame.shape[:2]
 
@@ -56,13 +60,18 @@ def extract(
         face = correct(frame_index, frame, face) if correct else face or next(iter(faces_of(frame, landmarker)), None)
         points.append(face.points if face else np.full((POINTS, 3), np.nan, np.float32))
         blendshapes.append(face.blendshapes if face else np.full(BLENDSHAPES, np.nan, np.float32))
-        last_box = face.box if face else last_box
+        if face:
+            last_box = face.box
+            lip_corrector.add(frame_index, frame, face.points)
     if last_box is None:
         raise UserError(
             "no face found; the person must look towards the camera, and the face must fill at least a tenth of the "
             "image's height"
         )
-    return measured_record(np.stack(points), np.stack(blendshapes), width, height, canonical)[0]
+    track_points = np.stack(points)
+    track_blendshapes = np.stack(blendshapes)
+    lip_corrector.correct(track_points, track_blendshapes)
+    return measured_record(track_points, track_blendshapes, width, height, canonical)[0]
 
 
 def measured_record(

@@ -99,6 +99,7 @@ class FaceReader:
         correct: FaceCorrector | None = None,
         max_gap: int = 3,
         in_place: bool = False,
+        fps: float = 12,
     ) -> LandmarkRecord:
         """Track the face in a video, and return its record. :func:`faceloom.landmarks.extract.extract` chooses the face.
 
@@ -108,9 +109,10 @@ class FaceReader:
             correct: Chooses the face of each frame, in place of a search of the whole frame.
             max_gap: Gaps of up to this many frames without a face are filled. Longer ones stay NaN.
             in_place: Skip the detector while the face stays where it was last detected.
+            fps: The rate of the frames.
         """
-        record = interpolate_missing(extract(frames(), self.landmarker, self.canonical, in_place, correct), max_gap)
-        return self._add_smirk_parameters(record, frames)
+        record = extract(frames(), self.landmarker, self.canonical, in_place, correct, fps)
+        return self._add_smirk_parameters(interpolate_missing(record, max_gap), frames)
 
     def _add_smirk_parameters(
         self, record: LandmarkRecord, frames: Callable[[], Iterable[NDArray[np.uint8]]], *, averaged: bool = False

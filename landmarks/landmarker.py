@@ -6,17 +6,21 @@ rest of the project uses.
 """
 
 from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path
 from typing import Literal
 
 import cv2
 import numpy as np
 
-from faceloom.landmarks.mediapipe.face_networks import Detection, FaceDetector, FaceMesh
+from faceloom.landmarks.lips import LipCorrector
+from faceloom.landmarks.mediapipe.face_networks import BlendshapeModel, Detection, FaceDetector, FaceMesh
+from faceloom.landmarks.mediapipe.litert import Network, load
 from faceloom.landmarks.mediapipe.mediapipe_graph import FaceGraph
 from faceloom.landmarks.record import from_region
 from faceloom.storage.location import AnyPath, location
 from faceloom.weights.node_models import bring_to_node
+from faceloom.weights.own import WeightsConfig
 
 Region = tuple[int, int, int, int]
 """A rectangle as x, y, width and height, in whole px of the frame."""
@@ -163,6 +167,9 @@ class Face:
 class Landmarker:
     """The face detector and landmark models of one process. Each frame is processed on its own, without smoothing.
 
+    The faces that it returns have the mesh's own lips. Whoever keeps their landmarks must correct those along the track,
+    with :meth:`create_lip_corrector`.
+
     Args:
         task_file: MediaPipe's model bundle.
         runtime: What runs the models for :meth:`faces`. The attribute ``detector``, which only proposes boxes, always
@@ -174,6 +181,21 @@ class Landmarker:
         task_file = location(task_file)
         self.detector = FaceDetector.short_range(task_file)
         self._mesh = FaceGraph(task_file, _MAX_FACES) if runtime == "mediapipe" else FaceMesh(task_file, blendshapes)
+        self._task_file = task_file
+        self._has_blendshapes = blendshapes or runtime == "mediapipe"
+        self._lip_models: dict[Path, Network] = {}
+
+    def create_lip_corrector(self, fps: float, weights: WeightsConfig | None = None) -> LipCorrector:
+        """Return a corrector for one new track at this frame rate, with the version ``weights.lips`` or the default."""
+        file = (weights or WeightsConfig()).locate("lips")
+        if file not in self._lip_models:
+            self._lip_models[file] = load(file.read_bytes())
+        return LipCorrector(self._lip_models[file], self._blendshape_model, fps)
+
+    @cached_property
+    def _blendshape_model(self) -> BlendshapeModel | None:
+        """The model for corrected landmarks. It always runs on LiteRT, because Google's package accepts only images."""
+        return BlendshapeModel(self._task_file) if self._has_blendshapes else None
 
     def close(self) -> None:
         """Shut down MediaPipe's graph, if there is one. LiteRT's models are freed with this object."""

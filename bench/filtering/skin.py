@@ -14,14 +14,14 @@ With --groups, the landmarks are instead compared with the points that the maker
 in inst/neutral_front, and the table in data-raw. Photos are scaled to a sample's height. An error is the distance between two
 points with the same meaning, in % of the distance between the pupils; no offset between the two conventions is removed.
 Lips are closed if their inner middles are less than 3 % of that distance apart, which is about 2 mm.
-The figures for filmed lips in README.md come from :func:`film` with faces of 85, 120 and 200 px; they are not printed.
+These are the landmarks of the mesh alone; ``bench.lip_gaps`` measures the correction of the lips.
 """
 
 import argparse
 import csv
 import math
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from fractions import Fraction
 from pathlib import Path
 from typing import NamedTuple
@@ -89,12 +89,24 @@ def film(photo: np.ndarray, face: Face, take: Take, random: np.random.Generator)
     small, side = cv2.resize(photo, None, fx=scale, fy=scale, interpolation=cv2.INTER_AREA), 2 * take.face_px
     for eye in face.points[_IRISES, :2] * small.shape[1::-1] if take.sunglasses else ():
         cv2.circle(small, eye.round().astype(int), take.face_px // 7, (10, 10, 10), -1, cv2.LINE_AA)
+    drifts = random.normal(0, 1, (_FRAMES, 2)).cumsum(axis=0)
+    views = (cv2.getRectSubPix(small, (side, side), np.multiply(face.box.centre, scale) + drift) for drift in drifts)
+    frames = (np.clip(random.normal(take.light * view, SIGMA), 0, 255).astype(np.uint8) for view in views)
+    return compress(frames, side, side)
+
+
+def compress(frames: Iterable[np.ndarray], width: int, height: int) -> Iterator[np.ndarray]:
+    """Yield uint8 RGB frames of this size as H.264 at crf 28 leaves them."""
     encoder, decoder = av.CodecContext.create("libx264", "w"), av.CodecContext.create("h264", "r")
-    encoder.width, encoder.height, encoder.pix_fmt, encoder.time_base = side, side, "yuv420p", Fraction(1, round(FPS))
+    encoder.width, encoder.height, encoder.pix_fmt, encoder.time_base = (
+        width,
+        height,
+        "yuv420p",
+        Fraction(1, round(FPS)),
+    )
     encoder.options = {"crf": "28", "preset": "veryfast", "tune": "zerolatency", "threads": "1"}
-    for number, drift in enumerate(random.normal(0, 1, (_FRAMES, 2)).cumsum(axis=0)):
-        seen = take.light * cv2.getRectSubPix(small, (side, side), np.multiply(face.box.centre, scale) + drift)
-        frame = av.VideoFrame.from_ndarray(np.clip(random.normal(seen, SIGMA), 0, 255).astype(np.uint8))
+    for number, pixels in enumerate(frames):
+        frame = av.VideoFrame.from_ndarray(pixels)
         frame.pts = number
         for packet in encoder.encode(frame):
             yield from (each.to_ndarray(format="rgb24") for each in decoder.decode(packet))

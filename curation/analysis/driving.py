@@ -95,7 +95,7 @@ class DrivingFaceSelector:
         Raises:
             UserError: If no frame shows a face.
         """
-        return self._reader.moving(self._frames, self._pick_driver_face, max_gap, in_place)
+        return self._reader.moving(self._frames, self._pick_driver_face, max_gap, in_place, self._fps)
 
     def _pick_driver_face(self, frame_index: int, frame: np.ndarray, tracked_face: Face | None) -> Face | None:
         """Return the driver's face in a frame, or None if it is not found.

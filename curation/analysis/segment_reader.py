@@ -85,6 +85,7 @@ from faceloom.curation.shots.steps import FrameStepFinder, FrameStepMaps
 from faceloom.curation.stored_settings import store_section
 from faceloom.landmarks.geometry import CanonicalFace
 from faceloom.landmarks.landmarker import Box, Region
+from faceloom.landmarks.lips import get_lip_tags
 from faceloom.video.shared_reader import SharedReader
 from faceloom.weights.models import file_sha256, sha256_of, user_path
 
@@ -626,15 +627,21 @@ class SegmentReader:
     ) -> Sightings:
         """Return the stored sightings for ``inputs``, or else those of ``run_tracker``.
 
-        If they are stored without :data:`POSE_TAGS`, only their poses and rigid points are fitted again.
+        Sightings that were stored before lips were corrected serve only without the footage, to read a dataset's
+        analysis as it was made. If they also lack :data:`POSE_TAGS`, their poses and rigid points are fitted again.
         """
         refit = partial(refit_sightings, panel=panel, canonical=canonical)
-        tagged_inputs = {**inputs, **POSE_TAGS}
-        self.store.adopt(TRACKS_TABLE, tagged_inputs, inputs, refit)
+        uncorrected_inputs = {**inputs, **POSE_TAGS}
+        tagged_inputs = {**uncorrected_inputs, **get_lip_tags(self._config.weights)}
+        if not self.store.footage:
+            self.store.adopt(TRACKS_TABLE, tagged_inputs, inputs, refit)
 
         # Stored landmarks may be rounded. New ones are rounded before their fit too, so that reuse changes no byte.
         return self.store.get(
-            TRACKS_TABLE, tagged_inputs, lambda: refit(self.store.round_result(TRACKS_TABLE, run_tracker()))
+            TRACKS_TABLE,
+            tagged_inputs,
+            lambda: refit(self.store.round_result(TRACKS_TABLE, run_tracker())),
+            former_inputs=uncorrected_inputs,
         )
 
     def _find_false_cuts(self, cuts: Sequence[int], sampling: Sampling, panel: Region | None = None) -> set[int]:

@@ -126,7 +126,7 @@ def sight(
     """Find the main face of ``cast`` in every frame, and measure it and the image around it.
 
     In each frame, the search starts at the face's last position, or else where the census expects it. The results are
-    not smoothed, because at 12 fps a blink is a single frame.
+    not smoothed, because at 12 fps a blink is a single frame. Lips that the mesh has parted by mistake are corrected.
 
     Args:
         frames: The T frames, as uint8 RGB.
@@ -157,6 +157,7 @@ def sight(
     embedding_stride = max(1, round(fps / _EMBEDDINGS_PER_S))
     cut_finder = CutFinder(config.shots)
     dissolve_finder = DissolveFinder(config.shots)
+    lip_corrector = finder.landmarker.create_lip_corrector(fps, config.weights)
     previous_box: Box | None = None
     face: Face | None = None
     previous_frame: np.ndarray | None = None
@@ -180,6 +181,7 @@ def sight(
         if face is not None:
             points[i] = face.points
             blendshapes[i] = face.blendshapes
+            lip_corrector.add(i, frame, face.points)
             previous_box = face.box
             sharpness[i] = face_sharpness(frame, face.box)
             colours[i] = skin_colours(frame, face, np.concatenate([skin_indices, forehead_indices]))
@@ -191,6 +193,7 @@ def sight(
             if recogniser is not None and i % embedding_stride == 0:
                 embeddings[i] = recogniser.embed(frame, face)
 
+    lip_corrector.correct(points, blendshapes)
     pose, rigid = _fit_heads(points, size, panel, canonical)
     face_found = np.asarray(np.isfinite(pose).all(axis=(1, 2)))
     record = LandmarkRecord(points, blendshapes, pose, face_found, width, height)

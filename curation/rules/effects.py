@@ -184,6 +184,7 @@ EFFECTS: tuple[Effect, ...] = (
         "changes all landmarks slightly",
         stale=_collect_statistics_from("census"),
     ),
+    Effect(("weights.lips",), "measurement", "changes the lips' landmarks", stale=_collect_statistics_from("track")),
     Effect(
         ("bystanders",),
         "measurement",

@@ -215,11 +215,11 @@ class StoredMeasure:
         if self.kind.is_ours and self.name in _FIX_TAGS:
             unfixed_inputs = inputs
             inputs = [*inputs, _FIX_TAGS[self.name]]
-        may_adopt = self.kind.is_ours and not (unfixed_inputs and self.store.footage)
 
-        # The key covers the head poses, so it changes when an earlier build's track is fitted in a newer geometry. A
-        # user's measure may read the poses, but Faceloom's own do not, so their results stay valid.
-        if may_adopt and self.store.list_adopted_results(TRACKS_TABLE):
+        # The key covers the head poses, so it changes when an earlier build's track is fitted in a newer geometry,
+        # which happens only without the footage. A user's measure may read the poses, but Faceloom's own do not, so
+        # their results stay valid.
+        if self.kind.is_ours and self.store.list_adopted_results(TRACKS_TABLE):
             former_inputs = [self.kind.identity, self._get_window_key(window, self._hash_shot_before_refit)]
             self.store.adopt(MEASURES_TABLE, inputs, former_inputs)
 

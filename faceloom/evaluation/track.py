@@ -89,7 +89,7 @@ class FaceTracker:
 
         If that face is lost, the largest one in the frame takes over, whoever's it is. Gaps are not filled.
         """
-        return self._read_track(len(footage), lambda: self._reader.moving(lambda: footage, max_gap=0))
+        return self._read_track(len(footage), lambda: self._reader.moving(lambda: footage, max_gap=0, fps=footage.fps))
 
     def find_portrait(self, picture: Frame) -> tuple[FaceTrack, int]:
         """Return the face that ``faceloom animate`` would animate in an image, as a one-frame track, and the number of

@@ -46,6 +46,7 @@ WEIGHTS_KINDS = {
     "music": WeightsKind(".npz", ("acoustics",)),
     "lip_sync": WeightsKind(".json", ("sound", "speaker")),
     "drawn_captions": WeightsKind(".npz"),
+    "lips": WeightsKind(".tflite"),
 }
 """The models whose weights ship with Faceloom, by name."""
 
@@ -83,6 +84,8 @@ class WeightsConfig(Section):
     """Version of the bundled weights that measure lip sync, for ``sound`` and the measure ``speaker``."""
     drawn_captions: int = 1
     """Version of the bundled text embeddings that a build uses to warn about drawn or animated faces."""
+    lips: int = 1
+    """Version of the bundled weights that correct the landmarks of lips that are closed but were measured as open."""
 
     @field_validator("*")
     @classmethod

@@ -93,6 +93,18 @@ class FaceDetector:
         return [Detection(score, points[:2], points[2:4]) for score, points in detections]
 
 
+class BlendshapeModel:
+    """The model that computes a face's blendshapes from its landmarks."""
+
+    def __init__(self, task_file: AnyPath) -> None:
+        self._network = load(_read_bundled_model(location(task_file), "face_blendshapes"))
+
+    def __call__(self, points_px: np.ndarray) -> np.ndarray:
+        """Return the float32 blendshapes ``[52]`` of the landmarks ``[478, 2]``, which are in px."""
+        (blendshapes,) = self._network(points_px[_BLENDSHAPE_LANDMARKS].astype(np.float32))
+        return blendshapes.ravel()
+
+
 class FaceMesh:
     """The models for face landmarks and blendshapes. If ``blendshapes`` is False, all blendshapes are returned as zero."""
 
@@ -104,7 +116,7 @@ class FaceMesh:
         # cached on disk, under the hashes of the bundle and of that code.
         cache_key_files = (task_file, wide_slopes.__file__)
         self._mesh = load_generated_model(lambda: wide_slopes.with_wide_slopes(mesh_model), cache_key_files)
-        self._blendshapes = load(_read_bundled_model(task_file, "face_blendshapes")) if blendshapes else None
+        self._blendshapes = BlendshapeModel(task_file) if blendshapes else None
 
     def fit(self, picture: np.ndarray, detection: Detection) -> tuple[np.ndarray, np.ndarray] | None:
         """Predict the landmarks and blendshapes of a face that was detected in ``picture`` (uint8 RGB ``[H, W, 3]``).
@@ -126,12 +138,10 @@ class FaceMesh:
             return None
         landmarks = coordinates.reshape(POINTS, 3)
         points_px = landmarks[:, :2] @ crop_to_image.T + crop_origin
-        blendshapes = np.zeros(BLENDSHAPES, np.float32)
-        if self._blendshapes is not None:
-            (blendshapes,) = self._blendshapes(points_px[_BLENDSHAPE_LANDMARKS].astype(np.float32))
+        blendshapes = self._blendshapes(points_px) if self._blendshapes else np.zeros(BLENDSHAPES, np.float32)
         image_size = picture.shape[1::-1]
         depth = landmarks[:, 2] * np.linalg.norm(crop_to_image[:, 0] / image_size)
-        return np.column_stack([points_px / image_size, depth]).astype(np.float32), blendshapes.ravel()
+        return np.column_stack([points_px / image_size, depth]).astype(np.float32), blendshapes
 
 
 def _read_bundled_model(task_file: Path, name: str) -> bytes:

@@ -31,6 +31,7 @@ from faceloom.shards.dataset import (
     ledger_path,
     part_name,
 )
+from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S, read_sample_spans
 from faceloom.shards.format.inventory import read_inventory, write_inventory
 from faceloom.shards.format.layer_files import list_stored_layers, remove_layer_parts
 from faceloom.shards.index import read_layer_file
@@ -99,6 +100,7 @@ def swap_blocks(
         ]
         # A sample of other algorithms may have its old id, but show another window or crop.
         remade_parts = set(parts_with_new_tar if later_run else ()).difference(*(run.blocks for run in record.runs))
+        remade_parts.update(part for part in parts_with_new_tar if _has_moved_sample(root, record, part))
         gaps = [
             gap
             for part in parts_with_new_tar
@@ -294,6 +296,23 @@ def _prepare_measures(
         if is_table and not may_have_new_rows and not measure.explain_unusable(old_record):
             latest_measure = find_measure(prepared, measure.name) or measure
             latest_measure.model_copy(update={"base": new_record.checksum}).save(prepared)
+
+
+def _has_moved_sample(root: Path, record: DatasetRecord, part: int) -> bool:
+    """Return whether the old ledger rows of a repaired block show that a sample id now stands for another time span.
+
+    That can happen although the record names today's algorithms, if the block predates a fix of a filter or of the lips.
+    """
+    if not has_intact_fragment(root, record, part):
+        return False
+    old_starts_s, new_starts_s = (
+        {span["clip_id"]: span["t0_s"] or 0 for span in read_sample_spans(folder, [part]).to_pylist()}
+        for folder in (root, root / NEXT_FOLDER)
+    )
+    return any(
+        abs(new_starts_s[clip_id] - old_starts_s[clip_id]) > OVERLAP_TOLERANCE_S
+        for clip_id in old_starts_s.keys() & new_starts_s.keys()
+    )
 
 
 def _may_have_new_rows(root: Path, record: DatasetRecord, part: int, new_rows: pa.Table) -> bool:

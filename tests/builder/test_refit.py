@@ -63,6 +63,8 @@ def write_scaled(old, new):
     elif old.suffix == ".npz":
         with np.load(old) as stored:
             np.savez(new, **scale(dict(stored)))
+    elif old.suffix == ".tflite":
+        shutil.copy(old, new)
     else:
         save_file(scale(load_file(old)), new)
 
@@ -161,7 +163,7 @@ def test_old_builds_judge_as_before_and_new_ones_reuse_no_verdict_of_other_weigh
     begun, new = BuildRecipe().make_config(begun=values(was)), as_build(tmp_path, *lenient)
 
     opened.clear()
-    faces = {name: stored[name] for name in ("census", "tracks")}  # only to save time
+    faces = {"census": stored["census"]}  # only to save time
     assert decide(begun, faces) == (first, stored)
     assert opened == {(name, 1) for name in SECOND.keys() - {"drawn_captions"}}
 
@@ -170,7 +172,7 @@ def test_old_builds_judge_as_before_and_new_ones_reuse_no_verdict_of_other_weigh
     assert opened == {(name, 2) for name in SECOND.keys() - {"drawn_captions"}}
     assert all(first[name] != second[name] for name in ("picture_compression", "acoustics_music", "sync_gain"))
     unused = {name for name in stored if {*stored[name]["key"]}.isdisjoint(renewed[name]["key"])}
-    assert unused == {"overlays", "patches", "measures"}
+    assert unused == {"overlays", "patches", "measures", "tracks"}
 
 
 @pytest.mark.parametrize("version", [1, 2])

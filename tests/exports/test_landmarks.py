@@ -34,6 +34,7 @@ from faceloom.storage.whole_files import files_below, read_bytes
 from tests import videos
 from tests.curation.datasets import write_dataset
 from tests.exports.test_reframing import CHEAP
+from tests.landmarks.full_lips import OPEN, film_full_lips, measure_gaps
 
 TARGET = replace(TARGETS["musubi"], columns={part: part for part in ("video", "caption", *sorted(MEASURED))})
 SIZE, FRAMES = (176, 128), 45
@@ -187,6 +188,11 @@ def test_beyond_the_sample_its_person_is_followed_and_not_who_takes_their_place(
     shifts = np.arange(-80, 81, 10)
     nose_px = follow(reader, [np.roll(row, shift, axis=1) for shift in shifts], 8, alone).points[:, 4, 0] * 400
     assert nose_px == pytest.approx(reader.still(alone).points[0, 4, 0] * 400 + shifts, abs=2)
+
+
+def test_closed_full_lips_are_closed_before_and_after_the_sample(reader):
+    frames = film_full_lips()
+    assert measure_gaps(follow(reader, frames, 7, frames[7]).points, frames[0]).max() < OPEN
 
 
 def test_a_short_gap_is_filled_and_a_long_one_is_black_only_in_a_reviewers_cut(reader, man, tmp_path):

@@ -87,6 +87,7 @@ def assert_same_content(made: Path, released: Path, layer: str) -> None:
             assert now["backlight_light"] >= then.pop("backlight_light")
         of_the_release = {name: now.get(name) for name in then}  # statistics may be added
         assert of_the_release == pytest.approx(then, rel=0.1, abs=0.05), "clips would be decided otherwise; raise VIDEO"
+        assert meta.pop("lips_version") == 1  # No release has corrected the lips.
         assert meta == before, "samples are made or described otherwise; raise VIDEO"
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 import faceloom
+from faceloom.curation.analysis.segment_reader import SegmentReader
 from faceloom.curation.character.faces import FaceFinder
 from faceloom.curation.ledger import read_ledger
 from faceloom.curation.manifest.clips import Clip, open_manifest, write_manifest
@@ -39,7 +40,7 @@ DATASET = FINISHED / "dataset"
 
 
 PRESENT = "dd856615"
-"""The release whose algorithms are today's."""
+"""The release whose records name today's algorithms. Its backlight and lips have been fixed since."""
 BEGUN_BY = {"01ec0c92": "0.6.0", PRESENT: "0.7.0 or later"}
 
 
@@ -247,10 +248,10 @@ def list_samples(source="second.mp4"):
     return samples
 
 
-@pytest.mark.parametrize("release", ["70fac04", "01ec0c92"], indirect=True)
+@pytest.mark.parametrize("release", ["70fac04", "01ec0c92", PRESENT], indirect=True)
 @pytest.mark.usefixtures("_here")
 @pytest.mark.parametrize("finds_faces", [True, False])
-def test_a_sample_that_a_cut_has_displaced_comes_back_as_it_was(run, monkeypatch, finds_faces):
+def test_a_sample_that_a_cut_has_displaced_comes_back_as_it_was(run, monkeypatch, release, finds_faces):
     before, exported = list_samples(), files(FINISHED / "export/videos", "*.mp4")
     (span,) = (row for row in read_sample_spans(DATASET).to_pylist() if row["source_key"] == "second.mp4")
     place = get_face_span(span | {"t0_s": 0.8, "t1_s": 0.8 + 17 / 16})
@@ -258,7 +259,7 @@ def test_a_sample_that_a_cut_has_displaced_comes_back_as_it_was(run, monkeypatch
 
     assert "made 1 cut" in done(run(*BUILD, "--out", FINISHED))
     ((made_span, made),) = list_samples().items()
-    assert (made["review_cut"], made["made_by"]) == (cut.id, faceloom.__version__)
+    assert (made["review_cut"], made["made_by"]) == (cut.id, None if release == PRESENT else faceloom.__version__)
     assert made_span[0] == pytest.approx(0.8, abs=0.05)
 
     undo(DATASET, cut)
@@ -364,9 +365,12 @@ def test_a_repair_names_the_samples_that_it_no_longer_keeps(run, monkeypatch):
     assert "every file is intact" in done(run("verify", DATASET))
 
 
-@pytest.mark.parametrize("release", ["01ec0c92"], indirect=True)
+@pytest.mark.parametrize(
+    ("release", "moves"), [("01ec0c92", False), (PRESENT, True), (PRESENT, False)], indirect=["release"]
+)
 @pytest.mark.usefixtures("_here")
-def test_a_repair_drops_the_measured_values_of_the_samples_that_it_makes_again(run):
+def test_a_repair_drops_the_measured_values_of_the_samples_that_it_makes_again(run, monkeypatch, release, moves):
+    """With today's algorithms, it does so only if a sample has moved, as one may after a fix."""
     Path("length.py").write_text(
         "from faceloom import Measure\n"
         "class Length(Measure):\n"
@@ -375,11 +379,17 @@ def test_a_repair_drops_the_measured_values_of_the_samples_that_it_makes_again(r
     )
     done(run("measure", DATASET, "--measure", "length.py:Length"))
     tar_path(DATASET, 1).unlink()
+    if moves:
+        monkeypatch.setattr(
+            SegmentReader, "detect_shots", lambda reader: [(0, 3), (3, len(reader.part.sampling.indices))]
+        )
 
     done(run(*BUILD, "--out", FINISHED))
 
+    assert rows(DATASET)["second.mp4"]["outcome"] == "kept"
+    measured = ["first.mp4", "second.mp4"] if release == PRESENT and not moves else ["first.mp4"]
     values = read_measure_values(DATASET, find_measure(DATASET, "length"), [0, 1])
-    assert values["clip_id"].to_pylist() == [rows(DATASET)["first.mp4"]["clip_id"]]
+    assert values["clip_id"].to_pylist() == [rows(DATASET)[name]["clip_id"] for name in measured]
 
 
 @pytest.mark.usefixtures("_here")

@@ -82,6 +82,7 @@ from faceloom.exports.timeline import (
 )
 from faceloom.landmarks.body.skeleton import draw_skeleton
 from faceloom.landmarks.eyes import measure_eye_opening
+from faceloom.landmarks.lips import get_lip_tags
 from faceloom.landmarks.record import dequantise
 from faceloom.runtime.failures import Failure, message_of
 from faceloom.shards.dataset import tar_path
@@ -562,6 +563,7 @@ class ClipCutter:
             **({"thickness": target.thickness} if target.thickness else {}),
             **({"even_steps": True} if self._interpolates_frames else {}),
             **({"measured": [*map(sha256_of, FACE_MODELS), bool(spec.kept.cut)]} if self.measured else {}),
+            **(get_lip_tags() if self.measured else {}),
             **(POSE_TAGS if "landmarks" in parts else {}),
         }
         paths: dict[str, Path] = {part: self.output_path(part, spec.kept) for part in parts}

@@ -77,6 +77,7 @@ class ClipFaceTracker:
         )
         self._sample_boxes = {index: Box(*boxes[index]) for index in range(self._sample_start, sample_last + 1)}
         self._faces: dict[int, Face] = {}
+        self._lip_corrector = self._landmarker.create_lip_corrector(fps)
         self._pending_frames: list[tuple[int, Picture]] = []
         self._converter = VideoReformatter()
 
@@ -109,6 +110,7 @@ class ClipFaceTracker:
             face = self._landmarker.follow(picture, expected_box)
         if face is not None:
             self._faces[index] = face
+            self._lip_corrector.add(index, picture, face.points)
 
     def finish(self) -> LandmarkRecord:
         """Return the clip's landmarks, with short gaps filled by interpolation.
@@ -132,6 +134,7 @@ class ClipFaceTracker:
         if (longest_gap > max_gap_frames or longest_gap == num_frames) and not self._take.kept.cut:
             raise UnfitError(f"its face is not found for over {MAX_GAP_S} s, so it would lack landmarks")
 
+        self._lip_corrector.correct(points, blendshapes)
         pose = np.tile(np.eye(4, dtype=np.float32), (num_frames, 1, 1))
         if self._in_full:
             pose[has_face] = fit_as_seen(points[has_face], *size, self._canonical).pose

@@ -197,8 +197,8 @@ def test_a_face_that_was_too_small_to_follow_is_open_and_then_followed_from_the_
 def test_a_compact_analysis_is_smaller_and_the_same_from_footage_from_itself_and_from_an_exact_one(
     clip, tools, first, tmp_path, monkeypatch
 ):
-    with patch("faceloom.curation.analysis.segment_reader.POSE_TAGS", {}):  # Exact analyses predate these tags.
-        unpacked, _ = decide(clip, tools, settings(), exact=True)
+    with patch.multiple("faceloom.curation.analysis.segment_reader", POSE_TAGS={}, get_lip_tags=lambda _: {}):
+        unpacked, _ = decide(clip, tools, settings(), exact=True)  # Exact analyses predate these tags.
     exact_tables = stored(unpacked, clip, tmp_path / "unpacked")
     compact = stored(first, clip, tmp_path)
     assert compact["tracks"].nbytes < exact_tables["tracks"].nbytes / 3
@@ -209,8 +209,9 @@ def test_a_compact_analysis_is_smaller_and_the_same_from_footage_from_itself_and
         selection = from_store_alone(clip, tools, settings(), tables)
         assert (selection.stretches, selection.unseen) == (pipeline.selection.stretches, [])
 
-    monkeypatch.setattr(tools.finder, "follow", lambda *_: pytest.fail("a face was followed again"))
-    for name, tables in {"compact": compact, "exact": exact_tables}.items():
+    # The tracks of an exact analysis have uncorrected lips, so only its census is reused.
+    for name, tables, step in ("exact", exact_tables, "scan_census_frames"), ("compact", compact, "sight"):
+        monkeypatch.setattr(f"faceloom.curation.analysis.segment_reader.{step}", lambda *_: pytest.fail("done again"))
         again, _ = decide(clip, tools, settings(), tables)
         assert told(again.selection) == told(first.selection)
         stored(again, clip, tmp_path / name)

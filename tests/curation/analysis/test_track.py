@@ -1,5 +1,6 @@
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import cv2
 import numpy as np
@@ -117,6 +118,7 @@ class Script:
     def __init__(self, seen: list[list[float]]) -> None:
         self.seen = seen
         self.asked: list[Box] = []
+        self.landmarker = Mock()  # The scripted faces have no lips to correct.
 
     def follow(self, frame: np.ndarray, expected: Box) -> Face | None:
         self.asked.append(expected)

@@ -115,6 +115,7 @@ def at_the_side(film, talker, tools):
     clip = film(talker, x=-280, y=-60)
     with (
         patch("faceloom.curation.analysis.segment_reader.POSE_TAGS", {}),
+        patch("faceloom.curation.analysis.segment_reader.get_lip_tags", return_value={}),
         patch("faceloom.curation.analysis.track.fit_as_seen", metric_landmarks),
     ):
         begun = select(clip, tools)
@@ -168,12 +169,9 @@ def test_a_sample_names_its_pose_convention(fixed):
     assert cut_sample(fixed)["meta.json"]["pose_convention"] == "as_seen"
 
 
-def test_a_former_analysis_gives_new_poses_without_tracking_or_measuring_again(at_the_side, tools):
+def test_a_former_analysis_gives_new_poses_without_another_census(at_the_side, tools):
     clip, new, begun = at_the_side
-    with (
-        patch("faceloom.curation.analysis.segment_reader.sight", side_effect=AssertionError("tracked again")),
-        patch("faceloom.curation.measure.loading.own.LoadedMeasure.compute_results", side_effect=AssertionError),
-    ):
+    with patch("faceloom.curation.analysis.segment_reader.scan_census_frames", side_effect=AssertionError):
         reused = select(clip, tools, earlier=begun)
     assert len(new.get_analysis_tables()["measures"])
     for name in ("tracks", "measures", "embeddings"):

@@ -1,0 +1,217 @@
+"""Correct lips that the face mesh has parted by mistake.
+
+When compression or a low resolution blurs the seam between full lips, the mesh takes the shade around it for an opening.
+A small model therefore looks at the mouth alone, and gives the probability of each gap. It is told nothing about the
+person. Where it contradicts the mesh, the inner edges of the lips move towards each other; a gap is never widened.
+Lips that rest are closed fully. In speech and in a portrait, they are narrowed by at most 2 mm.
+``bench/fitting/lips.py`` fits the model, and ``bench.lip_gaps`` measures the result.
+
+Gaps are in *units* of the distance between the pupils, which is about 6.3 cm. Pixel coordinates are continuous.
+"""
+
+import math
+from typing import Any, NamedTuple
+
+import cv2
+import numpy as np
+import scipy  # Its submodules load on first use, and most processes that import this module run no model.
+
+from faceloom.landmarks import topology
+from faceloom.landmarks.mediapipe.face_networks import BlendshapeModel
+from faceloom.landmarks.mediapipe.litert import Network
+from faceloom.weights.own import WeightsConfig
+
+INPUT_ROWS = 48
+INPUT_COLUMNS = 24
+"""The size of the model's input. The seam is a thin horizontal line, so rows are denser than columns."""
+ROWS_PER_UNIT = 64
+MOUTH_WIDTHS = 1.1
+"""The width of that input, as a multiple of the distance between the mouth's corners."""
+GAPS = 0.02 * np.arange(16)
+"""The gaps whose logits the model returns. Its last output is how far the gap's middle lies below that of the input."""
+LIPS_KEY = "lips_version"
+"""The entry of a sample's ``meta.json`` with the version of the weights that have corrected its lips."""
+
+_MAX_OVERSAMPLING = 8
+"""The largest number of samples, along each axis, that are averaged for one pixel of the input."""
+_MIN_GAP = 0.015
+_MAX_GAP = 0.25
+"""Only the mesh's gaps between these two are examined."""
+_CLOSED_GAP = 0.005
+"""The gap that the mesh gives to closed lips in a sharp image."""
+_NUM_CLOSED_GAPS = 2
+"""How many of ``GAPS`` count as closed."""
+
+# Each of the following pairs is a range over which a correction fades in or out, so that the lips do not jump.
+_REST_REACH_S = 0.75
+"""How far before and after a frame the lips must rest."""
+_REST_LOGITS = (-1.25, -0.25)
+"""The lowest logit of being closed within that time."""
+_REST_GAPS = (0.09, 0.11)
+"""The mean of the mesh's gap."""
+_REST_MOTIONS = (0.017, 0.023)
+"""The standard deviation of the mouth's outer height."""
+_SMALL_UNITS_PX = (45, 60)
+"""The distance between the pupils up to which speech is corrected. It belongs to a face of about 120 to 160 px."""
+_NARROWING_LOGITS = (1, 2)
+_MAX_NARROWING = 0.03
+"""Outside a rest, a frame with such a logit of being closed is narrowed by this much."""
+
+_UPPER, _LOWER = (np.array(columns) for columns in zip(*topology.LIPS, strict=True))
+"""The landmarks of each lip, ``[9, 4]``, from its outer edge to its inner edge."""
+_FOLLOWED_FRACTIONS = np.linspace(0, 1, 4)[:, None]
+"""How much of the inner edge's move each of these four landmarks follows."""
+
+
+class _Mouth(NamedTuple):
+    """What is known about the mouth in one frame. For a track, each field is ``[T]``, and NaN without a face.
+
+    Attributes:
+        gap: The mesh's gap.
+        outer_height: The distance between the outer edges of the lips.
+        closed_logit: The log-odds that the lips are closed, according to the model.
+        shift: How far the model puts the gap's middle below the mesh's.
+    """
+
+    gap: Any
+    outer_height: Any
+    unit_px: Any
+    closed_logit: Any
+    shift: Any
+
+
+class LipCorrector:
+    """Examines the mouth in each frame of one track, and then corrects the whole track.
+
+    Create it with :meth:`faceloom.landmarks.landmarker.Landmarker.create_lip_corrector`.
+
+    Args:
+        blendshape_model: Computes the blendshapes of corrected frames again. If None, they are left alone.
+    """
+
+    def __init__(self, model: Network, blendshape_model: BlendshapeModel | None, fps: float) -> None:
+        self._model = model
+        self._blendshape_model = blendshape_model
+        self._fps = fps
+        self._size = np.ones(3)
+        self._mouths: dict[int, _Mouth] = {}
+
+    def add(self, index: int, frame: np.ndarray, points: np.ndarray) -> None:
+        """Examine one frame, uint8 RGB ``[H, W, 3]``, with its normalised landmarks. Frames may come in any order."""
+        height, width = frame.shape[:2]
+        self._size = np.array([width, height, width])
+        points_px = points * self._size
+        to_frame, gap = locate_mouth(points_px)
+        if _MIN_GAP < gap < _MAX_GAP:
+            outputs = self._model(normalise_mouths(cut_mouth(frame, to_frame)))[0].ravel()
+            closed_logit = np.logaddexp.reduce(outputs[:_NUM_CLOSED_GAPS])
+            closed_logit -= np.logaddexp.reduce(outputs[_NUM_CLOSED_GAPS:-1])
+            shift = outputs[-1]
+        else:
+            closed_logit = math.inf if gap <= _MIN_GAP else -math.inf
+            shift = 0
+        unit_px = ROWS_PER_UNIT * math.hypot(*to_frame[:, 1])
+        outer_height = math.dist(*points_px[list(topology.OUTER_LIP_MIDDLES), :2]) / unit_px
+        self._mouths[index] = _Mouth(gap, outer_height, unit_px, closed_logit, shift)
+
+    def correct(self, points: np.ndarray, blendshapes: np.ndarray) -> None:
+        """Correct the track's normalised landmarks ``[T, 478, 3]`` and its blendshapes ``[T, 52]`` in place."""
+        if not self._mouths:
+            return
+        rows = np.full((len(points), len(_Mouth._fields)), np.nan)
+        rows[list(self._mouths)] = list(self._mouths.values())
+        mouths = _Mouth(*rows.T)
+        excesses = _estimate_excesses(mouths, self._fps)
+
+        for index in np.flatnonzero(excesses > 0):
+            face = points[index]
+            openings = face[_LOWER[:, -1:]] - face[_UPPER[:, -1:]]
+            closing = excesses[index] / mouths.gap[index] * _FOLLOWED_FRACTIONS * openings
+
+            # The two lips share the move so that they end up around the middle that the model has found.
+            upper_fraction = np.clip(0.5 + mouths.shift[index] / excesses[index], 0, 1)
+            face[_UPPER] += upper_fraction * closing
+            face[_LOWER] -= (1 - upper_fraction) * closing
+            if self._blendshape_model is not None:
+                blendshapes[index] = self._blendshape_model(face[:, :2] * self._size[:2])
+
+
+def _estimate_excesses(mouths: _Mouth, fps: float) -> np.ndarray:
+    """Return by how much the mesh's gap is too wide in each frame of a track, ``[T]``."""
+    has_face = np.isfinite(mouths.gap)
+    window = 2 * max(round(_REST_REACH_S * fps), 1) + 1
+    num_faces = scipy.ndimage.convolve1d(has_face.astype(float), np.ones(window), mode="constant")
+
+    def average(values: np.ndarray) -> np.ndarray:
+        sums = scipy.ndimage.convolve1d(np.nan_to_num(values), np.ones(window), mode="constant")
+        return np.asarray(sums / np.maximum(num_faces, 1))
+
+    # One frame of full lips that are barely parted can look closed. But speech soon shows a frame that does not, a wide
+    # gap, or a moving jaw, so lips count as resting only if there is none of these nearby.
+    has_context = np.interp(num_faces, (1, window // 2 + 1), (0, 1))
+    lowest_logits = scipy.ndimage.minimum_filter1d(np.where(has_face, mouths.closed_logit, np.inf), window)
+    motion = np.sqrt(np.maximum(average(mouths.outer_height**2) - average(mouths.outer_height) ** 2, 0))
+    is_resting = (
+        has_context
+        * np.interp(lowest_logits, _REST_LOGITS, (0, 1))
+        * np.interp(average(mouths.gap), _REST_GAPS, (1, 0))
+        * np.interp(motion, _REST_MOTIONS, (1, 0))
+    )
+
+    # A single frame earns only a small correction. In the speech of a large face, the mesh is the better judge.
+    is_uncertain = np.maximum(np.interp(mouths.unit_px, _SMALL_UNITS_PX, (1, 0)), 1 - has_context)
+    narrowing = is_uncertain * np.interp(mouths.closed_logit, _NARROWING_LOGITS, (0, _MAX_NARROWING))
+
+    excesses = np.minimum(np.maximum(is_resting * mouths.gap, narrowing), mouths.gap - _CLOSED_GAP)
+    return np.where(mouths.gap > _MIN_GAP, excesses, 0)
+
+
+def get_lip_tags(weights: WeightsConfig | None = None) -> dict[str, int]:
+    """Return the entries that mark landmarks as corrected, in ``meta.json`` and in cache keys.
+
+    Without ``weights``, they name the default version.
+    """
+    return {LIPS_KEY: (weights or WeightsConfig()).lips}
+
+
+def locate_mouth(points_px: np.ndarray) -> tuple[np.ndarray, float]:
+    """Return the affine map ``[2, 3]`` from the model's input to the frame, and the gap, for landmarks ``[478, 3]``.
+
+    The input is centred between the mouth's corners, at the height of the gap's middle.
+    """
+    pupils = points_px[topology.LEFT_PUPIL] - points_px[topology.RIGHT_PUPIL]
+    unit_px = np.linalg.norm(pupils)
+    right, left = points_px[list(topology.MOUTH_CORNERS), :2]
+    upper, lower = points_px[list(topology.INNER_LIP_MIDDLES), :2]
+    along = pupils[:2] / np.hypot(*pupils[:2])
+    down = np.array([-along[1], along[0]])
+    axes = np.column_stack([MOUTH_WIDTHS * (left - right) / INPUT_COLUMNS, down * unit_px / ROWS_PER_UNIT])
+
+    # In a turned head, the middle of the lips is not midway between the corners. In a profile, these may coincide.
+    middle_column = (left + right - upper - lower) / 2 @ along / max(axes[:, 0] @ along, 1e-3)
+    origin = (upper + lower) / 2 + axes @ [middle_column - INPUT_COLUMNS / 2, -INPUT_ROWS / 2]
+    return np.column_stack([axes, origin]), float((lower - upper) @ down / unit_px)
+
+
+def cut_mouth(frame: np.ndarray, to_frame: np.ndarray) -> np.ndarray:
+    """Return the pixels of the model's input, uint8 RGB ``[48, 24, 3]``, for the affine map of :func:`locate_mouth`."""
+    # Sample a large mouth densely and then average, because skipping pixels could miss the seam.
+    factors = [min(max(math.ceil(step_px), 1), _MAX_OVERSAMPLING) for step_px in np.hypot(*to_frame[:, :2])]
+    axes = to_frame[:, :2] / factors
+    dense_mouth = cv2.warpAffine(
+        frame,
+        np.column_stack([axes, to_frame[:, 2] + axes.sum(axis=1) / 2 - 0.5]),  # OpenCV maps the centres of pixels.
+        (INPUT_COLUMNS * factors[0], INPUT_ROWS * factors[1]),
+        flags=cv2.INTER_LINEAR | cv2.WARP_INVERSE_MAP,
+        borderMode=cv2.BORDER_REPLICATE,
+    )
+    return np.asarray(cv2.resize(dense_mouth, (INPUT_COLUMNS, INPUT_ROWS), interpolation=cv2.INTER_AREA))
+
+
+def normalise_mouths(mouths: np.ndarray) -> np.ndarray:
+    """Return results of :func:`cut_mouth` ``[..., 48, 24, 3]`` as float32, each without its mean and at unit contrast."""
+    # With the colours first, NumPy reduces along contiguous memory, which is several times faster.
+    planes = np.ascontiguousarray(np.moveaxis(mouths, -1, -3), np.float32)
+    planes -= planes.mean(axis=(-2, -1), keepdims=True)
+    planes /= np.sqrt(np.square(planes).mean(axis=(-3, -2, -1), keepdims=True)) + 2
+    return np.ascontiguousarray(np.moveaxis(planes, -3, -1))

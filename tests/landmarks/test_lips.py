@@ -1,0 +1,97 @@
+"""The correction of the lips, with the real models."""
+
+from contextlib import closing
+
+import cv2
+import numpy as np
+import pytest
+
+from faceloom.landmarks import topology
+from faceloom.landmarks.extract import extract, faces_of
+from faceloom.landmarks.face_reader import FaceReader
+from faceloom.landmarks.geometry import read_geometry
+from faceloom.landmarks.landmarker import Landmarker
+from faceloom.landmarks.lips import INPUT_COLUMNS, INPUT_ROWS, ROWS_PER_UNIT, cut_mouth, locate_mouth
+from tests import fetched
+from tests.landmarks.full_lips import OPEN, film_full_lips, measure_gaps
+
+
+def track(frames, task_file, runtime="litert"):
+    """The record of the frames, and the mesh's own points and blendshapes in it."""
+    faces = []
+    with closing(Landmarker(task_file, runtime)) as landmarker:
+
+        def note(_, frame, face):
+            faces.append(face or faces_of(frame, landmarker)[0])
+            return faces[-1]
+
+        record = extract(frames, landmarker, read_geometry(task_file), correct=note)
+    return record, np.stack([face.points for face in faces]), np.stack([face.blendshapes for face in faces])
+
+
+@pytest.mark.parametrize("runtime", ["litert", "mediapipe"])
+def test_closed_full_lips_are_closed_and_nothing_else_moves(task_file, runtime):
+    frames = film_full_lips()
+    record, mesh_points, mesh_blendshapes = track(frames, task_file, runtime)
+
+    is_open = measure_gaps(mesh_points, frames[0]) > OPEN
+    assert is_open.mean() > 0.5
+    assert measure_gaps(record.points, frames[0]).max() < OPEN
+    moved = np.flatnonzero((record.points != mesh_points).any(axis=(0, 2)))
+    assert set(moved) <= {index for columns in topology.LIPS for column in columns for index in column[1:]}
+
+    # These blendshapes say that a lip is drawn away from the teeth, or that the jaw is open.
+    parting = topology.find_blendshapes("mouthLowerDown", "mouthUpperUp", "jawOpen")
+    before, after = (values[is_open][:, parting].mean() for values in (mesh_blendshapes, record.blendshapes))
+    assert after < before / 2
+
+
+def test_a_portrait_is_narrowed_by_up_to_two_millimetres():
+    frames = film_full_lips()[::2]
+    with FaceReader("mediapipe", "this test") as reader:
+        mesh_points = np.stack([faces_of(frame, reader.landmarker)[0].points for frame in frames])
+        points = np.concatenate([reader.still(frame).points for frame in frames])
+    narrowing = measure_gaps(mesh_points, frames[0]) - measure_gaps(points, frames[0])
+    assert narrowing.min() >= 0
+    assert narrowing.max() == pytest.approx(2 / 63, abs=0.005)
+
+
+def test_frames_without_a_face_stay_empty_and_do_not_stop_the_correction(task_file):
+    frames = film_full_lips().copy()
+    frames[[0, 5]] = 0
+    record = extract(frames, Landmarker(task_file), read_geometry(task_file))
+    assert np.flatnonzero(~record.found).tolist() == [0, 5]
+    assert measure_gaps(record.points[record.found], frames[0]).max() < OPEN
+
+
+@pytest.mark.parametrize(("video", "step"), [("demo/carphone_pristine.mp4", 3), ("demo/man.mp4", 3)])
+def test_speech_and_smiles_stay_open(task_file, video, step):
+    frames = fetched.frames(video)[::step]
+    record, mesh_points, _ = track(frames, task_file)
+    mesh_gaps, gaps = (measure_gaps(points, frames[0]) for points in (mesh_points, record.points))
+
+    is_parted = mesh_gaps > 0.05
+    assert is_parted.sum() > 5
+    assert gaps[is_parted].min() > OPEN
+    assert (gaps <= mesh_gaps + 1e-6).all()
+    assert np.abs(gaps - mesh_gaps).mean() < 0.005
+
+
+@pytest.mark.parametrize("pupils_px", [30, 400])
+@pytest.mark.parametrize("roll_deg", [0, 35])
+def test_the_input_is_upright_and_centred_on_a_seam_of_any_thinness(pupils_px, roll_deg):
+    roll = cv2.getRotationMatrix2D((0, 0), roll_deg, 1)[:, :2]
+    points_px = np.zeros((478, 3))
+    upright = {468: (-0.5, -1), 473: (0.5, -1), 61: (-0.4, 0), 291: (0.4, 0), 13: (0, -0.05), 14: (0, 0.05)}
+    points_px[[*upright], :2] = pupils_px * np.array([*upright.values()]) @ roll.T + 300
+
+    # Draw a line, 1 px wide, through the middle of the gap.
+    y, x = np.mgrid[:600, :600] + 0.5 - 300
+    brightness = 255 * np.clip(1 - np.abs(x * roll[0, 1] + y * roll[1, 1]), 0, 1)
+    to_frame, gap = locate_mouth(points_px)
+    mouth = cut_mouth(np.repeat(brightness.astype(np.uint8)[..., None], 3, axis=2), to_frame)[..., 0].astype(float)
+
+    assert gap == pytest.approx(0.1)
+    middles = (np.arange(INPUT_ROWS) + 0.5) @ mouth / mouth.sum(axis=0)
+    assert middles == pytest.approx([INPUT_ROWS / 2] * INPUT_COLUMNS, abs=0.25)
+    assert mouth.sum(axis=0).mean() == pytest.approx(255 * ROWS_PER_UNIT / pupils_px, rel=0.15)
