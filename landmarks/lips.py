@@ -159,7 +159,8 @@ def _estimate_excesses(mouths: _Mouth, fps: float) -> np.ndarray:
     )
 
     # A single frame earns only a small correction. In the speech of a large face, the mesh is the better judge.
-    is_uncertain = np.maximum(np.interp(mouths.unit_px, _SMALL_UNITS_PX, (1, 0)), 1 - has_context)
+    # A large portrait gets half of it, which covers the false gaps of sharp photos.
+    is_uncertain = np.maximum(np.interp(mouths.unit_px, _SMALL_UNITS_PX, (1, 0)), (1 - has_context) / 2)
     narrowing = is_uncertain * np.interp(mouths.closed_logit, _NARROWING_LOGITS, (0, _MAX_NARROWING))
 
     excesses = np.minimum(np.maximum(is_resting * mouths.gap, narrowing), mouths.gap - _CLOSED_GAP)
