@@ -20,6 +20,7 @@ def is_expected(reason: str) -> bool:
         "root may read": os.geteuid() == 0,
         # A container may withhold these rights even from root.
         "only root can mount|the right to make namespaces|root can write anywhere": True,
+        "to a checkout of": True,  # These trainers are not in the package registry.
         "fake CUDA is for machines without a GPU": True,
         "fake CUDA knows the private parts": not _is_pinned("torch"),
         "this PyAV reads AMR": not _is_pinned("av"),

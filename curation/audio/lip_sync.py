@@ -153,14 +153,22 @@ class LipSync:
             )
         return np.array(scores)
 
-    def delay(self, lips: np.ndarray, sound: np.ndarray) -> Delay:
-        """Return the delay with the best score, interpolated between steps. The inputs are those of :meth:`scores`."""
+    def delay(self, lips: np.ndarray, sound: np.ndarray, *, refine: bool = False) -> Delay:
+        """Return the delay with the best score, interpolated between steps. The inputs are those of :meth:`scores`.
+
+        Args:
+            refine: Move the delay to the nearest peak of the scores. Otherwise, a delay that is a little larger than
+                :data:`IN_SYNC_MS` may be reported as about that limit. The gain is not affected.
+        """
         scores = self.scores(lips, sound)
         delays = np.arange(-MOST_STEPS, MOST_STEPS + 1)
         # Nearly all footage is in sync, so a delay beyond that needs better evidence.
         is_out_of_sync = np.abs(delays) * 1000 / STEPS_PER_S > IN_SYNC_MS
         best = int((scores - _OUT_OF_SYNC_PENALTY * is_out_of_sync).argmax())
-        return Delay(float(delays[best] + _interpolate_peak(scores, best)) * 1000 / STEPS_PER_S, float(scores[best]))
+        gain = float(scores[best])
+        while refine and scores[best] < (neighbours := scores[max(best - 1, 0) : best + 2]).max():
+            best = max(best - 1, 0) + int(neighbours.argmax())
+        return Delay(float(delays[best] + _interpolate_peak(scores, best)) * 1000 / STEPS_PER_S, gain)
 
 
 def lip_features(shape: np.ndarray, times_s: np.ndarray, start_s: float, steps: int) -> np.ndarray:

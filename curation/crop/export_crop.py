@@ -37,6 +37,8 @@ from faceloom.video.sample_video import SampleVideoConfig
 Framing = Literal["auto", "close", "upper", "wide"]
 _Side = Annotated[int, Field(ge=16, le=8192)]
 
+MAX_TAKE_S = 30
+"""The duration of the longest take, which is an exported clip that lasts as long as its footage passes the filters."""
 _FACE_FRACTIONS = {"close": 0.5, "upper": 0.25, "wide": 0.0}
 """The face's wanted fraction of the crop's height for each framing, as far as the frame and the limits allow. 0 is the
 widest crop.
@@ -70,7 +72,7 @@ class ExportConfig(Section):
     the centre, and rejects the window if that is impossible; this also applies to samples without ``sizes``. ``close``
     is a close-up, ``upper`` shows the upper body, and ``wide`` is as wide as the source video and the size of the face
     allow."""
-    seconds: float = Field(0.0, ge=0, le=10)
+    seconds: float = Field(0.0, ge=0, le=MAX_TAKE_S)
     """Duration of an exported clip, in seconds. If speech is transcribed, windows are shifted so that the clip starts
     and ends in a pause."""
     frames: Annotated[tuple[PositiveInt, ...], AfterValidator(_sort_unique)] = Field(
@@ -79,6 +81,9 @@ class ExportConfig(Section):
     """The allowed frame counts of an exported clip. Each shot is filled with clips of the largest count, and a shot
     that is only just long enough is used whole. ``seconds`` and ``window.frames`` describe the longest clip. If this is
     empty, only the ``window`` settings apply."""
+    takes: bool = Field(False, exclude_if=lambda takes: not takes)
+    """Whether each continuous span that passes the filters becomes one clip, of any length from the smallest to the
+    largest of ``frames``. A longer span is divided evenly. ``--frames take`` sets this."""
     fps: int = Field(16, ge=1, exclude_if=lambda fps: fps == 16)
     """Frame rate of exported clips, to which ``frames`` refers."""
     video: SampleVideoConfig = Field(SampleVideoConfig(), exclude_if=lambda video: video == SampleVideoConfig())
@@ -91,6 +96,11 @@ class ExportConfig(Section):
     def all_sizes(self) -> tuple[tuple[int, int], ...]:
         """The ``sizes`` followed by ``small_size``, if both are set. Otherwise only ``sizes``."""
         return (*self.sizes, self.small_size) if self.sizes and self.small_size else self.sizes
+
+    @property
+    def lengths(self) -> Sequence[int]:
+        """All frame counts that an exported clip may have, in ascending order."""
+        return range(self.frames[0], self.frames[-1] + 1) if self.takes and self.frames else self.frames
 
     def with_sizes(self, *sizes: tuple[int, int]) -> "ExportConfig":
         """Return a copy of these settings with the given sizes, and without ``small_size``."""

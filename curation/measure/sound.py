@@ -84,6 +84,9 @@ class SoundConfig(Measure):
     max_unfixed_ms: float | None = Field(None, gt=0)
     """An offset larger than this, in ms, is corrected even if ``sync_gain`` is below 0.3, so that no larger measured
     offset remains in a sample. Requires ``fix_sync``."""
+    refine_offset: bool = Field(False, exclude_if=lambda refine: not refine)
+    """Whether to measure offsets just above 120 ms exactly. Otherwise they may be reported as 130 ms. A build turns this
+    on for models that need the sync to the frame."""
     sync_fit: str | None = None
     """A lip-sync model that ``faceloom calibrate --sync`` has fitted to your own footage. All workers must be able to
     read the file."""
@@ -145,6 +148,7 @@ class SoundConfig(Measure):
         "required": ("determines whether videos without audio are filtered", ("speech_share", "no_audio")),
         "sync_fit": ("determines how the lips are compared with the audio", ("sync_offset_ms", "sync_gain")),
         "syncnet": ("determines how the lips are compared with the audio", ("sync_offset_ms", "sync_gain")),
+        "refine_offset": ("determines how the lips are compared with the audio", ("sync_offset_ms",)),
         "own_turns": ("determines which part of the shot is measured", tuple(statistics)),
         "allow_silent": ("determines whether silent people are filtered", tuple(statistics)),
         "fix_sync": ("shifts the audio of samples, and rejects nothing", ()),
@@ -239,6 +243,7 @@ class SoundTools:
     sync: LipSync
     syncnet: "SyncNet | None" = None
     """If present, SyncNet compares lips and audio in place of ``sync``."""
+    refine_offset: bool = False
 
     @classmethod
     def load(cls, config: SoundConfig) -> "SoundTools":
@@ -250,7 +255,7 @@ class SoundTools:
             from faceloom.curation.audio.syncnet import SyncNet
 
             syncnet = SyncNet(user_path(SYNCNET_FILE, SYNCNET_KEY))
-        return cls(SpeechFinder(model_path(SPEECH_FILE, SPEECH_KEY)), config.read_fit(), syncnet)
+        return cls(SpeechFinder(model_path(SPEECH_FILE, SPEECH_KEY)), config.read_fit(), syncnet, config.refine_offset)
 
 
 def sound_statistics(shot: Shot, start: int, stop: int, tools: SoundTools) -> dict[str, float]:
@@ -393,7 +398,7 @@ def _sync(
     if tools.syncnet is None:
         audio_features = sound_features(audio[0])
         lip_motion = lip_features(activity.lips[is_compared], times_s[is_compared], start_s, len(audio_features))
-        delay = tools.sync.delay(lip_motion, audio_features)
+        delay = tools.sync.delay(lip_motion, audio_features, refine=tools.refine_offset)
         min_gain = LEAST_GAIN
     else:
         from faceloom.curation.audio.syncnet_input import LEAST_CONFIDENCE, PICTURES_PER_S

@@ -293,7 +293,7 @@ EFFECTS: tuple[Effect, ...] = (
         stale=_collect_statistics_from("window", "windows"),
     ),
     Effect(
-        ("export.frames", "export.fps"),
+        ("export.frames", "export.takes", "export.fps"),
         "measurement",
         "controls how long windows are",
         _collect_statistics_from("window"),

@@ -14,7 +14,7 @@ from faceloom.curation.config import CurationConfig
 
 _COMPOSITION_SETTINGS = ("crop.min_headroom", "crop.max_off_centre")
 """The limits on the face's position in the crop."""
-_EXPORT_CLIP_SETTINGS = ("export.fps", "export.even_steps", "export.video.")
+_EXPORT_CLIP_SETTINGS = ("export.takes", "export.fps", "export.even_steps", "export.video.")
 """The settings that only affect clips that are exported for another trainer."""
 _MEASURE_BY_WEIGHTS = {"covers": "cover", "company": "company", "picture": "picture", "music": "acoustics"}
 """For each setting in the ``weights`` section that belongs to an optional measure, the name of that measure."""

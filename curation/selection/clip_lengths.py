@@ -71,7 +71,7 @@ def compute_export_duration_s(frames: int, span_s: float, config: CurationConfig
     ]
     durations_by_time = [
         round(clip_frames / export.fps, 4)
-        for clip_frames in export.frames
+        for clip_frames in export.lengths
         if (clip_frames - 1) / export.fps <= span_s + TIMESTAMP_ERROR_S
     ]
     return max(durations_by_frames + durations_by_time, default=0.0)

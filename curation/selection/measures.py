@@ -368,7 +368,11 @@ def _iter_measure_specs(config: CurationConfig) -> Iterator[_MeasureSpec]:
     for measure in built_in(config).values():
         if measure.wanted_by:
             settings = values(measure)
-            result_settings = {name: settings[name] for name, (_, stale) in measure.setting_effects.items() if stale}
+            # A newer setting is missing from the dump while it has its default, so that earlier results stay valid.
+            dumped = measure.model_dump()
+            result_settings = {
+                name: settings[name] for name, (_, stale) in measure.setting_effects.items() if stale and name in dumped
+            }
             identity: list[object] = [
                 measure.name,
                 measure.revision,

@@ -71,7 +71,7 @@ class CutBounds:
         # frame rate. Otherwise it becomes a training sample, with any allowed window length at the rate of the
         # analysis.
         fps = export.fps if export.frames else config.video.fps
-        lengths = export.frames or range(window.min_frames, window.frames + 1)
+        lengths = export.lengths or range(window.min_frames, window.frames + 1)
 
         # This is the time that the span must still have after the clip's last frame begins. It is half a frame, or a
         # whole analysed frame (less the rounding error of timestamps) if the clip must end by the last analysed frame.

@@ -7,7 +7,7 @@ Windows are checked in two stages. The cheap rules use only what the analysis ha
 The measures run neural networks, so they see only windows that have passed the cheap rules.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 import numpy as np
@@ -19,8 +19,10 @@ from faceloom.curation.rules.outcome import Rejected
 from faceloom.curation.selection.candidates import Candidate, build_candidate, is_alone_in_window
 from faceloom.curation.selection.clip_lengths import compute_export_duration_s, map_window_frames_to_seconds
 from faceloom.curation.selection.judging import WindowJudge
+from faceloom.curation.selection.takes import choose_take_length, find_passing_runs, trim_run
 from faceloom.curation.selection.trial import WindowTrial
 from faceloom.curation.selection.window import followed
+from faceloom.shards.schema import FRAMES
 
 _STEP = 3
 """How many frames the search advances after a window fails a cheap rule."""
@@ -40,6 +42,8 @@ _MAX_FAULT_SHIFT_IN_RUN_S = 0.5
 """A lower limit for when more windows follow. They all move too, and a measure may then reject the last one."""
 _MIN_SPLIT_GAIN_S = 0.75
 """Two short clips replace a long one only if they add more than this many seconds of footage."""
+_TAKE_MARGIN_S = 0.5
+"""How much of a take is given up next to rejected frames."""
 
 _ClipDurations = Mapping[int, float]
 """Maps a window's length in analysed frames to the duration in seconds of the clip that is exported from it."""
@@ -79,7 +83,8 @@ def tile_lane(judge: WindowJudge, brief: bool = False) -> Tiling:
 
     The search is greedy: it accepts the earliest window that passes, and continues after it. Full-length windows are
     placed first, and shorter ones then fill the gaps. If ``export.frames`` is set, each window instead has the length of
-    the longest export clip that passes.
+    the longest export clip that passes. With ``export.takes``, each run of passing frames becomes one window, or several
+    if it is too long.
 
     Args:
         judge: Holds the tracked face and the configuration, and evaluates the rules.
@@ -110,6 +115,9 @@ def tile_lane(judge: WindowJudge, brief: bool = False) -> Tiling:
             continue
 
         tiling.losses[start:stop] = [None] * (stop - start)
+        if durations and config.export.takes:
+            tiling.windows += _fill_with_takes(judge, shot, min(durations), tiling, brief)
+            continue
         if durations:
             tiling.windows += _fill_span(judge, shot, shot, min(durations), tiling, brief, durations)
             continue
@@ -220,6 +228,71 @@ def _fill_span(
         yield result
         start = result.stop
         follows_fault = False
+
+
+def _fill_with_takes(
+    judge: WindowJudge, shot: Span, min_length: int, tiling: Tiling, brief: bool
+) -> Iterator[Candidate]:
+    """Yield the takes of a shot from left to right, and write the reasons for rejected frames to ``tiling.losses``.
+
+    A take passes the rules both in sections (see :mod:`faceloom.curation.selection.takes`) and as a whole, with one crop.
+    """
+    losses = tiling.losses
+
+    def check_cheaply(section: Span) -> FrameRejection | None:
+        result = _check_cheap_rules(judge, shot, section, brief)
+        return result if isinstance(result, FrameRejection) else None
+
+    def check_fully(section: Span) -> FrameRejection | None:
+        result = _check_all_rules(judge, shot, section, brief)
+        return result if isinstance(result, FrameRejection) else None
+
+    def find_long_runs(span: Span, step: int, check: Callable[[Span], FrameRejection | None]) -> Iterator[Span]:
+        for start, stop in find_passing_runs(span, min(FRAMES, min_length), step, check, losses):
+            if stop - start >= min_length:
+                yield start, stop
+            else:  # The fault that ended or preceded this run has made it too short.
+                losses[start:stop] = [losses[stop if stop < span[1] else start - 1]] * (stop - start)
+
+    # The measures are slow, so they see only the runs that the cheap rules leave long enough.
+    for cheap_run in find_long_runs(shot, _STEP, check_cheaply):
+        for run in find_long_runs(cheap_run, MEASURED_STEP, check_fully):
+            start, stop = trim_run(run, shot, round(_TAKE_MARGIN_S * judge.clip.sampling.fps), min_length)
+            losses[start:stop] = [None] * (stop - start)
+            yield from _split_into_takes(judge, shot, (start, stop), min_length, tiling, brief)
+
+
+def _split_into_takes(
+    judge: WindowJudge, shot: Span, run: Span, min_length: int, tiling: Tiling, brief: bool
+) -> Iterator[Candidate]:
+    """Yield the takes of a run whose sections all pass, and write the reasons for rejected frames to ``tiling.losses``.
+
+    A take is shortened if it fails as a whole, for example because the person moves too far for one crop.
+    """
+    start, stop = run
+    while start + min_length <= stop:
+        take_stop = start + choose_take_length(stop - start, min_length, judge.config.window.frames)
+        result = _check_all_rules(judge, shot, (start, take_stop), brief)
+        if isinstance(result, FrameRejection):
+            tiling.losses[start:take_stop] = [result] * (take_stop - start)
+
+            # Leave room for another take, if the run is long enough for two.
+            last_stop = stop - min_length if stop - start >= 2 * min_length else stop
+            lengths = range(min_length, last_stop - start + 1, MEASURED_STEP)
+            if (shorter := _shorten_window(judge, shot, (start, take_stop), lengths)) is None:
+                start += MEASURED_STEP
+                continue
+            result = shorter
+        tiling.losses[start : result.stop] = [None] * (result.stop - start)
+        judge.on_taken(result)
+        yield result
+        start = result.stop
+
+
+def _check_all_rules(judge: WindowJudge, shot: Span, span: Span, brief: bool) -> Candidate | FrameRejection:
+    """Build and measure the window for ``span``, and return it if it passes every rule. Otherwise return the rejection."""
+    result = _check_cheap_rules(judge, shot, span, brief)
+    return _run_measures(judge, result) if isinstance(result, Candidate) else result
 
 
 def _find_longest_window(

@@ -14,8 +14,8 @@ from faceloom.curation.character.main_person import CharacterConfig
 from faceloom.curation.frames.spans import runs_of
 from faceloom.shards.schema import FRAMES
 
-_MAX_WINDOW_FRAMES = 256
-"""The upper bound of the settings for a window's length."""
+_MAX_WINDOW_FRAMES = 2048
+"""The upper bound of the settings for a window's length. It allows a take of 30 s that is analysed at 60 fps."""
 
 
 class WindowConfig(Section):

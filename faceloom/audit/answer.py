@@ -242,6 +242,8 @@ def _suggest_setting(rule: Rule, rejected_values: Sequence[float], config: Curat
             return "no setting would keep this footage"
 
         # `export.frames` lists the lengths of the clips for another trainer, and the option `--frames` sets it.
+        if config.export.takes:
+            return "pass a small number as --frames, for shorter clips instead of takes"
         if config.export.frames:
             return "use a smaller --frames, or --frames auto"
         setting_paths = ["window.min_frames"]

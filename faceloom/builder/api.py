@@ -84,7 +84,8 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
         settings: Overrides of ``config``, such as ``{"motion.max_yaw_deg": 35}``.
         measures: Filters of your own (:class:`Measure`), or values that ``--measure`` accepts.
         frames: The length of the exported clips. With several lengths, such as ``[49, 81]``, or with ``"auto"``, each
-            shot is filled with the longest clips that fit.
+            shot is filled with the longest clips that fit. With ``"take"``, each continuous span that passes the filters
+            becomes one clip of up to 30 s.
         size: The size of the exported clips, as for ``--size``.
         framing: The framing of the exported clips, as for ``--framing``.
         fps: The frame rate of the targets ``"webdataset"`` and ``"folder"``.

@@ -26,10 +26,10 @@ from faceloom.curation.planning.hardware import GPU_FLOW_SETTINGS
 from faceloom.curation.reconfiguration import reconfigured
 from faceloom.curation.stored_settings import has_former_cpu_flow, has_former_window_lengths
 from faceloom.errors import UserError
-from faceloom.exports.record import read_record
+from faceloom.exports.record import RECORD, read_record
 from faceloom.exports.registry import target_of
 from faceloom.exports.targets.control import parse_control
-from faceloom.exports.targets.frames import AUTO, Frames, Lengths, format_frames_option
+from faceloom.exports.targets.frames import AUTO, TAKE, Frames, Lengths, format_frames_option
 from faceloom.exports.targets.shapes import resolve_lengths
 from faceloom.exports.targets.sizes import format_sizes
 from faceloom.exports.targets.target import Target
@@ -40,7 +40,7 @@ from faceloom.text.settings_yaml import load_yaml
 
 _UNRECOVERED_PREFIXES = ("run.", "storage.", "flow.device", "face.device", "face.per", "video.piece_frames")
 """The prefixes of the settings for which :func:`recover_recipe` makes no override."""
-_LENGTH_SETTINGS = ("export.frames", "export.fps", "window.min_frames")
+_LENGTH_SETTINGS = ("export.frames", "export.takes", "export.fps", "window.min_frames")
 """Settings that follow from the lengths of the exported clips."""
 _TRAINER_MEASURES = ("acoustics", "speaker", "transcript")
 """Measures that a rebuild gets if its trainer needs them, even if the first build did not have them."""
@@ -117,6 +117,10 @@ def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
     has_custom_flow = not is_hardware_flow and config.flow.model != "none"
     # As overrides, former window lengths would undo --frames.
     skipped_prefixes = _UNRECOVERED_PREFIXES + _LENGTH_SETTINGS * has_former_window_lengths(config)
+    # Released versions did not measure the audio for every trainer. A rebuild must not inherit that, or its clips
+    # could be out of sync.
+    if recipe.target and not config.sound.measure:
+        skipped_prefixes += ("sound.",)
 
     # Some settings are named even if they equal the default, because the default changes with the circumstances. The
     # hardware would choose the flow's scale, iterations and stride. And a user's `crf` or `preset` turns `constant_qp`
@@ -138,6 +142,35 @@ def recover_recipe(dataset: Path, config: CurationConfig) -> BuildRecipe:
         if name not in (*config.measures, *_TRAINER_MEASURES)
     ]
     return replace(recipe, overrides=overrides, measures=[_MEASURE_PLACEHOLDER] * len(_list_custom_measures(config)))
+
+
+def recover_requested_recipe(request: BuildRequest, config: CurationConfig) -> BuildRecipe:
+    """Return the recipe of the build that ``request`` has run, with all the overrides that the user has passed.
+
+    :func:`recover_recipe` alone omits those that choose devices, workers or storage, or that equal a default.
+
+    Args:
+        config: The build's settings.
+    """
+    recipe = override_recipe(recover_recipe(request.dataset, config), overrides=request.overrides)
+
+    # A recovered recipe has only placeholders for the user's own measures, so this run's measures are preferred.
+    return replace(recipe, measures=request.measures or recipe.measures)
+
+
+def restore_requested_config(recipe: BuildRecipe, request: BuildRequest) -> BuildRecipe:
+    """Return a recovered recipe with the ``--config`` of ``request``, in place of the overrides that came from it."""
+    if request.config is None:
+        return recipe
+    default_values = leaves(values(replace(request.recipe, config=None, overrides=(), measures=()).make_config()))
+    implied_overrides = {
+        f"{key}={_format_override_value(value)}"
+        for key, value in leaves(values(request.recipe.make_config())).items()
+        if value != default_values.get(key)
+    }
+    implied_overrides -= set(request.overrides)
+    overrides = [override for override in recipe.overrides if override not in implied_overrides]
+    return replace(recipe, config=request.config, overrides=overrides)
 
 
 def override_recipe(
@@ -280,8 +313,16 @@ def list_rebuild_options(request: BuildRequest, recipe: BuildRecipe) -> list[str
     options["--captioner"] = request.captioner
     arguments += [word for option, value in options.items() if value for word in (option, str(value))]
     arguments += [word for person in request.person for word in ("--person", str(person))]
-    arguments += str(request.selection).split() if recipe.target and request.selection else []
-    return arguments + ["--voice-references"] * request.voice_references
+    if recipe.target is None:
+        return arguments
+
+    # A repeated command need not pass the options that the export has saved.
+    record = read_record(request.export) if (request.export / RECORD).exists() else None
+    if record is not None and record.trainer != recipe.target:
+        record = None
+    selection = request.selection or (record and record.selection)
+    arguments += str(selection).split() if selection else []
+    return arguments + ["--voice-references"] * (request.voice_references or bool(record and record.voice_references))
 
 
 def suggest_rebuild_command(request: BuildRequest, config: CurationConfig) -> str:
@@ -345,9 +386,11 @@ def _choose_folder(build: Path, number: int) -> Path:
 
 def _abbreviate_lengths(lengths: Lengths, target: Target) -> Frames | None:
     """Return the shortest value of ``--frames`` that gives ``lengths``, or None if they are the target's default."""
+    if target.are_takes(lengths):
+        return None if target.default_frames == TAKE else TAKE
     if len(lengths) > 1:
         return AUTO if lengths == resolve_lengths(target, AUTO) else lengths
-    return None if lengths[0] == target.usual_frames else lengths[0]
+    return None if lengths[0] == target.default_frames else lengths[0]
 
 
 def _format_override_value(value: object) -> str:

@@ -49,7 +49,7 @@ Trainers mostly read a clip once, to cache its latents, so speed matters more th
 _NO_SOUND = {"own_turns": False, "fix_sync": False, "max_unfixed_ms": None}
 """The values that turn off what the defaults do with audio."""
 _MAX_CLIP_S = 10.0
-"""The duration of the longest clip that a build can look for."""
+"""The duration of the longest clip that a build can look for, unless its clips are takes."""
 
 
 @dataclass(frozen=True)
@@ -142,24 +142,24 @@ class BuildRecipe:
 
     def _make_defaults(self) -> dict[str, Any]:
         """Return the changes to the defaults that follow from the user's settings and from what the trainer reads."""
-        # The audio settings are turned on below only where they are needed. `user_config` shows what the user's
-        # settings make of the defaults. In it, `sound.measure` is on unless the user turns it off.
+        # `user_config` shows what the user's settings make of the defaults. In it, `sound.measure` is on unless the user
+        # turns it off.
         tree: dict[str, Any] = {"measures": {name: {} for name in sorted(DEFAULT_MEASURES)}, "sound": dict(_NO_SOUND)}
         sound = dict(DEFAULT_SOUND)
 
         user_config = self._load_config(tree, {"sound": {"measure": True}})
         if not user_config.run.store_analysis:
             tree["people"] = {"find": False}  # Face embeddings are kept in the analysis.
+
+        # The sync is measured and corrected whatever the trainer, because a later export may carry the audio. The user's
+        # limits on the audio judge the whole shot, and not only the person's own turn to speak (`own_turns`).
+        # `character.each` follows every person in the image.
+        if user_config.sound.measure and (self.target is not None or user_config.character.each):
+            tree["sound"] = sound | {"own_turns": user_config.character.each and not has_limits(user_config.sound)}
         if self.target is not None:
             return self._adapt_to_trainer(self.target, tree, sound)
-
-        # `character.each` follows every person in the image. In that case the audio is measured for a later export. If
-        # the user has set limits on it, they judge the whole shot, and not only the person's own turn to speak
-        # (`own_turns`).
         if not user_config.character.each:
             del tree["measures"]["speaker"]  # With one person in the frame, it does not matter who speaks.
-        elif user_config.sound.measure:
-            tree["sound"] = sound | {"own_turns": False} if has_limits(user_config.sound) else sound
         return tree
 
     def _adapt_to_trainer(self, name: str, tree: dict[str, Any], sound: dict[str, Any]) -> dict[str, Any]:
@@ -169,11 +169,12 @@ class BuildRecipe:
 
         Args:
             name: The value of ``--for``.
-            sound: The default audio settings, which are added if the trainer uses audio.
+            sound: The default audio settings, to which limits are added if the model trains on audio.
         """
         target = target_of(name, self.fps)
         user_config = self._load_config()
-        lengths = resolve_lengths(target, self.frames or target.usual_frames)
+        lengths = resolve_lengths(target, self.frames or target.default_frames)
+        are_takes = target.are_takes(lengths)
         crops = self.make_crops(target, user_config.export, lengths)
 
         # The small size is a fallback for videos in which the regular sizes give no clean crop. There is none if the
@@ -185,7 +186,7 @@ class BuildRecipe:
 
         # These calls only validate. They raise if the model does not accept a length, if a clip would be too long, or
         # if the trainer cannot have a bucket for each length and size.
-        for frames in lengths:
+        for frames in () if are_takes else lengths:
             target.refuse_length(frames)
             frames_of(name, target, frames, _MAX_CLIP_S)
         target.trainer.validate_buckets(lengths, crops.sizes)
@@ -193,13 +194,14 @@ class BuildRecipe:
         # A video may need more frames than the trainer uses of it. Convert the longest and the shortest length (the
         # lengths ascend) from the trainer's frame rate to analysed frames. `later_by` adds the frames for the clip's
         # files that begin later than its video.
-        written_lengths = [*map(target.written, lengths)]
+        written_lengths = [*map(target.written, (lengths[0], lengths[-1]) if are_takes else lengths)]
         fps = user_config.video.fps
         window = {
             "frames": count_window_frames(written_lengths[-1] + later_by(target), target.fps, fps),
             "min_frames": count_analysed_frames(written_lengths[0], target.fps, fps),
         }
         export = {"seconds": round(written_lengths[-1] / target.fps, 4), "frames": written_lengths, "fps": target.fps}
+        export["takes"] = are_takes
         tree["sample_video"] = values(CurationConfig().sample_video) | _TRAINER_ENCODING
         tree |= {
             "flow": {"model": "none", "subtract_camera": False},
@@ -216,6 +218,8 @@ class BuildRecipe:
         if target.hears:
             tree["sound"] = sound | {"required": True, **get_audio_limits(self._load_config({"sound": sound}).sound)}
             tree["sound"]["allow_silent"] = bool(self.silent_share)
+            if target.exact_sync:  # Correct any offset of more than half a frame.
+                tree["sound"] |= {"max_unfixed_ms": 500 / target.fps, "refine_offset": True}
             tree["measures"]["acoustics"] = {}
             if not self.other_voices:  # Clips that the export would leave out are not worth encoding.
                 tree["measures"]["speaker"] = dict(SPEAKER_LIMITS)

@@ -271,9 +271,9 @@ class BuildRequest:
                 f"{self.export} already contains an export {saved_options}; move it away, or choose another --out"
             )
 
-        # Each time limit must allow at least one clip of the longest length.
+        # Each time limit must allow at least one clip of the longest length, or one take of the shortest.
         if selection := export_record.selection if export_record else self.selection:
-            selection.check_fits_one_sample(target.written(frames[-1]) / target.fps)
+            selection.check_fits_one_sample(target.written(frames[0 if target.are_takes(frames) else -1]) / target.fps)
         if self.voice_references:
             validate_voice_references(self.target, self.dataset, config)
             if export_record is not None and not export_record.voice_references:

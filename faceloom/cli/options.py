@@ -132,7 +132,9 @@ Frames = Annotated[
         "--frames",
         metavar="N",
         help="With --for, the number of frames per exported clip. If you pass several lengths, such as 49,81, or "
-        "auto, each shot is cut into the longest clips that fit. Default: the model's usual length.",
+        "auto, each shot is cut into the longest clips that fit. With take, each continuous span that passes the "
+        "filters becomes one clip of up to 30 s. Default: the model's usual length, or take for VideoX-Fun's audio-driven "
+        "models.",
     ),
 ]
 PairsOption = Annotated[

@@ -286,7 +286,8 @@ def export_clips(
         typer.Option(
             metavar="N",
             help="Number of frames per clip. Samples that are too short are excluded. If you pass several lengths, "
-            "such as 49,81, or auto, each clip gets the longest one that fits. Default: the length that the dataset "
+            "such as 49,81, or auto, each clip gets the longest one that fits. With take, each clip is a whole take of a "
+            "dataset that was built for takes. Default: the length that the dataset "
             "was built for, or else the largest number of frames that the model accepts and that fits into a 4 s sample. "
             "With --check, the default is the "
             "length that the folder was exported with, or else the model's usual length.",

@@ -98,6 +98,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
 
     # Report what the export holds.
     fps = plan.target.fps
+    are_takes = plan.target.are_takes(plan.record.lengths)
     clip_lengths = tuple(sorted(length_counts)) or plan.record.lengths
     summary = (
         f"{pluralize(outcome_counts['exported'], 'clip')} of {describe_lengths(clip_lengths)} frames at {fps} fps, "
@@ -112,7 +113,10 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
             f"  note: the export does not include {array_names}, because its clips do not have the same frames as "
             "the dataset's samples; read these arrays from the dataset with faceloom.open"
         )
-    if length_counts:
+    if length_counts and are_takes:
+        total_s = sum(length * count for length, count in length_counts.items()) / fps
+        yield f"  takes: {total_s:,.1f} s in total, {total_s / length_counts.total():.1f} s on average"
+    elif length_counts:
         yield "  frames: " + ", ".join(
             f"{length_counts[length]} of {length}" for length in sorted(length_counts, reverse=True)
         )
@@ -157,7 +161,9 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     if reason_counts[DROPPED_REASON] and not has_data:
         yield _ALL_DROPPED_NOTE
     if has_data:
-        arguments = plan.target.printed(plan.out, clip_lengths, sorted(size_counts))
+        arguments = plan.target.printed(
+            plan.out, plan.record.lengths if are_takes else clip_lengths, sorted(size_counts)
+        )
         if plan.target.packed:
             yield from _describe_shards(plan.out)
         elif is_remote(plan.out):
@@ -166,6 +172,13 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
             yield f"for the trainer: {arguments}"
             yield f"  training commands, also for another machine: {plan.out / README}"
         yield from (f"note: {note}" for note in plan.target.notes(plan.out, size_counts))
+    if outcome_counts["exported"] and (min_take := plan.target.min_take or 0) > max(
+        plan.record.frames, plan.target.usual_frames
+    ):
+        yield (
+            f"note: the trainer needs {min_take} frames to learn how a video continues; for such clips, run: faceloom "
+            f"build FOOTAGE --for {plan.record.trainer} --out NEW"
+        )
     if outcome_counts["exported"]:
         yield from describe_audio_problems(plan, outcome_counts["exported"], num_with_speech, num_chinese)
 

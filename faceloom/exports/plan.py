@@ -57,7 +57,7 @@ from faceloom.exports.selection.silence import SURPLUS_SILENCE_MESSAGE, find_sil
 from faceloom.exports.states import ClipExportState, ExportExclusionReason
 from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.exports.targets.control import add_control_videos, parse_control
-from faceloom.exports.targets.frames import Frames, Lengths, describe_lengths, is_auto
+from faceloom.exports.targets.frames import TAKE, Frames, Lengths, describe_lengths, is_auto
 from faceloom.exports.targets.shapes import resolve_export_crops, resolve_lengths, window_seconds
 from faceloom.exports.targets.target import SAMPLE_S, SKELETON_PARTS, Target
 from faceloom.exports.updates.edits import is_moved
@@ -340,7 +340,7 @@ def prepare(
 
     Args:
         trainer: The name that ``--for`` takes.
-        frames: The length or lengths of the clips, ``"auto"``, or None for the default.
+        frames: The length or lengths of the clips, ``"auto"``, ``"take"``, or None for the default.
         caption: The caption for clips that have none.
         pairs: The table that ``faceloom pairs`` wrote, for models that learn from pairs.
         where: A SQL condition on the columns of the ledger. Only clips that meet it are exported.
@@ -375,7 +375,8 @@ def prepare(
 
         lengths = resolve_export_lengths(trainer, target, frames, config, window_seconds(config))
         if not frames and lengths[1:] and read_bytes_if_exists(out / RECORD) and not read_record(out).shorter:
-            # Released versions exported only the longest length for DiffSynth-Studio, and such an export must resume.
+            # Released versions exported only the longest length for DiffSynth-Studio and for S2V, and such an export
+            # must resume.
             lengths = (frames_of(trainer, target, None, config.window.longer_s, window_seconds(config)),)
         crops = resolve_export_crops(target, size, framing, config.export, lengths)
         if crops is not None:
@@ -664,8 +665,9 @@ def resolve_export_lengths(
 ) -> Lengths:
     """Return the clip lengths in frames that the value of ``--frames`` stands for.
 
-    By default, these are the lengths that the dataset was built for, if there are several and they suit the trainer.
-    Otherwise the default is the longest length that fits. With ``auto``, the lengths that do not fit are skipped.
+    By default, the clips are takes if the dataset can provide them. Failing that, they have the lengths that the dataset
+    was built for, if there are several and they suit the trainer, or else the longest length that fits. With
+    ``auto``, the lengths that do not fit are skipped.
 
     Args:
         config: The settings with which the dataset was curated.
@@ -677,14 +679,21 @@ def resolve_export_lengths(
     """
     longer_s = config.window.longer_s
     built_lengths = config.export.frames
-    if frames and not is_auto(frames):
-        return tuple(
-            frames_of(trainer, target, length, longer_s, window_s) for length in resolve_lengths(target, frames)
+    lengths = resolve_lengths(target, frames) if frames else ()
+    if target.are_takes(lengths) and not _can_provide_takes(target, config, window_s):
+        raise UserError(
+            f"--frames {TAKE}: this dataset was built for clips of {max(window_s, longer_s):.3g} s; for takes, run: "
+            f"faceloom build FOOTAGE --for {trainer} --frames {TAKE} --out NEW"
         )
-    auto_lengths = resolve_lengths(target, frames) if frames else ()
+    if target.are_takes(lengths) or (not frames and _can_provide_takes(target, config, window_s)):
+        return target.take_lengths
+    if lengths and not is_auto(frames):
+        return tuple(frames_of(trainer, target, length, longer_s, window_s) for length in lengths)
     max_frames = frames_of(trainer, target, None, longer_s, window_s)
-    if auto_lengths:
-        return tuple(length for length in auto_lengths if length <= max_frames) or (max_frames,)
+    if lengths:
+        return tuple(length for length in lengths if length <= max_frames) or (max_frames,)
+    if config.export.takes:  # Few takes reach the longest length.
+        return (min(max_frames, target.usual_frames),)
     suits_trainer = (
         target.loader.several_lengths and config.export.fps == target.fps and all(map(target.takes, built_lengths))
     )
@@ -693,6 +702,20 @@ def resolve_export_lengths(
         if len(built_lengths) > 1 and suits_trainer and built_lengths[-1] <= target.frames_in(window_seconds(config))
         else (max_frames,)
     )
+
+
+def _can_provide_takes(target: Target, config: CurationConfig, window_s: float) -> bool:
+    """Return whether a dataset's samples can be exported as takes.
+
+    This is so if it was built for takes. A trainer that prefers takes also gets the whole samples of any other dataset,
+    provided that they are long enough.
+
+    Args:
+        window_s: The duration of the longest clip that fits into the dataset's windows.
+    """
+    if not (lengths := target.take_lengths):
+        return False
+    return config.export.takes or (bool(target.min_take) and (lengths[0] - 1) / target.fps <= window_s)
 
 
 def frames_of(trainer: str, target: Target, frames: int | None, longer_s: float, window_s: float = SAMPLE_S) -> int:

@@ -137,7 +137,7 @@ def test_musubis_inference_rounds_to_the_size_of_the_clips(size, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("model", "count", "one"), [("wan", 12, "musubi"), ("Wan2.2", 12, "nemo"), ("h3", 3, "musubi:h3")]
+    ("model", "count", "one"), [("wan", 14, "musubi"), ("Wan2.2", 14, "nemo"), ("h3", 3, "musubi:h3")]
 )
 def test_the_name_of_a_model_is_answered_with_its_trainers(model, count, one):
     with pytest.raises(UserError, match="is a model, not a trainer") as raised:

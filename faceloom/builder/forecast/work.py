@@ -94,6 +94,9 @@ def estimate_curation_work(
     sample_yield = estimate_yield(footage, config, build_costs.kept, costs.faces)
     num_samples = usable_fraction * sample_yield.samples
     window_s = sample_yield.filled * config.window.frames / config.video.fps
+    # A take is measured in sections of a sample's length, and its sample is full even if the take is short.
+    num_sections = max(1.0, window_s * config.video.fps / schema.FRAMES) if config.export.takes else 1.0
+    sample_bytes = (1.0 if config.export.takes else sample_yield.filled) * build_costs.sample_bytes
     decoding_s = build_costs.decoding_s * (footage.pixels_per_s or PIXELS_PER_S_720P) / 1e9
 
     # The audio cost follows the setting ``sound.measure`` (speech detection and lip sync), and not the kind of build.
@@ -104,15 +107,14 @@ def estimate_curation_work(
     return WorkEstimate(
         samples=num_samples,
         face_s=footage_s * (decoding_s + build_costs.analysis_s + audio_s)
-        + num_samples * (build_costs.sample_s + whisper_s),
+        + num_samples * (num_sections * build_costs.sample_s + whisper_s),
         flow_s=num_samples * flow_s,
         flow_gpu_s=num_samples * flow_gpu_s,
         whisper_gpu_s=num_samples * whisper_gpu_s,
         ray_s=footage_s * build_costs.ray_s,
         closing_s=num_samples * build_costs.closing_s,
         fixed_s=build_costs.fixed_s,
-        dataset_bytes=num_samples * (sample_yield.filled * build_costs.sample_bytes + estimate_feature_bytes(config))
-        + analysis_bytes,
+        dataset_bytes=num_samples * (sample_bytes + estimate_feature_bytes(config)) + analysis_bytes,
         decoding_s=decoding_s,
         filled=sample_yield.filled,
     )

@@ -89,6 +89,8 @@ def make_precutter(request: BuildRequest, options: ExportOptions | None, config:
     if options.selection or options.voice_references or request.person:
         return None
     target = options.make_target(request.target)
+    if target.are_takes(options.frames):  # A precut is held in memory, and a take's would grow with its length.
+        return None
     crops = options.make_crops(target, config)
 
     # `crops` is None if the export uses the samples' own crops.

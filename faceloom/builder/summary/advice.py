@@ -22,8 +22,9 @@ from faceloom.builder.changes import (
     format_rebuild_command,
     list_rebuild_options,
     override_recipe,
-    recover_recipe,
+    recover_requested_recipe,
     resolve_recipe_config,
+    restore_requested_config,
 )
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.builder.request import BuildRequest
@@ -160,9 +161,7 @@ def _suggest_best_changes(
     # losses.
     min_gain_s = _MIN_GAIN_FRACTION * result.seconds_in
 
-    # A recovered recipe has only placeholders for the user's own measures, so this run's measures are preferred.
-    recipe = recover_recipe(request.dataset, config)
-    recipe = replace(recipe, measures=request.measures or recipe.measures)
+    recipe = recover_requested_recipe(request, config)
 
     # ``--frames auto`` lets the clips have several lengths. If it applies, no single shorter length is tried.
     auto_changes = list(_iter_auto_length_change(recipe, config))
@@ -217,8 +216,9 @@ def _suggest_best_changes(
         options = "--set " * ("=" in change.words) + change.words
         is_sure = gains[change].sure_s > min_gain_s
         note(TriedChange(rules=sorted(change.rules), options=options, result=result_text, is_sure=is_sure))
+        new_recipe = restore_requested_config(change.recipe, request)
         command = format_rebuild_command(
-            request.footage, request.out, change.recipe, extra_arguments, best_changes.index(change)
+            request.footage, request.out, new_recipe, extra_arguments, best_changes.index(change)
         )
         yield from format_try(result_text, command)
 
@@ -286,10 +286,8 @@ def _suggest_trainer_build(request: BuildRequest, config: CurationConfig, result
     if result.exported is None or config.export.seconds or request.selection:
         return
     if result.exported < SampleTable(request.dataset).count():
-        original_recipe = override_recipe(recover_recipe(request.dataset, config), request.target)
-        recipe = replace(
-            request.recipe, overrides=original_recipe.overrides, measures=request.measures or original_recipe.measures
-        )
+        original_recipe = override_recipe(recover_requested_recipe(request, config), request.target)
+        recipe = replace(request.recipe, overrides=original_recipe.overrides, measures=original_recipe.measures)
 
         # If the trainer can mix clips of different lengths, allow several unless the user has chosen the length.
         if target_of(str(request.target), request.fps).loader.several_lengths:
@@ -305,7 +303,7 @@ def _suggest_trainer_build(request: BuildRequest, config: CurationConfig, result
 
 def _iter_auto_length_change(recipe: BuildRecipe, config: CurationConfig) -> Iterator[_CandidateChange]:
     """Yield the change to ``--frames auto``, if the trainer accepts several clip lengths and the build uses other ones."""
-    if recipe.target is None or not config.export.seconds:
+    if recipe.target is None or not config.export.seconds or config.export.takes:
         return
     with suppress(UserError):  # Resolving the recipe fails if the trainer needs a single length.
         auto_recipe = replace(recipe, frames=AUTO)

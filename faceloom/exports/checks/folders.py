@@ -57,7 +57,7 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
     given = location(given)
     if not given.exists():
         raise UserError(f"{given} does not exist; pass the folder or list that the trainer will read")
-    lengths = (target.usual_frames,) if frames is None else resolve_lengths(target, frames)
+    lengths = (target.usual_frames,) if frames is None else target.get_trained_lengths(resolve_lengths(target, frames))
     if invalid_lengths := [length for length in lengths if not target.takes(length)]:
         raise UserError(f"--frames {invalid_lengths[0]}: the model accepts {target.lengths}")
     requested_lengths = lengths if frames is not None and len(lengths) == 1 else None

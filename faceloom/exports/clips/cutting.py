@@ -468,7 +468,7 @@ class ClipCutter:
         with clock.step("probe"):
             # Read the source as curation did: with its separate audio file, if the voice is there, and with the same
             # frame times, frame size and deinterlacing.
-            if VoiceSource.from_meta(meta).from_file and (target.track is not None or "sound" in target.parts):
+            if VoiceSource.from_meta(meta).from_file and target.carries_audio:
                 probed = attach_curated_audio(self.sources, kept_clip.clip, probed, meta["audio_file_bytes"], clock)
             sample_meta = align_meta_times(sample_meta, probed)
             meta = align_meta_times(meta, probed)

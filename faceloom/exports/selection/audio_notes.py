@@ -32,14 +32,14 @@ def describe_audio_problems(
 ) -> Iterator[str]:
     """Yield notes on missing transcripts, the choice of Chinese script, and audio checks that were not run.
 
-    Nothing is yielded if the model is not trained on audio.
+    Nothing is yielded if the clips have no audio.
 
     Args:
         num_clips: The number of exported clips.
         num_with_words: How many of their prompts say what is spoken.
         num_in_chinese: How many of those quote Chinese.
     """
-    if not plan.target.hears:
+    if not plan.target.carries_audio:
         return
     config = recorded_config(DatasetRecord.load(plan.dataset).config)
     whisper_settings = _read_transcript_settings(plan, config)
@@ -71,9 +71,9 @@ def describe_audio_problems(
     # People who speak at once are found by the measure ``speaker``, and do not matter if the user wants such clips.
     sound = config.sound
     missing_checks = []
-    if not (is_judged_later(sound) or sound.fix_sync or sound.max_offset_ms is not None):
+    if not ((plan.target.hears and is_judged_later(sound)) or sound.fix_sync or sound.max_offset_ms is not None):
         missing_checks.append("sync")
-    if not (plan.record.other_voices or roles.SPEAKER_MEASURE in config.measures):
+    if plan.target.hears and not (plan.record.other_voices or roles.SPEAKER_MEASURE in config.measures):
         missing_checks.append("overlapping speech")
     if missing_checks:
         yield (

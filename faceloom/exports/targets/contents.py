@@ -23,7 +23,7 @@ class ExportContents:
     videos: Path
     """The folder of the videos, within ``out``."""
     lengths: Lengths
-    """The frame counts that a clip may have, in ascending order."""
+    """The frame counts on which the model is trained, in ascending order."""
     fps: int
     sizes: tuple[Size, ...]
     """The sizes of the clips, widest first. It is never empty: an export without clips lists the model's first size

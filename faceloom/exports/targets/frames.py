@@ -1,4 +1,4 @@
-"""Parse and format the option ``--frames``, which takes one frame count, several, or ``auto``."""
+"""Parse and format the option ``--frames``, which takes one frame count, several, ``auto`` or ``take``."""
 
 import operator
 from collections.abc import Iterable, Sequence
@@ -11,6 +11,7 @@ Lengths = tuple[int, ...]
 """The frame counts that exported clips may have, in ascending order. There is at least one."""
 
 AUTO = "auto"
+TAKE = "take"
 
 
 def is_auto(frames: Frames | None) -> bool:
@@ -18,11 +19,16 @@ def is_auto(frames: Frames | None) -> bool:
     return isinstance(frames, str) and frames.strip().lower() == AUTO
 
 
+def is_take(frames: Frames | None) -> bool:
+    """Return whether the value of ``--frames`` is ``take``, which makes each clip as long as its footage allows."""
+    return isinstance(frames, str) and frames.strip().lower() == TAKE
+
+
 def parse_frames(frames: Frames) -> Lengths:
     """Return the distinct frame counts in a value of ``--frames``, in ascending order.
 
     Raises:
-        UserError: Unless the value consists of one or more positive integers. ``auto`` is not accepted here.
+        UserError: Unless the value consists of one or more positive integers. ``auto`` and ``take`` are not accepted.
     """
     try:
         if isinstance(frames, str):
@@ -32,7 +38,9 @@ def parse_frames(frames: Frames) -> Lengths:
     except (TypeError, ValueError):
         frame_counts = set()
     if min(frame_counts, default=0) < 1:
-        raise UserError(f"--frames {frames}: pass a number of frames such as 81, several such as 49,81, or {AUTO}")
+        raise UserError(
+            f"--frames {frames}: pass a number of frames such as 81, several such as 49,81, {TAKE}, or {AUTO}"
+        )
     return tuple(sorted(frame_counts))
 
 

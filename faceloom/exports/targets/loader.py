@@ -113,6 +113,8 @@ class Loader:
     """
     several_lengths: bool = False
     """Whether the trainer can mix videos of different lengths, and trains on each at its full length."""
+    draws_windows: bool = False
+    """Whether the trainer draws a fixed number of frames from a random position in each video, so that it can use takes."""
     references: bool = False
     """Whether a row may have a ``references`` column, with images, videos and audio that the prompt refers to."""
     trainer: TrainerAdapter = field(default_factory=TrainerAdapter)

@@ -12,7 +12,7 @@ from faceloom.curation.crop.export_crop import ExportConfig, Framing
 from faceloom.curation.selection.clip_lengths import WINDOW_SLACK_S
 from faceloom.errors import UserError
 from faceloom.exports.registry import TARGETS
-from faceloom.exports.targets.frames import Frames, Lengths, format_frames_option, is_auto, parse_frames
+from faceloom.exports.targets.frames import TAKE, Frames, Lengths, format_frames_option, is_auto, is_take, parse_frames
 from faceloom.exports.targets.sizes import format_sizes
 from faceloom.exports.targets.target import SAMPLE_S, Target
 from faceloom.shards.schema import FRAMES
@@ -68,14 +68,22 @@ def window_seconds(config: CurationConfig) -> float:
 
 
 def resolve_lengths(target: Target, frames: Frames) -> Lengths:
-    """Return the frame counts for a value of ``--frames``, choosing them for the target if it is ``auto``.
+    """Return the frame counts for a value of ``--frames``, choosing them for the target if it is ``auto`` or ``take``.
 
     Raises:
-        UserError: If the value is malformed, or if it is ``auto`` or has several lengths and the trainer needs a single
-            one.
+        UserError: If the value is malformed, if it is ``auto`` or has several lengths and the trainer needs a single
+            one, or if the trainer cannot use takes.
     """
+    if is_take(frames):
+        if not target.take_lengths:
+            capable_targets = ", ".join(name for name, other_target in TARGETS.items() if other_target.take_lengths)
+            raise UserError(
+                f"--frames {TAKE}: this trainer cannot draw its frames from longer clips; pass a number, such as "
+                f"{target.usual_frames}, or use one of {capable_targets}"
+            )
+        return target.take_lengths
     lengths = target.choose_lengths() if is_auto(frames) else parse_frames(frames)
-    if (is_auto(frames) or len(lengths) > 1) and not target.loader.several_lengths:
+    if (is_auto(frames) or len(lengths) > 1) and not (target.loader.several_lengths or target.are_takes(lengths)):
         capable_trainers = dict.fromkeys(
             name.partition(":")[0] for name, other_target in TARGETS.items() if other_target.loader.several_lengths
         )

@@ -7,6 +7,7 @@ A target defines the frame rate, sizes and lengths of the videos, and the files 
 - A *sample* is an item of the Faceloom dataset from which a clip is cut. Its own crop is 720×480.
 - A *still* is a single training image.
 - The *generic targets*, ``folder`` and ``webdataset``, are for no particular trainer. They have ``together`` set.
+- A *take* is a clip that lasts as long as its footage passes the filters, up to 30 s (``--frames take``).
 - A *bucket* is a size, or a size and a length, by which a trainer groups its data.
 """
 
@@ -16,6 +17,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Literal
 
+from faceloom.curation.crop.export_crop import MAX_TAKE_S
 from faceloom.errors import UserError
 from faceloom.exports.stills import ExportedStill, list_stills
 from faceloom.exports.storage import get_trainer_path
@@ -25,7 +27,7 @@ from faceloom.exports.targets.contents import (
     SizeArguments,
     TrainerConfigFn,
 )
-from faceloom.exports.targets.frames import Lengths, parse_frames
+from faceloom.exports.targets.frames import TAKE, Frames, Lengths, format_frames_option, parse_frames
 from faceloom.exports.targets.loader import Loader
 from faceloom.exports.targets.sizes import (
     SMALL_NON_SQUARE_SIZE,
@@ -198,6 +200,10 @@ class Target:
     """Whether the clips are packed into tars. Their files stay in :attr:`folder` only until then."""
     thickness: int = 0
     """The line thickness of landmark drawings, as OpenCV counts it. 0 makes it depend on each clip's height."""
+    min_take: int | None = None
+    """The number of frames of the shortest useful take. If it is set, the clips are takes by default."""
+    exact_sync: bool = False
+    """Whether a build corrects the lip sync to the nearest frame, and not only where viewers would notice the offset."""
 
     @property
     def trainer(self) -> TrainerAdapter:
@@ -260,7 +266,45 @@ class Target:
     @property
     def hears(self) -> bool:
         """Whether the model is trained on audio. It is False for the generic targets."""
-        return not self.together and (self.track is not None or "sound" in self.parts)
+        return not self.together and self.carries_audio
+
+    @property
+    def carries_audio(self) -> bool:
+        """Whether the clips come with audio, in their video or in a file of its own."""
+        return self.track is not None or "sound" in self.parts
+
+    @property
+    def default_frames(self) -> Frames:
+        """The value of ``--frames`` with which a new build is made by default."""
+        return TAKE if self.min_take else self.usual_frames
+
+    @property
+    def take_lengths(self) -> Lengths:
+        """The frame counts that a take may have, or an empty tuple if the trainer cannot use takes.
+
+        The shortest is :attr:`min_take`, or else the length that the trainer draws, but at least 2.6 s. Clips in tars
+        get only lengths of 8n + 1 frames.
+        """
+        if not (self.together or self.loader.draws_windows):
+            return ()
+        trained_frames = self.usual_frames if self.loader.draws_windows else 1
+        min_frames = max(self.min_take or trained_frames, int(_AUTO_RANGE_S[0] * self.fps) + 1)
+        lengths = range(min_frames, MAX_TAKE_S * self.fps + 1)
+        return tuple(frames for frames in lengths if self.round_down(frames) == frames)
+
+    def are_takes(self, lengths: Lengths) -> bool:
+        """Return whether these frame counts are those of ``--frames take``."""
+        return len(lengths) > 1 and lengths == self.take_lengths
+
+    def get_trained_lengths(self, lengths: Lengths) -> Lengths:
+        """Return the frame counts on which the model is trained, given those of the clips. They differ only if the
+        trainer draws windows from takes.
+        """
+        return (self.usual_frames,) if self.loader.draws_windows and self.are_takes(lengths) else lengths
+
+    def format_lengths(self, lengths: Lengths) -> str:
+        """Return the value of ``--frames`` that gives these frame counts."""
+        return TAKE if self.are_takes(lengths) else format_frames_option(lengths)
 
     def sizes_of(self, given: str) -> tuple[Size, ...]:
         """Return the sizes for a value of ``--size``.
@@ -331,6 +375,8 @@ class Target:
             reason = f"a clip can last at most {_MAX_CLIP_S:g} s"
             if self.usual is None and self.remainder is not None:
                 reason = f"the model is trained on at most {frame_counts[-1]} frames"
+        if frames > frame_counts[-1] and self.take_lengths:
+            reason += f" (--frames {TAKE} gives clips of up to {MAX_TAKE_S} s)"
         subject = "lengths are" if nearest_counts[1:] else "length is"
         raise UserError(
             f"--frames {frames}: {reason}; the nearest valid {subject} {' and '.join(map(str, nearest_counts))}"
@@ -378,6 +424,7 @@ class Target:
         # An export without clips gets the first size preset, so that its configuration is still valid.
         clip_sizes = tuple(sorted(set(sizes), key=lambda size: (-size[0], -size[1]))) or next(iter(self.sizes.values()))
         size_family = find_size_family(clip_sizes, self.sizes) or clip_sizes
+        lengths = self.get_trained_lengths(lengths)
         root = get_trainer_path(out)
         videos = get_trainer_path(out) / self.folder
         contents = ExportContents(

@@ -5,7 +5,7 @@ Every command's help reads this module, so it does not import the trainers' modu
 
 TRAINERS = {
     "diffsynth": ("animate1", "s2v", "animate2"),
-    "videox-fun": ("animate", "s2v"),
+    "videox-fun": ("animate", "s2v", "infinitetalk", "flashhead"),
     "nemo": ("wan-animate2",),
     "musubi": ("h3",),
     "ltx2": (),

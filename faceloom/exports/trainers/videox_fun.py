@@ -10,6 +10,8 @@ A ``Loader`` describes how the trainer reads data. Its texts complete the senten
 A target's ``columns`` map each column of the list to the kind of data in it. ``trains_middle`` says that the trainer
 uses only the middle four fifths of a video, and ``pose_on_reference`` that the reference image must come from the
 clip's own shot, because the pose is laid over it. ``remainder=0`` asks for 4n frames instead of 4n + 1.
+
+The models that are driven by audio get *takes* by default: long clips, from which the trainer draws random windows.
 """
 
 import math
@@ -83,15 +85,26 @@ VIDEOX = Loader(
     same_numbers=True,
     decord=True,
     own_buckets=True,
+    draws_windows=True,
     trainer=_OptionalControlAdapter(),
 )
 """How VideoX-Fun reads data for its default model."""
 VIDEOX_CONTROLLED = replace(
-    VIDEOX, untyped="treats it as an image, and skips it if width or height is missing", trainer=_VideoXFunAdapter()
+    VIDEOX,
+    untyped="treats it as an image, and skips it if width or height is missing",
+    draws_windows=False,  # A face video needs landmarks, which are known only for the first 4 s of a take.
+    trainer=_VideoXFunAdapter(),
 )
 """How VideoX-Fun reads data for Wan-Animate."""
-VIDEOX_SPEECH = replace(VIDEOX_CONTROLLED, lists=(".json",))
-"""How VideoX-Fun reads data for Wan's speech-to-video model."""
+VIDEOX_SPEECH = replace(VIDEOX_CONTROLLED, lists=(".json",), draws_windows=True)
+"""How VideoX-Fun reads data for the models that are driven by audio."""
+_S2V_MOTION_FRAMES = 73
+"""How many frames before a window Wan's speech-to-video model gets as context. The loader pads missing ones with grey."""
+_FLASHHEAD_SIZES: SizePresets = {"512p": ((512, 512),), **_SIZES}
+_FLASHHEAD_LORA_GB = 0.09
+"""The size of a 16-bit LoRA of rank 32 for FlashHead: 30 blocks, each with eight layers of 1536 × 1536 and two of
+1536 × 8960.
+"""
 
 
 def _format_size_arguments(export: ExportContents) -> str:
@@ -118,7 +131,9 @@ def _format_size_arguments_with_images(export: ExportContents) -> str:
     return _format_size_arguments(export) + (f" --image_sample_size={export.family[-1][0]}" if export.sizes[1:] else "")
 
 
-def _compose_guide(script: str, export: ExportContents, *, experts: bool = False, repair: str = "") -> str:
+def _compose_guide(
+    script: str, export: ExportContents, *, experts: bool = False, repair: str = "", small_lora_gb: float | None = None
+) -> str:
     """Return the README's training instructions, which adapt one of the trainer's example scripts.
 
     Resuming differs between the scripts. Those with two experts load a saved state only into their own kind of LoRA,
@@ -128,13 +143,16 @@ def _compose_guide(script: str, export: ExportContents, *, experts: bool = False
         script: The path of the example script, within ``scripts/``.
         experts: Whether the script is run once for each of Wan 2.2's two experts (high and low noise).
         repair: Instructions for fixing a bug in the trainer. They are used only if ``experts`` is False.
+        small_lora_gb: The size of a LoRA of rank 32, if the model is smaller than Wan's 14B.
     """
     # An expert's LoRA is saved inside the training state, which is too large to keep forty of, so save less often.
     save_steps = min(1000, export.steps // 10) if experts else export.save_steps
     # Rank 64 doubles the LoRA's size. A state adds two optimiser buffers. Without a state, the LoRA is saved in two
     # formats.
     disk_section = describe_disk(
-        export, 2 * models.WAN_LORA_GB * (3 if experts else 2), saves=math.ceil(export.steps / save_steps)
+        export,
+        2 * (small_lora_gb or models.WAN_LORA_GB) * (3 if experts else 2),
+        saves=math.ceil(export.steps / save_steps),
     )
 
     length_text = f"{export.steps} steps on one GPU, and saves a checkpoint every {save_steps} steps"
@@ -160,9 +178,10 @@ def _compose_guide(script: str, export: ExportContents, *, experts: bool = False
             "and append `--resume_from_checkpoint=latest`."
         )
 
+    memory_limit = "" if small_lora_gb else ", so 24 GB are not enough"
     memory_note = (
         "The memory requirement is unknown, because the trainer's documentation has no figure. The script already "
-        "uses `--low_vram`, but it keeps the whole transformer on the GPU, so 24 GB are not enough.\n"
+        f"uses `--low_vram`, but it keeps the whole transformer on the GPU{memory_limit}.\n"
         "The README next to the script shows how to shard the transformer over several GPUs with FSDP."
     )
     return (
@@ -241,8 +260,38 @@ TARGETS = {
         folder="train",
         columns={**_COLUMNS, "control_file_path": "pose", "audio_path": "sound"},
         remainder=0,
+        min_take=80 + _S2V_MOTION_FRAMES,
+        exact_sync=True,
         **_SHARED_TARGET_FIELDS,
         guide=partial(_compose_guide, "wan2.2/train_s2v_lora.sh", repair=_S2V_REPAIR),
+    ),
+    # These two models pair frame i with step i of the audio features, which have 25 steps per second. Neither is
+    # trained on the frames before a window.
+    "videox-fun:infinitetalk": Target(
+        loader=VIDEOX_SPEECH,
+        fps=25,
+        folder="train",
+        columns={**_COLUMNS, "audio_path": "sound"},
+        min_take=81,
+        exact_sync=True,
+        **_SHARED_TARGET_FIELDS,
+        guide=partial(_compose_guide, "infinitetalk/train_s2v_lora.sh", repair=_S2V_REPAIR),
+    ),
+    "videox-fun:flashhead": Target(
+        loader=VIDEOX_SPEECH,
+        fps=25,
+        folder="train",
+        columns={**_COLUMNS, "audio_path": "sound"},
+        usual=33,
+        min_take=33,
+        exact_sync=True,
+        sizes=_FLASHHEAD_SIZES,
+        takes_samples=False,
+        arguments=_ARGUMENTS,
+        size_arguments=_format_size_arguments,
+        guide=partial(
+            _compose_guide, "flashhead/train_s2v_lora.sh", repair=_S2V_REPAIR, small_lora_gb=_FLASHHEAD_LORA_GB
+        ),
     ),
 }
 """This trainer's targets, keyed by the name that ``--for`` accepts."""

@@ -102,7 +102,7 @@ def _build_export_command(dataset: Path, base: DatasetRecord, out: Path, record:
     options: dict[str, object] = {
         "--for": record.trainer,
         "--out": out,
-        "--frames": ",".join(map(str, record.lengths)),
+        "--frames": record.target.format_lengths(record.lengths),
         "--fps": record.fps,
         "--size": size,
         "--framing": framing,

@@ -151,6 +151,70 @@ def filled(monkeypatch):
     return fill
 
 
+def takes_config(trainer="videox-fun:infinitetalk"):
+    return BuildRecipe(trainer, "take").make_config()
+
+
+@pytest.mark.parametrize("trainer", ["videox-fun:s2v", "videox-fun:infinitetalk", "videox-fun:flashhead", "folder"])
+@pytest.mark.parametrize(("seconds", "num_takes"), [(12, 1), (30, 1), (31, 2), (60, 2), (61, 3), (89, 3)])
+def test_a_clean_shot_is_divided_evenly_into_takes_of_at_most_30_seconds(filled, trainer, seconds, num_takes):
+    takes = filled(takes_config(trainer), 12 * seconds)
+    assert [start for start, _ in takes] + [12 * seconds] == [0] + [stop for _, stop in takes]
+    assert [stop - start for start, stop in takes] == pytest.approx([12 * seconds / num_takes] * num_takes, abs=1)
+
+
+@pytest.mark.parametrize("kind", ["faulty", "measured"])
+def test_takes_cover_what_is_clean_and_every_other_frame_has_a_reason(filled, kind):
+    random = np.random.default_rng(0)
+    config = takes_config()
+    for _ in range(40):
+        faults = {
+            int(first + offset) for first in random.integers(0, 700, 3) for offset in range(random.integers(1, 20))
+        }
+        takes = filled(config, 720, **{kind: faults})
+        kept = [frame for take in takes for frame in range(*take)]
+        assert kept == sorted(set(kept) - faults)
+        assert all(40 <= stop - start <= 361 for start, stop in takes)
+        assert [loss is None for loss in filled.tiling.losses[:720]] == [frame in set(kept) for frame in range(720)]
+        # A fault costs at most 1.5 s on each side.
+        for before, after in pairwise([-1, *sorted(faults), 720]):
+            if after - before > 80:
+                assert set(range(before + 19, after - 18)) <= set(kept)
+
+
+def test_a_fault_that_is_a_small_fraction_of_a_take_still_ends_it(clip):
+    """The head looks away for 1 s of 25, which the 95th percentile of the whole take does not show."""
+    yaw = 12 * np.sin(np.arange(COUNT) / 3)
+    yaw[150:162] = 60
+    pose = clip.track.record.pose.copy()
+    pose[:, :3, :3] = Rotation.from_euler("y", yaw[:, None], degrees=True).as_matrix()
+    pose[[10, 270]] = np.nan
+    track = replace(
+        clip.track,
+        record=replace(clip.track.record, pose=pose),
+        sharpness=np.full(COUNT, 1000.0),
+        skin=clip.track.forehead,
+    )
+    judging = judge(replace(clip, track=track), source_fps=24.0)
+    lengths = ["window.frames=361", "window.min_frames=39", "export.frames=[81,750]", "export.fps=25"]
+    judging.config = load_lean(None, [*lengths, "export.takes=true", "motion.max_speed_deg_s=1000"])
+    assert isinstance(tiles._check_cheap_rules(judging, (0, COUNT), (0, COUNT), False), Candidate)
+    first, second = tile_lane(judging).windows
+    assert first.start == 0 < 140 <= first.stop <= 150
+    assert 162 <= second.start <= 172 < second.stop == COUNT
+
+
+def test_a_run_that_no_single_crop_can_show_becomes_shorter_takes(filled, monkeypatch):
+    def cheaply(judge, shot, span, brief):
+        too_long = FrameRejection(Rejected("off_centre", 0.4, 0.27), {})
+        return too_long if span[1] - span[0] > 130 else Candidate(*span, None, None, {})
+
+    monkeypatch.setattr(tiles, "_check_cheap_rules", cheaply)
+    takes = filled(takes_config(), 280)
+    assert [start for start, _ in takes] + [280] == [0] + [stop for _, stop in takes]
+    assert len(takes) == 3
+
+
 def exported_frames(windows, config):
     """The longest length whose last frame is no later than the last of each window."""
     export = config.export

@@ -53,6 +53,7 @@ from faceloom.landmarks.angles import angular_speed_deg_s, head_pose_deg
 from faceloom.landmarks.head_pose import fit_as_seen
 from faceloom.landmarks.topology import BELOW_NOSE_TIP, CHIN, INNER_LIP_MIDDLES, MOUTH_CORNERS
 from faceloom.shards.contents.clips import PART_COLUMN, ClipTable
+from faceloom.shards.schema import FRAMES
 from faceloom.shards.side_tables.analysis import read_record
 
 Floats = npt.NDArray[np.floating[Any]]
@@ -255,10 +256,12 @@ class MomentFinder:
         starts = range(middle, middle - _MAX_WINDOW_LEAD - 1, -1)
         # The last window of a shot ends where the shot does, so try the end of the stretch too.
         candidate_spans = [(span[1] - config.window.min_frames, span[1])]
-        candidate_spans += [
-            (start, start + length)
-            for start, length in product(starts, {config.window.min_frames, config.window.frames})
-        ]
+        # Takes are checked in sections of a sample's length.
+        lengths = {
+            config.window.min_frames,
+            min(FRAMES, config.window.min_frames) if config.export.takes else config.window.frames,
+        }
+        candidate_spans += [(start, start + length) for start, length in product(starts, lengths)]
 
         # Take the window whose value is closest, and stop at one that reproduces the recorded value.
         for candidate_span in candidate_spans:

@@ -1,0 +1,236 @@
+"""Whole takes (``--frames take``), the targets that get them by default, and the sync of their audio."""
+
+import json
+import tracemalloc
+import wave
+from fractions import Fraction
+
+import av
+import numpy as np
+import pytest
+
+from faceloom.builder.changes import override_recipe, recover_recipe, resolve_recipe_config
+from faceloom.builder.recipe import BuildRecipe
+from faceloom.builder.request import BuildRequest
+from faceloom.builder.steps.export import make_precutter
+from faceloom.config import values
+from faceloom.curation.execution.workers import FaceWork
+from faceloom.curation.manifest.clips import Clip
+from faceloom.curation.stored_settings import store_config
+from faceloom.errors import UserError
+from faceloom.exports.checks.folders import exported_frames
+from faceloom.exports.checks.run import check
+from faceloom.exports.plan import prepare
+from faceloom.exports.record import read_record
+from faceloom.exports.registry import TARGETS
+from faceloom.exports.targets.target import CAPTION
+from faceloom.exports.timeline import get_sound_start_s
+from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.side_tables.receipts import Receipt, key_of, write_receipt
+from tests import videos
+from tests.e2e.command import SMALL_FACES
+from tests.e2e.test_journey import film, speech
+from tests.exports import test_following
+from tests.exports.test_exports import CROP, HEIGHT, WIDTH, dataset_of, export
+from tests.exports.test_references import InProcess
+from tests.exports.writing import follow_takedowns
+
+S2V, INFINITETALK, FLASHHEAD = ["videox-fun:s2v", "videox-fun:infinitetalk", "videox-fun:flashhead"]
+SIZE = "96x64"
+
+
+def built_for_takes(folder, trainer, seconds, rate=25, *, flash_s=1.0, late_s=0.0, size=SIZE):
+    """A dataset with one take that begins at 0.5 s, and the time of its flash within the take.
+
+    The click comes ``late_s`` after the flash, and curation has measured that.
+    """
+    folder.mkdir(exist_ok=True)
+    times = np.arange(round((seconds + 1) * rate)) / float(rate)
+    first, last, flash = (np.abs(times - time).argmin() for time in (0.5, 0.5 + seconds, 0.5 + flash_s))
+    # The flash lasts 0.1 s, so that a lower frame rate cannot skip it.
+    dark, bright = (np.full((HEIGHT, WIDTH, 3), level, np.uint8) for level in (30, 220))
+    frames = [bright if 0 <= time - times[flash] < 0.1 else dark for time in times]
+    click = videos.clicks(seconds + 1, [times[flash] + late_s])
+    videos.write(folder / "source.mp4", frames, rate=rate, sound=click, options={"preset": "ultrafast"})
+
+    framed = {"crop_xywh": list(CROP), "size": [int(side) for side in size.split("x")]}
+    meta = {"audio": "kept", "audio_moved_ms": round(-1000 * late_s), "framed": framed}
+    meta["longer"] = {"pts_s": [times[first], times[last]], "framed": framed}
+    dataset = dataset_of(folder, times * 1000, more=meta, start=0.5)
+    config = BuildRecipe(trainer, "take", size).make_config()
+    DatasetRecord.load(dataset).model_copy(update={"config": store_config(config)}).save(dataset)
+    return dataset, times[flash] - times[first]
+
+
+def read_brightness(path):
+    with av.open(str(path)) as container:
+        stream = container.streams.video[0]
+        return stream.average_rate, np.array([frame.to_ndarray().mean() for frame in container.decode(stream)])
+
+
+def read_rows(out):
+    return json.loads((out / "metadata.json").read_text())
+
+
+@pytest.mark.parametrize("trainer", [INFINITETALK, FLASHHEAD])
+@pytest.mark.parametrize(("rate", "late_s"), [(24, 0.0), (Fraction(30000, 1001), 0.2), (60, -0.2)])
+def test_a_flash_and_a_click_land_on_the_same_frame_at_the_end_of_a_long_take(tmp_path, trainer, rate, late_s):
+    dataset, flash_s = built_for_takes(tmp_path, trainer, 12, rate, flash_s=11, late_s=late_s)
+    export(dataset, out := tmp_path / "out", trainer)
+    (row,) = read_rows(out)
+    assert row.keys() == {"file_path", "audio_path", "text", "type", "width", "height"}
+    fps, brightness = read_brightness(out / row["file_path"])
+    with wave.open(str(out / row["audio_path"])) as sound:
+        assert (fps, sound.getframerate(), sound.getnchannels()) == (25, 16000, 1)
+        samples = np.frombuffer(sound.readframes(sound.getnframes()), "<i2").astype(float)
+    assert len(brightness) in (300, 301)
+    assert len(samples) == 640 * len(brightness)
+    click_s = videos.first_click_s(samples[None], 16000)
+    assert click_s == pytest.approx(flash_s, abs=0.002)
+    assert np.argmax(brightness > brightness.min() + 50) == round(25 * click_s)
+
+
+def correct_speech(folder, trainer, late_s):
+    """By how many seconds a build advances the audio of a real speech that was delayed by ``late_s``."""
+    film(path := folder / f"{late_s}.mp4", *speech(late_s))
+    config = BuildRecipe(trainer, "take", "128x128", overrides=SMALL_FACES).make_config()
+    ((decision, draft),) = FaceWork(config).decide(Clip("set", "talk", str(path)))
+    assert draft is not None, decision.outcome
+    return get_sound_start_s(draft.meta) - draft.meta["pts_s"][0]
+
+
+def test_real_speech_that_is_out_of_sync_ends_within_one_frame(tmp_path):
+    # The recording has an offset of its own, which is too small for viewers to notice, but more than a frame.
+    own_s = correct_speech(tmp_path, INFINITETALK, 0.0)
+    assert 1 / 25 < own_s < 0.08
+    assert correct_speech(tmp_path, "folder", 0.0) == 0
+    # The delay of 0.1 s ends just beyond the range of offsets that the estimate prefers.
+    for trainer, late_s in ((INFINITETALK, 0.2), (FLASHHEAD, -0.2), (FLASHHEAD, 0.1), ("folder", 0.2)):
+        assert correct_speech(tmp_path, trainer, late_s) == pytest.approx(own_s + late_s, abs=0.5 / 25)
+
+
+@pytest.mark.parametrize(
+    ("trainer", "trained", "written"), [(S2V, 80, 161), (INFINITETALK, 81, 251), (FLASHHEAD, 33, 251)]
+)
+def test_the_trainer_is_told_to_draw_its_usual_window_from_a_take(tmp_path, trainer, trained, written):
+    dataset, _ = built_for_takes(tmp_path, trainer, 10)
+    (outcome,), told = export(dataset, out := tmp_path / "out", trainer)
+    assert outcome["frames"] == written == len(read_brightness(out / read_rows(out)[0]["file_path"])[1])
+    assert f"--video_sample_n_frames={trained} " in told
+    assert f"--video_sample_n_frames={trained} " in (out / "README.md").read_text()
+    assert "how a video continues" not in told
+    for frames in ("take", exported_frames(out, trainer)[0], None):
+        assert [row.faults for row in check(out, TARGETS[trainer], frames)] == [()]
+
+
+def test_takes_follow_a_review_and_a_takedown(tmp_path):
+    dataset, _ = built_for_takes(tmp_path, INFINITETALK, 5)
+    out = tmp_path / "export"
+
+    def update():
+        InProcess(prepare(dataset, out, INFINITETALK, None, CAPTION), lambda _: None).run({})
+        return read_rows(out)
+
+    (row,) = update()
+    (clip,) = [path.stem for path in (out / "sound").iterdir()]
+    drop = test_following.decide(dataset, "drop", clip)
+    assert update() == []
+    test_following.undo(dataset, drop)
+    assert update() == [row]
+    assert len(read_brightness(out / row["file_path"])[1]) == 126
+    removed = {"clips": 1, "samples": 1, "files": (), "keys": (key_of("source", "set/talk"),)}
+    write_receipt(dataset, Receipt(when="2026-01-02T03:04:05Z", reason="", request="0" * 64, **removed))
+    assert follow_takedowns(dataset, out) == 1
+    assert read_rows(out) == [*out.rglob("*.mp4"), *out.rglob("*.wav")] == []
+
+
+def test_the_memory_for_cutting_a_take_is_not_that_of_its_frames(tmp_path):
+    peaks = []
+    for seconds in (4, 4, 29):  # The first export fills the caches of imports.
+        dataset, _ = built_for_takes(folder := tmp_path / str(len(peaks)), INFINITETALK, seconds, size="480x320")
+        tracemalloc.start()
+        (outcome,), _ = export(dataset, folder / "out", INFINITETALK)
+        peaks.append(tracemalloc.get_traced_memory()[1])
+        tracemalloc.stop()
+        assert outcome["frames"] > 25 * seconds
+    assert peaks[2] - peaks[1] < 0.1 * (25 * 25) * (480 * 320 * 1.5)
+
+
+def test_a_take_is_not_held_in_memory_during_curation(tmp_path):
+    def precutter(frames):
+        request = BuildRequest(tmp_path, tmp_path / "out", "videox-fun", frames=frames)
+        config = request.recipe.make_config()
+        return make_precutter(request, request.make_export_options(config), config)
+
+    assert precutter(None) is not None
+    assert precutter("take") is None
+
+
+def test_a_dataset_of_takes_gives_other_trainers_their_usual_length_and_generic_targets_takes(tmp_path):
+    dataset, _ = built_for_takes(tmp_path, INFINITETALK, 5)
+    lengths = {
+        trainer: prepare(dataset, tmp_path / trainer, trainer, None, CAPTION, size="96x64").record.lengths
+        for trainer in ("ltx2", "folder", "webdataset")
+    }
+    assert lengths == {"ltx2": (121,), "folder": tuple(range(63, 721)), "webdataset": tuple(range(65, 721, 8))}
+
+
+def test_takes_are_refused_where_they_cannot_be_made_or_used(tmp_path):
+    with pytest.raises(UserError, match="pass a number, such as 81, or use one of videox-fun, videox-fun:s2v"):
+        BuildRecipe("musubi", "take").make_config()
+    with pytest.raises(UserError, match="--frames take gives clips"):
+        BuildRecipe(S2V, 152).make_config()
+    for trainer in (S2V, "folder"):
+        with pytest.raises(UserError, match=f"clips of 4 s.*--for {trainer} --frames take"):
+            prepare(dataset_of(tmp_path), tmp_path / "out", trainer, "take", CAPTION)
+
+
+def test_a_plain_dataset_gives_whole_samples_and_s2v_says_what_they_lack(tmp_path):
+    still = np.full((HEIGHT, WIDTH, 3), 30, np.uint8)
+    videos.write(tmp_path / "source.mp4", [still] * 125, sound=videos.clicks(5, [0.6]))
+    dataset = dataset_of(tmp_path, more={"audio": "kept"})
+    (outcome,), told = export(dataset, tmp_path / "a", INFINITETALK)
+    assert outcome["frames"] == 101, told
+    assert "--video_sample_n_frames=81 " in told
+    assert "needs 153 frames" in export(dataset, tmp_path / "b", S2V, 8)[1]
+
+
+def test_s2v_gets_room_for_all_motion_frames_and_an_earlier_build_keeps_its_length(tmp_path):
+    assert BuildRecipe(S2V).make_config().export.lengths == range(80 + 73, 30 * 16 + 1)
+    earlier = BuildRecipe(S2V, 80, overrides=["sound.max_unfixed_ms=120", "sound.refine_offset=false"]).make_config()
+    request = BuildRequest(tmp_path, tmp_path / "out", S2V)
+    resumed = request.recipe.make_config(begun=values(earlier))
+    assert store_config(resumed) == store_config(earlier)
+    assert request.make_export_options(resumed).frames == (80,)
+
+
+@pytest.mark.parametrize(("trainer", "frames"), [(S2V, None), (S2V, 80), ("folder", "take"), ("webdataset", "take")])
+def test_the_recipe_of_a_build_is_recovered(tmp_path, trainer, frames):
+    recipe = BuildRecipe(trainer, frames)
+    dataset = dataset_of(tmp_path)
+    DatasetRecord.load(dataset).model_copy(update={"config": store_config(config := recipe.make_config())}).save(
+        dataset
+    )
+    prepare(dataset, tmp_path / "export", trainer, frames, CAPTION)
+    recovered = recover_recipe(dataset, config)
+    assert (recovered.frames, recovered.overrides) == (frames, [])
+    assert read_record(tmp_path / "export").target.are_takes(read_record(tmp_path / "export").lengths) == (frames != 80)
+
+
+@pytest.mark.parametrize("trainer", TARGETS)
+def test_every_build_for_a_trainer_corrects_the_sync_but_only_a_model_with_audio_filters_on_it(trainer):
+    sound = BuildRecipe(trainer).make_config().sound
+    assert sound.measure
+    assert sound.fix_sync
+    assert (sound.min_sync_gain is not None) == sound.required == TARGETS[trainer].hears
+
+
+def test_an_earlier_build_without_sync_resumes_as_it_was_and_its_rebuild_has_sync(tmp_path):
+    earlier = BuildRecipe("webdataset", overrides=["sound.measure=false"]).make_config()
+    assert store_config(BuildRecipe("webdataset").make_config(begun=values(earlier))) == store_config(earlier)
+    dataset = dataset_of(tmp_path)
+    DatasetRecord.load(dataset).model_copy(update={"config": store_config(earlier)}).save(dataset)
+    prepare(dataset, tmp_path / "export", "webdataset", 97, CAPTION)
+    recipe = recover_recipe(dataset, earlier)
+    for rebuild in (recipe, override_recipe(recipe, "ltx2")):
+        assert resolve_recipe_config(rebuild, earlier).sound.fix_sync
