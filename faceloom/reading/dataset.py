@@ -104,7 +104,8 @@ class Dataset:
 
         Besides the columns of the ledger (the dataset's table of outcomes and statistics) and of added measures, there
         are ``caption``, ``prompt`` (the caption with the build's trigger word), ``person``, ``person_name`` and
-        ``left_out`` (why the sample is excluded from training, or null). The sample's id is ``clip_id``.
+        ``left_out`` (why the sample is excluded from training, or null). The sample's id is ``clip_id``, and
+        ``t0_s`` and ``t1_s`` are its start and end in its source video.
         """
         return self.batches(columns, where=where, scope=scope).read_all()
 

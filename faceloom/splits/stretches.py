@@ -8,13 +8,12 @@ from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from faceloom.errors import UserError
 from faceloom.people.clustering.index import Ints
+from faceloom.shards.contents.columns import look_up_rows
 from faceloom.shards.contents.table import SampleTable
-from faceloom.shards.decisions.places import read_sample_spans
 from faceloom.splits.drawing import HELD_OUT_SIDE, NO_SIDE, TRAINING_SIDE
 from faceloom.splits.ties import FootageGroups
 
@@ -86,13 +85,10 @@ def hold_out_stretch(
 def _read_times(root: Path, rows: pa.Table) -> list[NDArray[np.float64]]:
     """Return the start and the end of each sample in its source, in seconds.
 
-    If the ledger has no time span for a sample, that of its clip is used, and failing that the whole source.
+    A sample whose time span is unknown counts as the whole source.
     """
     default_times = {"t0_s": 0.0, "t1_s": np.inf}
 
-    # Align both tables with ``rows``. The scope ``stored`` includes the samples that training leaves out.
-    samples, clips = (
-        table.take(pc.index_in(rows["clip_id"], table["clip_id"].combine_chunks()))
-        for table in (read_sample_spans(root), SampleTable(root).read(["clip_id", *default_times], "stored"))
-    )
-    return [pc.coalesce(samples[name], clips[name], default_s).to_numpy() for name, default_s in default_times.items()]
+    # The scope ``stored`` includes the samples that training leaves out.
+    samples = look_up_rows(rows["clip_id"], SampleTable(root).read(["clip_id", *default_times], "stored"))
+    return [samples[name].fill_null(default_s).to_numpy() for name, default_s in default_times.items()]

@@ -24,6 +24,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from faceloom.arrow.id_index import IdIndex
+from faceloom.shards.contents.sample_times import TIME_FIELDS, TIME_LEDGER_COLUMNS, read_sample_times
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions.left_out import explain_replaced, read_barred, read_left_out
 from faceloom.shards.decisions.replaced import ReplacedRows
@@ -124,12 +125,21 @@ class ColumnGroup:
         fields: The names and types of the columns.
         read: Takes ledger rows with ``part`` and the :data:`JOIN_KEY_COLUMNS`, and returns a table that has the columns
             for each of these rows.
-        override: Whether the columns replace others of the same name. Only columns that a user has added do.
+        override: Whether the columns replace others of the same name. Only the samples' times and the columns that a
+            user has added do.
+        ledger_columns: Further columns of the ledger that ``read`` needs, as far as the ledger has them.
     """
 
     fields: Sequence[pa.Field]
     read: Callable[[pa.Table], pa.Table]
     override: bool = False
+    ledger_columns: Sequence[str] = ()
+
+
+def iter_time_columns(side_tables: SideTableCache) -> Iterator[ColumnGroup]:
+    """Yield the group of ``t0_s`` and ``t1_s``, because the ledger has a whole clip's in the row of its first sample."""
+    read = partial(read_sample_times, side_tables.root, side_tables.record)
+    yield ColumnGroup(TIME_FIELDS, read, override=True, ledger_columns=TIME_LEDGER_COLUMNS)
 
 
 def iter_caption_columns(side_tables: SideTableCache) -> Iterator[ColumnGroup]:

@@ -19,6 +19,7 @@ import pyarrow.compute as pc
 
 from faceloom.errors import UserError
 from faceloom.shards.catalogue.parallel_map import map_large_parts, map_small_files
+from faceloom.shards.contents.sample_times import preserve_sample_times
 from faceloom.shards.contents.stored_layer import StoredLayer, open_fragment, read_fragment
 from faceloom.shards.dataset import DatasetRecord, LayerFile
 from faceloom.shards.format.tracks import clear_stretches
@@ -186,4 +187,4 @@ def _fetch_rows(layer: StoredLayer, parts: _Indices, rows: _Indices) -> pa.Table
     rows_by_part = pa.concat_tables(tables, promote_options="default")
 
     # The rows were fetched in the order of their parts. The double argsort restores the given order.
-    return clear_stretches(rows_by_part.take(np.argsort(np.argsort(parts, kind="stable"))))
+    return clear_stretches(preserve_sample_times(rows_by_part.take(np.argsort(np.argsort(parts, kind="stable")))))

@@ -26,7 +26,7 @@ from faceloom.shards.contents.presence import raise_if_files_lost
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.decisions import left_out
 from faceloom.shards.decisions.places import iter_ledger_fragments, list_committed_parts
-from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN, NEWER_COLUMNS_SCHEMA
+from faceloom.shards.format.ledger_columns import MADE_BY_COLUMN, NEWER_COLUMNS_SCHEMA, SAMPLE_SPAN_COLUMN
 from faceloom.shards.side_tables import receipts
 
 Scope = Literal["stored", "not_dropped", "training"]
@@ -115,7 +115,7 @@ class SampleTable:
 
     @cached_property
     def added_columns(self) -> dict[str, ColumnGroup]:
-        """The columns that do not come from the ledger, each mapped to the group with which it is read."""
+        """The columns that do not come straight from the ledger, each mapped to the group with which it is read."""
         group_by_column: dict[str, ColumnGroup] = {}
 
         # Each kind of file may add groups of columns. The ledger and earlier groups keep a name, unless the group has
@@ -159,9 +159,10 @@ class SampleTable:
         # of a takedown are recognised. `_taken_down` is false if there was none.
         join_columns = JOIN_KEY_COLUMNS if self.added_columns.keys() & schema.names else ("clip_id", "outcome")
         key_columns = [*JOIN_KEY_COLUMNS, *receipts.COLUMNS] if scope and self._taken_down else join_columns
-        ledger_columns = list(
-            dict.fromkeys([*key_columns, *(name for name in schema.names if name not in self.added_columns)])
-        )
+        groups = {self.added_columns[name] for name in schema.names if name in self.added_columns}
+        plain_columns = [name for name in schema.names if name not in self.added_columns]
+        group_columns = [name for group in groups for name in group.ledger_columns]
+        ledger_columns = list(dict.fromkeys([*key_columns, *plain_columns, *group_columns]))
         for rows in self.read_ledger(ledger_columns, self.sources.parts if parts is None else parts):
             if left_out_ids is not None:
                 # Narrow the ids down to this batch first, so that no hash table of all left-out samples is built.
@@ -174,10 +175,7 @@ class SampleTable:
                 rows = self._taken_down.without(rows)
 
             # Read each group of added columns once, then assemble the columns in the requested order.
-            tables_by_group = {
-                group: group.read(rows)
-                for group in {self.added_columns[name] for name in schema.names if name in self.added_columns}
-            }
+            tables_by_group = {group: group.read(rows) for group in groups}
             arrays = [
                 _get_column_or_nulls(
                     tables_by_group[self.added_columns[field.name]] if field.name in self.added_columns else rows, field
@@ -238,6 +236,7 @@ class SampleTable:
             pa.field("part", pa.int32()),
         ):
             fields.setdefault(field.name, field.with_nullable(True))
+        fields.pop(SAMPLE_SPAN_COLUMN, None)  # Readers get its values as `t0_s` and `t1_s`.
         return fields
 
     def read_ledger(self, columns: list[str], parts: Iterable[int]) -> Iterator[pa.Table]:

@@ -17,6 +17,8 @@ MADE_BY_COLUMN = "made_by"
 """The column with the version of Faceloom that made a row. Only the blocks of a record's later ``runs`` store it. For
 the other rows, readers fill in the record's ``begun_by``.
 """
+SAMPLE_SPAN_COLUMN = "sample_span_s"
+"""The column in which a repack, which has no stretches, keeps the start and end of the sample in a clip's own row."""
 STRETCHES_TYPE = pa.list_(
     pa.struct(
         [
