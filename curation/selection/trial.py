@@ -167,12 +167,13 @@ class WindowTrial:
         if (changes := self._clip.changes) is None:
             return inf
         times_s = self._clip.sampling.times_s
-        head = self._framed.subject.place.head
+        # The box of the whole head would include more of what lies beside it, such as an animated sticker.
+        face = self._framed.subject.place.face
         # The rate is a property of the source, so include some context. If each window were judged alone, one of many
         # calm windows would pass by chance.
         first_s = max(times_s[self._shot[0]], times_s[self.window[0]] - _FPS_CONTEXT_S)
         last_s = min(times_s[self._shot[1] - 1], times_s[self.window[1] - 1] + _FPS_CONTEXT_S)
-        return estimate_unique_fps(changes, head, (first_s, last_s))
+        return estimate_unique_fps(changes, face, (first_s, last_s))
 
     @property
     def _repeats(self) -> dict[str, float]:

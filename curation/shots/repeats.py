@@ -1,7 +1,8 @@
 """Detect repeated frames and freezes, and estimate how many distinct frames per second a video has.
 
 A source with a low frame rate can hide in a file with a high one, as when a 15 fps webcam is recorded at 30 fps. Real
-motion fades in and out, whereas a repeat shows as a sudden dip in the change between frames.
+motion fades in and out, whereas a repeat shows as a sudden dip in the change between frames. An animated sticker has a frame
+rate of its own, so a dip counts only if most of the moving area shows it.
 
 The input is a :class:`FrameChanges`, which holds each frame's difference from the previous one on a grid of R × C
 *cells*. In array shapes, N counts source frames and T counts analysed frames.
@@ -31,6 +32,14 @@ change is seldom 0.
 """
 _MIN_MOTION_LEVELS = 1.0
 """The change, in grey levels, below which repeats cannot be told from distinct frames."""
+_MIN_CELL_MOTION_LEVELS = 0.5
+"""A cell counts as moving if its mean change reaches this many grey levels."""
+_MAX_PAUSED_CHANGE_FRACTION = 0.3
+"""A cell pauses in some frames if it changes by less than this fraction of its change in the others."""
+_MIN_UNPAUSED_CHANGE_FRACTION = 0.5
+"""A cell keeps moving in some frames if it changes by at least this fraction of its change in the others."""
+_OVERLAY_CELL_FRACTION = 1 / 3
+"""This fraction of the moving cells, those that change most, is skipped to see the frame rate behind an overlay."""
 _MIN_OBSERVATIONS = 6
 """The minimum number of frames, or of runs of repeats, on which a conclusion is based."""
 _MAX_CYCLE_FRAMES = 12
@@ -106,6 +115,9 @@ class FrameRepeats:
         ).T
         is_raised = (num_runs >= _MIN_OBSERVATIONS) & (num_repeats >= _MIN_REPEAT_FRACTION * num_moving)
 
+        if not _is_pause_widespread(cells, is_repeat, is_raised & is_moving):
+            return cls.assume_new(changes)
+
         # Repeats get 0 and other frames their own index, so the running maximum is the latest frame with a new image.
         first = np.maximum.accumulate(np.where(is_repeat & is_raised, 0, np.arange(len(is_repeat))))
         return cls(first, 1 - is_raised * num_repeats / np.maximum(num_moving, 1).astype(np.float64))
@@ -130,7 +142,8 @@ def estimate_unique_fps(
 ) -> float:
     """Estimate the number of distinct frames per second. The result is infinite if there is only one frame.
 
-    Repeats are only counted where there is motion, so a still image has none.
+    Repeats are only counted where there is motion, so a still image has none. If parts of the image have different
+    rates, as a person and an animated sticker do, the result is that of the larger moving area.
 
     Args:
         part: Examine only this box, in source pixels.
@@ -143,7 +156,10 @@ def estimate_unique_fps(
         return inf
     frames_per_s = (len(times_s) - 1) / float(times_s[-1] - times_s[0])
     cells = changes.change[start + 1 : stop, *(() if part is None else changes.box_to_cells(part))]
-    return frames_per_s * (1 - _estimate_repeat_fraction(_motion(cells), max(1, round(_MAX_REPEAT_S * frames_per_s))))
+    cells = cells.reshape(len(cells), -1)
+    max_run_frames = max(1, round(_MAX_REPEAT_S * frames_per_s))
+    fraction = max(_estimate_repeat_fraction(cells, probe, max_run_frames) for probe in _choose_probe_cells(cells))
+    return frames_per_s * (1 - fraction)
 
 
 def measure_freezes_s(changes: FrameChanges, times_s: np.ndarray, faces: np.ndarray) -> np.ndarray:
@@ -186,27 +202,54 @@ def measure_freezes_s(changes: FrameChanges, times_s: np.ndarray, faces: np.ndar
     return np.where(freeze_s >= _MIN_FREEZE_S, freeze_s, 0)[changes.times_s.searchsorted(times_s)]
 
 
-def _motion(cells: np.ndarray) -> np.ndarray:
-    """Return each frame's mean change, ``[N]`` in grey levels, in those of the cells ``[N, R, C]`` that change most
-    overall.
+def _choose_probe_cells(cells: np.ndarray) -> list[np.ndarray]:
+    """Return the indices of two sets of cells in which to look for repeats, given the changes ``[N, K]`` of K cells.
+
+    The first set changes most, so its repeats stand out best from noise. But an animated overlay often changes more
+    than anything else, so the second set is chosen after skipping such cells.
     """
     total_change = cells.sum(axis=0)
     num_active_cells = max(_MIN_ACTIVE_CELLS, round(_ACTIVE_CELL_FRACTION * total_change.size))
-    rows, columns = np.unravel_index(
-        np.argsort(total_change, axis=None, kind="stable")[-num_active_cells:], total_change.shape
-    )
-    return np.asarray(to_grey_levels(cells[:, rows, columns]).mean(axis=1))
+    num_moving_cells = np.count_nonzero(to_grey_levels(total_change) >= _MIN_CELL_MOTION_LEVELS * len(cells))
+    order = np.argsort(total_change, kind="stable")
+    num_skipped = int(_OVERLAY_CELL_FRACTION * num_moving_cells)
+    return [order[-num_active_cells:], order[: len(order) - num_skipped][-num_active_cells:]]
 
 
-def _estimate_repeat_fraction(motion: np.ndarray, max_run_frames: int) -> float:
+def _is_pause_widespread(cells: np.ndarray, is_repeat: np.ndarray, is_judged: np.ndarray) -> bool:
+    """Return whether at least as many cells pause in the suspected repeats as keep moving. It is False without repeats.
+
+    Args:
+        cells: The stored changes of K cells, ``[N, K]``.
+        is_repeat: The suspected repeats, bool ``[N]``.
+        is_judged: The frames whose repeats are considered, bool ``[N]``.
+    """
+    # Compare with the adjacent frames only, because a long standstill would make every cell seem calm.
+    is_counted = is_judged & is_repeat
+    repeats = cells[is_counted]
+    new_frames = cells[~is_repeat & (np.roll(is_counted, 1) | np.roll(is_counted, -1))]
+    if not (len(repeats) and len(new_frames)):
+        return False
+    in_repeats = to_grey_levels(repeats.mean(axis=0))
+    in_new = to_grey_levels(new_frames.mean(axis=0))
+
+    # Cells that are still, or lie between the two fractions, have no say, because compression noise would decide.
+    pauses = (in_new >= _MIN_MOTION_LEVELS) & (in_repeats < _MAX_PAUSED_CHANGE_FRACTION * in_new)
+    is_moving = np.minimum(in_repeats, in_new) >= _MIN_CELL_MOTION_LEVELS
+    keeps_moving = is_moving & (in_repeats >= _MIN_UNPAUSED_CHANGE_FRACTION * in_new)
+    return bool(pauses.sum() >= keeps_moving.sum())
+
+
+def _estimate_repeat_fraction(cells: np.ndarray, probe: np.ndarray, max_run_frames: int) -> float:
     """Estimate the fraction of repeats among the frames that have motion on both sides.
 
     Args:
-        motion: The change of each frame in grey levels, ``[N]``.
+        cells: The stored changes of K cells, ``[N, K]``.
+        probe: The indices of the cells in which to look for repeats. The result is 0 unless most moving cells agree.
         max_run_frames: The maximum number of consecutive repeats.
     """
-    is_repeat, is_moving = _detect_repeats(motion, max_run_frames)
-    if is_moving.sum() < _MIN_OBSERVATIONS:
+    is_repeat, is_moving = _detect_repeats(to_grey_levels(cells[:, probe]).mean(axis=1), max_run_frames)
+    if is_moving.sum() < _MIN_OBSERVATIONS or not _is_pause_widespread(cells, is_repeat, is_moving):
         return 0.0
 
     # Take the larger of two estimates: the observed fraction less what chance explains, and that of a regular cycle.

@@ -14,6 +14,7 @@ from tests.exports.test_exports import export
 from tests.exports.test_reframing import CHEAP, curated
 
 SETTINGS = [*CHEAP, "measures={}", "sound.measure=false", "identity_check.max_shift_cm=9"]
+IGNORE_STICKER = ["overlays.find=false", "crop.max_off_centre=0.5"]
 CONFIG = BuildRecipe(config="demo", overrides=SETTINGS).make_config()
 
 
@@ -35,6 +36,13 @@ def test_a_webcam_in_a_fast_file_suits_16_per_second_but_not_24(man, tmp_path):
     (row,), _ = export(dataset, tmp_path / "16", "musubi", 33, size="128x128")
     assert row["outcome"] == "exported"
     assert [row.faults for row in check(tmp_path / "16", TARGETS["musubi"], 33, repeats=True)] == [()]
+
+
+def test_a_large_sticker_beside_the_face_does_not_lower_the_rate(man, tmp_path):
+    frames = man[:120].copy()
+    frames[:, :, :56] = (np.arange(120) // 3 % 2 * 255)[:, None, None, None]
+    config = BuildRecipe(config="demo", overrides=[*SETTINGS, "quality.repeat_fps=24", *IGNORE_STICKER]).make_config()
+    assert curated(tmp_path, frames, config)[1]["pictures_per_s"] == pytest.approx(30, abs=1)
 
 
 def test_a_clip_that_check_would_name_is_left_out_even_if_curation_missed_it(man, tmp_path):

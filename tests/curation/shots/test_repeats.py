@@ -7,7 +7,7 @@ import pytest
 
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.frames.changes import ChangeFinder
-from faceloom.curation.shots.repeats import estimate_unique_fps, repeated_frame_fraction
+from faceloom.curation.shots.repeats import FrameRepeats, estimate_unique_fps, repeated_frame_fraction
 from faceloom.exports.registry import TARGETS
 from faceloom.landmarks.landmarker import Box
 from faceloom.video.probe import FrameReader, probe
@@ -45,11 +45,38 @@ def test_a_still_and_a_pause_are_no_slow_source(man, tmp_path):
         assert estimate_unique_fps(changes_of(videos.write(tmp_path / "a.mp4", man[shown], rate=30))) >= 24
 
 
+def test_a_long_pause_does_not_hide_a_slow_source(man, tmp_path):
+    shown = np.r_[np.arange(60) // 2 * 2, [58] * 240]
+    assert estimate_unique_fps(changes_of(videos.write(tmp_path / "a.mp4", man[shown], rate=30))) < 17
+
+
 def test_a_slow_webcam_is_found_beside_a_smooth_picture(man, tmp_path):
     both = np.concatenate([man[np.arange(90) // 2 * 2], man[:90]], axis=2)
     changes, width = changes_of(videos.write(tmp_path / "a.mp4", both, rate=30)), man.shape[2]
     slow, smooth = (estimate_unique_fps(changes, Box(x + 40, 20, x + 140, 120)) for x in (0, width))
     assert (slow, smooth) == pytest.approx((15, 30), abs=1.5)
+
+
+def with_sticker(frames, hold):
+    """The frames with a flashing square in a corner, which covers 4 % of the image and changes every ``hold`` frames."""
+    side = round(0.2 * np.sqrt(frames.shape[1] * frames.shape[2]))
+    frames = frames.copy()
+    frames[:, :side, :side] = (np.arange(len(frames)) // hold % 2 * 255)[:, None, None, None]
+    return frames
+
+
+@pytest.mark.parametrize(("face_fps", "sticker_fps"), [(30, 10), (30, 15), (15, 30), (10, 30), (15, 10), (10, 15)])
+def test_the_rate_is_the_persons_and_not_a_stickers(man, tmp_path, face_fps, sticker_fps):
+    frames = with_sticker(man[np.arange(90) * face_fps // 30 * 30 // face_fps], 30 // sticker_fps)
+    changes = changes_of(videos.write(tmp_path / "a.mp4", frames, rate=30))
+    assert estimate_unique_fps(changes) == pytest.approx(face_fps, abs=1.5)
+
+
+@pytest.mark.parametrize(("face_hold", "num_new"), [(1, 90), (3, 30)])
+def test_the_search_for_edits_skips_no_frames_for_a_sticker(man, tmp_path, face_hold, num_new):
+    frames = with_sticker(man[np.arange(90) // face_hold * face_hold], 3)
+    changes = changes_of(videos.write(tmp_path / "a.mp4", frames, rate=30))
+    assert FrameRepeats.measure(changes, (0, 0, *changes.size)).is_new.sum() == pytest.approx(num_new, abs=5)
 
 
 def test_only_the_frames_of_a_span_count(man, tmp_path):
