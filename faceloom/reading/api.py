@@ -6,9 +6,18 @@ from a dataset for another trainer. A *mix* reads several datasets or exports as
 
 import os
 from collections.abc import Sequence
+from logging import getLogger
+from pathlib import Path
 
 from faceloom.errors import UserError
 from faceloom.reading.dataset import Dataset, parse_location
+from faceloom.shards.format.build_folder import EXPORT_FOLDER
+from faceloom.shards.format.clip_shards import SHARDS_NAME
+from faceloom.shards.format.finding import lacks_file
+from faceloom.shards.schema import FRAMES, HEIGHT, WIDTH
+from faceloom.storage.storage_errors import scrubbed
+
+logger = getLogger(__name__)
 
 _Path = str | os.PathLike[str]
 
@@ -24,6 +33,7 @@ def open(path: _Path | Sequence[_Path], weights: Sequence[float] | None = None) 
     Args:
         path: The folder or URL of a dataset, of the output of ``faceloom build``, or of an export made with
             ``--for webdataset``. Pass a list to mix several. A list with one entry opens just that dataset.
+            A build that also has such an export opens as its dataset, and logs a warning that says so.
         weights: One positive number per dataset. Each dataset then supplies that proportion of the samples that are
             drawn, whatever its size. Without weights, an epoch of a mix contains each sample once.
 
@@ -47,15 +57,32 @@ def open(path: _Path | Sequence[_Path], weights: Sequence[float] | None = None) 
 def _open_dataset_or_export(path: _Path) -> Dataset:
     """Open ``path`` as a dataset, or as an export if it holds no dataset. If it is neither, raise the dataset's error."""
     try:
-        return Dataset(path)
+        dataset = Dataset(path)
     except UserError as error:
         # The message begins with these words if `dataset.json` cannot be read, as in the folder of an export. Any other
         # error is not a reason to look for an export.
         if not str(error).startswith("no readable dataset"):
             raise
         dataset_error = error
+    else:
+        _warn_of_unopened_export(parse_location(path).absolute(), dataset.path)
+        return dataset
     from faceloom.reading.export import find_export
 
     if (export := find_export(parse_location(path))) is None:
         raise dataset_error
     return export
+
+
+def _warn_of_unopened_export(folder: Path, dataset: Path) -> None:
+    """Say that ``dataset`` was opened, if the user has named a build whose export could have been meant as well."""
+    if folder != dataset and not lacks_file(folder, f"{EXPORT_FOLDER}/{SHARDS_NAME}"):
+        logger.warning(
+            "opened the build's dataset %s (%d frames of %d×%d), not its export; open %s for the exported clips, or "
+            "the dataset's own folder to avoid this message",
+            scrubbed(str(dataset)),
+            FRAMES,
+            WIDTH,
+            HEIGHT,
+            scrubbed(str(folder / EXPORT_FOLDER)),
+        )

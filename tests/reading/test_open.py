@@ -19,6 +19,7 @@ from faceloom.errors import UserError
 from faceloom.shards.cache import ShardCache
 from faceloom.shards.contents import table
 from faceloom.shards.contents.presence import update_inventory
+from faceloom.shards.format.clip_shards import ClipShardList
 from faceloom.shards.format.inventory import add_to_inventory, read_inventory
 from faceloom.shards.index import DamageError
 from faceloom.shards.layers import filled_tars
@@ -42,6 +43,19 @@ def show(tmp_path):
     others = scene("none.mp4"), scene("cy.mp4", Role("cy")), scene("dee.mp4", Role("dee", samples=2))
     (tmp_path / "show").mkdir()
     return cast(tmp_path / "show/dataset", panel, *others)
+
+
+def test_a_build_with_shards_says_that_its_dataset_was_opened(show, caplog):
+    (export := show.parent / "export").mkdir()
+    faceloom.open(show.parent)  # An export of separate files cannot be opened, so it cannot have been meant.
+    ClipShardList(fps=25, fields=("video.mp4",), shards=()).write(export / "shards.json")
+    assert [faceloom.open(path).path for path in (show, export)] == [show, export]
+    assert not caplog.messages
+
+    assert faceloom.open(show.parent).path == show
+    (message,) = caplog.messages
+    assert f"opened the build's dataset {show} " in message
+    assert f"open {export} " in message
 
 
 def keys(samples):
