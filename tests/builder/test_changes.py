@@ -1,12 +1,14 @@
 """The command that ``what-if`` and a build's advice print gives the settings that they have tried."""
 
 import shlex
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
 from faceloom import Limit, Measure
+from faceloom.builder import changes
 from faceloom.builder.changes import (
     format_rebuild_command,
     override_recipe,
@@ -19,6 +21,7 @@ from faceloom.builder.forecast.work import list_unknown_costs
 from faceloom.builder.recipe import BuildRecipe
 from faceloom.builder.request import BuildRequest
 from faceloom.builder.summary import advice
+from faceloom.config import leaves, values
 from faceloom.curation.config import with_measures
 from faceloom.curation.planning.hardware import ClusterHardware
 from faceloom.curation.planning.model_files import weights
@@ -69,13 +72,58 @@ def test_a_build_first_says_what_auto_would_gain_if_its_trainer_takes_that(monke
         return {"gains": [[30 if each.rules else 20, 0, 0] for each in questions]}
 
     request = BuildRequest(Path("talks"), Path("old"), target, frames=frames)
-    monkeypatch.setattr(advice, "recover_recipe", lambda *_: request.recipe)
+    monkeypatch.setattr(advice, "recover_requested_recipe", lambda *_: request.recipe)
     monkeypatch.setattr(advice, "estimate_gains", estimate)
     lost = [SimpleNamespace(name=name, seconds=50, full_seconds=50) for name in ("yaw", "shot_too_short")]
     result = SimpleNamespace(seconds_in=100, seconds_out=0, reasons=lost)
     lines = list(advice._suggest_best_changes(request, request.recipe.make_config(), result, 1))
     assert all(line.startswith(f"try:  {words}") for line, words in zip(lines[::2], tried, strict=True))
     assert ("--frames auto" in lines[1]) == (target == "musubi")
+
+
+def suggested_recipe(monkeypatch, request):
+    """The recipe of the command that a build suggests after losing footage to the limit on yaw."""
+    monkeypatch.setattr(advice, "estimate_gains", lambda *_: {"gains": [[8, 0, 0]]})
+    result = SimpleNamespace(
+        seconds_in=9, seconds_out=0, reasons=[SimpleNamespace(name="yaw", seconds=9, full_seconds=9)]
+    )
+    _, command = advice._suggest_best_changes(request, request.recipe.make_config(CPUS), result, 1)
+    words = shlex.split(command)[7:]
+    options = list(zip(words[::2], words[1::2], strict=True))
+    return BuildRecipe(
+        config=dict(options).get("--config"), overrides=[text for key, text in options if key == "--set"]
+    )
+
+
+@pytest.mark.parametrize("config", [None, "skyreels_a1_mediapipe", "mine.yaml"])
+@pytest.mark.parametrize(
+    "overrides",
+    [
+        [],
+        ["run.face.workers=1", "storage.scratch=/big disk"],
+        ["face.per=sample", "flow.device=cpu", "video.piece_frames=5000"],
+        ["flow.scale=1", "crop.max_upscale=3", "motion.max_yaw_deg=40"],
+    ],
+)
+def test_a_suggested_command_changes_one_setting_and_keeps_all_others(tmp_path, monkeypatch, config, overrides):
+    monkeypatch.chdir(tmp_path)
+    Path("mine.yaml").write_text("curate: {storage: {tries: 3}, crop: {max_upscale: 6}, motion: {max_yaw_deg: 20}}")
+    request = BuildRequest(Path("talks"), Path("old"), config=config, overrides=overrides)
+    recipe = suggested_recipe(monkeypatch, request)
+    old, new = (leaves(values(each.make_config(CPUS))) for each in (request.recipe, recipe))
+    assert [key for key in old | new if old.get(key) != new.get(key)] == ["motion.max_yaw_deg"]
+    assert new["motion.max_yaw_deg"] > old["motion.max_yaw_deg"]
+    assert len(recipe.overrides) <= len(overrides) + 1
+
+
+def test_a_suggested_command_keeps_the_options_that_the_export_has_saved(tmp_path, monkeypatch):
+    request = BuildRequest(Path("talks"), tmp_path, "ltx2")
+    request.export.mkdir()
+    (request.export / "export.json").touch()
+    record = SimpleNamespace(trainer="ltx2", selection="--take 1h", voice_references=True)
+    monkeypatch.setattr(changes, "read_record", lambda _: record)
+    assert changes.list_rebuild_options(request, request.recipe) == ["--take", "1h", "--voice-references"]
+    assert changes.list_rebuild_options(request, BuildRecipe("musubi")) == []
 
 
 def test_a_rule_that_loses_one_of_two_people_is_tried(monkeypatch):
@@ -103,6 +151,9 @@ def test_a_plain_build_whose_export_lacks_samples_offers_a_cut_for_the_trainer(m
     _, command = advice._suggest_trainer_build(request, plain, SimpleNamespace(exported=1))
     assert command.endswith("--reuse old --for webdataset --frames auto")
     assert not [*advice._suggest_trainer_build(request, plain, SimpleNamespace(exported=3))]
+    request = replace(request, overrides=["run.face.workers=1"])
+    _, command = advice._suggest_trainer_build(request, plain, SimpleNamespace(exported=1))
+    assert command.endswith("--frames auto --set run.face.workers=1")
 
 
 def test_advice_that_fails_does_not_fail_the_build(monkeypatch):

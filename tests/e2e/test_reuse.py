@@ -50,7 +50,7 @@ def test_an_empty_build_says_why_and_what_would_gain_most(old, run):
     # The command has the settings of the build, but for that one.
     asked = run("settings", "build", *command[7:])[1].splitlines()
     was = run("settings", "build", *CHEAP, *sets("motion.max_roll_deg=22"))[1].splitlines()
-    assert [line for line in asked if line not in was and not line.startswith(("run.", "flow."))] == []
+    assert [line for line in asked if line not in was and not line.startswith("flow.")] == []
 
     faceloom(*command[1:])
     assert kept(build.with_name(f"{build.name}-2")) != kept(build) == []
