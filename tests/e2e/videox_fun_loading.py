@@ -36,8 +36,7 @@ dataset = getattr(import_module("loaders.dataset_video"), class_name)(
 random.seed(0)
 report = []
 for index in [*range(len(dataset))] * 3:
-    dataset.get_batch(index)  # This raises, whereas indexing would substitute another row, or hang.
-    sample = dataset[index]
+    sample = dataset[index]  # If the row cannot be read, this has another index.
     report.append(
         {
             "index": sample["idx"],

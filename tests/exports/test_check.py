@@ -76,7 +76,9 @@ def faults(given, trainer):
     return {name: " | ".join(told) for name, told in found.items()}
 
 
-@pytest.mark.parametrize("trainer", [name for name, target in TARGETS.items() if target.takes_samples])
+@pytest.mark.parametrize(
+    "trainer", [name for name, target in TARGETS.items() if target.takes_samples or "flashhead" in name]
+)
 def test_a_folder_in_order_passes_and_a_missing_video_is_named(tmp_path, mine, trainer):
     mine(trainer)
     rows = list(check(tmp_path, TARGETS[trainer], FRAMES.get(trainer, 9)))

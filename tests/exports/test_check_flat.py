@@ -14,7 +14,7 @@ from tests.exports.test_check import sound
 from tests.exports.writing import write_lists
 from tests.recordings import tone
 
-FLAT = [name for name, target in TARGETS.items() if not (target.takes_samples or target.packed)]
+FLAT = [name for name, target in TARGETS.items() if target.folder == "videos" and not target.takes_samples]
 FRAMES = {"musubi:h3": 124, "ai-toolkit:h3": 22, "diffusion-pipe:h3": 17}
 SIZES = {"a": (96, 64), "b": (64, 96)}
 
