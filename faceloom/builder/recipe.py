@@ -154,7 +154,7 @@ class BuildRecipe:
         # The sync is measured and corrected whatever the trainer, because a later export may carry the audio. The user's
         # limits on the audio judge the whole shot, and not only the person's own turn to speak (`own_turns`).
         # `character.each` follows every person in the image.
-        if user_config.sound.measure and (self.target is not None or user_config.character.each):
+        if user_config.sound.measure:
             tree["sound"] = sound | {"own_turns": user_config.character.each and not has_limits(user_config.sound)}
         if self.target is not None:
             return self._adapt_to_trainer(self.target, tree, sound)

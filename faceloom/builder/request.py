@@ -23,7 +23,7 @@ from faceloom.curation.preflight import OtherRunError
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.checks.folders import exported_frames
-from faceloom.exports.plan import refuse_unpaired, resolve_export_lengths
+from faceloom.exports.plan import explain_unsuitable_dataset, refuse_unpaired, resolve_export_lengths
 from faceloom.exports.record import RECORD, ExportRecord, read_record
 from faceloom.exports.references.voices import VOICE_REFERENCES_OPTION, validate_voice_references
 from faceloom.exports.registry import target_of
@@ -243,6 +243,9 @@ class BuildRequest:
             config,
             window_seconds(config) if requested_frames else max_duration_s,
         )
+        reason = explain_unsuitable_dataset(self.target, target, config, frames, is_default_length=not self.frames)
+        if reason and export_record is None:
+            raise UserError(reason)
         crops = self.recipe.make_crops(target, (export_record and export_record.crops) or config.export, frames)
         target.trainer.validate_buckets(frames, crops.sizes)
 

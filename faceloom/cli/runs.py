@@ -73,7 +73,7 @@ def curate(
         bool,
         typer.Option(
             "--fix-sync",
-            help="Shift the audio of samples in which it is out of sync with the lips, even with character.each=false.",
+            help="Shift the audio of samples in which it is out of sync with the lips, even if the config turns that off.",
         ),
     ] = False,
     address: RayAddress = None,

@@ -172,12 +172,10 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
             yield f"for the trainer: {arguments}"
             yield f"  training commands, also for another machine: {plan.out / README}"
         yield from (f"note: {note}" for note in plan.target.notes(plan.out, size_counts))
-    if outcome_counts["exported"] and (min_take := plan.target.min_take or 0) > max(
-        plan.record.frames, plan.target.usual_frames
-    ):
+    if outcome_counts["exported"] and plan.target.lacks_context(plan.record.lengths):
         yield (
-            f"note: the trainer needs {min_take} frames to learn how a video continues; for such clips, run: faceloom "
-            f"build FOOTAGE --for {plan.record.trainer} --out NEW"
+            f"note: the trainer needs {plan.target.min_take} frames to learn how a video continues; for such clips, "
+            f"run: faceloom build FOOTAGE --for {plan.record.trainer} --out NEW"
         )
     if outcome_counts["exported"]:
         yield from describe_audio_problems(plan, outcome_counts["exported"], num_with_speech, num_chinese)

@@ -31,7 +31,7 @@ from typing import Any
 
 from faceloom.curation.config import CurationConfig
 from faceloom.curation.pipeline import judged
-from faceloom.curation.stored_settings import recorded_config
+from faceloom.curation.stored_settings import has_former_window_lengths, recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.clips.cutting import REFERENCE_META
 from faceloom.exports.clips.drivers import Drivers
@@ -354,8 +354,8 @@ def prepare(
 
     Raises:
         UserError: If an option is invalid, the model needs pairs and none are passed, the dataset is unfinished, its
-            samples are too short for the number of frames, or ``out`` holds anything but an earlier run of the same
-            export.
+            samples are too short for the number of frames or do not suit the model, or ``out`` holds anything but an
+            earlier run of the same export.
     """
     dataset = find_dataset(dataset)
     out = location(out)
@@ -374,6 +374,9 @@ def prepare(
             validate_silent_share(silent_share, trainer, dataset, config, has_voices=voice_references)
 
         lengths = resolve_export_lengths(trainer, target, frames, config, window_seconds(config))
+        reason = explain_unsuitable_dataset(trainer, target, config, lengths, is_default_length=not frames)
+        if reason and not read_bytes_if_exists(out / RECORD):
+            raise UserError(reason)
         if not frames and lengths[1:] and read_bytes_if_exists(out / RECORD) and not read_record(out).shorter:
             # Released versions exported only the longest length for DiffSynth-Studio and for S2V, and such an export
             # must resume.
@@ -585,9 +588,10 @@ def _choose_clips(
     """
     if record.selection is None:
         return None if record.where is None else _find_matching_clips(dataset, base, record.where, out), None
-    # With `window.longer_s`, a sample does not say how long its clip can be, so it counts as the longest length.
-    lengths = record.lengths[-1:] if config.window.longer_s else record.lengths
-    durations_s = [record.target.written(length) / record.target.fps for length in lengths]
+    durations_s = [record.target.written(length) / record.target.fps for length in record.lengths]
+    if longer_s := config.window.longer_s:
+        # A sample does not say how long its clip can be, so it counts as the longest that the dataset allows.
+        durations_s = [min(durations_s[-1], max(longer_s, window_seconds(config)) + 1 / record.target.fps)]
     committed = committed_parts(out, base.manifest.blocks)
     choice = select_export_clips(dataset, base, out, record.selection, record.where, durations_s, committed)
     return choice.parts, choice
@@ -702,6 +706,35 @@ def resolve_export_lengths(
         if len(built_lengths) > 1 and suits_trainer and built_lengths[-1] <= target.frames_in(window_seconds(config))
         else (max_frames,)
     )
+
+
+def explain_unsuitable_dataset(
+    trainer: str, target: Target, config: CurationConfig, lengths: Lengths, *, is_default_length: bool
+) -> str | None:
+    """Return why a new export would silently teach the model something wrong, or None if the dataset suits it.
+
+    Args:
+        config: The settings with which the dataset was curated.
+        is_default_length: Whether ``lengths`` were chosen without ``--frames``.
+    """
+    export = config.export
+    rebuild = f"faceloom build FOOTAGE --for {trainer} --reuse BUILD --out NEW"
+    if target.hears and export.seconds and not config.sound.measure:
+        return (
+            f"--for {trainer}: this model trains on audio, but the dataset was built for another trainer, without "
+            f"measuring lip sync; run: {rebuild}"
+        )
+
+    # A dataset that was built for this trainer's fixed length keeps it, so that an earlier build can be finished.
+    has_own_length = has_former_window_lengths(config) or (
+        export.frames and not export.takes and export.fps == target.fps and all(map(target.takes, export.frames))
+    )
+    if is_default_length and target.lacks_context(lengths) and not has_own_length:
+        return (
+            f"--for {trainer}: the model needs clips of {target.min_take} frames to learn how a video continues, and "
+            f"this dataset's are shorter; pass --frames {lengths[-1]} to export them anyway, or run: {rebuild}"
+        )
+    return None
 
 
 def _can_provide_takes(target: Target, config: CurationConfig, window_s: float) -> bool:

@@ -18,9 +18,10 @@ from typing import Any
 import pyarrow.compute as pc
 from pydantic import BaseModel, ConfigDict
 
+from faceloom.curation.crop.export_crop import MAX_TAKE_S
 from faceloom.curation.selection.snapping import CutBounds, find_cut_bounds, snap_cut
 from faceloom.errors import UserError
-from faceloom.review.media.jobs import MAX_STRETCH_VIDEO_S, MediaItem
+from faceloom.review.media.jobs import MediaItem
 from faceloom.review.state import ReviewState
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision
 from faceloom.shards.decisions.origins import make_new_origin
@@ -121,7 +122,7 @@ class CutTarget:
         bounds = self.room
         (start_s, num_frames) = self._propose_cut()
         at_s = start_s + num_frames / bounds.fps / 2 if at_s is None else min(max(at_s, bounds.t0_s), bounds.t1_s)
-        half_duration_s = min(bounds.lengths[-1] / bounds.fps / 2 + _CONTEXT_S, MAX_STRETCH_VIDEO_S / 2)
+        half_duration_s = min(bounds.lengths[-1] / bounds.fps, MAX_TAKE_S) / 2 + _CONTEXT_S
         t0_s = max(0.0, bounds.t0_s - _MARGIN_BEYOND_BOUNDS_S, at_s - half_duration_s)
         t1_s = min(bounds.t1_s + _MARGIN_BEYOND_BOUNDS_S, at_s + half_duration_s)
         return MediaItem(self.row["part"], self.row["clip_id"], t0_s, t1_s)

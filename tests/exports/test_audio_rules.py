@@ -63,7 +63,7 @@ def test_audio_that_was_shifted_is_in_sync(tmp_path):
     [
         ("sound.measure=false", "sync;"),
         ("sound.min_speech_share=0.05 sound.fix_sync=false", "sync;"),
-        ("character.each=false", "sync or for overlapping speech;"),
+        ("character.each=false", "overlapping speech;"),
     ],
 )
 def test_other_datasets_keep_their_clips_and_are_told_what_they_lack(tmp_path, setting, unchecked):

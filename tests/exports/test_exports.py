@@ -147,12 +147,12 @@ def test_a_models_face_box_is_higher_above_than_below():
 @pytest.mark.parametrize(("trainer", "delay"), [("diffsynth:s2v", 1), ("videox-fun:s2v", 0)])
 def test_speech_comes_with_its_sound(tmp_path, trainer, delay):
     dataset = dataset_of(tmp_path, more={"audio": "kept"}, sound=videos.clicks(5, [1.4]))
-    (row,), _ = export(dataset, tmp_path / "out", trainer)
+    frames = TARGETS[trainer].frames_in(SAMPLE_S)
+    (row,), _ = export(dataset, tmp_path / "out", trainer, frames if TARGETS[trainer].min_take else None)
     with wave.open(str(tmp_path / f"out/sound/{row['clip_id']}.wav")) as sound:
         assert (sound.getframerate(), sound.getnchannels()) == (16000, 1)
         samples = np.frombuffer(sound.readframes(sound.getnframes()), "<i2").astype(float)
     assert np.abs(samples).argmax() / 16000 == pytest.approx(1.0 - delay / 16, abs=0.02)
-    frames = TARGETS[trainer].frames_in(SAMPLE_S)
     assert len(samples) == frames * 1000
     if trainer == "videox-fun:s2v":
         assert frames == len(decoded(tmp_path / f"out/pose/{row['clip_id']}.mp4")[1])

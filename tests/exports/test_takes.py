@@ -26,6 +26,7 @@ from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.target import CAPTION
 from faceloom.exports.timeline import get_sound_start_s
 from faceloom.shards.dataset import DatasetRecord
+from faceloom.shards.query.selection import parse_sample_quota
 from faceloom.shards.side_tables.receipts import Receipt, key_of, write_receipt
 from tests import videos
 from tests.e2e.command import SMALL_FACES
@@ -185,14 +186,32 @@ def test_takes_are_refused_where_they_cannot_be_made_or_used(tmp_path):
             prepare(dataset_of(tmp_path), tmp_path / "out", trainer, "take", CAPTION)
 
 
-def test_a_plain_dataset_gives_whole_samples_and_s2v_says_what_they_lack(tmp_path):
+def test_a_plain_dataset_gives_whole_samples_and_s2v_gets_them_only_on_request(tmp_path):
     still = np.full((HEIGHT, WIDTH, 3), 30, np.uint8)
     videos.write(tmp_path / "source.mp4", [still] * 125, sound=videos.clicks(5, [0.6]))
     dataset = dataset_of(tmp_path, more={"audio": "kept"})
     (outcome,), told = export(dataset, tmp_path / "a", INFINITETALK)
     assert outcome["frames"] == 101, told
     assert "--video_sample_n_frames=81 " in told
+    with pytest.raises(UserError, match=r"needs clips of 153 frames.*--frames 64"):
+        prepare(dataset, tmp_path / "b", S2V, None, CAPTION)
+    with pytest.raises(UserError, match="needs clips of 153 frames"):
+        BuildRequest(tmp_path, tmp_path / "plain", S2V).make_export_options(BuildRecipe().make_config())
+    assert not (tmp_path / "b").exists()
     assert "needs 153 frames" in export(dataset, tmp_path / "b", S2V, 8)[1]
+
+    # This is the export that released versions made by default. It resumes.
+    prepare(dataset, tmp_path / "c", S2V, 64, CAPTION)
+    assert prepare(dataset, tmp_path / "c", S2V, None, CAPTION).record.lengths == (64,)
+
+
+def test_a_time_limit_counts_a_take_as_no_longer_than_the_dataset_allows(tmp_path):
+    source = str(tmp_path / "source.mp4")
+    dataset = dataset_of(tmp_path, clips=[Clip("set", "talk", source, t0_s=index / 10) for index in range(3)])
+    config = BuildRecipe(overrides=["window.longer_s=5"]).make_config()
+    DatasetRecord.load(dataset).model_copy(update={"config": store_config(config)}).save(dataset)
+    plan = prepare(dataset, tmp_path / "out", INFINITETALK, None, CAPTION, selection=parse_sample_quota(take="11s"))
+    assert plan.samples == 2
 
 
 def test_s2v_gets_room_for_all_motion_frames_and_an_earlier_build_keeps_its_length(tmp_path):
@@ -231,6 +250,8 @@ def test_an_earlier_build_without_sync_resumes_as_it_was_and_its_rebuild_has_syn
     dataset = dataset_of(tmp_path)
     DatasetRecord.load(dataset).model_copy(update={"config": store_config(earlier)}).save(dataset)
     prepare(dataset, tmp_path / "export", "webdataset", 97, CAPTION)
+    with pytest.raises(UserError, match=r"without measuring lip sync.*--reuse"):
+        prepare(dataset, tmp_path / "speech", "ltx2", None, CAPTION)
     recipe = recover_recipe(dataset, earlier)
     for rebuild in (recipe, override_recipe(recipe, "ltx2")):
         assert resolve_recipe_config(rebuild, earlier).sound.fix_sync

@@ -299,7 +299,7 @@ def _write_videos(cutter, take, *more):
     paths = [
         cutter.output_path(part, take.kept) for part in ("video", "landmarks", "points") if part in cutter.target.parts
     ]
-    if (key := (Path(take.probed.path).read_bytes(), take.shown[0], paths[-1].suffix)) not in _exported:
+    if (key := (Path(take.probed.path).read_bytes(), take.shown[0], take.frames, paths[-1].suffix)) not in _exported:
         ClipCutter._write_videos(cutter, take, *more)
         _exported[key] = [path.read_bytes() for path in paths]
     for path, data in zip(paths, _exported[key], strict=True):

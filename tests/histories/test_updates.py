@@ -3,7 +3,7 @@
 import pytest
 
 from faceloom.shards.decisions.decisions import FaceSpan, ReviewDecision, append_decisions
-from tests.histories.studio import find_vectors
+from tests.histories.studio import find_vectors, reupload, takes_below
 
 
 def test_a_rescued_clip_gets_the_caption_of_its_file(studio):
@@ -57,3 +57,24 @@ def test_the_export_follows_the_selected_people_in_a_build_without_a_trainer(stu
     assert studio.exported() == studio.trained() == [(0, "plain")]
     studio.build(target=None, frames=None, size=None, person=["all"])
     assert studio.exported()[:2] == [(0, "plain"), (2, "plain")]
+
+
+def test_whole_takes_follow_growth_a_duplicate_a_cut_a_drop_and_a_takedown(studio):
+    def update():
+        studio.build(frames="take")
+        return sorted((take, details["frames"]) for take, details, _ in studio.read_clips())
+
+    studio.target = "folder"
+    studio.put("a", 0)
+    ((_, frames),) = update()
+    assert frames >= 66  # The video lasts 4.3 s, and the export has 16 frames per second.
+
+    studio.put("b", 2)
+    (studio.footage / "c.mp4").write_bytes(reupload(0))
+    assert update() == [(0, frames), (2, frames)]
+    studio.decide("cut", 2)
+    assert update() == [(0, frames), (2, frames)]
+    studio.decide("drop", 2)
+    assert update() == [(0, frames)]
+    studio.take_down("--source", "a.mp4")
+    assert takes_below(studio.out) == {2}

@@ -1,6 +1,7 @@
 """The videos and stills of the review page, from sources whose frames say which they are, and whose sound clicks."""
 
 import asyncio
+import json
 import multiprocessing
 import os
 import shutil
@@ -18,13 +19,16 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
+from faceloom.builder.recipe import BuildRecipe
 from faceloom.curation.accounting.stretches import Stretch
 from faceloom.curation.ledger import Decision
 from faceloom.curation.manifest.clips import Clip
 from faceloom.curation.rules.outcome import Kept, Rejected
+from faceloom.curation.selection.snapping import CutBounds
 from faceloom.errors import UserError
 from faceloom.exports.record import read_record
 from faceloom.exports.targets.target import ASIDE
+from faceloom.review.cutting import CutTarget
 from faceloom.review.media import cache as media_cache
 from faceloom.review.media import making as media_making
 from faceloom.review.media import worker as media_worker
@@ -387,6 +391,17 @@ def test_a_takedown_whose_receipt_names_no_file_also_withholds_the_other_pieces_
     write_dataset(tmp_path / "dataset", [[Decision(first, REJECTED)], [blanked]], {})
     take_down(tmp_path / "dataset", key_of("track", "0" * 16))
     assert "takedown" in make("still", MediaItem(0, first.clip_id, 0.0, 1.0))
+
+
+def test_the_editor_shows_a_whole_take_and_a_rejected_span_only_its_middle(tmp_path, make):
+    source = videos.write(tmp_path / "long.mp4", [numbered(number) for number in range(80)], rate=2)
+    clip_id = write_rejected(tmp_path / "dataset", source)
+    bounds = CutBounds.from_span(0, 40, BuildRecipe("folder", "take").make_config())
+    row = {"part": 0, "clip_id": clip_id, "dataset": "set", "source_key": "talk", "t0_s": 5, "t1_s": 35, "face": FACE}
+    footage = CutTarget(False, row, bounds, 1 / 12, None, []).get_surrounding_footage(None)
+    assert json.loads(make("scene", footage).read_text())["shown_s"] == pytest.approx([1, 39], abs=0.5)
+    for kind, seconds in (("footage", 38), ("video", 20)):
+        assert len(pictures(make(kind, footage))[0]) == pytest.approx(2 * seconds, abs=1)
 
 
 # The processes, the queue and the cache

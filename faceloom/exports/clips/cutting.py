@@ -520,7 +520,7 @@ class ClipCutter:
         """Measure the repeated frames of the written video as ``--check`` does, and raise :class:`UnfitError` if there
         are too many.
 
-        The result can differ from curation's, because this sees more than the head, and a shorter time. The check is
+        The result can differ from curation's, because this sees more than the face, and a shorter time. The check is
         skipped for a clip that a reviewer has cut, or if the monitor has seen far fewer repeats than the limit.
         """
         max_fraction = self._max_repeated_share

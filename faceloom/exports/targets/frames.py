@@ -39,7 +39,7 @@ def parse_frames(frames: Frames) -> Lengths:
         frame_counts = set()
     if min(frame_counts, default=0) < 1:
         raise UserError(
-            f"--frames {frames}: pass a number of frames such as 81, several such as 49,81, {TAKE}, or {AUTO}"
+            f"--frames {frames}: pass a number of frames such as 81, several such as 49,81, or {AUTO} or {TAKE}"
         )
     return tuple(sorted(frame_counts))
 

@@ -296,6 +296,10 @@ class Target:
         """Return whether these frame counts are those of ``--frames take``."""
         return len(lengths) > 1 and lengths == self.take_lengths
 
+    def lacks_context(self, lengths: Lengths) -> bool:
+        """Return whether clips of these frame counts are too short for the frames that the model sees before a window."""
+        return (self.min_take or 0) > max(lengths[-1], self.usual_frames)
+
     def get_trained_lengths(self, lengths: Lengths) -> Lengths:
         """Return the frame counts on which the model is trained, given those of the clips. They differ only if the
         trainer draws windows from takes.

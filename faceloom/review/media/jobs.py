@@ -14,7 +14,7 @@ from faceloom.storage.transfers import current
 from faceloom.storage.urls import is_remote
 
 MAX_STRETCH_VIDEO_S = 20.0
-"""The maximum duration of a video that is made from source footage. A longer time span is shown by its middle."""
+"""The maximum duration of the preview of a time span in a source. A longer time span is shown by its middle."""
 
 OverlaySignal = Literal["landmarks", "control", "flow"]
 """What can be drawn over a clip: its landmarks, its control drawing, or its optical flow mask."""

@@ -72,8 +72,8 @@ def make_media_file(job: MediaRequest) -> MediaFile | str:
             elif job.kind in get_args(OverlaySignal):
                 path = _make_overlay_video(lookup)
             elif job.kind == "footage":
-                # This is the cut editor's video, which is larger and has no limit on its number of frames.
-                path = _make_stretch_video(lookup, _EDITOR_SIDE_PX, math.inf)
+                # This is the cut editor's video, which is larger. A cut must lie within it, so it is not shortened.
+                path = _make_stretch_video(lookup, _EDITOR_SIDE_PX, max_frames=math.inf, max_s=math.inf)
             elif job.kind == "scene":
                 path = job.folder / "scene.json"
                 path.write_text(json.dumps(_describe_scene(lookup)), "utf-8")
@@ -156,18 +156,20 @@ def _make_playable(video: Path, out: Path, read_missing_audio: Callable[[float],
 
 
 def _make_stretch_video(
-    lookup: MediaLookup, longest_px: int = _PREVIEW_SIDE_PX, max_frames: float = _MAX_STRETCH_FRAMES
+    lookup: MediaLookup,
+    longest_px: int = _PREVIEW_SIDE_PX,
+    max_frames: float = _MAX_STRETCH_FRAMES,
+    max_s: float = MAX_STRETCH_VIDEO_S,
 ) -> Path:
     """Encode the item's time span of its source, with a box around its face if it has one, and return the path.
-
-    Of a long span, only the middle :data:`MAX_STRETCH_VIDEO_S` seconds are encoded.
 
     Args:
         longest_px: The maximum length of the video's longer side.
         max_frames: The frame rate is divided by a whole number until the video has about this many frames at most.
+        max_s: Of a longer span, only the middle part of this duration is encoded.
     """
     probed = lookup.open_showable_source()
-    frame_indices, middle_frame = _select_frames(probed, *lookup.span)
+    frame_indices, middle_frame = _select_frames(probed, *lookup.span, max_s)
     times_s = probed.pts_s[frame_indices]
     source_fps = probed.fps or 1.0
     num_frames = (times_s[-1] - times_s[0]) * source_fps + 1
@@ -192,7 +194,7 @@ def _describe_scene(lookup: MediaLookup) -> dict[str, Any]:
         beyond the frame.
     """
     probed = lookup.open_showable_source()
-    frame_indices, middle_frame = _select_frames(probed, *lookup.span)
+    frame_indices, middle_frame = _select_frames(probed, *lookup.span, math.inf)
 
     # A video may change its size midway. Use the size of the middle frame.
     size_span = part_at(probed, middle_frame)
@@ -311,14 +313,17 @@ def _encode_portrait(square_bgr: np.ndarray) -> bytes:
     return bytes(cv2.imencode(".jpg", resized, [cv2.IMWRITE_JPEG_QUALITY, _PORTRAIT_JPEG_QUALITY])[1])
 
 
-def _select_frames(probed: Probe, t0_s: float, t1_s: float | None) -> tuple[np.ndarray, int]:
+def _select_frames(
+    probed: Probe, t0_s: float, t1_s: float | None, max_s: float = MAX_STRETCH_VIDEO_S
+) -> tuple[np.ndarray, int]:
     """Return the indices of the frames to show for a time span, and the index of its middle frame.
 
-    At least one frame is returned, and at most the middle :data:`MAX_STRETCH_VIDEO_S` seconds.
+    At least one frame is returned.
 
     Args:
         t0_s: The start in seconds from the source's first frame.
         t1_s: The end, or None for the end of the source.
+        max_s: Of a longer span, only the middle part of this duration is returned.
 
     Raises:
         UserError: If the start lies outside the source.
@@ -328,7 +333,7 @@ def _select_frames(probed: Probe, t0_s: float, t1_s: float | None) -> tuple[np.n
         raise UserError(f"the source video ends at {end_s:.1f} s, before this time")
     t1_s = end_s if t1_s is None else min(max(t0_s, t1_s), end_s)
     middle_s = (t0_s + t1_s) / 2
-    half_duration_s = min(t1_s - t0_s, MAX_STRETCH_VIDEO_S) / 2
+    half_duration_s = min(t1_s - t0_s, max_s) / 2
 
     # Find the frame that is on screen at the middle. The microsecond absorbs rounding errors.
     middle_frame = int(np.searchsorted(probed.pts_s - probed.pts_s[0], middle_s + 1e-6, "right")) - 1

@@ -44,7 +44,9 @@ def test_the_option_fix_sync_sets_the_setting(run: Run, tmp_path: Path, monkeypa
         raise UserError("that is all")
 
     monkeypatch.setattr(preflight, "prepare_plan", prepare)
-    for option in ([], ["--set=character.each=false"], ["--set=character.each=false", "--fix-sync"]):
+    (tmp_path / "off.yaml").write_text("curate: {sound: {fix_sync: false}}")
+    off = f"--config={tmp_path / 'off.yaml'}"
+    for option in ([], ["--set=character.each=false"], [off], [off, "--fix-sync"]):
         run(
             "curate",
             "--manifest",
@@ -54,4 +56,4 @@ def test_the_option_fix_sync_sets_the_setting(run: Run, tmp_path: Path, monkeypa
             "--set=face.encoder=none",
             *option,
         )
-    assert asked == [True, False, True]
+    assert asked == [True, True, False, True]
