@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 
 from faceloom.arrow.changed_columns import with_columns
 from faceloom.arrow.id_index import is_among
+from faceloom.shards.contents.columns import look_up_rows
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.decisions.places import OVERLAP_TOLERANCE_S
 from faceloom.shards.decisions.sample_places import iter_sample_spans
@@ -48,9 +49,21 @@ def read_places(table: SampleTable) -> pa.Table:
         ``is_exact`` is false, the sample lies somewhere within that span. ``cut`` is equal for the samples that equal
         settings make of one file.
     """
-    stored_rows = table.read([name for name in _LEDGER_TYPES if name in table.schema.names], "stored")
+    time_columns = ["t0_s", "t1_s"]
+    stored_rows = table.read(
+        [name for name in _LEDGER_TYPES if name in table.schema.names and name not in time_columns], "stored"
+    )
+
+    # Use the ledger's own times. The table's come from the stretches in one dataset and from `meta.json` in an older
+    # one, so they can differ for the same cut.
+    ledger_rows = pa.concat_tables(
+        [stored_rows.select(["clip_id"])[:0], *table.read_ledger(["clip_id", *time_columns], table.sources.parts)],
+        promote_options="default",
+    )
+    ledger_rows = look_up_rows(stored_rows["clip_id"], ledger_rows)
+    columns = {name: source[name] for source in (ledger_rows, stored_rows) for name in source.column_names}
     rows = {
-        name: stored_rows[name].cast(kind) if name in stored_rows.column_names else pa.nulls(len(stored_rows), kind)
+        name: columns[name].cast(kind) if name in columns else pa.nulls(len(stored_rows), kind)
         for name, kind in _LEDGER_TYPES.items()
     }
     spans = pa.concat_tables(iter_sample_spans(table.root, table.sources.parts, ["clip_id", "t0_s", "t1_s", "face"]))

@@ -39,6 +39,11 @@ def read_sample_times(root: Path, record: DatasetRecord, rows: pa.Table) -> pa.T
 
     They are null if only the sample's ``meta.json`` has them, and that cannot be read.
     """
+    # The ledger of a dataset that a user's program has written may have no times.
+    rows = with_columns(
+        rows,
+        **{field.name: pa.nulls(len(rows), field.type) for field in TIME_FIELDS if field.name not in rows.column_names},
+    )
     is_first = _is_first_sample(rows)
     times_s = np.where(is_first[:, None], _get_recorded_times_s(rows), _to_array(rows["t0_s"], rows["t1_s"]))
     if len(missing := np.flatnonzero(is_first & np.isnan(times_s[:, 0]))):

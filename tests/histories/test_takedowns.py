@@ -309,7 +309,7 @@ def test_a_repack_of_one_person_does_not_take_the_others_of_their_video_along(st
     studio.put("a", 0, 1)
     studio.write_list("path,person,start,end", "a.mp4,anna,0,4.2", "a.mp4,ben,4.2,8.4")
     studio.build()
-    studio.run("shards repack", "--out", packed := tmp_path / "packed", "--where", "t0_s = 0")
+    studio.run("shards repack", "--out", packed := tmp_path / "packed", "--where", "t0_s < 4")
     assert studio.run("takedown", "--person", "anna", dataset=packed)[0] == 0
 
     studio.take_down("--person", "anna")

@@ -2,11 +2,16 @@
 
 from pathlib import Path
 
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 import webdataset
 
 import faceloom
+from faceloom.arrow.changed_columns import with_columns
+from faceloom.duplicates.equal_files import mask_shared_places, read_places
 from faceloom.managing.repack import repack
+from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.layers import filled_tars
 from tests.archives import unpack
 from tests.shards.casts import Role, cast, scene
@@ -44,6 +49,19 @@ def test_repacks_keep_the_times_without_reading_a_tar(talks, tmp_path):
         rows = faceloom.open(tmp_path / name).samples()
         assert spans(rows) == SPANS
         assert set(rows.column_names) == set(faceloom.open(talks).samples().column_names)
+
+
+@pytest.mark.parametrize("missing", [["stretches"], ["stretches", "t0_s", "t1_s"]])
+def test_a_ledger_without_the_times_of_samples_still_shares_its_footage_with_a_newer_one(tmp_path, missing):
+    new, old = (cast(tmp_path / name, scene("late.mp4", Role("anna", t0_s=22.5))) for name in ("new", "old"))
+    for path in old.glob("ledger/*.parquet"):
+        pq.write_table(pq.read_table(path).drop_columns(missing), path)
+    assert len(faceloom.open(old).samples(["t0_s", "t1_s"])) == 1
+    new_places, old_places = (
+        with_columns(read_places(SampleTable(root)), file=pa.array(["checksum"])) for root in (new, old)
+    )
+    is_shared = mask_shared_places(old_places, new_places, or_possibly="t0_s" in missing)
+    assert is_shared.tolist() == [True]
 
 
 @pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: path.name.removesuffix(".tar.xz"))
