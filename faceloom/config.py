@@ -25,7 +25,7 @@ from functools import lru_cache
 from itertools import pairwise
 from pathlib import Path
 from types import UnionType
-from typing import Any, ClassVar, Literal, TypeVar, Union, get_args, get_origin
+from typing import Any, ClassVar, Literal, Union, get_args, get_origin
 
 import yaml
 from annotated_types import Ge, Gt, Le, Lt
@@ -57,8 +57,6 @@ class Section(BaseModel):
         return {} if data is None else data
 
 
-ConfigT = TypeVar("ConfigT", bound=Section)
-
 PARTS = ("curate", "encode", "train", "animate", "evaluate", "pairs")
 """The commands that can have a top-level part in a configuration file."""
 LAYERS_PART = "layers"
@@ -67,7 +65,7 @@ EXTENDS = "extends"
 """The top-level key that names a packaged config, whose settings apply wherever the file has none."""
 
 
-def load(
+def load[ConfigT: Section](
     model: type[ConfigT],
     source: str | None,
     overrides: Sequence[str] = (),
@@ -125,7 +123,7 @@ def load(
         raise UserError(f"bad configuration ({origin}):\n" + "\n".join(f"  {line}" for line in lines)) from None
 
 
-def load_tree(model: type[ConfigT], tree: Mapping[str, Any], key: str) -> ConfigT:
+def load_tree[ConfigT: Section](model: type[ConfigT], tree: Mapping[str, Any], key: str) -> ConfigT:
     """Validate a tree of settings as the section ``model``.
 
     Args:

@@ -36,7 +36,7 @@ from dataclasses import dataclass, replace
 from functools import lru_cache, partial
 from itertools import accumulate, chain
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import google_crc32c
 import numpy as np
@@ -79,7 +79,6 @@ if not WINDOWS:
     os.register_at_fork(after_in_child=_AFTER_FORK_LOCK._at_fork_reinit)  # type: ignore[attr-defined]  # noqa: SLF001
 _MAX_NAMED_SAMPLES = 20
 """How many excluded samples a warning names."""
-_T = TypeVar("_T")
 _FLOW_META = f"{FLOW_LAYER}/flow.json"
 """The field of the added flow layer with the values that replace those about flow in ``meta.json``."""
 _TORCH_DTYPES = {name: getattr(torch, name) for name in ("uint16", *EXTENSION_BY_DTYPE)}
@@ -307,7 +306,7 @@ class ShardedDataset:
         """
         return self.read_with_fallback(i, lambda number: self.read_stored_file(number, field))
 
-    def read_with_fallback(self, i: int, read: Callable[[int], _T]) -> _T:
+    def read_with_fallback[T](self, i: int, read: Callable[[int], T]) -> T:
         """Return ``read(i)``, or call ``read`` with the number of a substitute if sample ``i`` was taken down.
 
         Calls that are nested in ``read`` choose no substitute of their own, so that all fields come from one sample.
@@ -329,7 +328,7 @@ class ShardedDataset:
         sample_number = int(i) % len(self)
         yield from draw_numbers(len(self), sample_number, "stand-in", sample_number)
 
-    def read_without_fallback(self, i: int, read: Callable[[int], _T]) -> _T:
+    def read_without_fallback[T](self, i: int, read: Callable[[int], T]) -> T:
         """Return ``read(i)``, and retry if a takedown replaces the files during the call.
 
         Raises:

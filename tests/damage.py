@@ -90,7 +90,7 @@ def play(path: Path) -> tuple[list[int], bool]:
                 except av.FFmpegError:
                     reported = True
             reported |= bool(lines)
-    except (av.FFmpegError, IndexError):
+    except av.FFmpegError, IndexError:
         reported = True
     finally:
         av.logging.set_level(None)

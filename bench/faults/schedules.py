@@ -29,7 +29,7 @@ def main() -> None:
     for seed in (seeds := range(*given.seeds)):
         try:
             outcome = play(seed, deals=not given.one_engine)
-        except (AssertionError, UserError):
+        except AssertionError, UserError:
             print(f"seed {seed}: {traceback.format_exc(-1)}", flush=True)
             faults += 1
             continue

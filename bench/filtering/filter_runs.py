@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
-from typing import TypeVar
 
 import numpy as np
 
@@ -29,8 +28,6 @@ from faceloom.shards.schema import WIDTH, decode_field
 from faceloom.storage.whole_files import write_atomic
 from faceloom.video.probe import FrameReader, probe
 from faceloom.video.sample_video import SampleVideoConfig, encode_sample
-
-Job, Answer = TypeVar("Job"), TypeVar("Answer")
 
 LINES = 480
 """Height of the people's frames, px; footage that has less keeps what it has."""
@@ -180,7 +177,7 @@ def _start() -> None:
     logging.disable(logging.CRITICAL)
 
 
-def in_pool(call: Callable[[Job], Answer], jobs: Sequence[Job], processes: int) -> Iterator[Answer]:
+def in_pool[Job, Answer](call: Callable[[Job], Answer], jobs: Sequence[Job], processes: int) -> Iterator[Answer]:
     """What ``call`` makes of each of ``jobs``, as it comes; without jobs no process is started."""
     if jobs:
         with multiprocessing.get_context("spawn").Pool(min(processes, len(jobs)), _start) as pool:

@@ -144,7 +144,9 @@ class StandIn:
             )
         at -= (_COPY_EVERY - 1) * (at % _COPY_EVERY == _COPY_EVERY - 1)
         own = slice(2 * at, 2 * at + 2)
-        return list(map(Signature, self._faces[own], self._motion[own])), list(self._embeddings[own].astype(np.float32))
+        return list(map(Signature, self._faces[own], self._motion[own], strict=False)), list(
+            self._embeddings[own].astype(np.float32)
+        )
 
 
 def decide_block(

@@ -181,7 +181,7 @@ def _answer(worker: Child, attempt: Attempt, limit: float) -> Finding:
             return attempt.finding(f"took more than {limit:.0f} s")
         finding: Finding = worker.connection.recv()
         return finding
-    except (EOFError, OSError):
+    except EOFError, OSError:
         return attempt.finding("its process died")
 
 

@@ -62,7 +62,7 @@ class CensusFrames:
 
         # Take the smaller count of each pair of consecutive frames, so that a detection in a single frame does not
         # count.
-        return max(map(min, counts, counts[1:]), default=counts[0])
+        return max(map(min, counts, counts[1:], strict=False), default=counts[0])
 
 
 def scan_census_frames(

@@ -198,7 +198,7 @@ def draft_of(
             if waveform is not None and peak_amplitude(waveform) <= SILENCE_AMPLITUDE:
                 waveform = None
             audio_status = "none" if waveform is None else "kept"
-        except (av.FFmpegError, ValueError):  # PyAV raises ValueError for a channel layout that it does not know.
+        except av.FFmpegError, ValueError:  # PyAV raises ValueError for a channel layout that it does not know.
             audio_status = "unreadable"
     video = encode_sample(frames, sampling.fps, waveform, config.sample_video)
     return _assemble_draft(clip, probed, sampling, best, shown, video, audio_status, record, config)

@@ -151,7 +151,7 @@ class FaceWork:
         """
         return list(self.decisions(clip))
 
-    def decisions(self, clip: Clip) -> Generator[tuple[Decision, Draft | None], None, None]:
+    def decisions(self, clip: Clip) -> Generator[tuple[Decision, Draft | None]]:
         """Yield a clip's decisions and drafts, reusing the source that :meth:`allowance_s` has opened for it.
 
         A storage outage that it met there is raised again. If the clip is a whole source, the cached file is released

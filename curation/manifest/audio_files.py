@@ -149,7 +149,7 @@ def find_sidecar_audio(video: Path) -> tuple[str, ...]:
     base = _ParsedName.from_path(video.name).base
     try:
         names = [path.name for path in video.parent.iterdir() if _ParsedName.from_path(path.name).base == base]
-    except (OSError, NotImplementedError):  # A web server need not list its files.
+    except OSError, NotImplementedError:  # A web server need not list its files.
         return ()
     return tuple(
         name

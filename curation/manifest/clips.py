@@ -137,7 +137,7 @@ def make_id(
 
 def make_ids(columns: Iterable[pa.Array]) -> pa.Array:
     """Return the clip id of each row, given the first four or more of the :data:`IDENTITY_COLUMNS` in order."""
-    return pa.array(list(map(make_id, *(column.to_pylist() for column in columns))), pa.string())
+    return pa.array(list(map(make_id, *(column.to_pylist() for column in columns), strict=False)), pa.string())
 
 
 def with_ids(columns: dict[str, pa.Array]) -> pa.RecordBatch:

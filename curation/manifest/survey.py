@@ -426,7 +426,7 @@ def _stamp_local(path: str) -> Stamp:
     """Return the stamp of a local file, whose version hashes its size and modification time."""
     try:
         status = os.stat(location(path) if "://" in path else path)  # noqa: PTH116 - a Path costs more than the call
-    except (FileNotFoundError, NotADirectoryError, ValueError):
+    except FileNotFoundError, NotADirectoryError, ValueError:
         return MISSING_SIZE, 0
     except OSError:
         return UNKNOWN, 0
@@ -491,7 +491,7 @@ def _list_folder(path: str, join: Callable[[], object]) -> FolderListing | None:
                 folder.stamps.extend(_stamp_entry(entry))
     except FileNotFoundError:
         pass
-    except (OSError, UserError, NotImplementedError):
+    except OSError, UserError, NotImplementedError:
         return None
     folder.sort()
     folder.folders = sorted({*folder.folders})

@@ -56,9 +56,9 @@ class Backlight(Measure):
         # size. A window that is already stored as a sample has only cropped frames, with landmarks in px.
         if isinstance(window, SourceWindow):
             points = window.record.points[positions, :, :2] * [window.record.width, window.record.height]
-            levels = map(measure_light, window.source_frames(positions), points)
+            levels = map(measure_light, window.source_frames(positions), points, strict=False)
         else:
-            levels = map(measure_light, window.frames_at(positions), window.landmarks_at(positions))
+            levels = map(measure_light, window.frames_at(positions), window.landmarks_at(positions), strict=False)
         return {"light": float(np.median(list(levels)).round())}
 
 

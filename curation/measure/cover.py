@@ -98,6 +98,7 @@ class Cover(Measure):
                     self.loaded.estimate,
                     window.frames_at(np.array(positions)),
                     window.landmarks_at(np.array(positions)),
+                    strict=False,
                 )
             ]
         record = window.record

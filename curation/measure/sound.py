@@ -331,7 +331,7 @@ def _detect_shot_activity(shot: Shot, tools: SoundTools) -> _ShotActivity | None
     try:
         blocks = hearing.iter_voice_blocks(probed, shot.hearing, start_s, stop_s - start_s, SOUND_RATE, 1)
         is_speech = tools.speech.probabilities(blocks) >= SPEECH
-    except (av.FFmpegError, ValueError):  # Audio that cannot be decoded counts as missing, as it does for the sample.
+    except av.FFmpegError, ValueError:  # Audio that cannot be decoded counts as missing, as it does for the sample.
         return None
     if not len(is_speech):
         return None

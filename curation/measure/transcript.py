@@ -171,7 +171,7 @@ class Transcription(Measure):
                 shot.memo[self.name] = (
                     LazyTranscriber(read, audio_start_s, audio_end_s, self.loaded) if probed.has_audio else None
                 )
-            except (av.FFmpegError, ValueError):
+            except av.FFmpegError, ValueError:
                 # Audio that cannot be decoded counts as missing, as it does for the sample.
                 shot.memo[self.name] = None
         transcriber: LazyTranscriber | None = shot.memo[self.name]

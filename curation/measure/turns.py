@@ -38,7 +38,7 @@ def find_shot_turns(window: SourceWindow, finder: SpeechFinder, version: int) ->
             return (
                 read_voice_audio(probed, shot.hearing, start_s, duration_s, SOUND_RATE, 1) if probed.has_audio else None
             )
-        except (av.FFmpegError, ValueError):
+        except av.FFmpegError, ValueError:
             # Audio that cannot be decoded counts as missing, as it does for the sample.
             return None
 

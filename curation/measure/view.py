@@ -53,7 +53,7 @@ class Window(ABC):
 
     def faces(self, per_s: float | None = 1.0) -> np.ndarray:
         """Return the face in ``per_s`` frames per second, aligned as in FFHQ, as uint8 RGB ``[T, 512, 512, 3]``."""
-        return np.stack([*map(align_face, self.frames(per_s), self.landmarks(per_s))])
+        return np.stack([*map(align_face, self.frames(per_s), self.landmarks(per_s), strict=False)])
 
     @abstractmethod
     def audio(self) -> np.ndarray | None:
@@ -179,7 +179,7 @@ class SourceWindow(Window):
             return None
         try:
             samples = read_voice_audio(probed, self.shot.hearing, start_s, self.length / self.fps, SOUND_RATE, 1)
-        except (av.FFmpegError, ValueError):  # the sample will have no audio either
+        except av.FFmpegError, ValueError:  # the sample will have no audio either
             return None
         return None if samples is None else np.asarray(samples[0], np.float32)
 

@@ -384,7 +384,7 @@ def _stat_version(path: str) -> _FileVersion | None:
     """Return the current version of a file, or None unless it is an accessible regular file."""
     try:
         status = os.stat(path)  # noqa: PTH116
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     if not stat.S_ISREG(status.st_mode):
         return None

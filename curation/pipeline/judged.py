@@ -70,7 +70,7 @@ class _SourceEvidence:
             index = read_index(index_path(self.root, self.part))
             tar = tar_path(self.root, self.part)
             meta, video = (read_field(tar, index.entry(self.sample, name)) for name in ("meta.json", "video.mp4"))
-        except (DamageError, KeyError):
+        except DamageError, KeyError:
             return True
         return source_matches_sample(probed, decode_field("meta.json", meta), video, self.crf)
 
@@ -176,7 +176,7 @@ class SourceFinder:
             parts: The block of each row, or None if it is unknown.
         """
         table = pa.Table.from_pylist(rows, pa.schema(dict.fromkeys(COLUMNS, pa.string())))
-        return list(map(self.describe, self.moves.update_paths(table).to_pylist(), parts))
+        return list(map(self.describe, self.moves.update_paths(table).to_pylist(), parts, strict=False))
 
     def describe(self, row: Mapping[str, Any], part: int | None) -> CuratedSource:
         """Return the source of one ledger row in the block ``part``.
@@ -208,7 +208,7 @@ class DuplicateSources:
         """
         try:
             return curated.probe(sources, clock)
-        except (VideoError, FetchError):
+        except VideoError, FetchError:
             for path in self._duplicate_paths.get((curated.clip.dataset, curated.clip.source_key), ()):
                 with suppress(VideoError, FetchError):
                     return replace(curated, clip=replace(curated.clip, path=path)).probe(sources, StepClock())

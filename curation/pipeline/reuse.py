@@ -215,7 +215,7 @@ def _load_block_index(earlier: ReusableAnalysis, part: int) -> LayerIndex | None
         # An unfinished dataset has recorded no hashes yet, so its index is accepted as it is.
         is_expected_index = earlier.indexes.get(part) in (None, hashlib.sha256(read_bytes(path)).hexdigest())
         return read_index(path) if is_expected_index else None
-    except (DamageError, OSError, UserError):
+    except DamageError, OSError, UserError:
         return None
 
 

@@ -85,7 +85,7 @@ def load_stored_lengths(out: Path) -> NDArray[Any]:
     """Load the length table of the dataset ``out``. The result is empty if the table is missing or damaged."""
     try:
         table = np.load(io.BytesIO(read_bytes(out / LENGTHS_NAME)), allow_pickle=False)
-    except (FileNotFoundError, NotADirectoryError, ValueError, EOFError):
+    except FileNotFoundError, NotADirectoryError, ValueError, EOFError:
         return np.empty(0, CLIP_LENGTH_DTYPE)
     return np.asarray(table) if table.dtype == CLIP_LENGTH_DTYPE else np.empty(0, CLIP_LENGTH_DTYPE)
 
@@ -229,7 +229,7 @@ class LengthReader:
             with attempts(self._storage) as transfers:
                 download(remote_file, copy := transfers.scratch.file(), self._storage.source_mib << 20)
                 return self._of_files([str(copy)])[0]
-        except (OSError, ValueError, TooLarge, UserError):
+        except OSError, ValueError, TooLarge, UserError:
             return None
 
     def _count_readers(self, num_files: int, files_per_reader: int) -> int:

@@ -92,7 +92,7 @@ def _check_setting(rule_name: str, node: Setting | Choice) -> None:
         model = type(read_setting(_DEFAULTS, section))
         allowed_values = get_args(model.model_fields[name].annotation)
         default = read_setting(_DEFAULTS, node.path)
-    except (AttributeError, KeyError):
+    except AttributeError, KeyError:
         raise ValueError(f"rule {rule_name} reads {node.path}, which the configuration does not have") from None
     if isinstance(node, Choice):
         if {word for word, _ in node.options} != set(allowed_values):

@@ -9,14 +9,11 @@ All positions are indices of analysed frames, and a ``Span`` is a half-open ``(s
 
 import math
 from collections.abc import Callable, Iterator
-from typing import TypeVar
 
 from faceloom.curation.analysis.per_frame import Span
 
-Reason = TypeVar("Reason")
 
-
-def find_passing_runs(
+def find_passing_runs[Reason](
     span: Span, section_length: int, step: int, check: Callable[[Span], Reason | None], reasons: list[Reason | None]
 ) -> Iterator[Span]:
     """Yield the runs of frames in ``span`` that can be covered with passing sections, from left to right.

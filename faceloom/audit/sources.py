@@ -6,7 +6,7 @@ The module also provides the notes that the audit page shows in place of a missi
 import os
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import cv2
 
@@ -18,9 +18,6 @@ from faceloom.storage.location import location
 from faceloom.storage.urls import is_remote
 from faceloom.video.playlists.names import split_fps_suffix
 from faceloom.video.probe import VideoError
-
-_ItemT = TypeVar("_ItemT")
-_ResultT = TypeVar("_ResultT")
 
 WITHHELD_NOTE = "samples of this video were removed, perhaps by a takedown"
 """The note for a source whose frames are withheld. A frame shows everybody in it, including a person who was taken down
@@ -58,13 +55,13 @@ class ReaderProcessPool(SubprocessPool[Any, Any]):
         self.count = count
 
 
-def read_in_subprocesses(
-    read: Callable[[_ItemT], _ResultT],
-    items: Sequence[_ItemT],
+def read_in_subprocesses[ItemT, ResultT](
+    read: Callable[[ItemT], ResultT],
+    items: Sequence[ItemT],
     deadline_s: float,
     initialise: Callable[[], None] | None = None,
     readers: ReaderProcessPool | None = None,
-) -> Iterator[_ResultT | str]:
+) -> Iterator[ResultT | str]:
     """Yield ``read(item)`` for each item in order, or a message if its process crashed or timed out.
 
     Args:
@@ -90,9 +87,9 @@ def format_error_note(error: Exception) -> str:
     return str(error) if isinstance(error, VideoError) else f"{type(error).__name__}: {error}"
 
 
-def _run_task(
-    initialised_functions: set[object], task: tuple[Callable[[], None] | None, Callable[[_ItemT], _ResultT], _ItemT]
-) -> _ResultT:
+def _run_task[ItemT, ResultT](
+    initialised_functions: set[object], task: tuple[Callable[[], None] | None, Callable[[ItemT], ResultT], ItemT]
+) -> ResultT:
     """Run one task in a process of the pool, and initialise the process first if the task's function is new to it.
 
     Args:

@@ -34,7 +34,7 @@ def find_watermarked(dataset: Path, part: int, clip_id: str, rejected_stretches:
         tables = read_clip_analyses(
             dataset, part, read_record(dataset, part), (PARTS.name, WATERMARKS_TABLE.name), [clip_id]
         )[clip_id]
-    except (AnalysisError, KeyError):
+    except AnalysisError, KeyError:
         return []
 
     # Watermarks are timed on the file's clock, whereas stretches count from the source's first frame.

@@ -7,7 +7,6 @@ import time
 from collections.abc import Callable, Collection
 from enum import Enum
 from logging import getLogger
-from typing import ParamSpec, TypeVar
 
 from rich.console import Console
 from rich.status import Status
@@ -20,8 +19,6 @@ logger = getLogger(__name__)
 
 _SPINNER_INTERVAL_S = 0.1
 """The usual minimum time between two updates of the spinner's text."""
-_Arguments = ParamSpec("_Arguments")
-_Result = TypeVar("_Result")
 
 
 class BuildStep(Enum):
@@ -91,9 +88,9 @@ class StepDisplay:
             self._print(f"step {self._shown_steps.index(step) + 1} of {len(self._shown_steps)}: {step.label}")
             logger.info("step started: %s", step.value, extra={"step": step.value})
 
-    def run(
-        self, step: BuildStep, work: Callable[_Arguments, _Result], *args: _Arguments.args, **kwargs: _Arguments.kwargs
-    ) -> _Result:
+    def run[**ArgumentsT, ResultT](
+        self, step: BuildStep, work: Callable[ArgumentsT, ResultT], *args: ArgumentsT.args, **kwargs: ArgumentsT.kwargs
+    ) -> ResultT:
         """Announce ``step`` and return ``work(*args, **kwargs)``, showing a spinner meanwhile where that is possible."""
         self.announce(step)
         if step in _WITH_OWN_DISPLAY or step not in self._shown_steps or not self._console.is_terminal:

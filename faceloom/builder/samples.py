@@ -56,7 +56,7 @@ def make_samples(
     measures: Sequence[str | Measure | type[Measure]] = (),
     flow: FlowNetwork | None = None,
     encoder: FaceNetwork | None = None,
-) -> Generator[tuple[Decision, MadeSample | None], None, None]:
+) -> Generator[tuple[Decision, MadeSample | None]]:
     """Curate footage in this process, without Ray, and yield the samples instead of writing a dataset.
 
     It also works in the workers of a ``multiprocessing.Pool`` or a ``DataLoader``. Models, including your own, run
@@ -168,7 +168,7 @@ def _replace_setting(config: CurationConfig, section: str, key: str, value: str)
 
 def _curate_piece(
     clip: Clip, face_work: FaceWork, flow_work: FlowWork, config: CurationConfig
-) -> Generator[tuple[Decision, MadeSample | None], None, None]:
+) -> Generator[tuple[Decision, MadeSample | None]]:
     """Curate one piece, and yield each of its decisions with the finished sample or None."""
     # With `face.per=shot`, the samples of a person in one shot borrow the face tokens of an earlier one. These are the
     # samples that can lend theirs, by id.

@@ -175,7 +175,7 @@ class ChatEndpoint:
                     _sleep_before_retry(retry, response)
                 else:
                     raise failure from None
-            except (ValueError, LookupError, TypeError, AttributeError):
+            except ValueError, LookupError, TypeError, AttributeError:
                 raise UserError("the response is not in the format of the OpenAI API") from None
 
     def _post(self, body: Mapping[str, Any]) -> Any:
@@ -212,7 +212,7 @@ def list_served_models(url: str, key: str | None) -> list[str]:
         raise UserError(f"it does not list its models (HTTP {response.status_code})")
     try:
         return [str(model["id"]) for model in response.json()["data"]]
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         raise UserError("the response is not in the format of the OpenAI API") from None
 
 

@@ -36,7 +36,7 @@ class ReplacementProgress:
         """
         try:
             table = pq.read_table(parquet_source(self._get_path(part)))
-        except (pa.ArrowException, FileNotFoundError):
+        except pa.ArrowException, FileNotFoundError:
             return set()
         return set(table["clip_id"].to_pylist()) if table.schema.metadata == self._metadata else set()
 

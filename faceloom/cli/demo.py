@@ -378,7 +378,7 @@ def _train(
     if run.exists():
         try:
             train(data=[data], out=run, source=source, overrides=resume_overrides or overrides, resume=True)
-        except (UserError, CheckFailed):
+        except UserError, CheckFailed:
             _set_aside(run, console)
         else:
             return

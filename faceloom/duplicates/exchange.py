@@ -17,7 +17,7 @@ from functools import partial
 from itertools import chain
 from math import inf
 from pathlib import Path
-from typing import BinaryIO, NamedTuple, TypeVar
+from typing import BinaryIO, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -46,15 +46,14 @@ class _StoredParcel(NamedTuple):
     crc: int
 
 
-_Job = TypeVar("_Job")
 Parcel = bytes | _StoredParcel
 """A serialised table, or its location in a file."""
 AddressedTables = Iterator[tuple[int, pa.Table]]
 """Pairs of a receiver's number and a table for that receiver."""
 
 
-def send_parcels(
-    root: Path, make_tables: Callable[[_Job], AddressedTables], jobs: Sequence[_Job], unit: str
+def send_parcels[JobT](
+    root: Path, make_tables: Callable[[JobT], AddressedTables], jobs: Sequence[JobT], unit: str
 ) -> dict[int, list[Parcel]]:
     """Run ``make_tables`` in one task per job, and send the tables that it yields.
 
@@ -101,8 +100,8 @@ def remove_parcels(root: Path) -> None:
     remove_files([folder / name for name in file_names(folder) if name.lstrip(".").startswith(_FILE_PREFIX)])
 
 
-def _send_job_tables(
-    root: Path, make_tables: Callable[[_Job], AddressedTables], direct_bytes: float, job: _Job
+def _send_job_tables[JobT](
+    root: Path, make_tables: Callable[[JobT], AddressedTables], direct_bytes: float, job: JobT
 ) -> list[tuple[int, Parcel]]:
     """Make the tables of one job, and return each as a pair of its receiver and its parcel.
 

@@ -46,7 +46,7 @@ def find_exported_file(export: Path, part: Part, clip_id: str, block: int | None
     """
     try:
         target = read_record(export).target
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
 
     # `target.parts` are the kinds of file that this export has. An id with a folder in it could lead out of the export.

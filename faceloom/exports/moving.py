@@ -63,5 +63,5 @@ def _is_same_folder(place: str, folder: Path) -> bool:
     """Return whether the path ``place`` leads to ``folder``. This is False for a remote folder or an inaccessible path."""
     try:
         return not is_remote(folder) and folder.samefile(place)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False

@@ -305,4 +305,5 @@ def list_clips(out: Path, parts: Iterable[int]) -> Iterator[TrainerListEntry]:
             sizes,
             columns.get("frames", repeat(None)),
             has_voice,
+            strict=False,
         )

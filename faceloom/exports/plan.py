@@ -433,7 +433,7 @@ def _apply_takedowns_on_refusal(dataset: Path, out: Path) -> Iterator[None]:
             try:
                 with Lease(lease_path(out), "export"):
                     sync_with_dataset(dataset, out, "takedowns")
-            except (UserError, OSError):
+            except UserError, OSError:
                 raise UserError(f"{refusal}\nuntil then, {out} may still hold footage that was taken down") from None
         raise
 
@@ -448,7 +448,7 @@ def _has_missed_takedowns(dataset: Path, out: Path) -> bool:
         record = read_record(out)
         base = DatasetRecord.load(dataset)
         num_takedowns = len(read_receipts(dataset))
-    except (UserError, OSError):
+    except UserError, OSError:
         return False
     return record.takedowns < num_takedowns and record.is_from_dataset(base) and not record.find_stale_parts(base)
 

@@ -27,7 +27,7 @@ def read_bytes_if_exists(path: Path) -> bytes | None:
     """
     try:
         return read_bytes(path)
-    except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
+    except FileNotFoundError, NotADirectoryError, IsADirectoryError:
         return None
 
 

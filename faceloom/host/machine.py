@@ -86,7 +86,7 @@ def query_nvidia_smi(*fields: str) -> list[list[str]] | None:
     command = ["nvidia-smi", f"--query-gpu={','.join(fields)}", "--format=csv,noheader,nounits"]
     try:
         result = subprocess.run(command, capture_output=True, text=True, timeout=_NVIDIA_SMI_TIMEOUT_S, check=True)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return None
     rows = [row for row in csv.reader(result.stdout.splitlines(), skipinitialspace=True) if len(row) == len(fields)]
     visible_devices = os.environ.get("CUDA_VISIBLE_DEVICES", "").split(",")

@@ -38,7 +38,7 @@ def run_scontrol_show(*arguments: str, timeout_s: float = _SCONTROL_TIMEOUT_S) -
     try:
         command = ["scontrol", "show", *arguments]
         return os.fsdecode(subprocess.run(command, capture_output=True, timeout=timeout_s, check=True).stdout)
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return ""
 
 

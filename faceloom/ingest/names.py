@@ -8,7 +8,7 @@ import os
 import posixpath
 import re
 from collections.abc import Iterable
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 from urllib.parse import unquote
 
 from faceloom.curation.manifest.audio_files import UNMERGED_SUFFIX_PATTERN
@@ -37,7 +37,6 @@ _INVISIBLE = "\xad\u200b\u200c\u200d\u200e\u200f\u202a\u202b\u202c\u202d\u202e\u
 """Characters that copying from a web page or joining files leaves in a name, and that no editor shows."""
 _VISIBLE_FORMS = str.maketrans("\xa0", " ", _INVISIBLE)
 _SPAN_TOLERANCE_S = 0.002
-_T = TypeVar("_T")
 
 
 class YoutubeFile(NamedTuple):
@@ -127,7 +126,7 @@ def parse_youtube_path(path: str) -> YoutubeFile | None:
     return parse_youtube_stem(strip_video_suffix(remove_invisible(path.rpartition("/")[2])))
 
 
-def choose_whole_videos(files: Iterable[tuple[_T, YoutubeFile]]) -> list[_T]:
+def choose_whole_videos[T](files: Iterable[tuple[T, YoutubeFile]]) -> list[T]:
     """Return those of the files with one id that the id stands for: the merged videos, or else the unmerged streams."""
     whole_files = [(item, file) for item, file in files if not file.is_cut]
     return [item for item, file in whole_files if not file.is_unmerged] or [item for item, _ in whole_files]

@@ -87,7 +87,7 @@ def find_other_owner(
                 and (dataset == build_dataset or _has_entry(dataset, path))
             ):
                 return dataset
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             continue
         except UNREADABLE:
             unknown_places.append(place)

@@ -54,7 +54,7 @@ def find_export(path: Path) -> "ExportDataset | None":
                 "--for webdataset --out DIR"
             )
         return ExportDataset(path)
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return None
 
 

@@ -25,7 +25,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from itertools import accumulate, groupby
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from faceloom.errors import UserError
 from faceloom.reading.shapes import draw_replacements
@@ -54,7 +54,6 @@ With more shards, reading all indexes would delay the start, and the ids would b
 _UPDATE_TIMEOUT_S = 600
 """How long a failed read waits for an update of the export to finish."""
 _POLL_INTERVAL_S = 2
-_T = TypeVar("_T")
 
 
 class ShardRun(NamedTuple):
@@ -253,7 +252,7 @@ class _ExportWatcher(TakedownWatcher):
 
     gaps: _CurrentShards
 
-    def read_with_retry(self, read: Callable[[TakedownGaps], _T]) -> _T:
+    def read_with_retry[T](self, read: Callable[[TakedownGaps], T]) -> T:
         """Call ``read``, and retry if it finds damage while the export is being updated.
 
         A rewritten tar is listed only once the whole update has finished, so until then it looks damaged.

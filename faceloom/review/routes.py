@@ -16,7 +16,7 @@ import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from importlib.resources import files
-from typing import Any, TypeVar, cast, get_args
+from typing import Any, cast, get_args
 
 from aiohttp import web
 from aiohttp.typedefs import Handler
@@ -35,8 +35,6 @@ from faceloom.review.media.jobs import MediaItem, OverlaySignal
 from faceloom.review.media.media import MediaService
 from faceloom.review.state import ReviewState
 from faceloom.shards.decisions.places import RowIndices
-
-T = TypeVar("T")
 
 _SCRIPTS = (
     "server.js",
@@ -138,7 +136,7 @@ class ReviewRoutes:
         await self._media.close()
         self._state_executor.shutdown(cancel_futures=True)
 
-    async def _run_with_state(self, work: Callable[[ReviewState], T]) -> T:
+    async def _run_with_state[T](self, work: Callable[[ReviewState], T]) -> T:
         """Call ``work`` with the review's state in the thread that owns that state, and return the result."""
         return await asyncio.get_running_loop().run_in_executor(self._state_executor, work, self._state)
 

@@ -55,7 +55,7 @@ class SampleTexts:
         if self._all_texts is None:
             tables = [_SCHEMA.empty_table()]
             for rows in self._table.iter_batches(self._columns, None):
-                captions = list(map(self._choose_caption, *(rows[name].to_pylist() for name in COLUMNS)))
+                captions = list(map(self._choose_caption, *(rows[name].to_pylist() for name in COLUMNS), strict=False))
                 words = rows[_TRANSCRIPT_COLUMN] if _TRANSCRIPT_COLUMN in self._columns else pa.nulls(len(rows))
                 tables.append(pa.table([rows["clip_id"], captions, words], _SCHEMA))
             texts = pa.concat_tables(tables)

@@ -7,18 +7,14 @@
 """
 
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
 
 import ray
 
 from faceloom.runtime.pools.gpus import GpuLocation
 
-ItemT = TypeVar("ItemT")
-ResultT = TypeVar("ResultT")
-
 
 @dataclass
-class Case(Generic[ItemT, ResultT]):
+class Case[ItemT, ResultT]:
     """One item of a block, with the results and payloads that its parts have so far.
 
     Attributes:
@@ -48,7 +44,7 @@ class Case(Generic[ItemT, ResultT]):
 
 
 @dataclass
-class Block(Generic[ItemT, ResultT]):
+class Block[ItemT, ResultT]:
     """A group of items that are written together.
 
     Its counts are updated incrementally, because they are read after every result.
@@ -96,7 +92,7 @@ class Block(Generic[ItemT, ResultT]):
 
 
 @dataclass
-class Job(Generic[ItemT, ResultT]):
+class Job[ItemT, ResultT]:
     """One item, or one part of it, on its way through the worker pools.
 
     Attributes:

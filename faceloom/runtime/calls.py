@@ -9,7 +9,7 @@ import sys
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import ray
 
@@ -20,17 +20,15 @@ from faceloom.runtime.nodes.needs import requirement_scope
 from faceloom.storage.location import location
 from faceloom.storage.urls import is_remote
 
-_Path = TypeVar("_Path", bound=str | Path)
 
-
-def list_paths(paths: _Path | Iterable[_Path] | None) -> list[_Path]:
+def list_paths[PathT: str | Path](paths: PathT | Iterable[PathT] | None) -> list[PathT]:
     """Normalise an argument that takes one path, several paths or None to a list.
 
     A path in a bucket is not an ``os.PathLike``, so anything that is a string or is not iterable counts as one path.
     """
     if paths is None:
         return []
-    return list(paths) if isinstance(paths, Iterable) and not isinstance(paths, str) else [cast(_Path, paths)]
+    return list(paths) if isinstance(paths, Iterable) and not isinstance(paths, str) else [cast(PathT, paths)]
 
 
 def expand_path(path_or_url: str | Path) -> Path:

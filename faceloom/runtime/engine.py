@@ -37,7 +37,7 @@ import time
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from logging import getLogger
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import Any, NamedTuple, Protocol
 
 import ray
 from ray.exceptions import ActorUnavailableError, RayActorError, RayError, RayTaskError
@@ -102,17 +102,15 @@ FINAL_WRITE_TIMEOUT_S = 30.0
 """How long an engine that is stopping waits for the blocks that are being written."""
 LOADING_MESSAGE = "it is still loading its models; on a shared cluster, it may also be waiting for resources"
 
-ItemT_contra = TypeVar("ItemT_contra", contravariant=True)
 
-
-class Procedure(Protocol[ItemT_contra, ResultT]):
+class Procedure[ItemT, ResultT](Protocol):
     """The interface through which the engine learns what its items and results mean, and writes them."""
 
-    def name(self, item: ItemT_contra) -> str:
+    def name(self, item: ItemT) -> str:
         """Return the item's name for messages."""
         ...
 
-    def identity(self, item: ItemT_contra) -> str:
+    def identity(self, item: ItemT) -> str:
         """Return the id by which logs name the item."""
         ...
 
@@ -120,7 +118,7 @@ class Procedure(Protocol[ItemT_contra, ResultT]):
         """Return how a result is counted, whether its payload is passed on, and whether its worker should be replaced."""
         ...
 
-    def given_up(self, item: ItemT_contra, result: ResultT | None, loss: Loss) -> ResultT:
+    def given_up(self, item: ItemT, result: ResultT | None, loss: Loss) -> ResultT:
         """Return the final result for an item, or a part of one, that the engine has given up.
 
         The returned result must not depend on anything that differs between runs, such as process ids.
@@ -142,7 +140,7 @@ class Procedure(Protocol[ItemT_contra, ResultT]):
         """
         ...
 
-    def decided(self, item: ItemT_contra, result: ResultT) -> None:
+    def decided(self, item: ItemT, result: ResultT) -> None:
         """Handle the final result of an item or of one of its parts, for example by logging it."""
         ...
 
@@ -165,7 +163,7 @@ class _ParkedJob(NamedTuple):
     since: float
 
 
-class Engine(Generic[ItemT, ResultT]):
+class Engine[ItemT, ResultT]:
     """A scheduler that carries out a :class:`Procedure` on the Ray cluster to which this process is connected.
 
     Args:

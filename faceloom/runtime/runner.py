@@ -14,7 +14,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 import ray
 
@@ -40,10 +40,7 @@ class _Result(Protocol):
         ...
 
 
-ResultT = TypeVar("ResultT", bound=_Result)
-
-
-class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
+class SinglePoolRunner[ItemT, ResultT: _Result](ABC):
     """The engine's ``Procedure`` for a run with one worker pool. Subclasses do their work inside ``with self.watch``.
 
     Args:
@@ -122,7 +119,7 @@ class SinglePoolRunner(ABC, Generic[ItemT, ResultT]):
         if isinstance(write_result, int):
             self.watch.metrics.committed(write_result)
 
-    def reopen(self, _block: int, /) -> None:
+    def reopen(self, _block: int, /) -> None:  # noqa: B027 - most subclasses have nothing to do
         """Do nothing when a block is redone, because a commit replaces the files of an earlier attempt."""
 
     def make_single_pool_engine(

@@ -10,10 +10,7 @@ from contextlib import closing, contextmanager, nullcontext, suppress
 from multiprocessing.connection import Connection, wait
 from threading import Lock
 from types import ModuleType
-from typing import Any, Generic, TypeVar
-
-ItemT = TypeVar("ItemT")
-ResultT = TypeVar("ResultT")
+from typing import Any
 
 _POLL_INTERVAL_S = 1.0
 """The longest wait for a result before the deadlines are checked."""
@@ -21,7 +18,7 @@ _DAEMON_LOCK = Lock()
 """Guards the daemon flag of this process while a child is started."""
 
 
-def apart(
+def apart[ItemT, ResultT](
     work: Callable[[ItemT], ResultT],
     items: Sequence[ItemT],
     workers: int,
@@ -42,7 +39,7 @@ def apart(
         yield from pool.map(items, workers, deadline_s)
 
 
-class SubprocessPool(Generic[ItemT, ResultT]):
+class SubprocessPool[ItemT, ResultT]:
     """A set of processes that apply ``work`` to items, and can be reused for several calls of :meth:`map`.
 
     They are started when they are needed, call ``start`` first, and run until :meth:`close`.
@@ -129,7 +126,7 @@ class Child:
         self.connection.close()
 
 
-class SubprocessWorker(Child, Generic[ItemT, ResultT]):
+class SubprocessWorker[ItemT, ResultT](Child):
     """A process that applies a function to one item at a time.
 
     Attributes:
@@ -155,7 +152,7 @@ class SubprocessWorker(Child, Generic[ItemT, ResultT]):
         """Return the result and True, or None and False if the process has died."""
         try:
             return self.connection.recv(), True
-        except (EOFError, OSError):
+        except EOFError, OSError:
             self.kill()
             return None, False
 
@@ -191,7 +188,9 @@ def _hide_main_script() -> Iterator[None]:
         sys.modules["__main__"] = script
 
 
-def _serve(connection: Connection, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None) -> None:
+def _serve[ItemT, ResultT](
+    connection: Connection, work: Callable[[ItemT], ResultT], start: Callable[[], None] | None
+) -> None:
     """Run the loop of a subprocess: receive an item and send back its result, until the connection is closed."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the whole process group, and the parent handles it.
     if start is not None:

@@ -2,23 +2,19 @@
 
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sized
-from typing import TypeVar
 
 from faceloom.host.messages.progress_hook import iter_with_progress, use_progress_display
 
-_Item = TypeVar("_Item")
-_Result = TypeVar("_Result")
 
-
-def map_tasks(
-    function: Callable[[_Item], _Result],
-    items: Iterable[_Item],
+def map_tasks[ItemT, ResultT](
+    function: Callable[[ItemT], ResultT],
+    items: Iterable[ItemT],
     unit: str | None,
     total: int | None = None,
     *,
     memory_bytes: int = 0,
     retries: int = 3,
-) -> Iterator[_Result]:
+) -> Iterator[ResultT]:
     """Return an iterator over ``function(item)`` for each item, in order.
 
     The work is done in this process if it has not joined a cluster, or if the number of items is known to be at most
@@ -47,7 +43,7 @@ def is_connected() -> bool:
     return "ray" in sys.modules and bool(sys.modules["ray"].is_initialized())
 
 
-def _map_here(function: Callable[[_Item], _Result], items: Iterator[_Item]) -> Iterator[_Result]:
+def _map_here[ItemT, ResultT](function: Callable[[ItemT], ResultT], items: Iterator[ItemT]) -> Iterator[ResultT]:
     """Yield ``function(item)`` for each item in this process, with the function's own progress display turned off."""
     for item in items:
         with use_progress_display(None):

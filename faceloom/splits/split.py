@@ -83,7 +83,7 @@ class HoldOutSplit:
         """
         try:
             add_split_sides(root, self.rows, command)
-        except (UserError, OSError, NotImplementedError, ValueError):
+        except UserError, OSError, NotImplementedError, ValueError:
             # Read-only storages raise the last two of these errors.
             advice = (
                 "start the next run --from this one"

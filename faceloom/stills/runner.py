@@ -306,7 +306,7 @@ class _StillsSearch:
         """
         try:
             return list(finder.find(lanes))
-        except (UserError, OSError):
+        except UserError, OSError:
             raise
         except Exception as error:
             if lanes[1:]:

@@ -43,7 +43,7 @@ def read_columns(path: Path, columns: Sequence[str] | None) -> pa.Table:
             return file.read(columns=columns, use_threads=False)
     except FileNotFoundError:
         raise
-    except (OSError, pa.ArrowException):
+    except OSError, pa.ArrowException:
         _fetch_tail.cache_clear()  # The file may be repaired later, so forget the cached footers.
         raise
 

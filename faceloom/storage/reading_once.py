@@ -4,10 +4,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import wraps
-from typing import Any, ParamSpec, TypeVar, cast
+from typing import Any, cast
 
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 read_cache: ContextVar[dict[object, Any] | None] = ContextVar("read_once", default=None)
 """Maps a function and its arguments to the result. It is None outside a :func:`cache_reads` block."""
 
@@ -26,18 +24,18 @@ def cache_reads() -> Iterator[None]:
         read_cache.reset(token)
 
 
-def cacheable_read(read: Callable[_P, _T]) -> Callable[_P, _T]:
+def cacheable_read[**P, T](read: Callable[P, T]) -> Callable[P, T]:
     """Decorate a function so that its results are cached within a :func:`cache_reads` block.
 
     Its arguments must be hashable, and callers must not modify its result.
     """
 
     @wraps(read)
-    def read_once(*args: _P.args, **kwargs: _P.kwargs) -> _T:
+    def read_once(*args: P.args, **kwargs: P.kwargs) -> T:
         if (cache := read_cache.get()) is None:
             return read(*args, **kwargs)
         if (key := (read, args, *kwargs.items())) not in cache:
             cache[key] = read(*args, **kwargs)
-        return cast(_T, cache[key])
+        return cast(T, cache[key])
 
     return read_once

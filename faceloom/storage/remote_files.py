@@ -35,7 +35,7 @@ def list_entries(folder: Path) -> dict[str, dict[str, Any]]:
         if "s3" in system.protocol:
             return transfers.current().run(f"listing {folder}", lambda: dict(_list_s3(system, key)))
         entries_by_key = {entry["name"].rstrip("/"): entry for entry in transfers.listing(folder)}
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return {}
     entries_by_key.pop(key.rstrip("/"), None)  # Listing a file returns the file itself.
     return {
@@ -71,7 +71,7 @@ def _parse_time(text: str) -> Any:
     """Parse a timestamp, quickly if it is in ISO format. botocore's own parser would take most of a listing's CPU time."""
     try:
         return datetime.fromisoformat(text)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         from botocore.utils import parse_timestamp
 
         return parse_timestamp(text)

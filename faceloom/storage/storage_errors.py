@@ -225,7 +225,7 @@ def _get_http_status(error: BaseException) -> int | None:
         status = status if status is not None else getattr(error, name, None)
     try:
         return int(status) if status is not None else 403 if _is_forbidden(error) else None
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None
 
 

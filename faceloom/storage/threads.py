@@ -4,19 +4,15 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import copy_context
-from typing import TypeVar
-
-_T = TypeVar("_T")
-_R = TypeVar("_R")
 
 
-def map_ahead(function: Callable[[_T], _R], items: Iterable[_T], num_threads: int = 8) -> Iterator[_R]:
+def map_ahead[T, R](function: Callable[[T], R], items: Iterable[T], num_threads: int = 8) -> Iterator[R]:
     """Yield ``function(item)`` for each item, in order, with up to ``num_threads`` calls running ahead.
 
     Each call sees the caller's context variables, which carry the storage settings. The threads end with the iteration,
     so that a forked process never inherits a dead pool.
     """
-    futures = deque[Future[_R]]()
+    futures = deque[Future[R]]()
     with ThreadPoolExecutor(num_threads, thread_name_prefix="map-ahead") as pool:
         for item in items:
             futures.append(pool.submit(copy_context().run, function, item))

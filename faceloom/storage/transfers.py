@@ -24,7 +24,7 @@ from functools import cache
 from logging import getLogger
 from pathlib import Path
 from time import monotonic
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, Protocol, cast
 
 from fsspec.callbacks import Callback  # type: ignore[import-untyped]
 from pydantic import Field
@@ -44,7 +44,6 @@ from faceloom.storage.storage_errors import (
 
 logger = getLogger(__name__)
 
-T = TypeVar("T")
 
 _FIRST_WAIT_S = 1.0
 """The limit of the wait before the first retry. It doubles with each further retry."""
@@ -85,7 +84,7 @@ class Attempts:
         self.retries = 0
         self._scratch: Scratch | None = None
 
-    def run(self, what: str, transfer: Callable[[], T]) -> T:
+    def run[T](self, what: str, transfer: Callable[[], T]) -> T:
         """Return the result of ``transfer``, repeating it from its beginning after an :func:`is_transient` error.
 
         The last error is raised when no tries are left. Other errors are raised at once, unless an outage or a change
@@ -99,7 +98,7 @@ class Attempts:
         except Exception as error:
             raise _as_os_error(error) from error
 
-    def retry(self, description: str, transfer: Callable[[], T], *, only_in_run: bool = False) -> T:
+    def retry[T](self, description: str, transfer: Callable[[], T], *, only_in_run: bool = False) -> T:
         """Call ``transfer`` until it succeeds or its tries are used up, and then raise its last error unchanged.
 
         Failures during an outage that the run waits for do not count towards the limit.

@@ -18,7 +18,7 @@ from contextlib import contextmanager, suppress
 from contextvars import copy_context
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO, TypeVar
+from typing import TYPE_CHECKING, BinaryIO
 
 from faceloom.errors import UserError
 from faceloom.host.files import FILE_BROWSER_FILES, sync_folder
@@ -35,7 +35,6 @@ CONNECTIONS = 16
 _PREFETCH_FILES = 64
 """How many files :func:`parquet_sources` fetches in one batch."""
 _PART_TABLE_PATTERN = re.compile(r"part-(\d+)\.parquet")
-_T = TypeVar("_T")
 
 
 def write_atomic(path: Path, data: bytes | Callable[[BinaryIO], object]) -> None:
@@ -125,7 +124,7 @@ def parquet_sources(paths: Sequence[Path]) -> Iterator[tuple[Path, Path | Binary
             yield from zip(batch, (future.result() for future in futures), strict=True)
 
 
-def map_parts(root: Path, read: Callable[[int], _T], parts: Iterable[int]) -> list[_T]:
+def map_parts[T](root: Path, read: Callable[[int], T], parts: Iterable[int]) -> list[T]:
     """Return the result of ``read`` for each part number, in order. If ``root`` is remote, use threads.
 
     ``root`` is used for nothing else, so the numbers may also be indices into any list of files in its storage.
@@ -169,7 +168,7 @@ def file_names(folder: Path) -> set[str]:
     """
     try:
         return set(list_entries(folder) if is_remote(folder) else os.listdir(folder)) - FILE_BROWSER_FILES  # noqa: PTH208 - makes no paths
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return set()
 
 

@@ -77,7 +77,7 @@ def _find_rows(path: Path, score_headings: Callable[[Sequence[str]], int]) -> Ca
         raise UserError(
             f"{path}, line {error.lineno}: not valid JSON ({error.msg}); fix it, or {_JSON_LINES_ADVICE}"
         ) from None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise UserError(f"{path} is not valid JSON; {_JSON_LINES_ADVICE}") from None
     rows = (
         _list_member_objects(document)
@@ -158,6 +158,6 @@ def _parse_object(text: str) -> dict[str, Any] | None:
     """Parse a text as a JSON object, or return None if it is not one."""
     try:
         value = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return value if isinstance(value, dict) else None

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from difflib import get_close_matches
 from itertools import islice
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from faceloom.errors import UserError
 from faceloom.storage.location import AnyPath, location
@@ -29,8 +29,6 @@ from faceloom.tables.json_rows import VIDEO_LIST_HEADINGS, NumberedRows, open_js
 from faceloom.tables.paired_lines import find_paired_file, pair_lines
 from faceloom.tables.workbooks import ARCHIVE_HINT, iter_workbook_rows
 from faceloom.text.cells import MISSING_VALUE_TEXTS, SPREADSHEET_ERROR, plain
-
-T = TypeVar("T")
 
 Columns = Mapping[str, Sequence[str]]
 """Maps the name of each column that a command knows to its aliases. Letter case, spaces and punctuation are ignored."""
@@ -111,7 +109,7 @@ class Row:
             raise self.bad(column, "contains a line break or another control character; remove it")
         return text
 
-    def read(self, column: str, parse: Callable[[str], T]) -> T | None:
+    def read[T](self, column: str, parse: Callable[[str], T]) -> T | None:
         """Return the result of ``parse`` for a cell's text, or None if the cell has no value.
 
         Raises:

@@ -86,7 +86,7 @@ def _iter_sheet_rows(value_sheet: Any, formula_sheet: Any) -> Iterator[tuple[int
     for row_number, (row, formula_row) in enumerate(
         zip(value_sheet.iter_rows(), formula_sheet.iter_rows(), strict=True), 1
     ):
-        if any(cells := list(map(_format_cell, row, formula_row))):
+        if any(cells := list(map(_format_cell, row, formula_row, strict=False))):
             yield row_number, cells
 
 

@@ -165,7 +165,7 @@ def is_left(link: LinkedFile) -> bool:
         if hashes := set(link.ids) - (_read_hashes(path, path.name) if link.ids and path.exists() else set()):
             return not hashes.isdisjoint(_read_hashes(Path(link.target), path.name))
         return size == link.bytes  # A file without ids, such as a log, is smaller once it is cleaned.
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     except _READ_ERRORS:
         return True

@@ -224,7 +224,12 @@ def find(roots: Sequence[Path], request: Request, *, derived: Collection[Path] =
         for dataset_index, survey in enumerate(surveys)
     ]
     leftover_keys = set[str]().union(
-        *map(close_leftover_sources, leftovers_by_dataset, (recognised.lanes_to_remove for recognised in people))
+        *map(
+            close_leftover_sources,
+            leftovers_by_dataset,
+            (recognised.lanes_to_remove for recognised in people),
+            strict=False,
+        )
     )
     for name in request.sources:
         phrase = f"the source {name!r}"

@@ -69,7 +69,7 @@ def drain_filter_graph(graph: Graph) -> Iterator[av.VideoFrame]:
     while True:
         try:
             frame = graph.pull()
-        except (av.BlockingIOError, av.EOFError):
+        except av.BlockingIOError, av.EOFError:
             return
         assert isinstance(frame, av.VideoFrame)
         yield frame

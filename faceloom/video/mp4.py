@@ -58,7 +58,7 @@ def is_video(path: AnyPath) -> bool:
             )
             is_sample = (context.width, context.height) == (WIDTH, HEIGHT) and not _is_faststart(path)
             return has_our_settings and not is_sample
-    except (av.FFmpegError, ValueError, StopIteration):
+    except av.FFmpegError, ValueError, StopIteration:
         return False
 
 

@@ -167,7 +167,9 @@ def find_recordings(packets: Iterable["av.Packet[Any]"], video_index: int) -> di
         for index, track in tracks.items():
             positions[index].append(track.find_switch_byte(before, after, positions[index][-1]))
     return {
-        index: list(map(RecordingSpan, stream_positions, shifts, start_ticks, [*start_ticks[1:], math.inf]))
+        index: list(
+            map(RecordingSpan, stream_positions, shifts, start_ticks, [*start_ticks[1:], math.inf], strict=False)
+        )
         for index, stream_positions in positions.items()
     }
 

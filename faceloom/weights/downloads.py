@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TypeVar
 
 from faceloom.errors import UserError
 from faceloom.host import locks
@@ -31,8 +30,6 @@ _MAX_TIMEOUT_S = 86_400
 _MAX_DOWNLOAD_BYTES = 2**29
 """The limit on one download, which is several times the largest archive in ``models.toml``."""
 
-_T = TypeVar("_T")
-
 
 class Unavailable(Exception):
     """A source did not deliver a file. The message continues a sentence that begins with the name of the source."""
@@ -49,12 +46,12 @@ def hub_waits() -> tuple[float, float]:
     return first_response_s, min(max(first_response_s, PAUSE_S, constants.HF_HUB_DOWNLOAD_TIMEOUT), _MAX_TIMEOUT_S)
 
 
-def within(seconds: float, ask: Callable[[], _T]) -> _T:
+def within[T](seconds: float, ask: Callable[[], T]) -> T:
     """Call ``ask()`` in a thread and return its result, or raise ``TimeoutError`` after ``seconds``.
 
     This is needed because socket timeouts cover neither DNS lookups nor a client's retries.
     """
-    answer: Future[_T] = Future()
+    answer: Future[T] = Future()
 
     def run() -> None:
         try:

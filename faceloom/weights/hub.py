@@ -165,7 +165,7 @@ def _select_weight_files(names: Collection[str], get_local_path: Callable[[str],
         return [preferred]
     try:
         return [preferred, *sorted({*json.loads(get_local_path(preferred).read_bytes())["weight_map"].values()})]
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         raise ValueError(f"{preferred} is not a valid index of weights") from None
 
 

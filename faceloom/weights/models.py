@@ -498,7 +498,7 @@ def _extract_and_verify(downloaded: Path, offer: _Offer) -> Path:
                 file = Path(archive.extract(offer.member, downloaded.parent))
         except KeyError:
             raise downloads.Unavailable(f"does not contain {offer.member}") from None
-        except (zipfile.BadZipFile, zlib.error, EOFError):
+        except zipfile.BadZipFile, zlib.error, EOFError:
             raise downloads.Unavailable("sent an incomplete or invalid archive") from None
     elif offer.source.endswith(".bz2"):
         file = downloaded.with_name("unpacked")
@@ -506,7 +506,7 @@ def _extract_and_verify(downloaded: Path, offer: _Offer) -> Path:
             with bz2.open(downloaded) as compressed:
                 # One extra byte suffices to expose a file that is too long.
                 data = compressed.read(offer.row.size_bytes + 1)
-        except (OSError, EOFError):
+        except OSError, EOFError:
             raise downloads.Unavailable("sent an incomplete or invalid archive") from None
         file.write_bytes(data)
     if not (actual_sha256 := _sha256(file)).startswith(offer.row.sha256):

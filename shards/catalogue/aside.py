@@ -5,17 +5,17 @@ The *driver* is the process that runs a command. Its node is often the smallest 
 
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 from faceloom.runtime.tasks import is_connected, map_tasks
 from faceloom.shards.dataset import DatasetRecord
 
-_Result = TypeVar("_Result")
 _MAX_DRIVER_BYTES = 4 << 30
 """A step that is expected to need more memory than this leaves the driver."""
 
 
-def offload_if_large(work: Callable[[Path], _Result], root: Path, record: DatasetRecord, sample_bytes: int) -> _Result:
+def offload_if_large[ResultT](
+    work: Callable[[Path], ResultT], root: Path, record: DatasetRecord, sample_bytes: int
+) -> ResultT:
     """Return ``work(root)``, computed in a Ray task if it needs much memory and this process has joined a cluster.
 
     The task reserves the estimated memory. It may be repeated, so ``work`` must be safe to run twice.

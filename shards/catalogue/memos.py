@@ -23,7 +23,7 @@ def read_memo(root: Path, name: str) -> tuple[pa.Table, dict[str, str]]:
         with pq.ParquetFile(source, page_checksum_verification=True) as file:
             table = file.read(use_threads=False)
         return table, {key.decode(): value.decode() for key, value in (table.schema.metadata or {}).items()}
-    except (pa.ArrowException, OSError, ValueError):
+    except pa.ArrowException, OSError, ValueError:
         return pa.table({}), {}
 
 

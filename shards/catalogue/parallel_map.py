@@ -13,7 +13,6 @@ from functools import partial
 from importlib.util import find_spec
 from itertools import islice
 from pathlib import Path
-from typing import TypeVar
 
 from faceloom.errors import UserError
 from faceloom.host.messages.progress_hook import iter_with_progress, use_progress_display
@@ -23,8 +22,6 @@ from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.index import DamageError
 from faceloom.storage.urls import is_remote
 
-_Item = TypeVar("_Item")
-_Result = TypeVar("_Result")
 _LARGE_BYTES = 8 << 30
 """Work on less data than this is not worth the time that Ray takes to start."""
 _SMALL_FILE_THREADS = 16
@@ -55,9 +52,9 @@ def count_shard_bytes(record: DatasetRecord, parts: Iterable[int]) -> int:
     return sum(file.bytes for file in record.shards if file.part in part_set)
 
 
-def map_small_files(
-    root: Path, work: Callable[[_Item], _Result], items: Sequence[_Item], unit: str = "file"
-) -> Iterator[_Result]:
+def map_small_files[ItemT, ResultT](
+    root: Path, work: Callable[[ItemT], ResultT], items: Sequence[ItemT], unit: str = "file"
+) -> Iterator[ResultT]:
     """Yield ``work(item)`` for each item, in order, and show the progress.
 
     This is for work on small files below ``root``. It runs in this process, in threads if ``root`` is remote.
@@ -68,14 +65,14 @@ def map_small_files(
     return iter_with_progress(_map_here(work, items, _SMALL_FILE_THREADS if is_remote(root) else 1), len(items), unit)
 
 
-def map_large_parts(
+def map_large_parts[ItemT, ResultT](
     folders: Sequence[Path],
-    work: Callable[[_Item], _Result],
-    items: Iterable[_Item],
+    work: Callable[[ItemT], ResultT],
+    items: Iterable[ItemT],
     total: int,
     nbytes: int,
     out: Path | None = None,
-) -> Iterator[_Result]:
+) -> Iterator[ResultT]:
     """Yield ``work(item)`` for each item, in order, and show the progress. Use a cluster if that is allowed and
     worthwhile.
 
@@ -113,7 +110,7 @@ class _Damage(UserError):
     """Carries a :class:`DamageError` through Ray, which would otherwise put a traceback into its message."""
 
 
-def _run_in_task(work: Callable[[_Item], _Result], working_dir: Path | None, item: _Item) -> _Result:
+def _run_in_task[ItemT, ResultT](work: Callable[[ItemT], ResultT], working_dir: Path | None, item: ItemT) -> ResultT:
     """Return ``work(item)`` in a Ray task, and wrap a :class:`DamageError` for the way back.
 
     Args:
@@ -126,13 +123,15 @@ def _run_in_task(work: Callable[[_Item], _Result], working_dir: Path | None, ite
         raise _Damage(str(error)) from None
 
 
-def _map_here(work: Callable[[_Item], _Result], items: Iterable[_Item], threads: int) -> Iterator[_Result]:
+def _map_here[ItemT, ResultT](
+    work: Callable[[ItemT], ResultT], items: Iterable[ItemT], threads: int
+) -> Iterator[ResultT]:
     """Yield ``work(item)`` for each item, in order, using ``threads`` threads of this process.
 
     Progress displays within ``work`` are suppressed.
     """
 
-    def work_without_progress(item: _Item) -> _Result:
+    def work_without_progress(item: ItemT) -> ResultT:
         with use_progress_display(None):
             return work(item)
 

@@ -408,7 +408,7 @@ def _read_index_file(path: Path) -> pa.Table:
     try:
         with pq.ParquetFile(parquet_source(path), page_checksum_verification=True) as file:
             return file.read(use_threads=False).cast(key_hashes.SCHEMA)
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except FileNotFoundError, NotADirectoryError, PermissionError:
         pass
     except (pa.ArrowException, OSError, ValueError) as error:
         _warn_of_damage(str(path), str(error))
@@ -423,7 +423,7 @@ def _read_volume_file(path: Path, columns: Sequence[str] | None) -> pa.Table | N
     try:
         table = read_columns(path, columns)
         parse_header(table)
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except FileNotFoundError, NotADirectoryError, PermissionError:
         return None
     except (pa.ArrowException, OSError, ValueError, KeyError) as error:
         _warn_of_damage(str(path), str(error))

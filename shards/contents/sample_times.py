@@ -111,5 +111,5 @@ def _read_span(has_long_windows: bool, location: tuple[Path, Entry]) -> tuple[st
         is_longer = has_long_windows and "longer" in meta
         pts_s = meta["longer"]["pts_s"] if is_longer else meta["pts_s"]  # Padding repeats the last time.
         return entry.key, (pts_s[0], round(pts_s[-1] + 1 / meta["fps"], 6))
-    except (DamageError, KeyError):
+    except DamageError, KeyError:
         return entry.key, (np.nan, np.nan)

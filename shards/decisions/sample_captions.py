@@ -139,6 +139,6 @@ def parse_label_caption(labels: str | None) -> str | None:
     """
     try:
         caption = json.loads(labels).get("caption") if labels else None
-    except (ValueError, AttributeError):  # the labels of an edited manifest may be any text
+    except ValueError, AttributeError:  # the labels of an edited manifest may be any text
         return None
     return " ".join(caption.split()) or None if isinstance(caption, str) else None

@@ -16,7 +16,7 @@ record has a checksum that changes when clips are added, or removed by a *takedo
 import hashlib
 from abc import abstractmethod
 from collections.abc import Callable
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Self
 
 import ray
 
@@ -38,13 +38,11 @@ from faceloom.shards.layers import LayerRecord, layer_ledger_path, layer_record_
 from faceloom.storage.location import location
 from faceloom.storage.whole_files import is_temporary, read_bytes
 
-PlanT = TypeVar("PlanT", bound=LayerPlan)
-
 AGAIN = "delete the layer's part file for it (layers/NAME/part-NNNNN.parquet) and run the same command again"
 """The advice for retrying a sample that failed."""
 
 
-class LayerRunner(SinglePoolRunner[BaseSample, Encoded], Generic[PlanT]):
+class LayerRunner[PlanT: LayerPlan](SinglePoolRunner[BaseSample, Encoded]):
     """Carries out a :class:`LayerPlan` on the Ray cluster that this process is connected to.
 
     The base class provides ``output``, which is the dataset folder, and ``watch``, a context manager that holds the

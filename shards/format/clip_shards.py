@@ -77,7 +77,7 @@ def find_clip_shards(export: Path) -> ClipShardList | None:
     """
     try:
         data = read_bytes(export / SHARDS_NAME)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     return ClipShardList.from_bytes(data, export / SHARDS_NAME, "delete it, and run the export command again")
 

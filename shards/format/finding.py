@@ -60,7 +60,7 @@ def lacks_file(folder: Any, file: str) -> bool:
         transfers.current().run(
             f"reading {name}", lambda: system.cat_file(key, start=0, end=1, **transfers.plain(system))
         )
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except FileNotFoundError, NotADirectoryError, PermissionError:
         return True  # S3 reports a missing file as forbidden to users who may not list the bucket.
     except Exception as error:  # every fsspec backend has its own exceptions
         # Leave permanent errors to the reader. After a transient one, the reader would wait through all retries again.

@@ -347,7 +347,7 @@ def _infer_inventory(root: Path) -> Inventory:
         if not json.loads(_read_if_exists(root, "prompts.json") or b"{}").get("described"):
             return Inventory()
         record = DatasetRecord.from_bytes(_read_if_exists(root, RECORD_NAME) or b"", root / RECORD_NAME, "")
-    except (ValueError, AttributeError, UserError):  # The readers of these files report the damage.
+    except ValueError, AttributeError, UserError:  # The readers of these files report the damage.
         return Inventory()
     nonempty_parts = [file.part for file in record.shards if file.samples]
     # `continues` is non-empty if the dataset has changed since it was first complete. Parts that were added later may

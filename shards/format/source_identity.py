@@ -14,7 +14,7 @@ and times. Code that compares builds must therefore use :func:`identify_sources`
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import Any, Self, TypeAlias
+from typing import Any, Self
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -22,7 +22,7 @@ import pyarrow.compute as pc
 NAME_COLUMNS = ("dataset", "source_key")
 """The columns that identify a source within one build."""
 
-_Texts: TypeAlias = pa.Array | pa.ChunkedArray
+type _Texts = pa.Array | pa.ChunkedArray
 
 
 def qualify_keys(rows: pa.Table, column: str = "source_key") -> pa.Array:

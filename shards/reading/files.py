@@ -166,7 +166,7 @@ class DatasetFiles:
         system, path = file_system(self.root)
         try:
             origin.fetch_bytes(system, f"{path}/{file}")
-        except (FileNotFoundError, PermissionError):
+        except FileNotFoundError, PermissionError:
             return False  # S3 reports a missing file as forbidden to users who may not list the bucket.
         except Exception as error:  # every fsspec backend has its own exceptions
             raise UserError(f"cannot read {self.name(file)}: {error}") from error

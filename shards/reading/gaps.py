@@ -19,7 +19,6 @@ Each takedown in the record has these fields:
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import TypeVar
 
 from faceloom.shards.dataset import DatasetRecord, LayerFile, TakedownEntry
 from faceloom.shards.index import DamageError
@@ -28,9 +27,6 @@ from faceloom.storage.replacing import NEXT_FOLDER
 
 GAP = "~"
 """The prefix of a gap's key. The key is this prefix plus the hash of the removed sample's id, and stands in for that id."""
-_T = TypeVar("_T")
-_R = TypeVar("_R")
-_Listing = TypeVar("_Listing", DatasetRecord, LayerRecord)
 
 
 class TakenDown(Exception):
@@ -70,7 +66,7 @@ class TakedownGaps:
         """Return whether a reader must skip the sample with ``key``, which is a clip id or the key of a gap."""
         return bool(self.hashes) and (key.startswith(GAP) or TakedownEntry.hash_id(key) in self.hashes)
 
-    def restore_record(self, record: _Listing, layer: str) -> _Listing:
+    def restore_record[ListingT: (DatasetRecord, LayerRecord)](self, record: ListingT, layer: str) -> ListingT:
         """Return the record of ``layer`` with the tars and ledger checksums that it listed before the takedowns."""
         shards = {file.part: file for file in record.shards}
         ledger = dict(enumerate(record.ledger))
@@ -130,7 +126,7 @@ def find_matching_keys(keys: Sequence[str], ids: Iterable[str]) -> set[str]:
     return target_keys.intersection(keys)
 
 
-def read_first_available(places: Sequence[_T], read: Callable[[_T], _R]) -> _R:
+def read_first_available[T, R](places: Sequence[T], read: Callable[[T], R]) -> R:
     """Return ``read(place)`` for the first of ``places`` that has the file. An error for the last place is raised.
 
     List the places in the order in which the file moves. It leaves one only after it has reached the next, so it cannot

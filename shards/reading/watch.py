@@ -14,7 +14,7 @@ import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterable
 from time import time
-from typing import Any, TypeVar
+from typing import Any
 
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
@@ -29,7 +29,6 @@ logger = logging.getLogger(__name__)
 
 LOOK_S = 60.0
 """The interval between checks. While they succeed, a reader returns no sample that was taken down longer ago than this."""
-_T = TypeVar("_T")
 
 
 class TakedownWatcher:
@@ -69,7 +68,7 @@ class TakedownWatcher:
             self.refresh_if_stale(time() - LOOK_S)
         return self.gaps
 
-    def read_with_retry(self, read: Callable[[TakedownGaps], _T]) -> _T:
+    def read_with_retry[T](self, read: Callable[[TakedownGaps], T]) -> T:
         """Return ``read(gaps)``, and call it again if it fails because a takedown has replaced its files.
 
         Errors that no takedown explains are raised.

@@ -117,7 +117,7 @@ def prepare_layer_with_gaps(
             )
             changes.append(describe_rewrite(stored_layer, part, removed_ids, None if tar == shards[part] else tar))
             shards[part] = tar
-    except (UserError, DamageError):
+    except UserError, DamageError:
         return None
     return layer.model_copy(update={"shards": tuple(shards.values()), "ledger": tuple(fragment_hashes)}), changes
 

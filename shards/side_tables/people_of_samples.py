@@ -66,7 +66,7 @@ def read_reviewed_tracks(root: Path) -> pa.Array:
     try:
         path = root / PEOPLE_NAME
         is_reviewed = REVIEWED_COLUMN in pq.read_schema(fetch_columns(path, []) if is_remote(path) else path).names
-    except (pa.ArrowException, OSError):  # The code that reads the table itself reports the damage.
+    except pa.ArrowException, OSError:  # The code that reads the table itself reports the damage.
         is_reviewed = False
     if not is_reviewed:
         return pa.array([], pa.string())

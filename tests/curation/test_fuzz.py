@@ -62,5 +62,5 @@ def _read_sound(path: Path) -> None:
 
     try:
         read_sound(str(path), 0.0, 1.0)
-    except (av.FFmpegError, ValueError):  # what the draft of a sample is prepared for: it then goes without sound
+    except av.FFmpegError, ValueError:  # what the draft of a sample is prepared for: it then goes without sound
         return

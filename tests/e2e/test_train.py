@@ -118,7 +118,7 @@ def reported(out: Path) -> list[int]:
     try:
         lines = (out / "metrics.jsonl").read_text().splitlines()
         return [json.loads(line)["step"] for line in lines]
-    except (OSError, ValueError):  # not there yet, or replaced on S3 while it was read
+    except OSError, ValueError:  # not there yet, or replaced on S3 while it was read
         return []
 
 

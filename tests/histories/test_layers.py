@@ -160,7 +160,7 @@ class LayerHistory(History):
             return True
         try:
             samples = list(faceloom.open(dataset or self.studio.dataset).torch([f"{name}.number"]))
-        except (UserError, DamageError):
+        except UserError, DamageError:
             return False
         takes = self.studio.takes(dataset=dataset)
         found = sorted((takes[sample["__key__"]], sample[f"{name}.number"].item()) for sample in samples)

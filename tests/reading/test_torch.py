@@ -253,7 +253,7 @@ def test_a_loader_of_several_shapes_is_fair_and_resumes_on_other_ranks(export):
     (whole, _), (begun, state) = load(export, 22), load(export, 5)
     assert Counter("".join(whole)) == dict.fromkeys(SHAPES, 4)
     halves = [load(export, 17, state=state, rank=rank, world=2)[0] for rank in range(2)]
-    assert begun + list(map(str.__add__, *halves)) == whole
+    assert begun + list(map(str.__add__, *halves, strict=False)) == whole
     with pytest.raises(UserError, match="original global_batch"):
         faceloom.open(export).loader(["video"], 4, state=state)
 

@@ -50,7 +50,10 @@ def test_the_cut_loses_her_and_nobody_else(tmp_path, case, kind, later):
 
     take(roots, Request() if later else request)
 
-    assert [*map(fates, roots, tracks)] == ["x..", expected + "." if kind == "person" else expected[:-1] + ".."]
+    assert [*map(fates, roots, tracks, strict=False)] == [
+        "x..",
+        expected + "." if kind == "person" else expected[:-1] + "..",
+    ]
     repeated = find(roots, request).found
     assert not any(each.changes for each in repeated)
     assert len(repeated[1].doubts) == fates(cut, tracks[1]).count("?")
@@ -65,9 +68,9 @@ def test_a_doubt_reaches_the_repack_and_the_other_origin_of_a_join_and_so_does_t
 
     take(roots[:3], Request(persons=anna))
     take(roots, Request(persons=anna))
-    assert [*map(fates, roots, tracks)] == ["x..", "x..?", "x..x", "?."]  # other programs read a repack
+    assert [*map(fates, roots, tracks, strict=False)] == ["x..", "x..?", "x..x", "?."]  # other programs read a repack
     take(roots, Request(persons=anna, tracks=(tracks[1][3],)))
-    assert [*map(fates, roots, tracks)] == ["x..", "x..x", "x..x", "x."]
+    assert [*map(fates, roots, tracks, strict=False)] == ["x..", "x..x", "x..x", "x."]
 
 
 def test_two_repacks_do_not_take_people_at_one_place_for_each_other(tmp_path):

@@ -84,7 +84,7 @@ def read_towers(record: Mapping[str, Any], path: Path) -> tuple[TowerIdentity, .
         return tuple(
             TowerIdentity(str(entry["fingerprint"]), str(entry["model"])) for entry in record.get(_RECORD_KEY, ())
         )
-    except (KeyError, TypeError):
+    except KeyError, TypeError:
         raise UserError(
             f"{path} is damaged: {_RECORD_KEY} must list a fingerprint and a model; restore the file"
         ) from None

@@ -26,7 +26,7 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any
 
 import google_crc32c
 import torch
@@ -74,8 +74,6 @@ _SKIPPING_MESSAGE = "skipping a damaged checkpoint: %s"
 _READ_CHUNK_BYTES = 1 << 24
 # This is long enough for very slow disks. It need not catch a rank that hangs, because the heartbeats do that.
 _WRITE_TIMEOUT = timedelta(hours=2)
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -526,7 +524,7 @@ class Checkpoints:
             return checkpoint.path
         return exit_stack.enter_context(borrowed_folder(str(checkpoint.path), self._copies()))
 
-    def gather_results(self, action: Callable[[], T]) -> list[T]:
+    def gather_results[T](self, action: Callable[[], T]) -> list[T]:
         """Call ``action`` on every rank, and return the results in rank order. This is a collective call.
 
         Raises:

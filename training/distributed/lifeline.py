@@ -145,7 +145,7 @@ class Lifeline:
         with connection, stream:
             try:
                 fields = json.loads(stream.readline())
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 self._accept_failure(RankFailure.from_loss(host, rank, self._get_step()))
             else:
                 if fields is not None:

@@ -7,17 +7,15 @@ on rank 0.
 
 import socket
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import torch.distributed as dist
 
 from faceloom.errors import UserError
 from faceloom.training.distributed.parallel import World
 
-T = TypeVar("T")
 
-
-def run_on_rank_zero(world: World, action: Callable[[], T]) -> T:
+def run_on_rank_zero[T](world: World, action: Callable[[], T]) -> T:
     """Run ``action`` on rank 0. Every rank returns its result, or raises its :class:`UserError`."""
     # The list holds the result and the error message.
     outcome: list[Any] = [None, None]
@@ -33,7 +31,7 @@ def run_on_rank_zero(world: World, action: Callable[[], T]) -> T:
     return result
 
 
-def run_on_all_ranks(world: World, action: Callable[[], T]) -> T:
+def run_on_all_ranks[T](world: World, action: Callable[[], T]) -> T:
     """Run ``action`` on every rank, and return this rank's result.
 
     Raises:

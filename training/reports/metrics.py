@@ -343,7 +343,7 @@ def _is_complete_line_up_to(line: str, step: int) -> bool:
     """Return whether a line of ``metrics.jsonl`` is complete and valid, and belongs to ``step`` or an earlier step."""
     try:
         return bool(line.endswith("\n") and json.loads(line)["step"] <= step)
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return False
 
 

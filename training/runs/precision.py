@@ -5,13 +5,11 @@ of CogVideoX-5B advise against it.
 """
 
 from collections.abc import Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from faceloom.training.config import CodecConfig, TrainConfig
 from faceloom.training.job import Job
 from faceloom.training.runs.known import find_run_record, find_start_record
-
-_Settings = TypeVar("_Settings", TrainConfig, CodecConfig)
 
 
 def choose_precision(job: Job, on_old_gpu: bool) -> TrainConfig:
@@ -21,7 +19,9 @@ def choose_precision(job: Job, on_old_gpu: bool) -> TrainConfig:
     another run's checkpoint follows that run in ``codec.dtype``. Values that the user has set stay.
     """
 
-    def choose(settings: _Settings, stored_settings: Mapping[str, Any]) -> _Settings:
+    def choose[SettingsT: (TrainConfig, CodecConfig)](
+        settings: SettingsT, stored_settings: Mapping[str, Any]
+    ) -> SettingsT:
         # Stored settings, if there are any, decide instead of the GPU. `model_fields_set` has only what the user has
         # set.
         needs_fp32 = stored_settings.get("dtype") == "fp32" if stored_settings else on_old_gpu

@@ -151,7 +151,7 @@ def _read_rank_hosts(run: Path) -> list[str | None]:
         if name.startswith("rank-") and name.endswith(".json"):
             try:
                 hosts.append(json.loads(read_bytes(run / HEARTBEATS / name))["host"])
-            except (OSError, ValueError, KeyError):  # A starting run replaces the files.
+            except OSError, ValueError, KeyError:  # A starting run replaces the files.
                 hosts.append(None)
     return hosts
 

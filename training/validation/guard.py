@@ -4,7 +4,7 @@ import logging
 import socket
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 import torch.distributed as dist
@@ -15,8 +15,6 @@ from faceloom.errors import UserError
 from faceloom.training.distributed.parallel import World
 
 logger = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 
 class ValidationGuard:
@@ -36,7 +34,7 @@ class ValidationGuard:
         self._is_in_model = False
         """Whether a sharded model's forward pass has begun and not finished. It stays set if that pass raises."""
 
-    def attempt(self, part: str, action: Callable[[], T]) -> T | None:
+    def attempt[T](self, part: str, action: Callable[[], T]) -> T | None:
         """Run ``action`` and return its result, or return None on all ranks if any of them fails. All ranks must call
         this.
 

@@ -13,7 +13,7 @@ import hashlib
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, is_dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -22,7 +22,6 @@ from faceloom import revisions
 from faceloom.curation.analysis.store.packing import PACKED_ARRAY_TYPE, pack_array, unpack_array
 from faceloom.shards.side_tables.analysis import ClipTables
 
-T = TypeVar("T")
 Row = Mapping[str, Any]
 """One row of a table, keyed by column. A list of numbers is held as a flat array."""
 
@@ -32,7 +31,7 @@ class NotAnalysed(Exception):
 
 
 @dataclass(frozen=True)
-class AnalysisTable(Generic[T]):
+class AnalysisTable[T]:
     """The definition of one kind of analysis result, and of the table that stores it.
 
     Attributes:
@@ -104,7 +103,7 @@ class AnalysisStore:
         self._decoded_earlier: dict[str, list[Any]] = {}
         self._adopted: dict[str, list[Any]] = {}
 
-    def get(
+    def get[T](
         self,
         table: AnalysisTable[T],
         inputs: object,
@@ -142,7 +141,7 @@ class AnalysisStore:
         self.computed += 1
         return self.record_result(table, inputs, compute())
 
-    def record_result(self, table: AnalysisTable[T], inputs: object, result: T) -> T:
+    def record_result[T](self, table: AnalysisTable[T], inputs: object, result: T) -> T:
         """Record a result for saving, and return it as it is stored, which may be rounded.
 
         Call this directly for a result that is cheap to get from the footage, but that a reader without footage needs.
@@ -153,16 +152,16 @@ class AnalysisStore:
             self._recorded_rows.setdefault(table.name, {})[key] = self._encode_row(table, key, result)
         return result
 
-    def round_result(self, table: AnalysisTable[T], result: T) -> T:
+    def round_result[T](self, table: AnalysisTable[T], result: T) -> T:
         """Round ``result`` if this store is compact and the table defines a rounding."""
         return table.round(result) if self._is_compact and table.round else result
 
-    def peek(self, table: AnalysisTable[T], inputs: object) -> T | None:
+    def peek[T](self, table: AnalysisTable[T], inputs: object) -> T | None:
         """Return the earlier build's result for ``inputs``, or None. The result is not recorded for saving."""
         row = self._find_earlier(table, inputs, self._compute_key(table, inputs, self._is_compact))
         return None if row is None else table.decode(_read_row(row))
 
-    def adopt(
+    def adopt[T](
         self, table: AnalysisTable[T], inputs: object, former_inputs: object, convert: Callable[[T], T] | None = None
     ) -> None:
         """Record a result that the earlier build stored under a former key, so that :meth:`get` finds it for ``inputs``.
@@ -181,11 +180,11 @@ class AnalysisStore:
             self._adopted.setdefault(table.name, []).append(result)
             self.reused += 1
 
-    def list_adopted_results(self, table: AnalysisTable[T]) -> list[T]:
+    def list_adopted_results[T](self, table: AnalysisTable[T]) -> list[T]:
         """Return the results of one kind that :meth:`adopt` has taken so far, as they were before their conversion."""
         return self._adopted.get(table.name, [])
 
-    def list_earlier_results(self, table: AnalysisTable[T]) -> list[T]:
+    def list_earlier_results[T](self, table: AnalysisTable[T]) -> list[T]:
         """Return all results of one kind that the earlier build has stored, whatever their inputs were."""
         if table.name not in self._decoded_earlier:
             self._decoded_earlier[table.name] = [*iter_stored_results(self._earlier, table)]
@@ -222,7 +221,7 @@ class AnalysisStore:
         # Apply the schema again, because Parquet renames the items of lists, which would change the new file's bytes.
         return pa.table(row.columns, schema=table.compact_schema if self._is_compact else table.schema)
 
-    def _encode_row(self, table: AnalysisTable[T], key: str, result: T) -> pa.Table:
+    def _encode_row[T](self, table: AnalysisTable[T], key: str, result: T) -> pa.Table:
         """Convert a result to an Arrow table with one row, with its large arrays compressed if this store is compact."""
         cells = {"clip_id": self._clip_id, "key": key, **table.encode(result)}
         schema = table.schema
@@ -240,7 +239,7 @@ class AnalysisStore:
         return hash_inputs([table.name, table.revision, revisions.VIDEO, revisions.LANDMARKS, self.source, inputs])
 
 
-def iter_stored_results(tables: ClipTables, table: AnalysisTable[T]) -> Iterator[T]:
+def iter_stored_results[T](tables: ClipTables, table: AnalysisTable[T]) -> Iterator[T]:
     """Yield the decoded results of one kind from a clip's stored tables. Yield nothing if they have another revision."""
     rows = tables.get(table.name)
     if rows is not None and (rows.schema.metadata or {}).get(b"revision") == str(table.revision).encode():

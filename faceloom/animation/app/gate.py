@@ -90,7 +90,7 @@ def names_address(body: bytes) -> bool:
     """Return whether the body of a job request names a file by URL, or is not valid JSON."""
     try:
         return _contains_url_path(json.loads(body))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return True
 
 

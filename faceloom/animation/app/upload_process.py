@@ -12,31 +12,27 @@ from collections.abc import Callable
 from contextlib import suppress
 from logging import getLogger
 from multiprocessing.connection import Connection
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from faceloom.errors import UserError
 from faceloom.runtime.subprocesses import Child
 
 logger = getLogger(__name__)
 
-AskT = TypeVar("AskT")
-AnswerT = TypeVar("AnswerT")
-AskT_contra = TypeVar("AskT_contra", contravariant=True)
-AnswerT_co = TypeVar("AnswerT_co", covariant=True)
 
 Report = Callable[[str, int, int], None]
 """A progress callback. It receives the name of the task, the number of finished units and the total number of units."""
 
 
-class Work(Protocol[AskT_contra, AnswerT_co]):
+class Work[AskT, AnswerT](Protocol):
     """The handler that answers requests in the child process. If it raises :class:`UserError`, the user gets the message."""
 
-    def __call__(self, ask: AskT_contra, report: Report) -> AnswerT_co:
+    def __call__(self, ask: AskT, report: Report) -> AnswerT:
         """Return the answer to the request ``ask``, passing any progress to ``report``."""
         ...
 
 
-class Apart(Generic[AskT, AnswerT]):
+class Apart[AskT, AnswerT]:
     """A child process that answers requests. It starts with the first request, and is reused for later ones.
 
     The factory, its arguments, the requests and the answers must be picklable. Threads may share an instance, because
@@ -78,7 +74,7 @@ class Apart(Generic[AskT, AnswerT]):
                         raise UserError(
                             "an internal error occurred, which your files did not cause; see the server's log"
                         )
-            except (EOFError, OSError):
+            except EOFError, OSError:
                 was_killed = self._child is not None and self._child.was_killed
                 self.close()
                 if was_killed:

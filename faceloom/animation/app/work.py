@@ -237,7 +237,7 @@ def _read_audio(video_info: Probe, length_s: float) -> list[NDArray[np.float32]]
         return []
     try:
         return list(sound_blocks(video_info.path, float(video_info.pts_s[0]), length_s, video_info.joined))
-    except (av.FFmpegError, ValueError):
+    except av.FFmpegError, ValueError:
         return []
 
 

@@ -130,7 +130,7 @@ def read_settings(folder: AnyPath) -> dict[str, Any]:
     """Return the recorded settings of the batch in ``folder``, or an empty dict if it has no readable table."""
     try:
         return dict(json.loads((pq.read_schema(location(folder) / TABLE).metadata or {})[b"config"]))
-    except (pa.ArrowException, OSError, KeyError, ValueError):
+    except pa.ArrowException, OSError, KeyError, ValueError:
         return {}
 
 

@@ -201,7 +201,7 @@ def _read_aligned_face(field_reader: SampleFieldReader, sample_id: str, part: in
     """
     try:
         face = _decode_jpeg(field_reader.read(part, sample_id, "face.jpg"))
-    except (KeyError, DamageError, OSError, cv2.error):
+    except KeyError, DamageError, OSError, cv2.error:
         return None
     return None if face is None else _encode_portrait(face)
 

@@ -131,7 +131,9 @@ def trace_cover(
     frames = span[0] + np.flatnonzero(record.found[slice(*span)])
     frames = frames[:: len(frames) // _MAX_OCCLUSION_FRAMES + 1]
     points = record.points[frames, :, :2] * [record.width, record.height]
-    is_covered = [*map(cover.is_covered, map(finder.estimate, reader.frames(lane.sampling.indices[frames]), points))]
+    is_covered = [
+        *map(cover.is_covered, map(finder.estimate, reader.frames(lane.sampling.indices[frames]), points, strict=False))
+    ]
     return make_flag_evidence(frames, "1 where the mouth or eyes are covered", is_covered) if any(is_covered) else None
 
 

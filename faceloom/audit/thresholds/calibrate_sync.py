@@ -150,7 +150,7 @@ def _extract_talk(fields: dict[str, bytes], speech_finder: SpeechFinder, canonic
         file.flush()
         try:
             audio = read_sound(file.name, 0.0, num_valid_frames / meta["fps"], rate=SOUND_RATE, most_channels=1)
-        except (av.FFmpegError, ValueError):
+        except av.FFmpegError, ValueError:
             return None
     if audio is None:
         return None

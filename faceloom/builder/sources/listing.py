@@ -139,6 +139,6 @@ def _is_export_record(record: Path) -> bool:
     """Return whether the file ``record`` is the valid record of a Faceloom export."""
     try:
         ExportRecord.from_bytes(read_bytes(record), record, "")
-    except (UserError, OSError):
+    except UserError, OSError:
         return False
     return True

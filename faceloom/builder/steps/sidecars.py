@@ -371,7 +371,9 @@ class SidecarFiles:
             videos = batch["path"].to_pylist()
             source_keys = batch["source_key"].to_pylist()
             are_labelled = pc.match_substring(batch["labels"], '"caption":"', ignore_case=True).fill_null(False)
-            paths, texts, subtitles = zip(*map(find_caption, videos, are_labelled.to_pylist()), strict=True)
+            paths, texts, subtitles = zip(
+                *map(find_caption, videos, are_labelled.to_pylist(), strict=False), strict=True
+            )
             are_photos = [*map(is_photo, source_keys)]
             files = pa.table([hash_sources(batch), paths, texts, subtitles, are_photos], CAPTION_FILES_SCHEMA)
             # Omit the videos in folders that cannot be listed, because their captions would look deleted.

@@ -89,7 +89,7 @@ def _match_if_readable(table: Path, dataset: Path, parts: range) -> set[str] | N
     try:
         # The table may have been a pipe, and opening that again could wait for ever.
         return set(match_caption_table(table, dataset, parts=parts).entries) if table.is_file() else None
-    except (UserError, OSError):
+    except UserError, OSError:
         return None
 
 

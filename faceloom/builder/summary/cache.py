@@ -8,7 +8,7 @@ import json
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeVar, cast
+from typing import cast
 
 import pyarrow as pa
 
@@ -22,17 +22,16 @@ from faceloom.shards.format.leases import lease_for_writing
 
 _REVISION = 3
 """The version of the cached results. Increase it when a result gets another form or value."""
-_Json = TypeVar("_Json")
 
 
-def memoise_in_catalogue(
+def memoise_in_catalogue[JsonT](
     dataset: Path,
     name: str,
-    compute: Callable[[], _Json],
+    compute: Callable[[], JsonT],
     given: object = None,
     *,
-    lasts: Callable[[_Json], bool] = lambda _: True,
-) -> _Json:
+    lasts: Callable[[JsonT], bool] = lambda _: True,
+) -> JsonT:
     """Return the result of ``compute``, from the catalogue if it is cached and still valid.
 
     A new result is stored only if the dataset is complete and may have a catalogue. A failure to store it is ignored.
@@ -61,7 +60,7 @@ def memoise_in_catalogue(
 
     # A memo is a table with a single cell, which holds the result as JSON.
     if metadata.get("stamp") == cache_key:
-        return cast(_Json, json.loads(memo[0][0].as_py()))
+        return cast(JsonT, json.loads(memo[0][0].as_py()))
 
     result = compute()
     if record.complete and lasts(result):

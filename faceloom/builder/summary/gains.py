@@ -155,7 +155,7 @@ def estimate_gains(dataset: Path, questions: Sequence[ReselectionQuery], footage
     return {
         "gains": [
             [scale * seconds for seconds in gain]
-            for gain in map(_extrapolate_gain, totals_by_query, tried_by_query, losses_by_query)
+            for gain in map(_extrapolate_gain, totals_by_query, tried_by_query, losses_by_query, strict=False)
         ],
         "damaged": any(totals.damage for totals in totals_by_query),
     }

@@ -57,7 +57,7 @@ def caption_sample(
             )
         decoded_fields = {name: decode_field(name, fields[name]) for name in FIELDS}
         return Caption(describe_fields(decoded_fields, view, transcript, fetch_analysis).text, MEASURED)
-    except (ValueError, TypeError, LookupError, AttributeError):  # A failure to caption must not lose the whole block.
+    except ValueError, TypeError, LookupError, AttributeError:  # A failure to caption must not lose the whole block.
         return None
 
 

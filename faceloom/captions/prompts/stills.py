@@ -163,7 +163,7 @@ def _read_still_image(root: Path, name: str) -> list[Image.Image]:
         return [
             shrink_for_captioner(Image.open(io.BytesIO(read_dataset_file(root, name) or b""), formats=("JPEG", "PNG")))
         ]
-    except (OSError, Image.DecompressionBombError):
+    except OSError, Image.DecompressionBombError:
         raise UserError(
             f"{root / name} cannot be read; to check the whole dataset, run: faceloom verify {quote_path(root)}"
         ) from None

@@ -2,7 +2,6 @@
 
 import pickle
 from collections.abc import Callable
-from typing import TypeVar
 
 from torch import nn
 
@@ -10,10 +9,10 @@ from faceloom.errors import UserError
 from faceloom.storage.location import AnyPath, location
 from faceloom.weights.state_dicts import load_state_dict
 
-ModuleT = TypeVar("ModuleT", bound=nn.Module)
 
-
-def load_into(module: ModuleT, file: AnyPath, skip: Callable[[str], bool] = lambda _name: False) -> ModuleT:
+def load_into[ModuleT: nn.Module](
+    module: ModuleT, file: AnyPath, skip: Callable[[str], bool] = lambda _name: False
+) -> ModuleT:
     """Load the tensors of a checkpoint file into ``module``, and return the module. No code in the file is run.
 
     Args:

@@ -59,7 +59,7 @@ class DecordTrial:
                 if not isinstance(answer, int):
                     return answer
             fault = Fault("decord hangs", "may hang", _REMEDY)
-        except (EOFError, OSError):
+        except EOFError, OSError:
             fault = Fault("decord crashes", "may crash", _REMEDY)
         self.close()
         return fault

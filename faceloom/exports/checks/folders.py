@@ -185,6 +185,6 @@ def exported_frames(folder: AnyPath, trainer: str) -> tuple[int | Lengths | None
             frames = int(record["frames"])
             shorter = tuple(map(int, record.get("shorter", ())))
             return (*shorter, frames) if shorter else frames, record.get("fps")
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         pass  # The folder is not a readable export.
     return None, None

@@ -184,7 +184,7 @@ def _check_with_decord(cells: Mapping[str, Any], listing: Listing, trial: Decord
             try:
                 # Read the header first, because decord would also open playlists and the files that they name.
                 video = _VideoInfo(column, listing.root / cells[column])
-            except (VideoError, UserError, ValueError):
+            except VideoError, UserError, ValueError:
                 continue  # An unreadable video is reported as a separate fault.
             if fault := trial.fault(str(video.path.absolute()), video.frames):
                 yield replace(fault, what=f"{column}: {fault.what}")
@@ -196,7 +196,7 @@ def _check_repeated_frames(cells: Mapping[str, Any], listing: Listing) -> Iterat
         if part == "video" and isinstance(cells.get(column), str):
             try:
                 video = _VideoInfo(column, listing.root / cells[column])
-            except (VideoError, UserError, ValueError):
+            except VideoError, UserError, ValueError:
                 continue  # An unreadable video is reported as a separate fault.
             # A frame rate below the trainer's is also a separate fault, so it must not count as repeats here.
             fps = video.fps if listing.target.loader.any_rate else min(video.fps, listing.fps)
@@ -286,7 +286,7 @@ def _check_reference_shape(row: Row, listing: Listing, row_by_shape: dict[tuple[
         return
     try:
         width, height = image_size(listing.root / cells[column])
-    except (UserError, ValueError):
+    except UserError, ValueError:
         return  # An unreadable image is reported as a separate fault.
 
     # Compare the shapes as the trainer sees them: scaled to a common area, and rounded down to multiples of 16 px.
@@ -368,7 +368,7 @@ def _check_main_video(
     if "width" in target.loader.constants and cells.get("width") is not None and cells.get("height") is not None:
         try:
             stated_size = int(cells["width"]), int(cells["height"])
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             yield Fault("width and height are not integers", "skips it", "set them to the video's size in pixels")
             return
         if not _have_same_aspect(stated_size, (video.width, video.height)):
@@ -564,7 +564,7 @@ def _check_pose_points(column: str, path: Path, video: _VideoInfo | None) -> Ite
     """
     try:
         shape = np.lib.format.open_memmap(path, "r").shape
-    except (ValueError, EOFError, IsADirectoryError):
+    except ValueError, EOFError, IsADirectoryError:
         raise UserError(f"{path} is not a complete NumPy file") from None
     if video and shape[:1] != (video.frames,):
         problem = f"{column} has the shape {shape}, but the video has {video.frames} frames"

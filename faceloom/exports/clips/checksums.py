@@ -108,7 +108,7 @@ def _list_reusable_files(dataset: Path, export: Path) -> list[pa.Table]:
     try:
         target = read_record(export).target
         read_fragment = open_fragments(export, ["clip_id", "outcome", "stage"])
-    except (UserError, OSError):
+    except UserError, OSError:
         return []
     folder = str(export.absolute())
 

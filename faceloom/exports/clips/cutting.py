@@ -242,7 +242,7 @@ class ClipCutter:
                     return mended_cut
         try:
             spec = self._prepare_cut(kept_clip, sample_meta, clock)
-        except (VideoError, FetchError):
+        except VideoError, FetchError:
             if not (mended_cut := self._mend_from_set_aside(kept_clip, sample_meta)):
                 raise
             return mended_cut
@@ -505,7 +505,7 @@ class ClipCutter:
         try:
             checksums = self._copy_or_write_videos(spec, audio_track, repeat_monitor)
             self._check_written_repeats(spec, repeat_monitor)
-        except (UnfitError, VideoError):
+        except UnfitError, VideoError:
             for name in self.target.list_clip_files(spec.kept.clip_id):
                 (self.out / name).unlink(missing_ok=True)
             raise

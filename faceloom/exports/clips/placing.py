@@ -130,7 +130,7 @@ class _PrecutTaker(ClipCutter):
         """
         try:
             sample_meta = self.load_field(kept_clip, "meta.json")
-        except (DamageError, OSError):
+        except DamageError, OSError:
             return None  # A worker will hit the same error, and record it as the clip's outcome.
 
         # A precut is named after the sample's metadata, the export's options, and the checksum that the source had when

@@ -85,7 +85,7 @@ class Precutter:
             try:
                 with attempts(self.shapes.config.storage):
                     store_precut(path, draft.precut)
-            except (OSError, UserError):
+            except OSError, UserError:
                 self._can_store = False  # Waiting for the storage on every clip would make clips miss their deadline.
         return replace(draft, precut=None)
 

@@ -15,7 +15,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import av
 import numpy as np
@@ -66,8 +66,6 @@ _UNREADABLE_SOURCE_ERRORS = FetchError, NotAFileError, TooLargeError
 _CANDIDATE_ERRORS = VideoError, FetchError, OSError, UnfitError, DamageError, av.FFmpegError
 """The errors after which the next candidate is tried, unless the machine is at fault."""
 
-Taken = TypeVar("Taken")
-"""The type of an extracted reference: an image or audio."""
 Fields = Callable[[str], Any]
 """A function that reads and decodes one field of a sample, given the field's name."""
 
@@ -126,7 +124,7 @@ class ReferenceExtractor:
         """Delete the local copies of remote sources."""
         self._opener.close()
 
-    def _try_candidates(
+    def _try_candidates[Taken](
         self,
         candidates: Iterable[ReferenceCandidate],
         extract: Callable[[Clip, Fields, Probe, LastSourceCache], tuple[Taken, float]],

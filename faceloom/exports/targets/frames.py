@@ -35,7 +35,7 @@ def parse_frames(frames: Frames) -> Lengths:
             frame_counts = {int(item) for item in frames.split(",") if item.strip()}
         else:
             frame_counts = set(map(operator.index, frames if isinstance(frames, Iterable) else [frames]))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         frame_counts = set()
     if min(frame_counts, default=0) < 1:
         raise UserError(

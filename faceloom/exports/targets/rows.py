@@ -120,7 +120,7 @@ def beside(folder: AnyPath, target: Target) -> Iterator[Row]:
     if loader.all_captions and (folder / loader.all_captions).exists():
         try:
             captions = dict(json.loads((folder / loader.all_captions).read_text("utf-8")).items())
-        except (ValueError, AttributeError):
+        except ValueError, AttributeError:
             yield _make_file_fault_row(
                 folder / loader.all_captions, "is not a JSON object", 'write {"a.mp4": ["its caption"], …}'
             )
@@ -216,7 +216,7 @@ def _read_row_from_caption_file(video: Path, row_name: str, target: Target) -> R
         cells["caption"] = json.loads(text)["caption"] if caption_path.suffix == ".json" else text
     except FileNotFoundError:
         fault = Fault(f"has no caption file {caption_path.name}", loader.no_caption or loader.broken, "add it")
-    except (KeyError, TypeError):
+    except KeyError, TypeError:
         fault = Fault(f'{caption_path.name} has no "caption"', loader.no_caption or loader.broken, "add it")
     except json.JSONDecodeError as error:
         fault = Fault(f"{caption_path.name} is not JSON ({error})", loader.no_caption or loader.broken, "correct it")

@@ -108,7 +108,7 @@ def read_slots(out: Path, volume: int, **cells: str) -> list[ShardSlot] | None:
         for name, value in cells.items():
             table = table.filter(pc.equal(table[name], value))
         return [ShardSlot(**row) for row in table.to_pylist()]
-    except (pa.ArrowException, OSError, KeyError, TypeError):
+    except pa.ArrowException, OSError, KeyError, TypeError:
         return None
 
 

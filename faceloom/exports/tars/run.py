@@ -16,7 +16,6 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from faceloom.curation.analysis.store.cache import hash_inputs
 from faceloom.exports.mirror import OUTCOMES, mirror_fragments
@@ -41,8 +40,6 @@ from faceloom.storage.urls import is_remote
 from faceloom.storage.versions import get_etag, read_file_versions
 from faceloom.storage.whole_files import file_names, file_sizes, make_folder, remove_temporaries
 
-_Item = TypeVar("_Item")
-_Result = TypeVar("_Result")
 _SHARD_FILE_PATTERN = re.compile(r"((?:\d+x\d+x\d+|mixed)-\d{5,}-\d{4,})\.(?:tar|parquet)")
 """Matches the file name of a tar or its index, and captures the shard's name."""
 _TABLE_NAME_PATTERN = re.compile(r"(?:part|volume)-(\d+)\.parquet")
@@ -232,9 +229,9 @@ class ClipShardPacker:
             }
             yield ShardVolume(volume, outcomes, self._shard_names[volume], self._doubtful_shards[volume], volume_twins)
 
-    def _map_in_tasks(
-        self, work: Callable[[_Item], _Result], items: Iterable[_Item], unit: str, total: int, nbytes: int
-    ) -> Iterator[_Result]:
+    def _map_in_tasks[ItemT, ResultT](
+        self, work: Callable[[ItemT], ResultT], items: Iterable[ItemT], unit: str, total: int, nbytes: int
+    ) -> Iterator[ResultT]:
         """Apply a function to each item, and yield the results in order.
 
         The work runs on the Ray cluster if this process is connected to one. Otherwise :func:`map_large_parts` decides

@@ -73,7 +73,7 @@ def read_loose_files(root: Path, target: Target, clip_id: str) -> SampleFiles | 
         meta.pop("caption", None)
         with open_video_stream(sample["video.mp4"]) as video:
             flags = {"has_audio": bool(video.container.streams.audio), "has_transcript": "transcript" in meta}
-    except (FileNotFoundError, zipfile.BadZipFile, ValueError, EOFError):
+    except FileNotFoundError, zipfile.BadZipFile, ValueError, EOFError:
         return None
     return sample | {"meta.json": json.dumps(_META_DEFAULTS | flags | meta).encode()}
 

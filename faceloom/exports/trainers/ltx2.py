@@ -199,7 +199,7 @@ def _find_sizes_without_bucket(config: Path, clip_sizes: Collection[Size], still
         if isinstance(buckets, str):  # The trainer accepts both this form and a list of [width, height, frames].
             buckets = [bucket.split("x") for bucket in buckets.split(";")]
         frames_and_sizes = [(int(frames), (int(width), int(height))) for width, height, frames in buckets]
-    except (yaml.YAMLError, KeyError, TypeError, ValueError):
+    except yaml.YAMLError, KeyError, TypeError, ValueError:
         return []
     missing_for_clips = set(clip_sizes) - {size for frames, size in frames_and_sizes if frames > 1}
     missing_for_stills = set(still_sizes) - {size for frames, size in frames_and_sizes if frames == 1}

@@ -63,7 +63,7 @@ def describe_differences(
             *find_exported_twins(dataset, export),
             *(clip_id for clip_id in rows if rows[clip_id]["outcome"] == "exported"),
         }
-    except (UserError, OSError):  # There is no export, or it is damaged, which its own commands report.
+    except UserError, OSError:  # There is no export, or it is damaged, which its own commands report.
         return {}
 
     has_selection = record.where is not None or record.selection is not None

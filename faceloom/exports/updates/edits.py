@@ -30,7 +30,7 @@ def read_prompt_file(file: Path) -> str | None:
     try:
         text = read_bytes(file).decode()  # `read_text` would change the line breaks.
         prompt = json.loads(text)["caption"] if file.suffix == ".json" else text
-    except (FileNotFoundError, ValueError, KeyError, TypeError):
+    except FileNotFoundError, ValueError, KeyError, TypeError:
         return None
     return prompt if isinstance(prompt, str) else None
 

@@ -54,7 +54,7 @@ def forget_origins(out: Path, target: Target, clip_ids: Collection[str]) -> None
         try:
             if details := read_bytes_if_exists(file):
                 write_atomic(file, replace_origins(details, {}))
-        except (ValueError, AttributeError):  # The file is damaged, so it cannot be cleaned.
+        except ValueError, AttributeError:  # The file is damaged, so it cannot be cleaned.
             remove_files([file])
 
 

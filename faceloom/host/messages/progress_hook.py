@@ -4,12 +4,10 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import TypeVar
 
 from faceloom.host.messages.plural import pluralize
 
 _REPORT_INTERVAL_S = 10.0
-_T = TypeVar("_T")
 Display = Callable[[int, int | None, str], None]
 """A callback that receives the number of finished items, the total if it is known, and the unit as a singular noun."""
 
@@ -26,7 +24,7 @@ def use_progress_display(display: Display | None) -> Iterator[None]:
         _display.reset(token)
 
 
-def iter_with_progress(items: Iterable[_T], total: int | None, unit: str) -> Iterator[_T]:
+def iter_with_progress[T](items: Iterable[T], total: int | None, unit: str) -> Iterator[T]:
     """Yield the items, and report progress to the current display after each has been processed.
 
     If ``total`` is 1, nothing is reported, because that would hide the progress of an enclosing loop.

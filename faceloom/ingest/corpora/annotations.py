@@ -98,7 +98,7 @@ def list_literal(text: str) -> list[object]:
     """Parse a cell as a Python list literal, without running any code. Raise ``ValueError`` if it is anything else."""
     try:
         value = ast.literal_eval(text)
-    except (ValueError, SyntaxError, TypeError, MemoryError, RecursionError):
+    except ValueError, SyntaxError, TypeError, MemoryError, RecursionError:
         raise ValueError("not a list literal") from None
     if not isinstance(value, list):
         raise ValueError("not a list literal")

@@ -378,7 +378,7 @@ def _read_label(row: Row, column: str) -> object:
         return None
     try:
         text = json.dumps(cell, ensure_ascii=False, allow_nan=False, default=str)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise row.bad(column, "contains a number that JSON cannot represent; remove it") from None
     if not is_text(text):
         raise row.bad(column, "contains an invalid Unicode character; remove it")

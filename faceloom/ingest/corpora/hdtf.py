@@ -291,7 +291,7 @@ def _parse_youtube_id(url_cells: list[str] | None) -> str | None:
     """Return the ``v`` parameter of the URL in a row of ``video_url``, or None if there is no such row or parameter."""
     try:
         return parse_qs(urlsplit(url_cells[0]).query)["v"][0] if url_cells else None
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         return None
 
 

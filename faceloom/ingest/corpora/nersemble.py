@@ -223,7 +223,7 @@ def _read_camera_angles(tree: Tree, participant: str) -> dict[str, tuple[float, 
     try:
         matrices = json.loads(tree.path(key).read_text("utf-8-sig"))["world_2_cam"]
         return camera_angles({str(serial): np.asarray(matrix, np.float64) for serial, matrix in matrices.items()})
-    except (OSError, ValueError, KeyError, TypeError, AttributeError, RecursionError):
+    except OSError, ValueError, KeyError, TypeError, AttributeError, RecursionError:
         return f"its participant's calibration/{CALIBRATION_FILE} cannot be used; download it again"
 
 

@@ -366,7 +366,7 @@ def _read_download_url(sidecar: Path) -> object:
         with sidecar.open("rb") as file:
             url_match = _URL_FIELD_PATTERN.search(file.read(_HEAD_BYTES))
         return json.loads(url_match[1]) if url_match else None
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
 
 
@@ -388,5 +388,5 @@ def _read_height_px(path: str) -> int | None:
     try:
         with open_footage(path) as container:
             return int(container.streams.video[0].codec_context.height)
-    except (av.FFmpegError, OSError, IndexError, ValueError):
+    except av.FFmpegError, OSError, IndexError, ValueError:
         return None

@@ -144,7 +144,9 @@ class VideoIndex:
         folders = [_split_off_files(self._sources[name])[0] for name in ("source_key", "path")]
         places = pa.table([self._sources["dataset"], *folders], VideoPlace._fields)
         columns = places.group_by(VideoPlace._fields).aggregate([]).to_pydict()
-        return list(map(VideoPlace, *(map(normalise_source_path, columns[name]) for name in VideoPlace._fields)))
+        return list(
+            map(VideoPlace, *(map(normalise_source_path, columns[name]) for name in VideoPlace._fields), strict=False)
+        )
 
     @cached_property
     def key_folders(self) -> set[str]:

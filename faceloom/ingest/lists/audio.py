@@ -57,5 +57,5 @@ def read_audio_path(row: Row, heading: str, folder: Path, file_finder: Misplaced
     text = get_cell_text(row, heading)
     try:
         return (file_finder.find(path := file_path(text, folder)) or str(path)) if text else None
-    except (ValueError, UserError):
+    except ValueError, UserError:
         return scrubbed(text)

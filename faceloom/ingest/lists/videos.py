@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from functools import cache, cached_property, lru_cache
 from pathlib import Path, PurePosixPath
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from faceloom.curation.manifest.folders.names import normalise_nfc
 from faceloom.errors import UserError
@@ -30,7 +30,6 @@ from faceloom.tables.tables import BadCell, Row
 _INFO_SUFFIX = ".info.json"
 _DEADLINE_S = 60.0
 """How many seconds reading one header may take."""
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True)
@@ -264,13 +263,13 @@ def _read_size(path: Path) -> tuple[float, float] | None:
     return _read_in_subprocess(read_display_size, path)
 
 
-def _read_in_subprocess(read: Callable[[str], _T | None], path: Path) -> _T | None:
+def _read_in_subprocess[T](read: Callable[[str], T | None], path: Path) -> T | None:
     """Call ``read`` on a file in a subprocess, and return None if the demuxer crashes or hangs.
 
     Curation will meet such a failure again, and record it.
     """
     (result,) = _get_subprocess_pool(read, os.getpid()).map([str(path.absolute())], 1, _DEADLINE_S)
-    return cast("_T | None", result)
+    return cast("T | None", result)
 
 
 @cache

@@ -352,7 +352,7 @@ def read_caption(path: str, video_s: float, subtitles: str = "") -> tuple[str | 
         return None, f"it is larger than {max_kib} KiB, which is too long for a caption; shorten it"
     try:
         text, note = _extract_json_caption(decode_text(data)) if is_json(path) else (decode_text(data), None)
-    except (json.JSONDecodeError, RecursionError):
+    except json.JSONDecodeError, RecursionError:
         return None, "it is not valid JSON; fix it"
     except ValueError as error:
         return None, str(error)

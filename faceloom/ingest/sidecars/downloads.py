@@ -125,7 +125,7 @@ def read_download_info(path: str) -> DownloadInfo | str:
         if (data := read_small_file(path, _MAX_INFO_MIB << 20)) is None and is_yt_dlp:
             return f"it is larger than {_MAX_INFO_MIB} MiB; download it again with yt-dlp --no-write-comments"
         info = json.loads(data or b"")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         info = None
     if not is_yt_dlp and (info := _convert_video2dataset_info(info)) is None:
         return _OTHER_JSON_REASON

@@ -12,7 +12,7 @@ import logging
 import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext, suppress
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import pyarrow as pa
 
@@ -36,7 +36,6 @@ if TYPE_CHECKING:
     from faceloom.shards.cache import ShardCache
 
 logger = logging.getLogger(__name__)
-_T = TypeVar("_T")
 
 
 class DatasetMix(Dataset):
@@ -211,14 +210,14 @@ class DatasetMix(Dataset):
         ]
         return MixedClipDataset(clip_datasets, self._quotas, self._read_keys())
 
-    def _map_datasets(self, function: Callable[[Dataset], _T], where: str | None) -> list[_T | None]:
+    def _map_datasets[T](self, function: Callable[[Dataset], T], where: str | None) -> list[T | None]:
         """Call a function on each dataset and return the results, with None and a warning for a dataset without samples.
 
         Raises:
             UserError: If no dataset has samples. With weights, a single empty dataset is an error too, because it
                 cannot supply its proportion.
         """
-        results: list[_T | None] = []
+        results: list[T | None] = []
         empty_reasons = []
         for dataset in self._exclude_duplicates(where):
             try:

@@ -95,7 +95,7 @@ def read_file_version(path: Path) -> FileVersion:
         return _read_remote_version(path)
     try:
         stat = path.stat()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return stat.st_ino, stat.st_size, stat.st_mtime_ns, stat.st_ctime_ns
 

@@ -279,7 +279,7 @@ def _make_portrait(lookup: MediaLookup) -> bytes:
         probed = lookup.open_showable_source()
         _, middle_frame = _select_frames(probed, *span)
         frame = next(FrameReader(_scale_probe(probed, middle_frame, math.inf)).frames([middle_frame]))
-    except (UserError, VideoError):
+    except UserError, VideoError:
         if (sample_id := lookup.find_overlapping_sample()) is None:
             raise
         return _make_portrait_from_sample(lookup, sample_id)

@@ -53,9 +53,13 @@ def overlay_signal(lookup: MediaLookup, signal: str) -> tuple[Path, Iterator[np.
         return video, _draw_flow(_decode_frames(video), flow)
     exported_video = lookup.find_exported_video()
     if exported_video and signal == "control" and (control_video := lookup.find_exported("control")):
-        return exported_video, map(_overlay_drawing, _decode_frames(exported_video), _decode_frames(control_video))
+        return exported_video, map(
+            _overlay_drawing, _decode_frames(exported_video), _decode_frames(control_video), strict=False
+        )
     video, points = _find_video_and_landmarks(lookup, exported_video)
-    return video, map(_draw_dots if signal == "landmarks" else _draw_control, _decode_frames(video), points)
+    return video, map(
+        _draw_dots if signal == "landmarks" else _draw_control, _decode_frames(video), points, strict=False
+    )
 
 
 def _find_video_and_landmarks(lookup: MediaLookup, exported_video: Path | None) -> tuple[Path, np.ndarray]:

@@ -253,7 +253,7 @@ def _compare_local(snapshot: PathSnapshot) -> str | None:
                 raise FileNotFoundError
         if snapshot.file and snapshot.digest and _add_file(snapshot, Path(snapshot.file)) != snapshot:
             return f"sees a different {path} from the driver; {advice}"
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         namesake_note = ", only another folder of that name" * os.path.isdir(path)  # noqa: PTH112 - never raises
         return f"does not see {path}{namesake_note}; {advice}"
     except OSError as error:

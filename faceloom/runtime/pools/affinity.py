@@ -6,9 +6,6 @@ A *job* is one item on its way through the worker pools. Sources are identified 
 
 from collections import OrderedDict, deque
 from collections.abc import Collection, Mapping
-from typing import Generic, TypeVar
-
-JobT = TypeVar("JobT")
 
 PATIENCE_S = 10.0
 """How long a job waits for its node before an idle worker on another node may take it."""
@@ -16,7 +13,7 @@ _MAX_RECENT_SOURCES = 65_536
 """The number of recently used sources whose node is remembered."""
 
 
-class SourceAffinity(Generic[JobT]):
+class SourceAffinity[JobT]:
     """The node of each recent source, and the jobs that are waiting for a worker on their source's node.
 
     Args:
@@ -87,6 +84,6 @@ class SourceAffinity(Generic[JobT]):
         return jobs
 
 
-def _is_overdue(queue: deque[tuple[float, JobT]], now: float) -> bool:
+def _is_overdue[JobT](queue: deque[tuple[float, JobT]], now: float) -> bool:
     """Return whether the first job in ``queue`` has waited for at least :data:`PATIENCE_S`."""
     return bool(queue) and now - queue[0][0] >= PATIENCE_S

@@ -28,7 +28,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from logging import getLogger
-from typing import Any, Generic
+from typing import Any
 
 import ray
 from ray.exceptions import RayActorError, RayError, RayTaskError
@@ -71,7 +71,7 @@ class CannotStaff(UserError):
 
 
 @dataclass(frozen=True)
-class PoolSpec(Generic[ItemT, ResultT]):
+class PoolSpec[ItemT, ResultT]:
     """The description of one pool of workers.
 
     Attributes:
@@ -144,7 +144,7 @@ class Verdict:
 
 
 @dataclass(eq=False)
-class Worker(Generic[ItemT, ResultT]):
+class Worker[ItemT, ResultT]:
     """One actor of a pool, and the state of its current job.
 
     Attributes:
@@ -193,7 +193,7 @@ class Worker(Generic[ItemT, ResultT]):
             raise
 
 
-class Pool(Generic[ItemT, ResultT]):
+class Pool[ItemT, ResultT]:
     """The workers of one pool, and the queue of jobs that are waiting for them.
 
     A job whose worker was lost goes to any free worker, on another GPU if possible. If the job may be to blame and the
@@ -668,7 +668,7 @@ class Pool(Generic[ItemT, ResultT]):
         self.busy[result_ref] = worker
 
 
-def _try_extend_deadline(worker: Worker[ItemT, ResultT], now: float) -> bool:
+def _try_extend_deadline[ItemT, ResultT](worker: Worker[ItemT, ResultT], now: float) -> bool:
     """Add the extra time for a large item to an overdue worker's deadline, and return whether the worker may continue.
 
     The extra time is looked up only once the ordinary deadline has passed.

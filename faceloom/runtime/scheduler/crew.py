@@ -22,7 +22,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from logging.handlers import QueueHandler
 from queue import SimpleQueue
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import ray
 
@@ -55,10 +55,7 @@ class DelegableProcedure(Procedure[Any, Any], Protocol):
         """Record that another node engine may already have written files of this block."""
 
 
-_DelegableT = TypeVar("_DelegableT", bound=DelegableProcedure)
-
-
-def copy_procedure_for_node(procedure: _DelegableT) -> _DelegableT:
+def copy_procedure_for_node[DelegableT: DelegableProcedure](procedure: DelegableT) -> DelegableT:
     """Return a shallow copy of ``procedure`` for a node engine, with fresh progress and without the lease.
 
     The caller must make the copy's paths absolute before it is sent.

@@ -35,7 +35,6 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 from faceloom.errors import UserError
 from faceloom.host.messages.plural import pluralize
 from faceloom.host.messages.waiting import set_wait_reason
-from faceloom.runtime.blocks import ItemT, ResultT
 from faceloom.runtime.engine import (
     FINAL_WRITE_TIMEOUT_S,
     LOADING_MESSAGE,
@@ -126,7 +125,7 @@ class _NodeEngineHandle:
         return self.is_staffed and not self.is_waiting
 
 
-class BlockScheduler(Engine[ItemT, ResultT]):
+class BlockScheduler[ItemT, ResultT](Engine[ItemT, ResultT]):
     """An :class:`Engine` that hands its blocks to node engines where that helps, and otherwise processes them itself.
 
     Args:

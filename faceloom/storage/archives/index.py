@@ -147,7 +147,7 @@ class ArchiveIndex:
                 # Mark the file as used, so that it is not deleted as old.
                 os.utime(self._file)
                 connection = self._connect()
-            except (FileNotFoundError, sqlite3.OperationalError):  # A takedown may remove the file at any moment.
+            except FileNotFoundError, sqlite3.OperationalError:  # A takedown may remove the file at any moment.
                 self._write_file(spread)
                 connection = self._connect()
             with closing(connection):

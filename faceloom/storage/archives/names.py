@@ -8,9 +8,6 @@ import os
 import re
 import string
 from collections.abc import Callable, Container, Iterator
-from typing import TypeVar
-
-T = TypeVar("T")
 
 _ARCHIVE_SUFFIX = r"\.(?:zip|tar|tgz|tbz2?|txz|tzst|tar\.(?:gz|bz2|xz|zstd?|lz4|lzma)|rar|7z)"
 _ARCHIVE_PATTERN = re.compile(rf"(?:{_ARCHIVE_SUFFIX}|\.z\d\d)\Z", re.IGNORECASE)
@@ -56,7 +53,7 @@ def is_later_part(name: str, siblings: Container[str]) -> bool:
     return (previous_part := get_part_name(name, -1)) is not None and previous_part in siblings
 
 
-def iter_later_parts(first: str, describe: Callable[[str], T | None]) -> Iterator[T]:
+def iter_later_parts[T](first: str, describe: Callable[[str], T | None]) -> Iterator[T]:
     """Yield a description of each part that follows the first one, until a part is missing.
 
     Args:

@@ -15,7 +15,7 @@ import stat
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path, PurePosixPath
-from typing import IO, Any, TypeVar
+from typing import IO, Any
 
 from faceloom.storage.archives.entries import ArchiveEntry, ArchiveError
 from faceloom.storage.archives.index import ArchiveIndex, read_index
@@ -24,8 +24,6 @@ from faceloom.storage.archives.reading import MemberFile, is_too_large, read_chu
 from faceloom.storage.archives.shelf import move_from_member_cache
 from faceloom.storage.transfers import TooLarge
 from faceloom.storage.urls import is_url, parse_path
-
-T = TypeVar("T")
 
 _MAX_IN_MEMORY_BYTES = 256 << 20
 
@@ -236,10 +234,10 @@ class MemberPath:
         """Return the result of ``test`` for the archive's index, or False if the archive does not exist."""
         try:
             return test(read_index(self.archive, fresh=False))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return False
 
-    def _read_with_entry(self, read: Callable[[ArchiveIndex, ArchiveEntry], T]) -> T:
+    def _read_with_entry[T](self, read: Callable[[ArchiveIndex, ArchiveEntry], T]) -> T:
         """Call ``read`` with the index and this member's entry, and retry once if the archive was replaced."""
         index = read_index(self.archive, fresh=False)
         try:

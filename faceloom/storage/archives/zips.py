@@ -126,7 +126,7 @@ def decompress_member(cursor: ArchiveCursor, entry: ArchiveEntry) -> Iterator[by
             while not decoder.eof and (chunk := decoder.decompress(data, CHUNK_BYTES)):
                 yield chunk
                 data = getattr(decoder, "unconsumed_tail", b"")  # Only zlib hands its unused input back.
-        except (zlib.error, lzma.LZMAError, OSError):
+        except zlib.error, lzma.LZMAError, OSError:
             raise FormatError(DAMAGED_MESSAGE) from None
 
 
@@ -149,7 +149,7 @@ def _make_decoder(cursor: ArchiveCursor, entry: ArchiveEntry) -> Any:
             "pb": properties // 45,
         }
         return lzma.LZMADecompressor(lzma.FORMAT_RAW, filters=[options])
-    except (struct.error, lzma.LZMAError):
+    except struct.error, lzma.LZMAError:
         raise FormatError(DAMAGED_MESSAGE) from None
 
 

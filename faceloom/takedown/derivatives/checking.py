@@ -51,5 +51,5 @@ def _iter_clip_ids(path: Path) -> Iterator[str]:
         with path.open("rb") as stream, tarfile.open(fileobj=stream) as members:
             keys = (member.name.rpartition("/")[2].partition(".")[0] for member in members)
             yield from filter(CLIP_ID.fullmatch, keys)
-    except (tarfile.TarError, EOFError, IsADirectoryError):
+    except tarfile.TarError, EOFError, IsADirectoryError:
         return

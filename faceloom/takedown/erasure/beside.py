@@ -216,7 +216,7 @@ def _is_export_of(folder: Path, record: DatasetRecord) -> bool:
     """
     try:
         return read_record(folder).is_from_dataset(record)
-    except (UserError, FileNotFoundError, PermissionError):
+    except UserError, FileNotFoundError, PermissionError:
         return False
     except OSError as error:
         if is_remote(folder):  # A takedown must not overlook an export because the storage has failed.

@@ -139,5 +139,5 @@ def _read_fragment_ids(root: Path, layer: str, part: int) -> set[str] | None:
             return set(file.read(["clip_id"], use_threads=False)["clip_id"].to_pylist())
     except FileNotFoundError:
         return set()
-    except (pa.ArrowException, OSError, KeyError, ValueError):
+    except pa.ArrowException, OSError, KeyError, ValueError:
         return None

@@ -116,6 +116,9 @@ def find_aliased_rows(rows: pa.Table, taken_down: KeptOut) -> pa.Table:
     checksums = rows["file_checksum"].unique().drop_null()
     rows = rows.filter(pc.is_in(rows["file_checksum"], checksums.filter(taken_down.among("partial", checksums))))
     alias_flags = map(
-        taken_down.is_alias, rows["file_checksum"].to_pylist(), qualify_names(rows, "source_key").to_pylist()
+        taken_down.is_alias,
+        rows["file_checksum"].to_pylist(),
+        qualify_names(rows, "source_key").to_pylist(),
+        strict=False,
     )
     return rows.filter(np.fromiter(alias_flags, bool, len(rows)))

@@ -134,7 +134,7 @@ def _iter_lanes_with_person_in_crop(
                 meta = decode_field("meta.json", read_field(tar_path(root, part), index.entry(sample, "meta.json")))
                 if any(_crop_overlaps_face(meta, face) for face in faces):
                     yield lane
-        except (DamageError, KeyError):  # Damage must neither stop a takedown nor hide anything from it.
+        except DamageError, KeyError:  # Damage must neither stop a takedown nor hide anything from it.
             yield from (lane for lane, _ in candidate_by_sample.values())
 
 

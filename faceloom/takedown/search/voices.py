@@ -73,7 +73,7 @@ def _iter_ids_with_speech(root: Path, samples: pa.Table) -> Iterator[str]:
                 has_longer_audio = "longer" in meta and meta["source_key"] in audible_sources
                 if has_longer_audio or (meta["audio"] == "kept" and sample not in speechless_ids):
                     yield sample
-        except (DamageError, KeyError):  # Damage must neither stop a takedown nor hide anything from it.
+        except DamageError, KeyError:  # Damage must neither stop a takedown nor hide anything from it.
             yield from ids
 
 

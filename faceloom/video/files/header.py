@@ -24,7 +24,7 @@ def read_display_size(path: str) -> tuple[float, float] | None:
             stored_width, height, aspect = crop.apply_to_size(*size) if crop else size
             width = stored_width * float(aspect or 1)
             return (height, width) if round(frame.rotation / 90) % 2 else (width, height)
-    except (av.FFmpegError, OSError, ValueError, IndexError, StopIteration):
+    except av.FFmpegError, OSError, ValueError, IndexError, StopIteration:
         return None
 
 
@@ -46,5 +46,5 @@ def read_header_times(path: str) -> tuple[float | None, float | None, list[str]]
                 float(rate) if rate else None,
                 [value for metadata in tags for key, value in metadata.items() if key.lower() == "timecode"],
             )
-    except (av.FFmpegError, OSError, ValueError, IndexError):
+    except av.FFmpegError, OSError, ValueError, IndexError:
         return None

@@ -5,7 +5,7 @@ limits.
 import os
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import google_crc32c
 
@@ -20,8 +20,6 @@ MAX_FILE_BYTES = 256 << 20
 """The size limit for one segment or frame, which is held in memory."""
 _NUM_CONNECTIONS = 4
 """The number of concurrent requests to remote storage."""
-_T = TypeVar("_T")
-_R = TypeVar("_R")
 
 
 class Unusable(ValueError):
@@ -89,7 +87,7 @@ def read_file(path: Path, start: int = 0, size: int | None = None, most: int = M
     # Request one byte more than the maximum, which reveals a file that is too large.
     try:
         data = read_range(path, start, most + 1 if size is None else min(size, most + 1))
-    except (FileNotFoundError, ArchiveError):
+    except FileNotFoundError, ArchiveError:
         return b""
     except OSError:
         if not is_remote(path) or path.stat().st_size > start:
@@ -100,7 +98,7 @@ def read_file(path: Path, start: int = 0, size: int | None = None, most: int = M
     return data
 
 
-def read_ahead(folder: Path, read: Callable[[_T], _R], items: Iterable[_T]) -> Iterator[_R]:
+def read_ahead[T, R](folder: Path, read: Callable[[T], R], items: Iterable[T]) -> Iterator[R]:
     """Yield ``read(item)`` for each item in order, running a few reads concurrently if ``folder`` is a URL."""
     if "://" in str(folder):
         yield from map_ahead(read, items, _NUM_CONNECTIONS)

@@ -38,7 +38,7 @@ def measure_length_s(path: str) -> float | None:
         return sum(
             segment.seconds for segment in dropwhile(lambda segment: not playlist.has_segment_files(segment), segments)
         )
-    except (OSError, Unusable, UserError):
+    except OSError, Unusable, UserError:
         return None
 
 

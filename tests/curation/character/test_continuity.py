@@ -96,7 +96,7 @@ def test_nothing_is_said_of_frames_without_a_face_and_of_the_first() -> None:
 
 def broken(pictures: np.ndarray, cuts: tuple[int, ...] = ()) -> list[int]:
     """Where the grey ``pictures[T, h, w]`` break, if the face leaps in every frame."""
-    change = np.array([np.inf, *map(picture_change, pictures, pictures[1:])])
+    change = np.array([np.inf, *map(picture_change, pictures, pictures[1:], strict=False)])
     views = np.stack([view(picture) for picture in pictures])
     leapt = np.arange(len(pictures)) >= 1
     return np.flatnonzero(at_breaks(leapt, change, views, cuts, CONFIG)).tolist()

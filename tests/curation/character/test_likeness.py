@@ -50,7 +50,7 @@ def test_a_changed_picture_has_nearly_the_same_signature(
     frames = man[:24:2]
     one, other = seen(frames, finder, canonical), seen(np.stack([*map(change, frames)]), finder, canonical)
     assert len(one.faces) == 6
-    assert max(map(apart, one.faces, other.faces)) <= 10
+    assert max(map(apart, one.faces, other.faces, strict=False)) <= 10
     assert one.motion.shape == other.motion.shape == (6, 9)
     assert np.abs(one.motion[:, :3].astype(int) - other.motion[:, :3]).max() <= 12  # 6 degrees
 

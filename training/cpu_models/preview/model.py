@@ -107,7 +107,7 @@ class PreviewModel(nn.Module):
         if landmarks is None:
             assert renders is not None
             if noisy.shape[1:] != SHAPE:
-                return -torch.cat([*map(self._animate_sample, reference, renders)]).to(noisy)
+                return -torch.cat([*map(self._animate_sample, reference, renders, strict=False)]).to(noisy)
             landmarks = self.landmark_latents(renders)
         changes, flow = self.change_views(landmarks, renders, reference[:, 0])
         portraits = unpack_views(reference[:, 0]).repeat_interleave(VIEWS_PER_SAMPLE, dim=0)
