@@ -36,7 +36,7 @@ from faceloom.curation.analysis.people import PersonInShot
 from faceloom.curation.analysis.pictures import FrameThumbnails
 from faceloom.curation.analysis.sampling import Sampling
 from faceloom.curation.analysis.shots import find_shots
-from faceloom.curation.analysis.store.cache import AnalysisStore, AnalysisTable, NotAnalysed, T, hash_inputs
+from faceloom.curation.analysis.store.cache import AnalysisStore, AnalysisTable, NotAnalysed, hash_inputs
 from faceloom.curation.analysis.store.tables import (
     CENSUS_TABLE,
     CHANGES_TABLE,
@@ -681,7 +681,7 @@ class SegmentReader:
 
         return self.reader.iter_watched_frames(self.part.sampling.indices, self._change_finder.shape, watch)
 
-    def _get_full_pass_result(self, table: AnalysisTable[T], get_result: Callable[[], T]) -> T:
+    def _get_full_pass_result[T](self, table: AnalysisTable[T], get_result: Callable[[], T]) -> T:
         """Return a result that depends on every source frame, from the store or else from ``get_result``.
 
         Before that is called, the whole part is decoded, unless the shot detection has already done so.

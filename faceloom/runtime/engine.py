@@ -44,7 +44,7 @@ from ray.exceptions import ActorUnavailableError, RayActorError, RayError, RayTa
 
 from faceloom.errors import UserError
 from faceloom.host.gpu.errors import GpuError, is_gpu_error, summarise_gpu_error
-from faceloom.runtime.blocks import Block, Case, ItemT, Job, ResultT
+from faceloom.runtime.blocks import Block, Case, Job
 from faceloom.runtime.failures import Loss, OversizedItemLoss
 from faceloom.runtime.nodes.needs import require_on_nodes
 from faceloom.runtime.nodes.placing import list_nodes

@@ -19,7 +19,6 @@ from typing import Any, Protocol
 import ray
 
 from faceloom.errors import UserError
-from faceloom.runtime.blocks import ItemT
 from faceloom.runtime.engine import Engine
 from faceloom.runtime.failures import Failure, Loss
 from faceloom.runtime.jobs.lease import Lease

@@ -34,7 +34,7 @@ import ray
 from ray.exceptions import RayActorError, RayError, RayTaskError
 
 from faceloom.errors import UserError
-from faceloom.runtime.blocks import ItemT, Job, ResultT
+from faceloom.runtime.blocks import Job
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.nodes.placing import list_nodes, prefer_node
 from faceloom.runtime.nodes.roster import has_passed_check, list_barred_nodes, was_misplaced

@@ -12,7 +12,7 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 
 from tests.training.processes import run_ranks
 
-KNOWN = ("2.14.1",)
+KNOWN = ("2.16.0",)
 CUDA = torch.device("cuda", 0)
 
 _HAS_PRIMARY_CONTEXT = 4
