@@ -21,10 +21,10 @@ by notes that the code writes outside any result. A clip is *lost* if it has no 
 - xenna: one streaming stage with its defaults.
 - xenna watchdog: also one task at a time per worker, ``ignore_failures``, and the same thread.
 
-Exits 1 unless Faceloom finishes, loses no clip and names all five. cosmos-xenna needs Python 3.12 and the shared code's
+Exits 1 unless Faceloom finishes, loses no clip and names all five. cosmos-xenna needs the shared code's
 packages, in an environment under ``--peers``:
 
-    python3.12 -m venv ~/peers/xenna
+    python3.14 -m venv ~/peers/xenna
     ~/peers/xenna/bin/pip install --constraint constraints.txt cosmos-xenna==0.5.9 gpustat pynvml tqdm
     ~/peers/xenna/bin/pip install --constraint constraints.txt av ai-edge-litert numpy opencv-python pyarrow pyyaml
     ~/peers/xenna/bin/pip install --constraint constraints.txt rich safetensors scenedetect psutil pillow fsspec google-crc32c

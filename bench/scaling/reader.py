@@ -46,8 +46,8 @@ Without ``--peers``, only Faceloom and the lower bounds run. Each peer needs its
 mosaicml-streaming requires transformers<5. Other versions of a peer or of torch are refused:
 
     for peer in litdata==0.2.76 megatron-energon==7.4.1 webdataset==1.0.2 mosaicml-streaming==0.13.0; do
-        python3.11 -m venv ~/peers/${peer%%==*}
-        ~/peers/${peer%%==*}/bin/pip install $peer torch==2.14.1 torchvision==0.29.1 safetensors
+        python3.14 -m venv ~/peers/${peer%%==*}
+        ~/peers/${peer%%==*}/bin/pip install $peer torch==2.16.0 torchvision==0.29.2 safetensors
     done
 """
 

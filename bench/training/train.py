@@ -25,8 +25,8 @@ over its last 16 steps, which are not paused and outlast the prefetched batches.
 
 The script needs its own environment under ``--peers``. Other versions of accelerate or torch are refused:
 
-    python3.11 -m venv ~/peers/accelerate
-    ~/peers/accelerate/bin/pip install accelerate==1.15.0 diffusers==0.42.1 torch==2.14.1 tensorboard
+    python3.14 -m venv ~/peers/accelerate
+    ~/peers/accelerate/bin/pip install accelerate==1.16.0 diffusers==0.44.0 torch==2.16.0 tensorboard
 """
 
 import argparse
@@ -96,7 +96,7 @@ WARM_UP, STEADY, USING_UP = 2, 10, 2
 prepared ahead, and the others tell how long data are waited for."""
 FLOW_P995 = 20.0
 LATENT = (LATENT_FRAMES, LATENT_HEIGHT, LATENT_WIDTH)
-PEER = Contender("accelerate==1.15.0", "with_diffusers")
+PEER = Contender("accelerate==1.16.0", "with_diffusers")
 OURS, BARE, SCRIPT = "faceloom train", "bare loop", "diffusers' script"
 MOST_RATIO, MOST_WAIT = 1.05, 0.02
 
