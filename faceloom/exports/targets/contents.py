@@ -52,7 +52,9 @@ class ExportContents:
     masks: bool = False
     """Whether each clip comes with a ``keep_mask`` video, which is black on the face and white elsewhere."""
     samples: int = 0
-    """The total number of clips and stills."""
+    """The total number of clips and stills for training."""
+    validation: str | None = None
+    """The path of the list of the held-out clips, relative to the export, or None if nobody is held out."""
 
     @property
     def steps(self) -> int:

@@ -3,7 +3,8 @@ README.
 
 A *target* is a trainer with one of its models. Depending on the trainer, it reads one list of all clips, one list per
 *bucket* (a combination of size and frame count), or no list at all. *Stills* are single training images beside the
-clips.
+clips. With ``--hold-out-people``, those lists have only the clips for training, and the others are in a *validation
+list* of the same form.
 
 ``target.loader.lists`` is non-empty for a trainer with a single list, whose file name is ``target.listing``.
 ``target._trainer.bucket_lists`` is set for a trainer with one list per bucket. ``target.recipe``, if there is one,
@@ -44,10 +45,13 @@ _PROMPT_PLACEHOLDER = "\ud801"
 
 
 def find_lists(out: Path, target: Target) -> list[Path]:
-    """Return the paths of the lists from which the trainer reads the export's prompts. It is empty if there are no lists."""
+    """Return the paths of the lists from which the trainer reads the export's prompts, including any validation list. It
+    is empty if there are no lists.
+    """
+    validation_lists = [out / target.validation_listing] if target.validation_listing else []
     if bucket_lists := target.trainer.bucket_lists:
-        return find_files(out, bucket_lists.pattern)
-    return [out / target.listing] if target.loader.lists else []
+        return find_files(out, bucket_lists.pattern) + validation_lists
+    return [out / target.listing, *validation_lists] if target.loader.lists else []
 
 
 def lacks_added_configuration(out: Path, target: Target) -> bool:
@@ -64,6 +68,7 @@ def write_all_lists(
     clips_unchanged: bool = False,
     *,
     keep_listing: bool = False,
+    held_out_clips: Iterable[TrainerListEntry] = (),
 ) -> list[Path]:
     """Write the export's lists of clips, its configuration files and its README.
 
@@ -78,6 +83,7 @@ def write_all_lists(
         clips_unchanged: Whether the clips are the same as when ``dataset.toml`` was last written.
         keep_listing: Leave the lists of clips as they are, with any edits by the user. A per-bucket list is then
             written only if it is missing.
+        held_out_clips: The clips of the validation list. They are read only if the target has one.
 
     Returns:
         The path of the backup of an edited ``dataset.toml`` that had to be replaced, as a list with at most one entry.
@@ -99,6 +105,9 @@ def write_all_lists(
     # edited.
     update_moved_paths(out)
 
+    if target.validation_listing and not keep_listing:
+        _write_validation_list(out, target, target.validation_listing, held_out_clips)
+
     def record_bucket(clip: TrainerListEntry) -> tuple[Size, int]:
         """Return the clip's bucket, and add it to ``buckets`` if the export records sizes or lengths, or has subfolders."""
         # A clip without a recorded size has the 720×480 crop of its sample in the dataset. A length is recorded only if
@@ -112,7 +121,7 @@ def write_all_lists(
         # Consume the clips. A single list is written at once, while per-bucket lists are buffered until the
         # configuration is known. A trainer without lists needs only the buckets and the number of clips.
         if target.loader.lists and not keep_listing:
-            encode_row = _make_row_encoder(partial(_make_row, target))
+            encode_row = _make_listing_encoder(out, target)
             rows = chain(
                 (encode_row(clip, record_bucket(clip)[0]) for clip in clips),
                 (json_line({"video": still.file, "caption": still.prompt}).encode() for still in stills),
@@ -167,6 +176,30 @@ def write_all_lists(
     return backups
 
 
+def _write_validation_list(out: Path, target: Target, name: str, clips: Iterable[TrainerListEntry]) -> None:
+    """Write the held-out clips to the list ``name``, in the form of the trainer's own lists.
+
+    A trainer with a list per bucket gets a single one. No configuration refers to it, so its paths are relative to the
+    export, and stay valid after a move.
+    """
+    bucket_lists = target.trainer.bucket_lists
+    encode_row = (
+        _make_row_encoder(partial(bucket_lists.make_row, Path(), target))
+        if bucket_lists
+        else _make_listing_encoder(out, target)
+    )
+    rows = (encode_row(clip, clip.size or SAMPLE_SIZE) for clip in clips)
+    write_atomic(out / name, partial(_write_list, replace(target, listing=name), rows))
+
+
+def _make_listing_encoder(out: Path, target: Target) -> Callable[[TrainerListEntry, Size], bytes]:
+    """Return a function that encodes a clip's row in the trainer's single list, given the clip and its size."""
+    if text_list := target.trainer.text_list:
+        root = get_trainer_path(out)
+        return lambda clip, _: text_list.make_line(root, target, clip.clip_id).encode()
+    return _make_row_encoder(partial(_make_row, target))
+
+
 def _make_row_encoder(
     make_row: Callable[[TrainerListEntry], Mapping[str, object]],
 ) -> Callable[[TrainerListEntry, Size], bytes]:
@@ -207,7 +240,11 @@ def _make_row(target: Target, clip: TrainerListEntry) -> dict[str, Any]:
 
 
 def _write_list(target: Target, rows: Iterable[bytes], stream: IO[bytes]) -> None:
-    """Write encoded rows as JSON Lines or as a JSON array, depending on the file name of the trainer's list."""
+    """Write encoded rows as lines of text, as JSON Lines or as a JSON array, depending on the trainer's list."""
+    if text_list := target.trainer.text_list:
+        header = [text_list.header.encode()] if text_list.header else []
+        stream.writelines(line + b"\n" for line in chain(header, rows))
+        return
     is_jsonl = target.listing.endswith(".jsonl")
     stream.write(b"" if is_jsonl else b"[")
     separator = b"" if is_jsonl else b"\n"

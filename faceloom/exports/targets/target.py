@@ -13,6 +13,7 @@ A target defines the frame rate, sizes and lengths of the videos, and the files 
 
 import shlex
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, Literal
@@ -27,6 +28,7 @@ from faceloom.exports.targets.contents import (
     SizeArguments,
     TrainerConfigFn,
 )
+from faceloom.exports.targets.face_crop import FaceCrop
 from faceloom.exports.targets.frames import TAKE, Frames, Lengths, format_frames_option, parse_frames
 from faceloom.exports.targets.loader import Loader
 from faceloom.exports.targets.sizes import (
@@ -45,7 +47,7 @@ from faceloom.storage.location import AnyPath, location
 
 Part = Literal[
     "video", "caption", "face", "pose", "points", "reference", "sound", "driver", "driver_caption", "voice",
-    "control", "face_mask", "lip_mask", "keep_mask", "landmarks",
+    "control", "face_mask", "lip_mask", "keep_mask", "landmarks", "meta",
 ]  # fmt: skip
 """One kind of data that a model reads for each clip.
 
@@ -62,6 +64,7 @@ Part = Literal[
 - ``face_mask``, ``lip_mask``: videos that are white inside the face or the lips, and black elsewhere
 - ``keep_mask``: the inverse of ``face_mask``, for a trainer that keeps what is white and learns the rest
 - ``landmarks``: the landmarks, blendshapes and head pose of each frame, as a NumPy archive
+- ``meta``: a JSON file that names the clip's video and audio, and says where the face is in each frame
 """
 TEXTS: frozenset[Part] = frozenset({"caption", "driver_caption"})
 """The parts whose column holds a text instead of a file's path."""
@@ -198,12 +201,25 @@ class Target:
     """Maps each control video that the trainer can read to its column in the list."""
     packed: bool = False
     """Whether the clips are packed into tars. Their files stay in :attr:`folder` only until then."""
+    holds_out: bool = False
+    """Whether some people are held out for validation (``--hold-out-people``)."""
     thickness: int = 0
     """The line thickness of landmark drawings, as OpenCV counts it. 0 makes it depend on each clip's height."""
     min_take: int | None = None
     """The number of frames of the shortest useful take. If it is set, the clips are takes by default."""
     exact_sync: bool = False
     """Whether a build corrects the lip sync to the nearest frame, and not only where viewers would notice the offset."""
+    face_crop: FaceCrop | None = None
+    """How the clips follow the face, or None if their crop stands still. Such a target has only the sizes of its
+    presets, one for each, of which the last is the fallback for small faces.
+    """
+
+    @property
+    def validation_listing(self) -> str | None:
+        """The file name of the list of the held-out clips, or None if nobody is held out or the trainer has no lists."""
+        if self.holds_out and self.loader.lists:
+            return Path(self.listing).with_stem("validation").as_posix()
+        return "validation.jsonl" if self.holds_out and self.trainer.bucket_lists else None
 
     @property
     def trainer(self) -> TrainerAdapter:
@@ -226,7 +242,7 @@ class Target:
         """
         if self.together:
             return not self.packed
-        return self.recipe is not None and self.parts.isdisjoint({"voice", *self.controls})
+        return self.recipe is not None and not self.face_crop and self.parts.isdisjoint({"voice", *self.controls})
 
     @property
     def has_transcripts(self) -> bool:
@@ -244,7 +260,10 @@ class Target:
         Dataset hubs and file browsers need fewer than 10 000 entries per folder, and most clips have two files.
         """
         allows_subfolders = self.loader.lists or self.loader.subfolders or self.trainer.bucket_lists
-        return 0 if num_clips < _FLAT_CLIPS or not allows_subfolders else 2 if num_clips < 1_000_000 else 3
+
+        # A trainer with a list per bucket would read a flat folder whole, with the held-out clips. It ignores subfolders.
+        needs_subfolders = num_clips >= _FLAT_CLIPS or (self.holds_out and self.trainer.bucket_lists)
+        return 0 if not (needs_subfolders and allows_subfolders) else 2 if num_clips < 1_000_000 else 3
 
     def list_clip_files(self, clip_id: str) -> list[str]:
         """Return the paths, relative to the export, of all files that a clip may have."""
@@ -289,7 +308,8 @@ class Target:
             return ()
         trained_frames = self.usual_frames if self.loader.draws_windows else 1
         min_frames = max(self.min_take or trained_frames, int(_AUTO_RANGE_S[0] * self.fps) + 1)
-        lengths = range(min_frames, MAX_TAKE_S * self.fps + 1)
+        max_frames = MAX_TAKE_S * self.fps
+        lengths = range(min_frames, min(max_frames, self.most or max_frames) + 1)
         return tuple(frames for frames in lengths if self.round_down(frames) == frames)
 
     def are_takes(self, lengths: Lengths) -> bool:
@@ -319,6 +339,12 @@ class Target:
         Raises:
             UserError: If the model cannot take one of the sizes, or if the trainer cannot take them together.
         """
+        if self.face_crop:
+            sizes_by_name = {format_sizes(sizes): sizes for sizes in self.sizes.values()}
+            with suppress(UserError):
+                if (sizes := parse_sizes(given, self.sizes, self.multiple)) in sizes_by_name.values():
+                    return sizes
+            raise UserError(f"--size {given}: this model takes only {' or '.join(sizes_by_name)}")
         sizes = parse_sizes(given, self.sizes, self.multiple)
         if len(sizes) > 1 and self.loader.one_shape:
             raise UserError(
@@ -338,6 +364,10 @@ class Target:
         """Return the fallback size for source videos that are too small for ``sizes``, or None if the trainer would
         upscale it again.
         """
+        if self.face_crop:
+            _, *smaller_presets = self.sizes.values()
+            return smaller_presets[-1][0] if smaller_presets else None
+
         # The presets already have a square size. A trainer that scales all media of one aspect ratio to one size would
         # enlarge a second square, so it gets a slightly narrower one.
         small_size = SMALL_NON_SQUARE_SIZE if self.trainer.buckets_by_shape else SMALL_SIZE
@@ -380,7 +410,7 @@ class Target:
             if self.usual is None and self.remainder is not None:
                 reason = f"the model is trained on at most {frame_counts[-1]} frames"
         if frames > frame_counts[-1] and self.take_lengths:
-            reason += f" (--frames {TAKE} gives clips of up to {MAX_TAKE_S} s)"
+            reason += f" (--frames {TAKE} gives clips of up to {round(self.take_lengths[-1] / self.fps)} s)"
         subject = "lengths are" if nearest_counts[1:] else "length is"
         raise UserError(
             f"--frames {frames}: {reason}; the nearest valid {subject} {' and '.join(map(str, nearest_counts))}"
@@ -435,6 +465,7 @@ class Target:
             root, videos, lengths, self.fps, clip_sizes, size_family, self.multiple, "voice" in self.parts
         )
         contents = replace(contents, control="control" in self.parts, masks="keep_mask" in self.parts)
+        contents = replace(contents, validation=self.validation_listing)
         still_sizes = {(still.width, still.height) for still in stills}
         return replace(contents, subfolders=bool(self.digits), stills=still_sizes, has_clips=has_clips or not stills)
 
@@ -457,7 +488,7 @@ class Target:
     def file(self, part: Part, clip_id: str) -> str:
         """Return the path of one of a clip's files, relative to the export."""
         extensions = {"caption": self.loader.beside, "reference": ".png" if self.together else ".jpg"}
-        extensions |= {"sound": ".wav", "voice": ".wav", "points": ".npy", "landmarks": ".npz"}
+        extensions |= {"sound": ".wav", "voice": ".wav", "points": ".npy", "landmarks": ".npz", "meta": ".json"}
         if self.together and part in _CONTROL_PARTS:
             extensions[part] = f".{part}.mp4"
         is_beside_video = self.together or part in ("video", "caption")
@@ -490,11 +521,11 @@ class Target:
     @property
     def lengths(self) -> str:
         """The frame counts that the model accepts, as a phrase for messages such as "4n + 1 frames from 5"."""
-        if self.remainder is None:
-            return "any number of frames"
         limits = (
             f" (from {self.fewest} to {self.most})" if self.most else f" (at least {self.fewest})" * (self.fewest > 1)
         )
+        if self.remainder is None:
+            return f"any number of frames{limits}"
         return f"{self.step}n{f' + {self.remainder}' * bool(self.remainder)} frames{limits}"
 
     def frames_in(self, seconds: float) -> int:
