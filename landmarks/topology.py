@@ -105,6 +105,10 @@ NOSE_BASE = 2
 """The point between the nostrils at which the nose meets the skin above the upper lip."""
 NOSE_WINGS = (98, 327)
 """The lower outer edge of each nostril."""
+NOSE_SIDES = (129, 358)
+"""The outermost point on each side of the nose."""
+NOSE_BRIDGE = (168, 197, 5, NOSE_TIP)
+"""Four points along the nose, from between the eyes to its tip."""
 
 FOREHEAD = 10
 """The top of the forehead, which is the highest point of the mesh."""
@@ -155,3 +159,14 @@ def find_blendshapes(*prefixes: str) -> list[int]:
 BLINK_BLENDSHAPES = (LEFT_EYE.blink, RIGHT_EYE.blink)
 SMILE_BLENDSHAPES = tuple(find_blendshapes("mouthSmile"))
 JAW_OPEN_BLENDSHAPE = BLENDSHAPE_NAMES.index("jawOpen")
+
+IBUG_68 = (
+    *(127, 234, 93, 132, 58, 136, 150, 176, CHIN, 400, 379, 365, 288, 361, 323, 454, 356),  # jaw
+    *BROWS,
+    *NOSE_BRIDGE,
+    *(75, 97, NOSE_BASE, 326, 305),  # nostrils
+    *(33, 160, 158, 133, 153, 144, 362, 385, 387, 263, 373, 380),  # eyes
+    *(61, 39, 37, 0, 267, 269, 291, 405, 314, 17, 84, 181),  # outer edge of the lips
+    *(78, 82, 13, 312, 308, 317, 14, 87),  # inner edge of the lips
+)
+"""The landmarks that are nearest to the 68 points of the iBUG convention, which dlib and DWPose use."""

@@ -49,6 +49,8 @@ HEADROOM_FRACTION = 0.1
 """The room above a small head, as a fraction of the crop's height."""
 _CORE_MARGINS = (-0.15, -0.3, 0.15, 0.1)
 """The offsets from the face's box to the box that no crop should cut: x0, y0, x1, y1 in face widths and heights."""
+_FACE_REGION_MARGIN = 0.12
+"""How far the region that a lip-sync model sees may reach beyond the face's box on each side, in face heights."""
 MIN_WHOLE_FRACTION = 0.98
 """A crop counts as showing a face or head whole if it shows at least this fraction of it."""
 
@@ -72,6 +74,9 @@ class ExportConfig(Section):
     the centre, and rejects the window if that is impossible; this also applies to samples without ``sizes``. ``close``
     is a close-up, ``upper`` shows the upper body, and ``wide`` is as wide as the source video and the size of the face
     allow."""
+    face_share: float | None = Field(None, gt=0, le=1, exclude_if=lambda share: share is None)
+    """For a lip-sync model, whose clips follow the face, the fraction of a clip's height that the face fills. Overlays,
+    other people and upscaling are then judged on the face region instead of the whole crop."""
     seconds: float = Field(0.0, ge=0, le=MAX_TAKE_S)
     """Duration of an exported clip, in seconds. If speech is transcribed, windows are shifted so that the clip starts
     and ends in a pause."""
@@ -238,6 +243,21 @@ def measure_face_in_crop(crop: CropWindow, subject: CropSubject) -> dict[str, fl
         "face_frame_share": subject.face_px / crop.h,
         "outside_share": outside_share(subject.boxes, crop.region),
     }
+
+
+def find_face_region(subject: CropSubject, crop: CropWindow) -> CropWindow:
+    """Return ``crop`` narrowed to the part of the source that a crop which follows the face shows at any time."""
+    face = subject.place.face
+    margin = _FACE_REGION_MARGIN * subject.face_px
+    box = _clip_to_region(Box(face.x0 - margin, face.y0 - margin, face.x1 + margin, face.y1 + margin), subject.content)
+    x = round(box.x0)
+    width = max(1, round(box.width))
+    return replace(crop, x=x, y=round(box.y0), w=width, h=max(1, round(box.height)), columns=(x, x + width))
+
+
+def measure_face_upscale(subject: CropSubject, size: tuple[int, int], face_share: float) -> float:
+    """Return the vertical enlargement of a clip of this size in which the face fills ``face_share`` of the height."""
+    return size[1] * face_share / subject.face_px
 
 
 def find_free_regions(content: Region, avoid: Sequence[Box], keep: Box) -> list[Region]:

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from faceloom.curation.crop.composition import measure_composition
-from faceloom.curation.crop.export_crop import CropSubject, measure_face_in_crop
+from faceloom.curation.crop.export_crop import CropSubject, find_face_region, measure_face_in_crop, measure_face_upscale
 from faceloom.curation.crop.surroundings import Surroundings
 from faceloom.curation.crop.window import CropWindow
 
@@ -22,20 +22,29 @@ class SubjectCrop:
         subject: The face that the crop must show.
         around: What the crop should leave out.
         composed: Also measure the crop's composition, so that the filters judge it.
+        face_share: The value of ``export.face_share``. If it is set, the exported clip shows only the face region.
     """
 
     crop: CropWindow
     subject: CropSubject
     around: Surroundings
     composed: bool
+    face_share: float | None = None
 
     @cached_property
     def statistics(self) -> dict[str, float]:
         """The statistics of the face's size and position, and of what else the crop shows."""
         crop = self.crop
         subject = self.subject
+        if self.face_share is None:
+            shown = self.around.statistics(crop, subject)
+        else:
+            shown = self.around.statistics(find_face_region(subject, crop), subject)
+            shown["upscale"] = measure_face_upscale(subject, crop.size, self.face_share)
+            # The clip does not get tighter with the crop, which may have shrunk to leave something out.
+            shown["face_frame_share"] = subject.face_px / subject.content[3]
         return (
             measure_face_in_crop(crop, subject)
-            | self.around.statistics(crop, subject)
+            | shown
             | (measure_composition(crop, subject.boxes) if self.composed else {})
         )

@@ -303,7 +303,7 @@ EFFECTS: tuple[Effect, ...] = (
     Effect(("export.even_steps",), "sample", "controls whether frames of exported clips are interpolated"),
     Effect(("export.video",), "sample", "controls how exported clips are compressed"),
     Effect(
-        ("export.sizes", "export.small_size", "export.framing", "export.seconds"),
+        ("export.sizes", "export.small_size", "export.framing", "export.face_share", "export.seconds"),
         "measurement",
         "controls where windows and their crops are",
         stale=_collect_statistics_from("window"),

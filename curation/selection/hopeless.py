@@ -142,9 +142,10 @@ def _estimate_crop_statistics(
         yaw_deg = np.sort(np.abs(head_pose_deg(pose)[:, 0])).tolist()
         yaw_statistics = {"yaw_p95_deg": yaw_deg[-1 - num_outliers], "yaw_p10_deg": yaw_deg[0]}
 
-        # The two flags ask for the face to be measured within the crop and, with automatic framing, for the crop's
-        # composition to be measured too.
-        return SubjectCrop(crop, subject, surroundings, composed=export.framing == "auto").statistics | yaw_statistics
+        framed = SubjectCrop(
+            crop, subject, surroundings, composed=export.framing == "auto", face_share=export.face_share
+        )
+        return framed.statistics | yaw_statistics
 
     # If the best crop fails, ``blame_enlargement`` may replace it with one that fails only because it is enlarged too
     # much. That one comes first, so that the reported rule is the one that selection would report.

@@ -14,7 +14,7 @@ from dataclasses import replace
 from functools import cache
 
 from faceloom.curation.config import CurationConfig
-from faceloom.curation.crop.export_crop import CropSubject, ExportConfig, choose_export_crop
+from faceloom.curation.crop.export_crop import CropSubject, ExportConfig, choose_export_crop, measure_face_upscale
 from faceloom.curation.crop.framed import SubjectCrop
 from faceloom.curation.crop.neighbours import choose_sample_crop
 from faceloom.curation.crop.search import search_crop, shows_head
@@ -65,14 +65,19 @@ def frame_subject(
     """Choose the crop of a subject, and return it together with its statistics.
 
     ``export.small_size`` is used only if the regular crop fails a rule, while the small one passes and shows the whole
-    head.
+    head. For a clip that follows the face, the size depends only on the face's resolution.
 
     Args:
         crop_seed: Seeds the random choices in the crop of a training sample.
         export: Used in place of ``config.export``, so that the caller can restrict the sizes.
     """
+    if (face_share := export.face_share) and (sizes := export.all_sizes):
+        sharp_sizes = (
+            size for size in sizes if measure_face_upscale(subject, size, face_share) <= config.crop.max_upscale
+        )
+        export = export.with_sizes(next(sharp_sizes, sizes[-1]))
     crop = choose_subject_crop(crop_seed, subject, surroundings, export, config)
-    framed = SubjectCrop(crop, subject, surroundings, composed=export.framing == "auto")
+    framed = SubjectCrop(crop, subject, surroundings, composed=export.framing == "auto", face_share=face_share)
     if export.sizes and export.small_size and first_failure(framed.statistics, config):
         small_framed = replace(
             framed,

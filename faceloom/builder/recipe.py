@@ -117,7 +117,10 @@ class BuildRecipe:
         Args:
             known: Provides the sizes and the framing where the recipe has none.
         """
-        crops = resolve_export_crops(target, self.size, self.framing or known.framing, known, lengths)
+        # The framing of a lip-sync model is fixed, and does not carry over to other models.
+        known_framing = "auto" if known.face_share else known.framing
+        framing = self.framing or (None if target.face_crop else known_framing)
+        crops = resolve_export_crops(target, self.size, framing, known, lengths)
         assert crops is not None  # A build always has the trainer's own sizes.
         return crops
 

@@ -66,7 +66,9 @@ class ExportCrops:
     @property
     def matches_main_sizes(self) -> bool:
         """Whether curation used the same sizes and framing, apart from the fallback size for small videos."""
-        return (self.wanted.sizes, self.wanted.framing) == (self.config.export.sizes, self.config.export.framing)
+        wanted = self.wanted
+        curated = self.config.export
+        return (wanted.sizes, wanted.framing, wanted.face_share) == (curated.sizes, curated.framing, curated.face_share)
 
     @property
     def limits_text(self) -> bool:

@@ -23,13 +23,17 @@ if TYPE_CHECKING:
 
 SCRIPT, PLACES = "relocate.py", "faceloom-places.json"
 LISTS = "musubi_[0-9]*x[0-9]*.jsonl"
+_TEXT_LISTS = "train.txt", "validation.txt"
 BRACKETS = "musubi-tuner does not find its cache in a path with [ and ]; rename the folder, and run its relocate.py"
 _STRING = r'"(?:[^"\\\n]|\\.)*"'
 _VALUE = _STRING + r"""|'(?:[^'\n]|'')*'|(?<=: )[^\s"'\[{#][^\r\n"{}]*?(?=[ \t]+#|[ \t\r]*$)"""
 _IN_LIST = re.compile(rf'("(?:video_|audio_|control_)?path"\s*:\s*)({_STRING})')
-_OWN = re.compile(r"/(videos|images|voice|reference|control|cache|\.precomputed|dataset\.toml|musubi_\w+\.jsonl)(/|$)")
+_OWN = re.compile(
+    r"/(videos|clips|images|voice|reference|control|cache|\.precomputed|dataset\.toml|musubi_\w+\.jsonl"
+    r"|(train|validation)\.txt)(/|$)"
+)
 _UTF8 = "utf-8", "surrogateescape"
-_DATA_KEYS = "(?:video|image|control|cache)_directory|video_jsonl_file|(?:folder_)?path|dataset|preprocessed_data_root"
+_DATA_KEYS = "(?:video|image|control|cache)_directory|video_jsonl_file|(?:folder_)?path|dataset|preprocessed_data_root|train_fileslist"
 
 
 def quote(path: "str | Path") -> str:
@@ -63,6 +67,11 @@ def sign(body: bytes, comment: str = "# {}") -> bytes:
 def find_configurations(folder: Path) -> "list[Path]":
     """The TOML and YAML files, also the user's own. Hidden ones are left by macOS and by editors."""
     return sorted(path for path in folder.glob("[!.]*") if path.suffix in (".toml", ".yaml", ".yml") and path.is_file())
+
+
+def find_path_lists(folder: Path) -> "list[Path]":
+    """The lists of clips that hold absolute paths."""
+    return sorted(folder.glob(LISTS)) + [folder / name for name in _TEXT_LISTS if (folder / name).is_file()]
 
 
 def _find_encoding(file: Path) -> "tuple[str, str]":
@@ -126,6 +135,11 @@ class Move:
 
         return _IN_LIST.sub(replace, line)
 
+    def _follow_path_line(self, line: str) -> str:
+        """A line of LatentSync's list with the new path."""
+        path = line.rstrip("\r\n")
+        return self.follow(path) + line[len(path) :]
+
     def _rewrite(self, file: Path) -> "Iterator[tuple[bytes, bytes]]":
         """Each piece of the file as it is, and with the new paths. A list may not fit into memory."""
 
@@ -136,9 +150,9 @@ class Move:
 
         encoding, errors = _find_encoding(file)
         with file.open(encoding=encoding, errors=errors, newline="") as stream:
-            is_list = file.suffix == ".jsonl"
-            for text in stream if is_list else [stream.read()]:
-                moved = self.follow_row(text) if is_list else re.sub("(?m)" + _VALUE, replace, text)
+            follow_line = {".jsonl": self.follow_row, ".txt": self._follow_path_line}.get(file.suffix)
+            for text in stream if follow_line else [stream.read()]:
+                moved = follow_line(text) if follow_line else re.sub("(?m)" + _VALUE, replace, text)
                 old, new = text.encode(encoding, errors), moved.encode(encoding, errors)
                 yield old, sign(new.partition(b"\n")[2]) if old == sign(old.partition(b"\n")[2]) else new
 
@@ -184,7 +198,7 @@ def main() -> None:
         move, configurations = Move(folder, read_places(folder) + given), find_configurations(folder)
         if move.places != read_places(folder):  # first, so that an interrupted run can be repeated anywhere
             _write(file, [encode_places(move.places)])
-        for file in sorted(folder.glob(LISTS)) + configurations:
+        for file in find_path_lists(folder) + configurations:
             move.apply(file)
     except (OSError, ValueError) as error:
         sys.exit(f"cannot change {file}: {error}; fix that, and run this again")

@@ -146,6 +146,9 @@ def add_export_work(
     cost_per_exported_s = _SKELETON_S * has_skeleton(target) + work.decoding_s * (not is_precut)
     export_s = gigapixels * costs.export_s + cost_per_exported_s * num_clips * clip_frames / target.fps
 
+    if target.face_crop:  # The source is read a second time, to find the face.
+        export_s += num_clips * clip_frames * (_LANDMARKS_S + work.decoding_s / target.fps)
+
     # ``MEASURED`` names the parts that are made from landmarks. All but ``landmarks`` itself are videos that have to be
     # drawn.
     if landmark_parts := target.parts & MEASURED:

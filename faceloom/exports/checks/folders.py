@@ -27,7 +27,7 @@ from faceloom.exports.checks.listing import (
 )
 from faceloom.exports.moving import find_move
 from faceloom.exports.registry import TARGETS
-from faceloom.exports.relocate_script import LISTS, PLACES, SCRIPT, Move, find_configurations
+from faceloom.exports.relocate_script import PLACES, SCRIPT, Move, find_configurations, find_path_lists
 from faceloom.exports.stills import IMAGES
 from faceloom.exports.targets.frames import Frames, Lengths
 from faceloom.exports.targets.rows import Fault, beside, listed
@@ -73,12 +73,14 @@ def listings(given: AnyPath, target: Target, frames: Frames | None) -> Iterator[
         )
 
     if target.loader.lists:
-        path = _find_list_file(given, Path(target.listing).stem) if given.is_dir() else given
+        path = _find_list_file(given, target) if given.is_dir() else given
         target = add_optional_columns(path, _apply_former_column_names(path, target))
         listing = Listing.from_lengths(listed(path, target), target, lengths, target.fps, path.parent)
         # A row may name an image only for the trainers whose configuration Faceloom writes (`recipe`), and not if every
         # row needs a reference voice.
-        yield replace(listing, stills=target.recipe is not None and "voice" not in target.parts)
+        yield replace(
+            listing, stills=target.recipe is not None and "voice" not in target.parts and not target.face_crop
+        )
     elif target.loader.settings and (path := given if given.is_file() else given / adapter.configuration).is_file():
         configured_listings = list(adapter.read_configuration(path, target, requested_lengths, move))
         yield from configured_listings
@@ -123,17 +125,18 @@ def _apply_former_column_names(path: Path, target: Target) -> Target:
     return target
 
 
-def _find_list_file(folder: Path, usual_stem: str) -> Path:
+def _find_list_file(folder: Path, target: Target) -> Path:
     """Return the list file in a folder: the one with the usual name, or else the only one.
 
     Raises :class:`UserError` if there is none, or if the choice is ambiguous.
     """
+    suffixes = target.loader.lists if target.trainer.text_list else _LIST_SUFFIXES
     list_files = [
         path
         for path in sorted(folder.iterdir())
-        if path.suffix.lower() in _LIST_SUFFIXES and path.name not in _FACELOOM_JSON_FILES
+        if path.suffix.lower() in suffixes and path.name not in _FACELOOM_JSON_FILES
     ]
-    usual_files = [path for path in list_files if path.stem == usual_stem]
+    usual_files = [path for path in list_files if path.stem == Path(target.listing).stem]
     if len(usual_files or list_files) != 1:
         problem = (
             f"has several lists ({', '.join(path.name for path in list_files[:5])})"
@@ -152,7 +155,7 @@ def _check_moved_paths(move: Move, target: Target) -> Iterator[Listing]:
     script = move.folder / SCRIPT
     remedy = "update the paths; for a build, run faceloom review DIR --update-export"
     remedy = f"run: python {quote_path(script)}" if script.is_file() else remedy
-    for file in (*find_configurations(move.folder), *sorted(move.folder.glob(LISTS))) if move.has_moved else ():
+    for file in (*find_configurations(move.folder), *find_path_lists(move.folder)) if move.has_moved else ():
         with suppress(ValueError):  # An invalid path is reported as a separate fault.
             if move.changes(file):
                 yield make_fault_listing(

@@ -29,6 +29,7 @@ import numpy as np
 from PIL import Image
 
 from faceloom.errors import UserError
+from faceloom.exports.checks.alignment import find_alignment_fault
 from faceloom.exports.checks.decord_trial import DecordTrial
 from faceloom.exports.checks.folders import listings
 from faceloom.exports.checks.listening import measure_audio_levels
@@ -83,7 +84,7 @@ def check(
         given: A folder, a list file, or the trainer's configuration file.
         frames: How many frames are trained on. If None, the configuration or the model's usual number applies.
         decord: Also decode the videos with decord, in another process.
-        repeats: Also search the trained frames for repeated ones, and decode the stills.
+        repeats: Also search the trained frames for repeated ones, check the face's alignment, and decode the stills.
         speech: Also search the audio for a voice, if the model trains on audio.
 
     Raises:
@@ -125,7 +126,7 @@ def check(
                 if trial and row.cells:
                     faults += tuple(_check_with_decord(row.cells, listing, trial))
                 if repeats and row.cells:
-                    faults += tuple(_check_repeated_frames(row.cells, listing))
+                    faults += tuple(_check_frames(row.cells, listing))
                 yield Row(_format_row_name(row, listing), None, (*row.faults, *faults))
     except OSError as error:
         raise UserError(f"{error.filename or given} cannot be read ({error.strerror}); fix its permissions") from None
@@ -190,8 +191,12 @@ def _check_with_decord(cells: Mapping[str, Any], listing: Listing, trial: Decord
                 yield replace(fault, what=f"{column}: {fault.what}")
 
 
-def _check_repeated_frames(cells: Mapping[str, Any], listing: Listing) -> Iterator[Fault]:
-    """Yield a fault if too many of the trained frames of a row's video repeat the frame before."""
+def _check_frames(cells: Mapping[str, Any], listing: Listing) -> Iterator[Fault]:
+    """Yield a fault if too many of the trained frames of a row's video repeat the frame before, and one if the trainer
+    needs an aligned face that the video lacks.
+    """
+    face_crop = listing.target.face_crop
+    unaligned_effect = listing.target.loader.unaligned
     for column, part in listing.target.columns.items():
         if part == "video" and isinstance(cells.get(column), str):
             try:
@@ -202,6 +207,12 @@ def _check_repeated_frames(cells: Mapping[str, Any], listing: Listing) -> Iterat
             fps = video.fps if listing.target.loader.any_rate else min(video.fps, listing.fps)
             if fault := find_repeat_fault(
                 video.path, _count_needed_frames(video, _choose_trained_length(video, listing)), fps
+            ):
+                yield replace(fault, what=f"{column}: {fault.what}")
+            if (
+                face_crop
+                and unaligned_effect
+                and (fault := find_alignment_fault(video.path, face_crop, unaligned_effect))
             ):
                 yield replace(fault, what=f"{column}: {fault.what}")
 
@@ -347,7 +358,7 @@ def _check_main_video(
         yield Fault(
             f"{length_text}{detail}, but needs {num_needed}",
             target.loader.short,
-            "use a longer video, or train on fewer frames (--frames)",
+            "use a longer video" + ", or train on fewer frames (--frames)" * (not target.face_crop),
         )
     elif target.loader.spreads and video.frames > num_needed:
         yield Fault(
@@ -504,6 +515,8 @@ def _check_companion_file(
         yield from find_voice_reference_faults(path, column, video.path if video else None, check_voice)
     elif part == "points":
         yield from _check_pose_points(column, path, video)
+    elif part == "meta":
+        yield from target.trainer.check_meta(path, video.frames) if video else ()
     elif part in target.controls:
         yield from _check_control_video(column, path, video, listing)
     elif part == "reference":

@@ -52,6 +52,7 @@ from faceloom.exports.checks.repeats import (
     estimate_repeat_fraction,
     measure_repeat_fraction,
 )
+from faceloom.exports.clips.aligned import read_warped_frames, track_face
 from faceloom.exports.clips.copying import ClipFileChecksums, copy_or_write
 from faceloom.exports.clips.drivers import same_moments, window_around
 from faceloom.exports.clips.faces import compute_mesh_boxes, cut_face, face_boxes
@@ -69,6 +70,7 @@ from faceloom.exports.prompts.words import add_silence_sentence, build_prompt, f
 from faceloom.exports.reference_origins import Kind, ReferenceOrigin, replace_origins
 from faceloom.exports.references.taking import ReferenceExtractor
 from faceloom.exports.reframing import ExportCrops, Reframer, get_stored_crop
+from faceloom.exports.targets.face_crop import FaceCrop, transform_points
 from faceloom.exports.targets.frames import Lengths, parse_frames
 from faceloom.exports.targets.target import SKELETON_PARTS, Part, Target
 from faceloom.exports.timeline import (
@@ -413,9 +415,10 @@ class ClipCutter:
         return self.out / self.target.file(part, kept_clip.clip_id)
 
     def _open_video_writer(
-        self, part: Part, kept_clip: KeptClip, sound: NDArray[np.float32] | None = None, sample_rate: int = AUDIO_RATE
+        self, part: Part, kept_clip: KeptClip, sound: NDArray[np.float32] | None = None
     ) -> AbstractContextManager[Mp4Writer]:
         """Open the writer for one of a clip's videos, optionally with the audio ``sound[channels, N]``."""
+        sample_rate = AUDIO_RATE if self.target.track is None else self.target.track[0]
         return _open_mp4_writer(
             self.output_path(part, kept_clip), self.target.fps, self._compression, sound, sample_rate
         )
@@ -544,10 +547,11 @@ class ClipCutter:
         target = self.target
         probed = spec.probed
         parts = {"video", *self.measured} | (target.parts & ({"face", "pose", "points"} if self._poses else {"face"}))
+        parts |= target.parts & {"meta"}
 
         # This is the cache key, so it must cover everything that `_write_videos` reads. `combing` is the plan for
         # deinterlacing, and `thickness` is that of the lines in control videos.
-        inputs = {
+        inputs: dict[str, Any] = {
             "frames": [
                 self.sources.get_combined_checksum(probed),
                 probed.width,
@@ -566,6 +570,11 @@ class ClipCutter:
             **(get_lip_tags() if self.measured else {}),
             **(POSE_TAGS if "landmarks" in parts else {}),
         }
+        if target.face_crop:
+            # A `meta` file names the clip's other files, so it suits only a clip with the same id.
+            own_name = target.file("meta", spec.kept.clip_id) if "meta" in parts else None
+            inputs["face"] = [spec.landmarks, spec.landmarks_s, spec.meta["source_wh"], spec.meta.get("panel_xywh")]
+            inputs["face_crop"] = [target.face_crop.share, own_name, *map(sha256_of, FACE_MODELS), get_lip_tags()]
         paths: dict[str, Path] = {part: self.output_path(part, spec.kept) for part in parts}
         return copy_or_write(
             self._earlier, inputs, paths, lambda: self._write_videos(spec, audio_track, repeat_monitor)
@@ -580,6 +589,9 @@ class ClipCutter:
         target = self.target
         kept_clip = spec.kept
         meta = spec.meta
+        if target.face_crop:
+            self._write_face_crop(spec, target.face_crop, audio_track, repeat_monitor)
+            return
         pose_tracker = None if self._poses is None else self._poses.start_tracking(target.fps)
         face_tracker = ClipFaceTracker(spec, target.fps, in_full="landmarks" in target.parts) if self.measured else None
 
@@ -590,8 +602,7 @@ class ClipCutter:
             mesh_boxes = compute_mesh_boxes(spec.landmarks, meta["source_wh"], spec.landmarks_s, frame_times_s)
 
         with ExitStack() as stack:
-            sample_rate = AUDIO_RATE if target.track is None else target.track[0]
-            video_writer = stack.enter_context(self._open_video_writer("video", kept_clip, audio_track, sample_rate))
+            video_writer = stack.enter_context(self._open_video_writer("video", kept_clip, audio_track))
             face_writer = (
                 stack.enter_context(self._open_video_writer("face", kept_clip)) if "face" in target.parts else None
             )
@@ -628,6 +639,30 @@ class ClipCutter:
             crop = spec.crop
             points = map_points_to_crop(points, (crop.x, crop.y, crop.w, crop.h), crop.size)
             self._write_skeleton(kept_clip, points, crop.size)
+
+    def _write_face_crop(
+        self,
+        spec: ClipCutSpec,
+        face_crop: FaceCrop,
+        audio_track: NDArray[np.float32] | None,
+        repeat_monitor: RepeatedFrameMonitor,
+    ) -> None:
+        """Encode a clip that follows the face, and write its ``meta`` file if the trainer reads one."""
+        target = self.target
+        even = self._interpolates_frames
+        points = track_face(spec, target.fps, even=even)
+        times_s = np.arange(spec.frames) / target.fps if even else spec.probed.pts_s[spec.shown]
+        transforms = face_crop.fit(points, times_s, spec.crop.size)
+        with self._open_video_writer("video", spec.kept, audio_track) as writer:
+            for picture in read_warped_frames(spec, transforms, target.fps, even=even):
+                writer.add(picture)
+                if self._max_repeated_share is not None:
+                    repeat_monitor.add(picture)
+        if face_crop.encode_meta:
+            video = target.file("video", spec.kept.clip_id)
+            sound = target.file("sound", spec.kept.clip_id)
+            data = face_crop.encode_meta(transform_points(points, transforms), spec.crop.size, video, sound)
+            write_atomic(self.output_path("meta", spec.kept), data)
 
     def _write_skeleton(self, kept_clip: KeptClip, points: NDArray[np.float32], size: tuple[int, int]) -> None:
         """Write the points file and pose video that the model reads, given the body points in the clip's pixels."""
@@ -860,7 +895,7 @@ def later_by(target: Target) -> int:
 
 def models_of(target: Target, shapes: ExportCrops | None) -> dict[str, str]:
     """Return the models that a :class:`ClipCutter` loads, in the form that :func:`bring_to_node` takes."""
-    face_models = FACE_MODELS if target.parts & MEASURED else {}
+    face_models = FACE_MODELS if target.parts & MEASURED or target.face_crop else {}
     return face_models | (POSE_MODELS if has_skeleton(target) else {}) | ({} if shapes is None else shapes.models)
 
 

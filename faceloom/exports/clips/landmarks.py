@@ -37,6 +37,7 @@ FACE_MODELS = {"face_landmarker": "the landmarks of exported clips"}
 """The model that is needed, with its purpose, as :func:`bring_to_node` takes it."""
 MAX_GAP_S = 0.25
 """The longest time without a face that is filled by interpolation. A sample has the same limit: three frames at 12 fps."""
+FACE_LOST_REASON = f"its face is not found for over {MAX_GAP_S} s, so it would lack landmarks"
 
 
 @cache  # A build's face worker creates a new cutter for each clip.
@@ -132,7 +133,7 @@ class ClipFaceTracker:
 
         longest_gap = max((stop - start for start, stop in runs_of(~has_face)), default=0)
         if (longest_gap > max_gap_frames or longest_gap == num_frames) and not self._take.kept.cut:
-            raise UnfitError(f"its face is not found for over {MAX_GAP_S} s, so it would lack landmarks")
+            raise UnfitError(FACE_LOST_REASON)
 
         self._lip_corrector.correct(points, blendshapes)
         pose = np.tile(np.eye(4, dtype=np.float32), (num_frames, 1, 1))

@@ -214,9 +214,9 @@ def can_precut(target: Target, shapes: ExportCrops | None) -> bool:
     """Return whether an export's clips can be precut completely.
 
     That requires the crops that curation chose, and a trainer that needs only the video, a plain caption and files made
-    from landmarks.
+    from landmarks. A crop that follows the face is not among the curated ones.
     """
-    has_curated_crops = shapes is not None and shapes.matches_curation
+    has_curated_crops = shapes is not None and shapes.matches_curation and not target.face_crop
     return has_curated_crops and target.parts - MEASURED <= {"video", "caption"} and not target.together
 
 

@@ -115,6 +115,8 @@ class Loader:
     """Whether the trainer can mix videos of different lengths, and trains on each at its full length."""
     draws_windows: bool = False
     """Whether the trainer draws a fixed number of frames from a random position in each video, so that it can use takes."""
+    unaligned: str = ""
+    """The effect of a video whose face is not aligned. It is empty unless the trainer expects aligned videos."""
     references: bool = False
     """Whether a row may have a ``references`` column, with images, videos and audio that the prompt refers to."""
     trainer: TrainerAdapter = field(default_factory=TrainerAdapter)

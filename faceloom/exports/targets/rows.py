@@ -1,4 +1,4 @@
-"""Read the rows that a trainer would read: those of a list file (JSON, JSON Lines or CSV), or the videos of a folder.
+"""Read the rows that a trainer would read: those of a list file (JSON, JSON Lines, CSV or text), or the videos of a folder.
 
 A *row* is one training example, and a *target* describes the trainer. Rows are read one at a time. Whatever the
 trainer could not read becomes a :class:`Fault` of the row, and reading continues after it if possible.
@@ -91,7 +91,9 @@ def listed(path: AnyPath, target: Target, form: str = "") -> Iterator[Row]:
         yield _make_file_fault_row(path, "begins with a byte order mark", "save it as UTF-8 without one")
 
     with path.open(encoding="utf-8-sig", errors="surrogateescape", newline="") as stream:
-        if suffix == ".csv":
+        if text_list := target.trainer.text_list:
+            rows = text_list.read_rows(path, stream)
+        elif suffix == ".csv":
             rows = _iter_csv_rows(path, stream, target)
         elif suffix == ".jsonl":
             rows = _iter_jsonl_rows(stream)

@@ -17,6 +17,9 @@ from faceloom.exports.targets.sizes import format_sizes
 from faceloom.exports.targets.target import SAMPLE_S, Target
 from faceloom.shards.schema import FRAMES
 
+_FACE_FRAMING: Framing = "close"
+"""The framing of the samples whose clips follow the face."""
+
 
 def resolve_export_crops(
     target: Target, size: str | None, framing: str | None, dataset_crops: ExportConfig, lengths: Lengths
@@ -39,6 +42,14 @@ def resolve_export_crops(
     # `takes_samples` says that the target uses the samples' 720×480 unless something asks for other crops.
     if size is None and framing is None and not dataset_crops.sizes and target.takes_samples:
         return None
+
+    # Crops that were chosen for the face alone say nothing about a crop of the whole person, and the other way round.
+    face_share = target.face_crop.share if target.face_crop else None
+    if face_share is not None and framing not in (None, _FACE_FRAMING):
+        raise UserError(f"--framing {framing}: this model's clips always follow the face; remove the option")
+    if dataset_crops.face_share != face_share:
+        fallback = target.choose_small_size(lengths, ()) if face_share else None
+        dataset_crops = ExportConfig(small_size=fallback, video=dataset_crops.video)
     sizes = target.sizes_of(next(iter(target.sizes)) if size is None else size)
     if size is None and dataset_crops.sizes:
         with suppress(UserError):  # The dataset's sizes may have been chosen for another model.
@@ -51,7 +62,8 @@ def resolve_export_crops(
         {
             "sizes": sizes,
             "small_size": small_size,
-            "framing": framing or dataset_crops.framing,
+            "framing": _FACE_FRAMING if face_share else framing or dataset_crops.framing,
+            "face_share": face_share,
             "video": dataset_crops.video,
         }
     )

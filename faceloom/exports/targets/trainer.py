@@ -7,7 +7,7 @@ A *target* is a third-party trainer with one of its models. A *bucket* is a comb
 a trainer groups its clips.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar
@@ -19,6 +19,7 @@ from faceloom.exports.targets.sizes import Size
 
 if TYPE_CHECKING:
     from faceloom.exports.checks.listing import Listing
+    from faceloom.exports.targets.rows import Fault, Row
     from faceloom.exports.targets.target import Target
 
 
@@ -40,6 +41,18 @@ class BucketLists:
 
 
 @dataclass(frozen=True)
+class TextList:
+    """Describes the list of a trainer that reads a plain text file, with one path per line and no prompts."""
+
+    make_line: Callable[[Path, "Target", str], str]
+    """Returns a clip's line, given the export's path as the trainer sees it, the target and the clip's id."""
+    read_rows: Callable[[Path, Iterable[str]], Iterator["Row"]]
+    """Yields the rows that the trainer would read, given the list's path and all its lines. Their paths are absolute."""
+    header: str | None = None
+    """The first line, if the trainer skips one."""
+
+
+@dataclass(frozen=True)
 class TrainerAdapter:
     """The hooks for a trainer's special behaviour. The defaults do nothing, and subclasses override what they need."""
 
@@ -51,6 +64,8 @@ class TrainerAdapter:
     """
     bucket_lists: ClassVar[BucketLists | None] = None
     """Describes the trainer's per-bucket lists, if it uses such lists."""
+    text_list: ClassVar[TextList | None] = None
+    """Describes the trainer's list, if that is a plain text file."""
     buckets_by_shape: ClassVar[bool] = False
     """Whether the trainer rescales all media with the same aspect ratio to one size."""
     takes_null: ClassVar[bool] = False
@@ -102,6 +117,10 @@ class TrainerAdapter:
             asked: The length from ``--frames``, which overrides the configuration, or None.
             move: Translates the configuration's paths if the export has been moved.
         """
+        return ()
+
+    def check_meta(self, path: Path, num_frames: int) -> Iterable["Fault"]:
+        """Return the faults of a row's ``meta`` file, given the number of frames of its video."""
         return ()
 
     def is_control_substitute(self, path: Path) -> bool:

@@ -50,7 +50,8 @@ BOTH_EXPERTS_NOTE = (
 def is_target_model_name(name: str, target: Target) -> bool:
     """Return whether a name that the user typed, such as ``Wan2.2``, refers to the target's model."""
     # `together` marks the generic targets, `folder` and `webdataset`, which have no model.
-    return not target.together and name.strip().lower().startswith(_NAME_PREFIXES.get(target.speech, ()))
+    is_video_model = not (target.together or target.face_crop)
+    return is_video_model and name.strip().lower().startswith(_NAME_PREFIXES.get(target.speech, ()))
 
 
 def advise_on_fun_control(target: Target, out: Path) -> Iterator[str]:

@@ -11,6 +11,8 @@ TRAINERS = {
     "ltx2": (),
     "ai-toolkit": ("ltx2", "h3"),
     "diffusion-pipe": ("h3",),
+    "latentsync": (),
+    "musetalk": (),
     "folder": (),
     "webdataset": (),
 }

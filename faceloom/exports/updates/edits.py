@@ -8,7 +8,7 @@ clip that is *set aside* is left out, but keeps its files in :data:`ASIDE`. A *s
 import json
 from collections.abc import Iterable, Mapping
 from contextlib import ExitStack, suppress
-from itertools import chain, compress
+from itertools import chain, compress, islice
 from pathlib import Path, PurePath
 from typing import BinaryIO
 
@@ -18,6 +18,7 @@ from faceloom.exports.storage import back_up_edited_file, find_files, get_traine
 from faceloom.exports.targets.contents import DATASET_TOML
 from faceloom.exports.targets.lists import find_lists
 from faceloom.exports.targets.target import ASIDE, Target
+from faceloom.exports.targets.trainer import TextList
 from faceloom.storage.urls import is_remote
 from faceloom.storage.whole_files import map_parts, read_bytes, remove_files
 
@@ -67,6 +68,9 @@ def back_up_edited_lists(out: Path, target: Target, parts: Iterable[int]) -> lis
     """
     column_by_part = {part: column for column, part in target.columns.items()}
     list_paths = find_lists(out, target)
+    if text_list := target.trainer.text_list:
+        clip_ids = (clip_id for clip_id, _ in exported_clips(out, parts))
+        return _back_up_edited_text_lists(out, list_paths, text_list, clip_ids)
     columns = (column_by_part["video"], column_by_part["caption"])
 
     # A trainer with one list per bucket (a size and length of video) has its own names for these two columns.
@@ -87,6 +91,21 @@ def back_up_edited_lists(out: Path, target: Target, parts: Iterable[int]) -> lis
             if not files or sum(map(hash, actual_entries)) == sum(map(hash, expected_entries)):
                 return []
     return [back_up_edited_file(out, path) for path in files]
+
+
+def _back_up_edited_text_lists(
+    out: Path, paths: Iterable[Path], text_list: TextList, clip_ids: Iterable[str]
+) -> list[Path]:
+    """Back up plain text lists unless they name exactly these clips, and return the backups' paths."""
+    existing_paths = []
+    listed_hash = 0
+    for path in paths:
+        with suppress(FileNotFoundError, NotADirectoryError, IsADirectoryError), open_file(path) as file:
+            existing_paths.append(path)
+            lines = islice(file, bool(text_list.header), None)
+            listed_hash += sum(hash(PurePath(line.decode(errors="replace").rstrip()).stem) for line in lines)
+    is_unedited = listed_hash == sum(map(hash, clip_ids))
+    return [] if is_unedited else [back_up_edited_file(out, path) for path in existing_paths]
 
 
 def is_moved(out: Path) -> bool:
