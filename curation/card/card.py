@@ -217,7 +217,7 @@ def _declare_dataset(record: DatasetRecord, fields: Sequence[Field], tars: str) 
     return declare(f"Faceloom dataset {record.checksum}", tars, features)
 
 
-def declare(description: str, tars: str, features: Sequence[dict[str, Any]]) -> str:
+def declare(description: str, tars: str, features: Sequence[dict[str, Any]], validation_tars: str | None = None) -> str:
     """Return the YAML that declares the files and features of a WebDataset to Hugging Face ``datasets``.
 
     Without it, ``datasets`` guesses the files from their names, and the types from the first five samples.
@@ -226,12 +226,14 @@ def declare(description: str, tars: str, features: Sequence[dict[str, Any]]) -> 
         description: A text that changes whenever the data does, so that ``datasets`` renews its cache.
         tars: The glob pattern of the tars, relative to the card.
         features: The results of :func:`declare_field`.
+        validation_tars: The glob pattern of the tars of the split ``validation``, if there is one.
     """
+    patterns = {"train": tars, "validation": validation_tars}
     config = {
         "config_name": "default",
         # The cache of `datasets` is keyed by this declaration, so it must change when clips are added or taken down.
         "description": description,
-        "data_files": [{"split": "train", "path": tars}],
+        "data_files": [{"split": split, "path": pattern} for split, pattern in patterns.items() if pattern],
     }
     features = [*features, *({"name": name, "dtype": "string"} for name in ("__key__", "__url__"))]
     tree = {"tags": ["webdataset", "video"], "configs": [config], "dataset_info": {"features": features}}

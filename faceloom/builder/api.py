@@ -51,6 +51,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
     other_voices: bool = False,
     voice_references: bool = False,
     silent_share: float | None = None,
+    hold_out_people: float | None = None,
     limit: int | None = None,
     sample: int | None = None,
     reuse: str | Path | Sequence[str | Path] | None = None,
@@ -103,6 +104,8 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
         other_voices: For a model that trains on audio, also export listeners and people who speak at once.
         voice_references: For ``"ltx2"`` and ``"musubi:h3"``, add to each clip its person's voice from another clip.
         silent_share: For targets with audio, the largest fraction of clips in which the person is silent or listens.
+        hold_out_people: Put about this fraction of the exported clips into a validation list, or into tars of their
+            own, so that no person is on both sides. The value is saved for later calls.
         limit: Build only this many clips, from the start of ``footage``. A later call without it continues with the rest.
         sample: Build nothing. Instead, process this many randomly drawn clips (or pieces of long videos), and estimate
             the cost of all that are left.
@@ -150,6 +153,7 @@ def build(  # type: ignore[misc]  # the overloads leave the other arguments to t
         fps=fps,
         control=control,
         silent_share=silent_share,
+        hold_out_people=hold_out_people,
         limit=limit,
         retry_failed=retry_failed,
         repair=repair,

@@ -28,12 +28,14 @@ from faceloom.curation.stored_settings import has_former_cpu_flow, has_former_wi
 from faceloom.errors import UserError
 from faceloom.exports.record import RECORD, read_record
 from faceloom.exports.registry import target_of
+from faceloom.exports.split import HOLD_OUT_OPTION
 from faceloom.exports.targets.control import parse_control
 from faceloom.exports.targets.frames import AUTO, TAKE, Frames, Lengths, format_frames_option
 from faceloom.exports.targets.shapes import resolve_lengths
 from faceloom.exports.targets.sizes import format_sizes
 from faceloom.exports.targets.target import Target
 from faceloom.host.messages.commands import format_command
+from faceloom.shards.format.build_folder import EXPORT_FOLDER
 from faceloom.storage.urls import is_remote
 from faceloom.takedown.erasure.beside import BuildOutputs
 from faceloom.text.settings_yaml import load_yaml
@@ -281,6 +283,8 @@ def format_rebuild_command(
     if recipe.target is not None and target_of(recipe.target, None).paired and "--pairs" not in extra_arguments:
         arguments += ["--pairs", "FILE"]
     arguments += ["--other-voices"] * recipe.other_voices
+    if recipe.target is not None and HOLD_OUT_OPTION not in extra_arguments:
+        arguments += _list_saved_hold_out(build / EXPORT_FOLDER)
     arguments += [
         word
         for measure in recipe.measures
@@ -317,6 +321,8 @@ def list_rebuild_options(request: BuildRequest, recipe: BuildRecipe) -> list[str
         return arguments
 
     # A repeated command need not pass the options that the export has saved.
+    fraction = request.hold_out_people
+    arguments += _list_saved_hold_out(request.export) if fraction is None else [HOLD_OUT_OPTION, str(fraction)]
     record = read_record(request.export) if (request.export / RECORD).exists() else None
     if record is not None and record.trainer != recipe.target:
         record = None
@@ -369,6 +375,15 @@ def suggest_rebuild_command(request: BuildRequest, config: CurationConfig) -> st
     return format_rebuild_command(
         request.footage, request.out, recipe, [*list_rebuild_options(request, recipe), *saved_arguments]
     )
+
+
+def _list_saved_hold_out(export: Path) -> list[str]:
+    """Return ``--hold-out-people`` with the value that an export has saved, or nothing if it has none or does not exist.
+
+    A rebuild keeps this option even for another trainer, which would otherwise train on the held-out people.
+    """
+    fraction = read_record(export).hold_out_people if (export / RECORD).exists() else None
+    return [HOLD_OUT_OPTION, str(fraction)] if fraction else []
 
 
 def _choose_folder(build: Path, number: int) -> Path:

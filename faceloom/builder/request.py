@@ -23,11 +23,12 @@ from faceloom.curation.preflight import OtherRunError
 from faceloom.curation.stored_settings import recorded_config
 from faceloom.errors import UserError
 from faceloom.exports.checks.folders import exported_frames
-from faceloom.exports.plan import explain_unsuitable_dataset, refuse_unpaired, resolve_export_lengths
+from faceloom.exports.plan import describe_hold_out, explain_unsuitable_dataset, refuse_unpaired, resolve_export_lengths
 from faceloom.exports.record import RECORD, ExportRecord, read_record
 from faceloom.exports.references.voices import VOICE_REFERENCES_OPTION, validate_voice_references
 from faceloom.exports.registry import target_of
 from faceloom.exports.selection.silence import validate_silent_share
+from faceloom.exports.split import HOLD_OUT_OPTION, resolve_held_out_fraction
 from faceloom.exports.targets.control import add_control_videos, parse_control
 from faceloom.exports.targets.frames import Frames, Lengths
 from faceloom.exports.targets.shapes import resolve_export_crops, window_seconds
@@ -71,6 +72,7 @@ class ExportOptions:
     control: tuple[str, ...] = ()
     silent_share: float | None = None
     small_size: Size | None = None
+    hold_out_people: float | None = None
 
     def as_arguments(self) -> dict[str, Any]:
         """Return the options as keyword arguments for :func:`faceloom.exports.plan.prepare`.
@@ -130,6 +132,7 @@ class BuildRequest:
     silent_share: float | None = None
     more_footage: Sequence[Path] = ()
     """Further manifests, if ``footage`` is the first of several."""
+    hold_out_people: float | None = None
 
     @property
     def all_footage(self) -> list[Path]:
@@ -195,6 +198,11 @@ class BuildRequest:
             self.recipe.refuse_export_options(
                 {"--pairs": self.pairs, VOICE_REFERENCES_OPTION: self.voice_references or None}
             )
+            if self.hold_out_people:
+                raise UserError(
+                    f"{HOLD_OUT_OPTION} splits the clips that are exported for another trainer; pass --for TRAINER, or "
+                    "build without the option and pass it to `faceloom train` or `faceloom shards repack`"
+                )
             if self.selection is not None:
                 raise UserError(
                     f"{next(iter(self.selection.limits))} selects the clips to export for another trainer; pass --for "
@@ -303,7 +311,32 @@ class BuildRequest:
                 "or 0 to export none of them"
             )
         options = replace(options, fps=fps, control=control, silent_share=silent_share)
+        options = replace(options, hold_out_people=self._resolve_hold_out(self.target, target, config, export_record))
         return replace(options, selection=selection, other_voices=self._other_voices(target, config, export_record))
+
+    def _resolve_hold_out(
+        self, trainer: str, target: Target, config: CurationConfig, export_record: ExportRecord | None
+    ) -> float | None:
+        """Return the validated ``--hold-out-people``, or the existing export's value if none was passed."""
+        fraction = resolve_held_out_fraction(self.hold_out_people, trainer, target)
+        if export_record is not None:
+            if self.hold_out_people is not None and fraction != export_record.hold_out_people:
+                raise OtherRunError(
+                    f"{self.export} already contains an export {describe_hold_out(export_record)}; move it away, or "
+                    "choose another --out"
+                )
+            fraction = export_record.hold_out_people
+        elif fraction is not None and not (config.people.find and config.run.store_analysis):
+            raise UserError(
+                f"{HOLD_OUT_OPTION} must know who is in each sample, which needs the settings people.find and "
+                "run.store_analysis; build with both, or remove the option"
+            )
+        if fraction is not None and self.stills:
+            raise UserError(
+                f"--stills: an export with {HOLD_OUT_OPTION} has no stills, because they could show a held-out person; "
+                "remove --stills"
+            )
+        return fraction
 
     def _silent_share(
         self, config: CurationConfig, export_record: ExportRecord | None, has_voices: bool

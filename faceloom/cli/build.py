@@ -20,6 +20,7 @@ from faceloom.cli.options import (
     Fps,
     Frames,
     FramingOption,
+    HoldOutPeople,
     LimitOption,
     ListColumns,
     MaxPerPerson,
@@ -70,6 +71,7 @@ _OPTIONS_BY_HEADING = {
         "--seed",
         "--other-voices",
         "--silent-share",
+        "--hold-out-people",
     ),
     "Captions": ("--caption", "--trigger", "--captioner"),
     "Settings": ("--config", "--set", "--measure"),
@@ -220,6 +222,7 @@ def build(
     fps: Fps = None,
     control: ControlOption = None,
     silent_share: SilentShare = None,
+    hold_out_people: HoldOutPeople = None,
     as_json: Annotated[
         bool,
         typer.Option(
@@ -311,6 +314,7 @@ def build(
         control=control,
         silent_share=silent_share,
         more_footage=more_footage,
+        hold_out_people=hold_out_people,
     )
     console = text_console(stderr=True) if as_json else text_console()
 

@@ -113,7 +113,8 @@ NewDataset = Annotated[
 ]
 TRAINERS_HELP = (
     f"{', '.join(list_target_names())}. Use webdataset for tar shards, and folder for a trainer that is not listed. "
-    "Without :MODEL, the clips are for Wan's image-to-video and text-to-video models, except that ltx2 is for LTX-2. "
+    "Without :MODEL, the clips are for Wan's image-to-video and text-to-video models, except that ltx2 is for LTX-2, "
+    "and latentsync and musetalk are for those lip-sync models. "
     "As a MODEL, animate is Wan-Animate, s2v is Wan's speech-to-video model, and h3 is MiniMax-H3."
 )
 """The part of the help of ``--for`` that lists the supported trainers."""
@@ -133,8 +134,8 @@ Frames = Annotated[
         metavar="N",
         help="With --for, the number of frames per exported clip. If you pass several lengths, such as 49,81, or "
         "auto, each shot is cut into the longest clips that fit. With take, each continuous span that passes the "
-        "filters becomes one clip of up to 30 s. Default: the model's usual length, or take for VideoX-Fun's audio-driven "
-        "models.",
+        "filters becomes one clip of up to 30 s. Default: the model's usual length, or take for lip-sync models "
+        "and VideoX-Fun's audio-driven models.",
     ),
 ]
 PairsOption = Annotated[
@@ -202,6 +203,17 @@ SilentShare = Annotated[
         metavar="FRACTION",
         help="When exporting for a model that trains on audio, let up to this fraction of the clips, such as 0.15, "
         "show a person who is silent or listening. The prompts of these clips say so.",
+    ),
+]
+HoldOutPeople = Annotated[
+    float | None,
+    typer.Option(
+        "--hold-out-people",
+        metavar="FRACTION",
+        help="Hold out about this fraction of the exported clips, at most 0.5, in a validation list or in shards of "
+        "their own. No person and no duplicate footage is on both sides, and people keep their side when footage is "
+        "added. If there is only one person, whole videos or the end of a video are held out. The value is saved for "
+        "later runs.",
     ),
 ]
 ControlOption = Annotated[

@@ -26,6 +26,7 @@ from faceloom.cli.options import (
     DatasetFolder,
     Fps,
     FramingOption,
+    HoldOutPeople,
     MaxPerPerson,
     MaxPerSource,
     OtherVoices,
@@ -323,6 +324,7 @@ def export_clips(
     ] = None,
     control: ControlOption = None,
     silent_share: SilentShare = None,
+    hold_out_people: HoldOutPeople = None,
 ) -> None:
     """Export a dataset as video clips for another trainer, such as musubi-tuner or LTX-2.
 
@@ -351,6 +353,7 @@ def export_clips(
             "--max-per-person": max_per_person,
             "--max-per-source": max_per_source,
             "--silent-share": silent_share,
+            "--hold-out-people": hold_out_people,
         }
         export_options |= {"--other-voices": other_voices or None, "--voice-references": voice_references or None}
         passed_options = [name for name, value in export_options.items() if value is not None]
@@ -427,6 +430,7 @@ def export_clips(
             voice_references,
             control,
             silent_share,
+            hold_out_people,
         )
 
         # If no clip has to be cut from its source, the export is completed here, without a cluster.

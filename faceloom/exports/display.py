@@ -20,7 +20,7 @@ import pyarrow.compute as pc
 
 from faceloom.curation.audio.roles import LISTENING_REASON, OVERLAP_REASON
 from faceloom.curation.blame import is_defect
-from faceloom.exports.outcomes import fragment_path
+from faceloom.exports.outcomes import filter_side, fragment_path
 from faceloom.exports.plan import ExportPlan
 from faceloom.exports.prompts.words import has_speech_sentence, quotes_chinese
 from faceloom.exports.reason_texts import describe_stored_reason
@@ -31,7 +31,7 @@ from faceloom.exports.reference_origins import (
     describe_reference_origins,
 )
 from faceloom.exports.selection.audio_notes import describe_audio_problems
-from faceloom.exports.states import ClipExportState, is_retryable_failure
+from faceloom.exports.states import ClipExportState, ExportSide, is_retryable_failure
 from faceloom.exports.storage import get_trainer_path
 from faceloom.exports.targets.contents import README
 from faceloom.exports.targets.frames import describe_lengths
@@ -40,7 +40,8 @@ from faceloom.host.messages.commands import quote_path
 from faceloom.host.messages.plural import pluralize
 from faceloom.runtime.failures import failure_lines
 from faceloom.shards.decisions.left_out import COPY_REASON_PREFIX, DROPPED_REASON
-from faceloom.shards.format.clip_shards import find_clip_shards
+from faceloom.shards.decisions.stills import read_stills
+from faceloom.shards.format.clip_shards import VALIDATION_FOLDER, find_clip_shards
 from faceloom.shards.format.own_layers import list_dataset_arrays
 from faceloom.storage.urls import is_remote
 
@@ -66,7 +67,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
     origin_counts: Counter[tuple[Kind, ReferenceProximity]] = Counter()
     silence_counts: Counter[str] = Counter()
     failed_rows: list[dict[str, str]] = []
-    num_with_speech = num_chinese = 0
+    num_with_speech = num_chinese = num_held_out = 0
     merge_threshold = _MAX_DISTINCT_MESSAGES
 
     # Count the rows. A twin is skipped, because the same clip also has a row under its earlier id.
@@ -79,6 +80,7 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
             merge_threshold = 2 * len(reason_counts) + _MAX_DISTINCT_MESSAGES
         exported_rows = table.filter(pc.equal(table["outcome"], "exported"))
         origin_counts += count_reference_origins(exported_rows)
+        num_held_out += len(filter_side(exported_rows, ExportSide.VALIDATION))
 
         # The tables have further columns only for the options that need them: the size if the export has sizes of its
         # own (`shapes`), `silence` with --silent-share, and `frames` if there are `shorter` lengths. `speech` is set if
@@ -108,6 +110,8 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         summary = f"{pluralize(num_stills, 'still')} and {summary if outcome_counts else 'no clips'}"
     yield f"{plan.out}: {summary}"
     yield from (f"  {note}" for note in (plan.followed.format_summary(), *plan.notes) if note)
+    if plan.target.holds_out:
+        yield from _describe_split(plan, outcome_counts["exported"] - num_held_out, num_held_out)
     if array_names := ", ".join(array.name for array in list_dataset_arrays(plan.dataset)):
         yield (
             f"  note: the export does not include {array_names}, because its clips do not have the same frames as "
@@ -179,6 +183,19 @@ def outcome_lines(plan: ExportPlan, outcomes: Iterable[pa.Table]) -> Iterator[st
         )
     if outcome_counts["exported"]:
         yield from describe_audio_problems(plan, outcome_counts["exported"], num_with_speech, num_chinese)
+
+
+def _describe_split(plan: ExportPlan, num_training: int, num_held_out: int) -> Iterator[str]:
+    """Yield the lines that say how ``--hold-out-people`` has divided the exported clips, and where the held-out ones are."""
+    place = plan.out / (plan.target.validation_listing or VALIDATION_FOLDER)
+    yield f"  split: {pluralize(num_training, 'clip')} for training, {num_held_out} for validation in {place}"
+    if not num_held_out and plan.split and plan.split.held_out_ids:
+        yield (
+            "  note: no held-out sample could be exported, for the reasons below; for another split, make a new export "
+            "with another --hold-out-people fraction"
+        )
+    if plan.target.takes_stills and len(read_stills(plan.dataset)):
+        yield "  note: the export does not include the dataset's stills, because they could show a held-out person"
 
 
 def _describe_shards(out: Path) -> Iterator[str]:

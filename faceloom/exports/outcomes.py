@@ -29,7 +29,7 @@ from faceloom.errors import UserError
 from faceloom.exports import reference_origins as origins
 from faceloom.exports.mirror import OUTCOMES, mirror_fragments
 from faceloom.exports.record import RECORD, ExportRecord
-from faceloom.exports.states import SET_ASIDE_STATES, ClipExportState, is_waiting
+from faceloom.exports.states import SET_ASIDE_STATES, ClipExportState, ExportSide, is_waiting
 from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.exports.targets.contents import TrainerListEntry
 from faceloom.host.messages.progress_hook import iter_with_progress
@@ -58,6 +58,8 @@ SPOKEN = [pa.field("description", pa.string()), pa.field("words", pa.string())]
 """The columns for prompts that quote speech: the caption from which each prompt was built, and the words that were
 recognised.
 """
+SIDE_COLUMN = "side"
+"""The column with each clip's :class:`ExportSide`, if people are held out. A clip gets its side after it has been cut."""
 STATE_COLUMNS = ["clip_id", "outcome", "stage", "message"]
 _SIZE_COLUMNS = ("width", "height")
 
@@ -154,6 +156,7 @@ def write_fragment(
     integer_columns = [*_SIZE_COLUMNS] * sized + ["frames"] * several
     fields = [*SCHEMA, *((name, pa.int32()) for name in integer_columns), *origins.FIELDS * traced, *SPOKEN * spoken]
     fields += [("silence", pa.string())] * silence
+    fields += [(SIDE_COLUMN, pa.string())] * (SIDE_COLUMN in old_fragment.column_names)
     fields += [(CUT_COLUMN, pa.string())] * any(row.get(CUT_COLUMN) for row in rows.values())
     table = pa.Table.from_pylist([*rows.values()], pa.schema(fields))
     # Removing footage for good (a takedown) needs the driver of each clip. It is stored as metadata, so that the
@@ -290,12 +293,18 @@ def exported_clips(out: AnyPath, parts: Iterable[int]) -> Iterator[tuple[str, st
         yield from zip(rows["clip_id"].to_pylist(), rows["caption"].to_pylist(), strict=True)
 
 
-def list_clips(out: Path, parts: Iterable[int]) -> Iterator[TrainerListEntry]:
-    """Yield the entry for the trainer's lists of each exported clip in ``parts``."""
+def filter_side(rows: pa.Table, side: ExportSide) -> pa.Table:
+    """Return the rows of a fragment that are on this side. There are none if the fragment has no sides yet."""
+    return rows.filter(pc.equal(rows[SIDE_COLUMN], side)) if SIDE_COLUMN in rows.column_names else rows[:0]
+
+
+def list_clips(out: Path, parts: Iterable[int], side: ExportSide | None = None) -> Iterator[TrainerListEntry]:
+    """Yield the entry for the trainer's lists of each exported clip in ``parts``, or only of those on one side."""
     for _, table in read_outcome_fragments(
-        out, parts, ["clip_id", "outcome", "caption", *_SIZE_COLUMNS, "frames", "voice_sample"]
+        out, parts, ["clip_id", "outcome", "caption", *_SIZE_COLUMNS, "frames", "voice_sample", SIDE_COLUMN]
     ):
-        columns = table.filter(pc.equal(table["outcome"], "exported")).drop_columns("outcome").to_pydict()
+        rows = table if side is None else filter_side(table, side)
+        columns = rows.filter(pc.equal(rows["outcome"], "exported")).drop_columns("outcome").to_pydict()
         sizes = zip(columns["width"], columns["height"], strict=True) if "width" in columns else repeat(None)
         has_voice = map(bool, columns.get("voice_sample", repeat(None)))
         yield from map(

@@ -17,6 +17,7 @@ no cutting. The resulting :class:`ExportPlan` lists the clips that remain to be 
 - A sample is *dropped* if a reviewer has rejected it. A *reference* is an image or a voice of a clip's person.
 - An update's *scope* says which changes of the dataset it applies: only ``takedowns``, also drops and captions
   (``review``), or also near-duplicates and the choice of people (``all``).
+- The *split* (``--hold-out-people``) gives each clip a *side*: training or validation.
 - A *window* is a span of the source that curation tried as a sample.
 """
 
@@ -54,7 +55,8 @@ from faceloom.exports.selection.audio_rules import find_unfit_audio
 from faceloom.exports.selection.chosen import ExportClipChoice, read_previous_choice, select_export_clips
 from faceloom.exports.selection.left_out import ExportExclusions
 from faceloom.exports.selection.silence import SURPLUS_SILENCE_MESSAGE, find_silent, validate_silent_share
-from faceloom.exports.states import ClipExportState, ExportExclusionReason
+from faceloom.exports.split import HOLD_OUT_OPTION, ExportSplit, resolve_held_out_fraction, split_export
+from faceloom.exports.states import ClipExportState, ExportExclusionReason, ExportSide
 from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.exports.targets.control import add_control_videos, parse_control
 from faceloom.exports.targets.frames import TAKE, Frames, Lengths, describe_lengths, is_auto
@@ -130,6 +132,8 @@ class ExportPlan:
     """What planning has changed in an existing export."""
     refused: Mapping[int, set[str]] = field(default_factory=dict)
     """The ids of the failed clips that are tried again even if their part is done, by part."""
+    split: ExportSplit | None = None
+    """The side of each sample, or None if nobody is held out."""
 
     @property
     def target(self) -> Target:
@@ -174,6 +178,7 @@ class ExportPlan:
             has_fragment: Pass False if the part is known to have no fragment, to save the request for it.
         """
         chosen_ids = None if self.chosen is None else self.chosen[part]
+        sides = {} if self.split is None else self.split.get_part_sides(part)
         return ExportPartRequest(
             part,
             chosen_ids,
@@ -181,6 +186,7 @@ class ExportPlan:
             self.left_out.get_part_reasons(part),
             self.refused.get(part, set()),
             has_fragment,
+            {clip_id for clip_id, side in sides.items() if side is ExportSide.VALIDATION},
         )
 
     def plan_blocks(self, *, on_cluster: bool) -> Iterator[tuple[int, list[KeptClip]]]:
@@ -196,7 +202,9 @@ class ExportPlan:
         # If references may come from any part, they are chosen here, in the main process. Otherwise the reader of each
         # part assigns them among its samples.
         if self.record.references:
-            chooser = ReferenceChooser(planner.reader.dataset, self.parts, planner.config, self.target, self.chosen)
+            chooser = ReferenceChooser(
+                planner.reader.dataset, self.parts, planner.config, self.target, self.chosen, self.split
+            )
         committed_set = set(committed_parts(self.out, self.parts))
         requests = (
             self.make_part_request(
@@ -233,6 +241,8 @@ class ExportPartRequest:
     refused: set[str]
     has_fragment: bool
     """Whether the part may have a fragment. False saves the request for it."""
+    held_out: Collection[str] = ()
+    """The ids of the samples for validation."""
 
 
 @dataclass(frozen=True)
@@ -279,7 +289,8 @@ class ExportPartPlanner:
         dataset = self.reader.dataset
         record = self.record
         dropped_ids = {clip for clip, reason in request.left_out.items() if reason.state is ClipExportState.DROPPED}
-        clips = self.reader.read(part, request.only, dropped_ids if request.hidden is None else request.hidden)
+        hidden_ids = dropped_ids if request.hidden is None else request.hidden
+        clips = self.reader.read(part, request.only, hidden_ids, request.held_out)
 
         has_silent_share = record.silent_share is not None
 
@@ -332,6 +343,7 @@ def prepare(
     voice_references: bool = False,
     control: str | Sequence[str] | None = None,
     silent_share: float | None = None,
+    hold_out_people: float | None = None,
 ) -> ExportPlan:
     """Validate the options and the dataset, begin the export in ``out``, and return the plan for the remaining work.
 
@@ -351,6 +363,8 @@ def prepare(
         voice_references: Whether each clip comes with its person's voice from another clip.
         control: The names of the control videos to draw from each clip's landmarks.
         silent_share: The maximum fraction of clips that show a person who is silent or listens.
+        hold_out_people: The approximate fraction of the clips that go to a validation list, or to tars of their own, and
+            share no person with the others. An existing export keeps its value if this is None.
 
     Raises:
         UserError: If an option is invalid, the model needs pairs and none are passed, the dataset is unfinished, its
@@ -364,6 +378,9 @@ def prepare(
         control = parse_control(control)
         target = add_control_videos(trainer, target_of(trainer, fps), control)
         refuse_unpaired(trainer, target, pairs)
+        held_out_fraction = resolve_held_out_fraction(hold_out_people, trainer, target)
+        if hold_out_people is None and RECORD in _list_export_files(out):
+            held_out_fraction = read_record(out).hold_out_people
         base = DatasetRecord.load_complete(dataset)
         refuse_missed_takedowns(dataset, base)
         drivers = Drivers(pairs) if target.paired and pairs is not None else None
@@ -397,7 +414,10 @@ def prepare(
         record = record.model_copy(update={"selection": selection, "other_voices": other_voices and target.hears})
 
         # Taking reference images from any part needs the dataset's table of people, which says who is in each sample.
-        records_origins = voice_references or ("reference" in target.parts and has_people(dataset))
+        # A split needs the origins of images in any case, to keep each on the side of its clip.
+        record = record.model_copy(update={"hold_out_people": held_out_fraction})
+        traces_images = "reference" in target.parts and (held_out_fraction is not None or has_people(dataset))
+        records_origins = voice_references or traces_images
         record = record.model_copy(update={"references": records_origins, "voice_references": voice_references})
         record = record.model_copy(update={"silent_share": None if silent_share is None else float(silent_share)})
         record = record.model_copy(update={"licences": target.packed, "revision": EXPORT_REVISION})
@@ -493,7 +513,11 @@ def _make_plan(
                 "correct it, repeat the command that created it with the same --out and the new --where"
             ) from None
         stale_parts = () if is_new else read_record(out).find_stale_parts(base)
-        update_plan = plan_changes(dataset, out, record, "all", chosen, stale_parts)
+        if split := split_export(dataset, out, record, chosen):
+            if is_new:
+                split.refuse_empty_side(dataset)
+            record = split.update_record(record)
+        update_plan = plan_changes(dataset, out, record, "all", chosen, stale_parts, split=split)
         num_samples_by_part = _count_samples_by_part(base, chosen)
         num_parts = base.manifest.blocks
         num_samples = sum(num_samples_by_part.values())
@@ -513,12 +537,14 @@ def _make_plan(
             _set_up_export(dataset, out, record, choice)
         except OSError as error:
             raise UserError(f"cannot create {out}: {error.strerror}; choose another --out") from None
+        split_notes = split.store(dataset) if split else []
         if not is_new:
             num_unknown = applied_changes.unknown
             applied_changes = apply_changes(dataset, out, record, update_plan, relist=not retry and is_moved(out))
             applied_changes.unknown += num_unknown
             # The update marks an export as incomplete if its tar shards still have to change.
             record = read_record(out) if record.target.packed else record
+        applied_changes.split_notes = split_notes
 
     return ExportPlan(
         dataset=dataset,
@@ -536,6 +562,7 @@ def _make_plan(
         left_out=update_plan.left_out,
         followed=applied_changes,
         refused=retry_ids,
+        split=split,
     )
 
 
@@ -638,20 +665,36 @@ def sync_with_dataset(dataset: Path, out: Path, scope: Scope, *, looks: bool = F
     """
     record = read_record(out)
     base = DatasetRecord.load(dataset)
-    chosen = None
-    if record.complete and record.silent_share and (record.where or record.selection):
-        # Only the chosen clips count towards the fraction of silent clips.
-        previous_choice = read_previous_choice(out, committed_parts(out, base.manifest.blocks))
-        chosen = tuple(previous_choice.get(part, frozenset()) for part in range(base.manifest.blocks))
+
+    # Only the chosen clips count towards the fraction of silent clips.
+    chosen = _read_chosen_clips(out, record, base) if record.complete and record.silent_share else None
+
+    # A takedown changes nobody's side, and must not depend on whether the people can be split.
+    split = None
+    if scope != "takedowns" and record.hold_out_people is not None:
+        split = split_export(dataset, out, record, _read_chosen_clips(out, record, base))
     stale_parts = record.find_stale_parts(base)
     is_repair = looks and scope != "takedowns"
     if looks:  # An older backup, with fewer parts, may have been copied over the dataset.
         stale_parts += [part for part in committed_parts(out, sys.maxsize) if part >= base.manifest.blocks]
-    update_plan = plan_changes(dataset, out, record, scope, chosen, stale_parts, looks=is_repair)
+    update_plan = plan_changes(dataset, out, record, scope, chosen, stale_parts, looks=is_repair, split=split)
     if scope == "takedowns":
         num_takedowns = max(record.takedowns, len(read_receipts(dataset)))
         record = record.with_dataset_state(update_plan.base).model_copy(update={"takedowns": num_takedowns})
-    return apply_changes(dataset, out, record, update_plan, relist=is_repair, looks=looks and not is_repair)
+    split_notes = []
+    if split is not None:
+        record = split.update_record(record)
+        split_notes = split.store(dataset)
+    changes = apply_changes(dataset, out, record, update_plan, relist=is_repair, looks=looks and not is_repair)
+    return replace(changes, split_notes=split_notes)
+
+
+def _read_chosen_clips(out: Path, record: ExportRecord, base: DatasetRecord) -> tuple[frozenset[str], ...] | None:
+    """Return the ids of the clips that the export last chose in each part, or None if it has no condition or selection."""
+    if not (record.where or record.selection):
+        return None
+    previous_choice = read_previous_choice(out, committed_parts(out, base.manifest.blocks))
+    return tuple(previous_choice.get(part, frozenset()) for part in range(base.manifest.blocks))
 
 
 def refuse_unpaired(trainer: str, target: Target, pairs: AnyPath | None) -> None:
@@ -785,6 +828,20 @@ def frames_of(trainer: str, target: Target, frames: int | None, longer_s: float,
     return frames or target.round_down(max_frames)
 
 
+def _list_export_files(out: Path) -> Collection[str]:
+    """Return the names in the output folder, without job files. Raise :class:`UserError` if it cannot be read."""
+    try:
+        return exclude_job_files(file_names(out))
+    except OSError as error:
+        raise UserError(f"cannot read {out}: {error.strerror}; fix that, or choose another --out") from None
+
+
+def describe_hold_out(record: ExportRecord) -> str:
+    """Return a phrase such as "with --hold-out-people 0.1" for messages about an existing export."""
+    fraction = record.hold_out_people
+    return f"without {HOLD_OUT_OPTION}" if fraction is None else f"with {HOLD_OUT_OPTION} {fraction}"
+
+
 def _reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: ExportRecord) -> ExportRecord:
     """Return the record with which to work in ``out``: that of the earlier run, or ``record`` if there was none.
 
@@ -795,10 +852,7 @@ def _reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: Exp
         UserError: If the folder is unreadable, is not an export, or was exported with other options or from an
             incompatible dataset, such as a backup that lacks a takedown which the export has followed.
     """
-    try:
-        names = exclude_job_files(file_names(out))
-    except OSError as error:
-        raise UserError(f"cannot read {out}: {error.strerror}; fix that, or choose another --out") from None
+    names = _list_export_files(out)
     if not names and not out.is_file():
         return record
     if RECORD not in names:
@@ -834,6 +888,7 @@ def _reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: Exp
         for name in (
             "skeleton",
             "references",
+            "held_out_by",
             "subfolder_digits",
             "line_thickness",
             "licences",
@@ -863,6 +918,8 @@ def _reconcile_record(dataset: Path, base: DatasetRecord, out: Path, record: Exp
             )
         if existing.silent_share != record.silent_share:
             options_text += f" with{'out' * (existing.silent_share is None)} --silent-share"
+        if existing.hold_out_people != record.hold_out_people:
+            options_text += f" {describe_hold_out(existing)}"
         if existing.control != record.control:
             options_text += (
                 f" with --control {','.join(existing.control)}" if existing.control else " without --control"
@@ -892,7 +949,9 @@ class _ClipReader:
         self._captions = SampleCaptions(dataset)
         self._source_finder = judged.SourceFinder(dataset, config)
 
-    def read(self, part: int, only: Collection[str] | None, hidden: Collection[str]) -> list[KeptClip]:
+    def read(
+        self, part: int, only: Collection[str] | None, hidden: Collection[str], held_out: Collection[str] = ()
+    ) -> list[KeptClip]:
         """Return the kept clips of one part, in the order of its tar. Raise :class:`UserError` if the part is damaged.
 
         Clips that were taken down are skipped.
@@ -900,6 +959,7 @@ class _ClipReader:
         Args:
             only: The ids of the clips to return, or None for all.
             hidden: The ids of samples that must not provide the ``reference.jpg`` of another clip.
+            held_out: The ids of the samples for validation, which share images only with each other.
         """
         dataset = self.dataset
         drivers = self._drivers
@@ -913,7 +973,7 @@ class _ClipReader:
 
         rows = [row for row in ledger.to_pylist() if only is None or row["clip_id"] in only]
         captions = resolve_export_captions(self._captions, part, rows, self._caption)
-        reference_ids = _assign_reference_samples([row for row in rows if row["clip_id"] not in hidden])
+        reference_ids = _assign_reference_samples([row for row in rows if row["clip_id"] not in hidden], held_out)
         transcripts = read_single_voice_transcripts(dataset, part, [row["clip_id"] for row in rows])
         num_clips_by_source: Counter[tuple[str, str]] = Counter()
         try:
@@ -953,22 +1013,23 @@ class _ClipReader:
             raise UserError(f"{error}; to find all damaged files, run: faceloom verify {quote_path(dataset)}") from None
 
 
-def _assign_reference_samples(rows: list[dict[str, Any]]) -> dict[str, str]:
+def _assign_reference_samples(rows: list[dict[str, Any]], held_out: Collection[str]) -> dict[str, str]:
     """Map each sample's id to that of another sample that is known to show the same person in the same source, or else
     to itself.
 
     The face track takes precedence over the person id. After a shot change, the only face, or the one in a given box,
-    may be somebody else's.
+    may be somebody else's. A held-out sample is never paired with one for training.
     """
     # Samples share a `track` if they show the same person in the same shot. `of_clip` is the id of the listed clip from
     # which a further sample was taken, and is null for its first one.
-    groups: dict[tuple[str, ...], list[str]] = {}
+    groups: dict[tuple[object, ...], list[str]] = {}
     for row in rows:
         identity = (
             ("person", row["person_id"]) if row.get("person_id") else ("clip", row.get("of_clip") or row["clip_id"])
         )
         identity = ("track", row["track"]) if row.get("track") else identity
-        groups.setdefault((row["dataset"], row["source_key"], *identity), []).append(row["clip_id"])
+        key = row["dataset"], row["source_key"], row["clip_id"] in held_out, *identity
+        groups.setdefault(key, []).append(row["clip_id"])
 
     # Each sample takes the one before it in its group, and the first takes the last.
     return {clip_id: group[index - 1] for group in groups.values() for index, clip_id in enumerate(group)}

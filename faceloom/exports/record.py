@@ -85,6 +85,10 @@ class ExportRecord(SealedRecord):
     """
     silent_share: float | None = Field(None, exclude_if=lambda share: share is None)
     """The maximum fraction of clips in which the person is silent or listens."""
+    hold_out_people: float | None = Field(None, exclude_if=lambda fraction: fraction is None)
+    """The approximate fraction of the clips that are held out for validation."""
+    held_out_by: str | None = Field(None, exclude_if=lambda unit: unit is None)
+    """What has been held out so far: ``people``, ``sources``, or ``stretches`` for the end of a video."""
     subfolder_digits: int = Field(0, exclude_if=lambda digits: not digits)
     """The number of leading digits of a clip's id that name the subfolder of its files. 0 means no subfolders."""
     takedowns: int = Field(0, exclude_if=lambda takedowns: not takedowns)
@@ -135,9 +139,9 @@ class ExportRecord(SealedRecord):
         """Whether the export includes still images.
 
         The trainer must accept them, and there must be no ``--where``: a condition is about samples, so no still meets
-        it.
+        it. Nor may people be held out, because only samples have a side, and a still could show a held-out person.
         """
-        return self.where is None and self.target.takes_stills
+        return self.where is None and self.hold_out_people is None and self.target.takes_stills
 
     @property
     def lengths(self) -> Lengths:
@@ -160,6 +164,7 @@ class ExportRecord(SealedRecord):
             track=None if is_silent else target.track,
             digits=self.subfolder_digits,
             thickness=self.line_thickness,
+            holds_out=self.hold_out_people is not None,
         )
 
 

@@ -30,14 +30,13 @@ from faceloom.exports.clips.placing import PrecutPlacer
 from faceloom.exports.clips.precuts import can_precut
 from faceloom.exports.clips.takes import KeptClip
 from faceloom.exports.mirror import update_catalogue
-from faceloom.exports.outcomes import committed_parts, list_clips, store_record
+from faceloom.exports.outcomes import committed_parts, store_record
 from faceloom.exports.plan import ExportPartRequest, ExportPlan
-from faceloom.exports.targets.lists import write_all_lists
 from faceloom.exports.tars.run import ClipShardPacker
 from faceloom.exports.updates.planner import plan_changes
 from faceloom.exports.updates.recut import restore_recut_texts
 from faceloom.exports.updates.still_files import sync_stills
-from faceloom.exports.updates.writer import apply_changes
+from faceloom.exports.updates.writer import apply_changes, write_trainer_lists
 from faceloom.runtime.engine import WRITER_OPTIONS, Engine
 from faceloom.runtime.failures import Failure
 from faceloom.runtime.nodes.needs import NodeRequirement, get_node_wait_s
@@ -168,8 +167,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
 
         if plan.record.gets_stills:
             sync_stills(plan.dataset, plan.out, plan.target)
-        clips = list_clips(plan.out, range(plan.parts))
-        plan.followed.copies += write_all_lists(plan.out, plan.target, plan.record.lengths, clips)
+        plan.followed.copies += write_trainer_lists(plan.out, plan.record, range(plan.parts))
         update_catalogue(plan.out)
         store_record(plan.out, plan.record.as_complete())
         return True
@@ -183,7 +181,7 @@ class ExportRunner(SinglePoolRunner[KeptClip, Cut]):
         plan = self.plan
 
         # The scope "run" assumes that the dataset's samples and captions have not changed since the export was planned.
-        changes = plan_changes(plan.dataset, plan.out, plan.record, "run", plan.chosen)
+        changes = plan_changes(plan.dataset, plan.out, plan.record, "run", plan.chosen, split=plan.split)
         self.watch.check()
         incomplete_record = plan.record.model_copy(update={"complete": False})
         if self._has_cut:
@@ -369,6 +367,7 @@ def finish_without_cutting(plan: ExportPlan) -> bool:
     Even if clips remain to be cut, those that were set aside or removed are taken out of a packed export's tar shards.
     """
     # Remove clips from their tars now, because the workers for the remaining clips may never start.
-    must_pack = plan.target.packed and bool(plan.followed.set_aside or plan.followed.removed or plan.followed.mending)
+    changes = plan.followed
+    must_pack = plan.target.packed and any((changes.set_aside, changes.removed, changes.mending, changes.changed_sides))
     is_due = must_pack or len(plan.done) == plan.parts
     return plan.finished or (is_due and ExportRunner(plan, lambda _: None).run_with(None))

@@ -21,6 +21,15 @@ LOST = "has lost its reference image or voice, until the export is run again"
 """The message of a set-aside clip that waits to be mended."""
 UNCHOSEN_MESSAGE = "is no longer chosen by --where, the caps or --take"
 """The message of a clip that has files, but that the export's condition or selection no longer includes."""
+NO_SIDE_MESSAGE = "is too similar to held-out footage"
+"""The message of a clip that ``--hold-out-people`` gives to neither side, such as a lookalike of a held-out person."""
+
+
+class ExportSide(StrEnum):
+    """What a clip is used for in an export with ``--hold-out-people``."""
+
+    TRAINING = "training"
+    VALIDATION = "validation"
 
 
 class ClipExportState(StrEnum):

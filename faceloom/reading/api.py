@@ -34,6 +34,7 @@ def open(path: _Path | Sequence[_Path], weights: Sequence[float] | None = None) 
         path: The folder or URL of a dataset, of the output of ``faceloom build``, or of an export made with
             ``--for webdataset``. Pass a list to mix several. A list with one entry opens just that dataset.
             A build that also has such an export opens as its dataset, and logs a warning that says so.
+            An export with ``--hold-out-people`` gives its training clips, and its folder ``validation`` the others.
         weights: One positive number per dataset. Each dataset then supplies that proportion of the samples that are
             drawn, whatever its size. Without weights, an epoch of a mix contains each sample once.
 

@@ -20,8 +20,8 @@ from faceloom.reading.packages import explain_missing_package
 from faceloom.shards.contents.columns import look_up_rows
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.format.build_folder import DATASET_FOLDER
-from faceloom.shards.format.clip_shards import ClipShape, ClipShard, ClipShardList
-from faceloom.shards.format.finding import is_build
+from faceloom.shards.format.clip_shards import SHARDS_NAME, VALIDATION_FOLDER, ClipShape, ClipShard, ClipShardList
+from faceloom.shards.format.finding import is_build, lacks_file
 from faceloom.shards.index import read_field, read_index
 from faceloom.shards.side_tables.measures import list_sql_words, mentions_columns
 from faceloom.storage.threads import map_ahead
@@ -57,7 +57,9 @@ class ExportTable:
     def read(self, columns: Sequence[str] | None, where: str | None) -> pa.Table:
         """Return the samples that satisfy the SQL condition ``where``, sorted by shape, shard and clip id."""
         columns = list(dict.fromkeys(_CONTENTS_SCHEMA.names if columns is None else columns))
-        dataset = SampleTable(self._root.parent / DATASET_FOLDER) if is_build(self._root.parent) else None
+        is_held_out_set = self._root.name == VALIDATION_FOLDER and not lacks_file(self._root.parent, SHARDS_NAME)
+        build = self._root.parent.parent if is_held_out_set else self._root.parent
+        dataset = SampleTable(build / DATASET_FOLDER) if is_build(build) else None
         export_columns = dict.fromkeys([*_CONTENTS_SCHEMA.names, *self.meta_keys])
         known_columns = export_columns | dict.fromkeys(dataset.schema.names if dataset else ())
         if dataset:

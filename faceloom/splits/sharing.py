@@ -23,7 +23,7 @@ from faceloom.duplicates.people import alike
 from faceloom.errors import UserError
 from faceloom.lineage.faces import find_lookalike_tracks
 from faceloom.lineage.originals import UNREADABLE, find_originals, list_original_states, list_state_ids
-from faceloom.shards.contents.table import SampleTable
+from faceloom.shards.contents.table import SampleTable, Scope
 from faceloom.shards.dataset import DatasetRecord
 from faceloom.shards.format.source_identity import identify_sources, qualify_keys
 from faceloom.shards.format.tracks import get_track_ids
@@ -53,10 +53,10 @@ class SampleSet:
     rows: pa.Table
 
     @classmethod
-    def from_dataset(cls, root: Path) -> "SampleSet":
-        """Read the samples that training may use."""
+    def from_dataset(cls, root: Path, scope: Scope = "training") -> "SampleSet":
+        """Read the samples in ``scope``, which by default are those that training may use."""
         table = SampleTable(root, DatasetRecord.load_complete(root))
-        return cls(table, table.read([name for name in _SAMPLE_COLUMNS if name in table.schema.names]))
+        return cls(table, table.read([name for name in _SAMPLE_COLUMNS if name in table.schema.names], scope))
 
     def filter(self, mask: _Mask) -> "SampleSet":
         """Return the samples for which the mask is true."""

@@ -1,5 +1,5 @@
-"""Assign each sample of a repack or a training run to the training side or the held-out side, and remember the
-assignment.
+"""Assign each sample of a repack, a training run or an export to the training side or the held-out side, and remember
+the assignment.
 
 Whole people are held out if there are several. With one person, whole sources are held out, and failing that the end of
 a video. The sides are stored in the dataset's ``sides.parquet``, under *keys* that are hashes of ids, so that later
@@ -85,11 +85,10 @@ class HoldOutSplit:
             add_split_sides(root, self.rows, command)
         except UserError, OSError, NotImplementedError, ValueError:
             # Read-only storages raise the last two of these errors.
-            advice = (
-                "start the next run --from this one"
-                if command == "train"
-                else "write the next split to the same parent folder as this one"
-            )
+            advice = {
+                "train": "start the next run --from this one",
+                "export": "update this export instead of making a new one",
+            }.get(command, "write the next split to the same parent folder as this one")
             return (f"note: cannot save in {root} who is held out; to keep the same split, {advice}",)
         return ()
 
@@ -102,6 +101,10 @@ def split_people(
     fraction: float,
     seed: int,
     known_sides: Ints | None = None,
+    *,
+    is_counted: NDArray[np.bool_] | None = None,
+    keep_sides: bool = False,
+    earlier_by: str | None = None,
 ) -> HoldOutSplit:
     """Hold out about ``fraction`` of the samples in ``rows``, which are ledger rows of the dataset ``root``.
 
@@ -110,16 +113,22 @@ def split_people(
     Args:
         out: The folder of the repack or run. Earlier repacks beside it are searched for the sides that people had.
         known_sides: The side that each row had in an earlier run, if there was one.
+        is_counted: A mask of the rows that count towards the fraction, or None for all. The others only get a side.
+        keep_sides: Return a split with an empty side, instead of drawing again or refusing too little footage.
+        earlier_by: The ``by`` of a split that this one continues. Whole people or sources are then held out again, even
+            if only one is left.
 
     Raises:
         UserError: If the dataset's people and copies are not known, or if there is too little footage.
     """
     identities = _find_groups(root, record, rows)
+    if is_counted is not None:
+        identities = replace(identities, chosen=identities.chosen & is_counted)
     split_name = name_split(fraction, seed)
     earlier_rows, uncertain_keys = find_earlier_sides(root, out, split_name)
     old_sides = np.full(len(rows), NO_SIDE) if known_sides is None else known_sides
-    if len(np.unique(identities.group[identities.chosen])) > 1:
-        return _split_groups(identities, rows, earlier_rows, uncertain_keys, old_sides, fraction, seed)
+    if earlier_by == "people" or len(np.unique(identities.group[identities.chosen])) > 1:
+        return _split_groups(identities, rows, earlier_rows, uncertain_keys, old_sides, fraction, seed, keep_sides)
 
     # There is only one person. Split by source, unless there is only one, or an earlier split has divided a source.
     footage = find_footage_groups(root, rows)
@@ -134,14 +143,16 @@ def split_people(
 
     # ``footage.group`` joins the sources that share copied footage. These groups take the place of people, without
     # lookalikes.
-    if len(np.unique(footage.group[identities.chosen])) > 1 and not has_divided_source:
+    if earlier_by == "sources" or (len(np.unique(footage.group[identities.chosen])) > 1 and not has_divided_source):
         source_groups = IdentityGroups(footage.group, sources, identities.chosen, identities.doubts[:0])
-        split = _split_groups(source_groups, rows, earlier_rows, uncertain_keys, old_sides, fraction, seed)
+        split = _split_groups(source_groups, rows, earlier_rows, uncertain_keys, old_sides, fraction, seed, keep_sides)
         split = replace(
             split, notes=(_BY_SOURCES_NOTE, *[_SEEN_FOOTAGE_WARNING] * (_REDRAWN_WARNING in split.notes)), by="sources"
         )
     else:
-        side, gap_s = hold_out_stretch(root, rows, footage, identities.chosen, old_sides, fraction)
+        side, gap_s = hold_out_stretch(
+            root, rows, footage, identities.chosen, old_sides, fraction, needs_training=not keep_sides
+        )
 
         # Warn if a newly held-out sample belongs to a track that an earlier split trained on.
         is_seen = (
@@ -186,6 +197,7 @@ def _split_groups(
     known_sides: Ints,
     fraction: float,
     seed: int,
+    keep_sides: bool,
 ) -> HoldOutSplit:
     """Hold out whole groups, keeping their earlier sides unless that would leave one side empty.
 
@@ -193,6 +205,7 @@ def _split_groups(
         earlier_rows: The sides of earlier splits, in the format of ``sides.parquet``.
         uncertain_keys: The keys that were trained on, but whose videos have since been overwritten.
         known_sides: The side of each row in an earlier run.
+        keep_sides: Keep the earlier sides even if one is then empty.
     """
     split_name = name_split(fraction, seed)
     # Count only the samples of chosen people, because training would skip the others.
@@ -223,7 +236,7 @@ def _split_groups(
     )
 
     notes = []
-    if not (sizes[side == HELD_OUT_SIDE].any() and sizes[side == TRAINING_SIDE].any()):
+    if not keep_sides and not (sizes[side == HELD_OUT_SIDE].any() and sizes[side == TRAINING_SIDE].any()):
         side = draw_sides(sizes, identities.doubts, order, fraction)
         notes = [_REDRAWN_WARNING]
     elif num_on_both_sides := np.count_nonzero(was_held & was_trained):

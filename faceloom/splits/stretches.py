@@ -30,6 +30,8 @@ def hold_out_stretch(
     is_chosen: NDArray[np.bool_],
     earlier_sides: Ints,
     fraction: float,
+    *,
+    needs_training: bool = True,
 ) -> tuple[Ints, int]:
     """Hold out the last samples of the source that has the most samples, or else keep those that were held out before.
 
@@ -40,6 +42,7 @@ def hold_out_stretch(
         is_chosen: A mask of the samples whose person is chosen for training. Only these are held out or counted.
         earlier_sides: The side of each sample in an earlier split.
         fraction: The fraction of the chosen samples to hold out.
+        needs_training: Whether it is an error if nothing is left for training.
 
     Returns:
         The side of each sample, and the minimum gap between the two sides in seconds.
@@ -72,7 +75,7 @@ def hold_out_stretch(
     num_beyond_wide_gap, num_beyond_min_gap = (
         np.count_nonzero(is_chosen & (distance_s >= gap_s)) for gap_s in (_WIDE_GAP_S, _MIN_GAP_S)
     )
-    if not num_beyond_min_gap:
+    if needs_training and not num_beyond_min_gap:
         raise UserError(
             f"the samples of {root} show only one person, and there is too little footage to split: no sample is at "
             f"least {_MIN_GAP_S} s away from the held-out end of the video; add another video, or remove "

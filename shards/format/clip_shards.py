@@ -14,6 +14,8 @@ from faceloom.shards.format.record import Record, SealedRecord
 from faceloom.storage.whole_files import read_bytes
 
 SHARDS_NAME = "shards.json"
+VALIDATION_FOLDER = "validation"
+"""The subfolder of an export that has the tars of the held-out clips, with a ``shards.json`` and tables of their own."""
 CLIP_LAYER = "clips"
 """The value of ``layer`` in the indexes of an export's tars."""
 ClipShape = tuple[int, int, int]

@@ -317,6 +317,7 @@ def _cut(cutter, plan, kept):
             _exported[key] = cut, video.read_bytes()
         return cut
     cut, data = _exported[key]
+    make_folder(video.parent)
     write_atomic(video, data)
     write_atomic(video.with_suffix(".txt"), kept.caption.encode())
     return replace(cut, clip=kept)

@@ -36,6 +36,7 @@ from faceloom.exports.reference_origins import (
 from faceloom.exports.references.places import PEOPLE_COLUMNS, Int64Array, SampleGroupIds, compute_group_ids
 from faceloom.exports.references.samples import ChosenClipsByPart, is_chosen, iter_kept_samples, read_licences
 from faceloom.exports.selection.audio_rules import judge_audio
+from faceloom.exports.split import ExportSplit
 from faceloom.exports.targets.target import Target
 from faceloom.features.music import MAX_REFERENCE_MUSIC_SCORE, find_music
 from faceloom.features.read_measures import read_measure_rows
@@ -43,6 +44,7 @@ from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.side_tables.people import read_people
 from faceloom.shards.side_tables.worse_copies import read_copies
+from faceloom.splits.drawing import HELD_OUT_SIDE, NO_SIDE
 
 VIDEOS = 3
 """The number of other videos from which the clips of one person in one video take references.
@@ -72,13 +74,20 @@ class ReferenceChooser:
         target: The trainer and model of the export.
         chosen: The ids of each part's clips that the export may contain, or None for all. Other samples provide no
             references.
+        split: The side of each sample, if people are held out. A reference comes from the side of its clip.
 
     Raises:
         UserError: If one of the dataset's tables cannot be read.
     """
 
     def __init__(
-        self, dataset: Path, parts: int, config: CurationConfig, target: Target, chosen: ChosenClipsByPart
+        self,
+        dataset: Path,
+        parts: int,
+        config: CurationConfig,
+        target: Target,
+        chosen: ChosenClipsByPart,
+        split: ExportSplit | None = None,
     ) -> None:
         tables = list(iter_kept_samples(dataset, parts, _COLUMNS))
         self._part_starts = np.cumsum([0, *map(len, tables)])
@@ -92,8 +101,14 @@ class ReferenceChooser:
 
         # A clip states only its own licence, so a person counts as a different person under each licence.
         group_ids = replace(group_ids, person=group_ids.person + len(samples) * factorize(read_licences(samples)))
-        self._group_ids = group_ids
         self._is_usable = is_chosen(samples, chosen, SampleTable(dataset).read_left_out()["clip_id"])
+
+        # If videos of one person are held out, that person counts as a different person on each side.
+        if split is not None:
+            sides = split.look_up(samples["clip_id"])
+            group_ids = replace(group_ids, person=2 * group_ids.person + (sides == HELD_OUT_SIDE))
+            self._is_usable &= sides != NO_SIDE
+        self._group_ids = group_ids
 
         # The pool stays empty if the model needs no reference image, or lays the pose video over it, which needs an
         # image from the clip's own shot.

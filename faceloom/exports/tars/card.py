@@ -27,12 +27,13 @@ from faceloom.curation.card.sections import (
     summarise_spot_checks,
 )
 from faceloom.exports.tars.samples import LANDMARK_ARRAY_SPECS
+from faceloom.host.messages.plural import pluralize
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path
 from faceloom.shards.contents.kinds import CARD_NAME, SHARDS_CARD_NAME
 from faceloom.shards.contents.table import SampleTable
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
-from faceloom.shards.format.clip_shards import ClipShardList, find_clip_shards
+from faceloom.shards.format.clip_shards import VALIDATION_FOLDER, ClipShardList, find_clip_shards
 
 _README = """\
 # Training data
@@ -67,11 +68,19 @@ clips = webdataset.WebDataset(tars, resampled=True, shardshuffle=False, nodespli
 For exact epochs, resumable iteration, and batches of clips with the same shape, read this folder with `faceloom.open`.
 
 """
+_VALIDATION_TEXT = """\
+The tar files in `{folder}/shards/` are held out for validation. They contain {clips}, which the tables below omit.
+Read them with `split="validation"`, or pass the folder `{folder}` to `faceloom.open`.
+
+"""
 _EDITED_CARD_REMEDY = "delete it to have it regenerated the next time the export changes"
 
 
-def write_cards(dataset: Path, out: Path, shard_list: ClipShardList) -> None:
+def write_cards(dataset: Path, out: Path, shard_list: ClipShardList, held_out: ClipShardList | None = None) -> None:
     """Write the export's README and metadata files, except those that the user has edited.
+
+    Args:
+        held_out: The list of the shards for validation, if the export holds people out.
 
     Raises:
         UserError: If the dataset cannot be read, or a file cannot be written.
@@ -79,13 +88,19 @@ def write_cards(dataset: Path, out: Path, shard_list: ClipShardList) -> None:
     features = [_declare_member(name) for name in shard_list.fields]
 
     # The description changes whenever a tar does, which makes `datasets` renew its cache.
-    description = f"Faceloom clips {hash_inputs([shard.sha256 for shard in shard_list.shards])}"
-    top_metadata, shard_folder_metadata = (
-        declare(description, f"{folder}*.tar", features) for folder in (f"{SHARD_FOLDER}/", "")
-    )
+    shard_lists = [shard_list, held_out] if held_out else [shard_list]
+    description = f"Faceloom clips {hash_inputs([shard.sha256 for listed in shard_lists for shard in listed.shards])}"
+
+    # `datasets` refuses a split without files, so an empty one is not declared.
+    num_held_out = sum(shard.samples for shard in held_out.shards) if held_out else 0
+    validation_tars = f"{VALIDATION_FOLDER}/{SHARD_FOLDER}/*.tar" if num_held_out else None
+    top_metadata = declare(description, f"{SHARD_FOLDER}/*.tar", features, validation_tars)
+    shard_folder_metadata = declare(description, "*.tar", features)
     text = _README.format(fps=shard_list.fps, fields=", ".join(f"`{name}`" for name in shard_list.fields))
+    if num_held_out:
+        text += _VALIDATION_TEXT.format(folder=VALIDATION_FOLDER, clips=pluralize(num_held_out, "clip", grouped=True))
     licence = declare_licence(
-        licence for licence_counts in shard_list.origins.values() for _, licence, _ in licence_counts
+        licence for listed in shard_lists for counts in listed.origins.values() for _, licence, _ in counts
     )
     text += "\n".join(_iter_summary_lines(dataset, shard_list))
     write_unless_edited(
@@ -111,7 +126,7 @@ def refresh_cards(dataset: Path, out: Path | None) -> bool:
     with Lease(lease_path(out), "export"):
         if (shard_list := find_clip_shards(out)) is None or not shard_list.complete:
             return False
-        write_cards(dataset, out, shard_list)
+        write_cards(dataset, out, shard_list, find_clip_shards(out / VALIDATION_FOLDER))
     return True
 
 

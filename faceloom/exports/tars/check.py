@@ -7,7 +7,8 @@ the problem, what a trainer does as a result, and the remedy.
 """
 
 import hashlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 from faceloom.errors import UserError
@@ -15,7 +16,7 @@ from faceloom.exports.record import RECORD, read_record
 from faceloom.exports.storage import find_files, open_file, read_bytes_if_exists
 from faceloom.exports.targets.rows import Fault, Row
 from faceloom.shards.dataset import SHARD_FOLDER
-from faceloom.shards.format.clip_shards import ClipShard, read_clip_shards
+from faceloom.shards.format.clip_shards import VALIDATION_FOLDER, ClipShard, read_clip_shards
 
 
 def check_shards(out: Path) -> Iterator[Row]:
@@ -26,8 +27,17 @@ def check_shards(out: Path) -> Iterator[Row]:
         UserError: If the export is unfinished, or if a file exists but cannot be read.
     """
     shards = read_clip_shards(out).shards
-    if read_bytes_if_exists(out / RECORD) and not read_record(out).complete:
+    record = read_record(out) if read_bytes_if_exists(out / RECORD) else None
+    if record and not record.complete:
         raise UserError(f"{out} is unfinished; rerun the command that created it")
+    yield from _check_set(out, shards)
+    if record and record.hold_out_people:
+        rows = _check_set(out / VALIDATION_FOLDER, read_clip_shards(out / VALIDATION_FOLDER).shards)
+        yield from (replace(row, name=f"{VALIDATION_FOLDER}/{row.name}") for row in rows)
+
+
+def _check_set(out: Path, shards: Sequence[ClipShard]) -> Iterator[Row]:
+    """Yield the rows of :func:`check_shards` for the shards that the ``shards.json`` in one folder lists."""
     for shard in shards:
         faulty_files = find_faulty_files(out, shard)
         remedy = "copy it again, or delete it and rerun the command that created the export"

@@ -6,6 +6,9 @@ that it has before it is packed.
 
 A clip is *set aside* if it was left out of the export after it had been cut. It then leaves its tar, but its files are
 kept.
+
+With ``--hold-out-people``, an export has two *sets* of shards, each with its own tables and ``shards.json``: one for
+training at its top, and one for validation in a subfolder. The functions here take the folder of a set as ``out``.
 """
 
 from collections.abc import Iterable
@@ -16,10 +19,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from faceloom.exports.states import ClipExportState
+from faceloom.exports.states import ClipExportState, ExportSide
 from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.shards.dataset import SHARD_FOLDER
-from faceloom.shards.format.clip_shards import ClipShape
+from faceloom.shards.format.clip_shards import VALIDATION_FOLDER, ClipShape
 from faceloom.storage.whole_files import remove_files, write_table
 
 CONTENTS_FOLDER = "contents"
@@ -27,6 +30,8 @@ PARTS_PER_VOLUME = 256
 """The number of parts in a volume. A shard has clips of only one volume, so that no task needs the rows of more parts."""
 GONE_STATE = "gone"
 """The state of a slot whose clip is no longer in the export. The slot is removed once its tar has been rewritten."""
+MOVED_STATE = "moved"
+"""The state of a slot whose clip now belongs to the other set. The clip is unpacked, and the slot is then removed."""
 
 
 @dataclass(frozen=True)
@@ -37,7 +42,7 @@ class ShardSlot:
 
     Attributes:
         shard: The shard's name, without an extension.
-        state: A value of :class:`ClipExportState`, or :data:`GONE_STATE`.
+        state: A value of :class:`ClipExportState`, :data:`GONE_STATE` or :data:`MOVED_STATE`.
         part: The part of the dataset that the clip comes from.
         dataset: The name of the source dataset.
     """
@@ -76,6 +81,11 @@ class ShardSlot:
             if self.state == ClipExportState.EXPORTED
             else None
         )
+
+
+def locate_sets(out: Path, *, holds_out: bool) -> dict[ExportSide | None, Path]:
+    """Return the folder of each set of shards in an export, by side. The only set of an unsplit export has the key None."""
+    return {ExportSide.VALIDATION: out / VALIDATION_FOLDER, ExportSide.TRAINING: out} if holds_out else {None: out}
 
 
 def parse_volume_number(name: str) -> int:

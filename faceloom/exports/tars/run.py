@@ -3,7 +3,8 @@ them in tasks.
 
 A *shard* is one tar, and ``shards.json`` lists them all. A *part* is the files of one block of consecutive clips in the
 dataset, and a *volume* is a group of consecutive parts with its own shards and its own table of their contents. The
-*outcomes* say which clips are exported. The driver process passes them to the tasks unparsed.
+*outcomes* say which clips are exported. The driver process passes them to the tasks unparsed. With
+``--hold-out-people``, each *side*, training or validation, has its own *set* of shards, tables and ``shards.json``.
 
 The order of the writes makes this safe to kill. First, ``shards.json`` drops its hashes of the changed volumes. Then
 their tables record what has to be done, and finally the tars are rewritten. So the next run finishes the work, even if
@@ -21,10 +22,11 @@ from faceloom.curation.analysis.store.cache import hash_inputs
 from faceloom.exports.mirror import OUTCOMES, mirror_fragments
 from faceloom.exports.outcomes import fragment_path
 from faceloom.exports.record import ExportRecord
+from faceloom.exports.states import ExportSide
 from faceloom.exports.storage import open_file
 from faceloom.exports.tars import contents
 from faceloom.exports.tars.card import write_cards
-from faceloom.exports.tars.contents import CONTENTS_FOLDER, format_table_name, parse_volume_number
+from faceloom.exports.tars.contents import CONTENTS_FOLDER, format_table_name, locate_sets, parse_volume_number
 from faceloom.exports.tars.samples import list_fields
 from faceloom.exports.tars.tars import rewrite_shard
 from faceloom.exports.tars.volumes import ShardVolume, commit_volume, plan_volume
@@ -33,7 +35,7 @@ from faceloom.shards.catalogue.parallel_map import map_large_parts
 from faceloom.shards.dataset import SHARD_FOLDER, DatasetRecord
 from faceloom.shards.decisions.cuts import find_renamed_samples
 from faceloom.shards.decisions.replaced import read_replaced
-from faceloom.shards.format.clip_shards import SHARDS_NAME, ClipShardList, find_clip_shards
+from faceloom.shards.format.clip_shards import SHARDS_NAME, VALIDATION_FOLDER, ClipShardList, find_clip_shards
 from faceloom.shards.side_tables.people import PEOPLE_NAME
 from faceloom.storage.remote_files import list_entries
 from faceloom.storage.urls import is_remote
@@ -65,14 +67,60 @@ class ClipShardPacker:
     """
 
     def __init__(self, dataset: Path, out: Path, record: ExportRecord, parts: int, *, admit: bool) -> None:
-        self._dataset = dataset.absolute()
-        self._out = out.absolute()
+        self._create_packer = partial(_SetPacker, dataset.absolute(), out.absolute(), record, parts)
+        self._sets = locate_sets(out.absolute(), holds_out=record.target.holds_out)
+        self._admit = admit
+
+    @property
+    def has_work(self) -> bool:
+        """Whether :meth:`pack` would write anything."""
+        return any(packer.has_work for packer in self._iter_packers(admit=self._admit))
+
+    def pack(self) -> int:
+        """Rewrite the outdated shards, their tables, the README and ``shards.json``.
+
+        Returns:
+            The number of clips that turned out to be lost or damaged. They now wait to be cut again.
+        """
+        # A clip that changes sides must have left its old set before the other admits it.
+        rounds = (False, True) if self._admit and len(self._sets) > 1 else (self._admit,)
+        return sum(packer.pack() for admit in rounds for packer in self._iter_packers(admit=admit))
+
+    def _iter_packers(self, *, admit: bool) -> Iterator["_SetPacker"]:
+        """Yield a packer for each set. The training set comes last, because its README also describes the other."""
+        for side, folder in self._sets.items():
+            yield self._create_packer(side, folder, admit=admit)
+
+
+class _SetPacker:
+    """Updates one set of shards, as :class:`ClipShardPacker` describes.
+
+    Args:
+        side: The side whose clips the set holds, or None for all clips.
+        folder: The folder of the set.
+    """
+
+    def __init__(
+        self,
+        dataset: Path,
+        out: Path,
+        record: ExportRecord,
+        parts: int,
+        side: ExportSide | None,
+        folder: Path,
+        *,
+        admit: bool,
+    ) -> None:
+        self._dataset = dataset
+        self._out = out
+        self._side = side
+        self._folder = folder
         self._admit = admit
 
         # The record is sent to every task, so remove its hashes of the dataset's tars, which grow with the dataset.
         self._record = record.model_copy(update={"shards": ()})
         target = record.target
-        self._shard_list = find_clip_shards(out) or ClipShardList(
+        self._shard_list = find_clip_shards(folder) or ClipShardList(
             fps=target.fps, fields=list_fields(target), complete=False
         )
         self._listed_shards = {Path(shard.file).stem: shard for shard in self._shard_list.shards}
@@ -104,14 +152,12 @@ class ClipShardPacker:
         return bool(self._outdated) or (not self._shard_list.complete and (self._admit or bool(self._listed_shards)))
 
     def pack(self) -> int:
-        """Rewrite the outdated shards, their tables, the README and ``shards.json``.
-
-        Returns:
-            The number of clips that turned out to be lost or damaged. They now wait to be cut again.
-        """
+        """Update the set, and return the number of clips that turned out to be lost or damaged."""
         if not self.has_work:
             return 0
         out = self._out
+        folder = self._folder
+        make_folder(folder)
         outdated_volumes = self._outdated
         listed_shards = self._listed_shards
 
@@ -122,7 +168,7 @@ class ClipShardPacker:
             if int(name) not in outdated_volumes
         }
         self._store(complete=False, volumes=dict(packed_hashes))
-        make_folder(out / SHARD_FOLDER)
+        make_folder(folder / SHARD_FOLDER)
 
         # Record in each volume's table what its shards should hold.
         plan = partial(plan_volume, self._dataset, out, self._record, self._admit)
@@ -144,7 +190,7 @@ class ClipShardPacker:
 
         # Rewrite the shards that differ from their tables.
         lost_clips = defaultdict[int, set[str]](set)
-        rewrite = partial(rewrite_shard, out, self._record.target)
+        rewrite = partial(rewrite_shard, out, folder, self._record.target)
         results = self._map_in_tasks(rewrite, shard_sizes, "shard", len(shard_sizes), sum(shard_sizes.values()))
         for name, (shard, lost_clip_ids) in zip(shard_sizes, results, strict=True):
             lost_clips[parse_volume_number(name)].update(lost_clip_ids)
@@ -160,7 +206,7 @@ class ClipShardPacker:
         # volume with a rewritten shard.
         list(
             self._map_in_tasks(
-                partial(commit_volume, out),
+                partial(commit_volume, out, folder),
                 lost_clips.items(),
                 "volume",
                 len(lost_clips),
@@ -168,13 +214,15 @@ class ClipShardPacker:
             )
         )
 
-        for folder in (out, out / SHARD_FOLDER, out / CONTENTS_FOLDER):
-            remove_temporaries(folder)
+        for written_folder in (folder, folder / SHARD_FOLDER, folder / CONTENTS_FOLDER):
+            remove_temporaries(written_folder)
         if self._record.licences:
             self._shard_list = self._shard_list.model_copy(
                 update={"origins": {name: volume_counts for name, volume_counts in origins.items() if volume_counts}}
             )
-        write_cards(self._dataset, out, self._shard_list)
+        if self._side is not ExportSide.VALIDATION:
+            held_out = find_clip_shards(out / VALIDATION_FOLDER) if self._side else None
+            write_cards(self._dataset, out, self._shard_list, held_out)
         self._store(complete=self._admit or bool(listed_shards), volumes=packed_hashes)
         return sum(map(len, lost_clips.values()))
 
@@ -184,8 +232,8 @@ class ClipShardPacker:
         This also records each volume's shards, and which of them are *doubtful*: not in ``shards.json``, missing, of
         the wrong size, or without an index.
         """
-        file_bytes = file_sizes(self._out / SHARD_FOLDER)
-        table_names = file_names(self._out / CONTENTS_FOLDER)
+        file_bytes = file_sizes(self._folder / SHARD_FOLDER)
+        table_names = file_names(self._folder / CONTENTS_FOLDER)
         for name in {
             match[1] for match in map(_SHARD_FILE_PATTERN.fullmatch, file_bytes) if match
         } | self._listed_shards.keys():
@@ -227,7 +275,15 @@ class ClipShardPacker:
             volume_twins = {
                 old_row["clip_id"]: new_row for old_row, new_row in renamed_samples if old_row["part"] in outcomes
             }
-            yield ShardVolume(volume, outcomes, self._shard_names[volume], self._doubtful_shards[volume], volume_twins)
+            yield ShardVolume(
+                volume,
+                outcomes,
+                self._shard_names[volume],
+                self._doubtful_shards[volume],
+                volume_twins,
+                self._folder,
+                self._side,
+            )
 
     def _map_in_tasks[ItemT, ResultT](
         self, work: Callable[[ItemT], ResultT], items: Iterable[ItemT], unit: str, total: int, nbytes: int
@@ -249,7 +305,7 @@ class ClipShardPacker:
     def _store(self, **changes: object) -> None:
         """Change these fields of the list of shards, and write ``shards.json``."""
         self._shard_list = self._shard_list.model_copy(update=changes)
-        self._shard_list.write(self._out / SHARDS_NAME)
+        self._shard_list.write(self._folder / SHARDS_NAME)
 
 
 def _read_file_version(file: Path) -> str:

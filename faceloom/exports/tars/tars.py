@@ -1,7 +1,8 @@
 """Read and rewrite the shards (tars) of a packed export, one at a time.
 
-A shard keeps its name when it is rewritten, and no clip moves to another shard, so a kill never leaves a clip in two
-tars.
+A shard keeps its name when it is rewritten, and no clip moves to another shard of its set, so a kill never leaves a clip
+in two tars. An export has one *set* of shards, or two with ``--hold-out-people``. A clip that changes sets is first
+unpacked.
 
 A *slot* is a row of the table that says what a shard should hold. *Loose files* are those that a clip has before it is
 packed. A *block* is a group of consecutive clips in the dataset, and a *volume* is a group of blocks whose slots share
@@ -17,7 +18,7 @@ import tarfile
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from itertools import chain
+from itertools import chain, product
 from pathlib import Path
 
 import google_crc32c
@@ -28,7 +29,14 @@ from faceloom.exports.states import SET_ASIDE_STATES
 from faceloom.exports.storage import read_bytes_if_exists
 from faceloom.exports.targets.target import ASIDE, Target
 from faceloom.exports.tars import contents
-from faceloom.exports.tars.contents import ShardSlot, locate_shard, parse_volume_number, read_slots
+from faceloom.exports.tars.contents import (
+    MOVED_STATE,
+    ShardSlot,
+    locate_sets,
+    locate_shard,
+    parse_volume_number,
+    read_slots,
+)
 from faceloom.exports.tars.samples import (
     LANDMARK_ARRAY_SPECS,
     SampleFiles,
@@ -39,7 +47,7 @@ from faceloom.exports.tars.samples import (
     write_loose_files,
 )
 from faceloom.shards.dataset import SHARD_FOLDER
-from faceloom.shards.format.clip_shards import CLIP_LAYER, ClipShape, ClipShard
+from faceloom.shards.format.clip_shards import CLIP_LAYER, VALIDATION_FOLDER, ClipShape, ClipShard
 from faceloom.shards.format.writer import Member, write_tar
 from faceloom.shards.index import DamageError, Entry, parse_index, read_field, read_fields
 from faceloom.storage.transfers import current, download
@@ -50,11 +58,14 @@ _CLIPS_PER_BATCH = 16
 """The number of clips that are fetched concurrently and held in memory."""
 
 
-def rewrite_shard(out: Path, target: Target, shard: str) -> tuple[ClipShard | None, list[str]]:
+def rewrite_shard(out: Path, folder: Path, target: Target, shard: str) -> tuple[ClipShard | None, list[str]]:
     """Rewrite a tar so that it agrees with its slots. It is safe to repeat this.
 
     Each clip is taken from the old tar if possible, and otherwise from its loose files, which are then deleted. Clips
     that have been set aside are unpacked into the export's folder for such clips.
+
+    Args:
+        folder: The folder of the shard's set.
 
     Returns:
         The shard's entry for ``shards.json``, or None if it is now empty and has been deleted; and the ids of the clips
@@ -63,16 +74,16 @@ def rewrite_shard(out: Path, target: Target, shard: str) -> tuple[ClipShard | No
     Raises:
         UserError: If the table of slots is missing or damaged.
     """
-    if (slots := read_slots(out, parse_volume_number(shard), shard=shard)) is None:
+    if (slots := read_slots(folder, parse_volume_number(shard), shard=shard)) is None:
         raise UserError(
-            f"the table for {shard} in {out / contents.CONTENTS_FOLDER} cannot be read; run the same command again"
+            f"the table for {shard} in {folder / contents.CONTENTS_FOLDER} cannot be read; run the same command again"
         )
     exported_slots = sorted((slot for slot in slots if slot.texts), key=lambda slot: (slot.shape, slot.clip_id))
-    tar, index = locate_shard(out, shard)
+    tar, index = locate_shard(folder, shard)
     shape_counts = Counter[ClipShape]()
     lost_clip_ids = []
     shard_record = None
-    with open_shard(out, shard) as (old_tar, entries):
+    with open_shard(folder, shard) as (old_tar, entries):
 
         def read_packed(slot: ShardSlot) -> SampleFiles | None:
             with suppress(DamageError):
@@ -103,6 +114,8 @@ def rewrite_shard(out: Path, target: Target, shard: str) -> tuple[ClipShard | No
         for slot in slots:
             if slot.state in SET_ASIDE_STATES and (sample := read_packed(slot)):
                 write_loose_files(out / ASIDE, target, slot, sample)
+            elif slot.state == MOVED_STATE and (sample := read_packed(slot)):
+                write_loose_files(out, target, slot, sample)
 
         # Peek at the first sample, because a shard without any is deleted. Exhausting the iterator has then deleted its
         # index.
@@ -157,12 +170,13 @@ def unpack_clips(out: Path, target: Target, clips: Mapping[str, int], folder: Pa
         clips: Maps each clip's id to the number of its block in the dataset.
     """
     slots_by_shard = defaultdict(list)
-    for volume in {block // contents.PARTS_PER_VOLUME for block in clips.values()}:
-        for slot in read_slots(out, volume) or ():
+    volumes = {block // contents.PARTS_PER_VOLUME for block in clips.values()}
+    for set_folder, volume in product(locate_sets(out, holds_out=target.holds_out).values(), volumes):
+        for slot in read_slots(set_folder, volume) or ():
             if slot.clip_id in clips:
-                slots_by_shard[slot.shard].append(slot)
-    for shard, slots in slots_by_shard.items():
-        with open_shard(out, shard) as (tar, entries):
+                slots_by_shard[set_folder, slot.shard].append(slot)
+    for (set_folder, shard), slots in slots_by_shard.items():
+        with open_shard(set_folder, shard) as (tar, entries):
             for slot in slots:
                 # `entries` is a defaultdict, so it is copied to make a missing clip raise KeyError.
                 with suppress(DamageError, KeyError):
@@ -179,8 +193,11 @@ def read_packed_video(out: Path, block: int, clip_id: str, part: str = "video") 
     Raises:
         OSError: If the table of slots exists but cannot be read.
     """
-    slots = read_slots(out, block // contents.PARTS_PER_VOLUME, clip_id=clip_id)
-    return read_packed_part(locate_shard(out, slots[0].shard)[0], clip_id, part) if slots else None
+    for folder in (out, out / VALIDATION_FOLDER):
+        slots = read_slots(folder, block // contents.PARTS_PER_VOLUME, clip_id=clip_id)
+        if slots and (data := read_packed_part(locate_shard(folder, slots[0].shard)[0], clip_id, part)):
+            return data
+    return None
 
 
 def read_packed_part(tar: Path, clip_id: str, part: str) -> bytes | None:

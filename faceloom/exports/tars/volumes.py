@@ -9,6 +9,7 @@ records the result.
   tar. A slot that is created without a state is *gone*, which means that its clip is no longer in the export.
 - A clip is *set aside* if it was left out after it had been cut, and *waiting* if it has yet to be cut. Such a clip is
   in no tar, but keeps its slot if it has one, so that it can return to the same shard.
+- With ``--hold-out-people``, each *side*, training or validation, has its own *set* of shards and tables.
 - A clip's *shape* is its frame count, height and width.
 """
 
@@ -23,10 +24,10 @@ from typing import Any
 import pyarrow as pa
 
 from faceloom.curation.card.card import find_address
-from faceloom.exports.outcomes import parse_fragment, read_fragment, store_fragment, without_files
+from faceloom.exports.outcomes import SIDE_COLUMN, parse_fragment, read_fragment, store_fragment, without_files
 from faceloom.exports.record import ExportRecord
-from faceloom.exports.states import SET_ASIDE_STATES, ClipExportState, read_state
-from faceloom.exports.tars.contents import GONE_STATE, ShardSlot, read_slots, write_slots
+from faceloom.exports.states import SET_ASIDE_STATES, ClipExportState, ExportSide, read_state
+from faceloom.exports.tars.contents import GONE_STATE, MOVED_STATE, ShardSlot, read_slots, write_slots
 from faceloom.exports.tars.tars import open_shard
 from faceloom.shards.contents.clips import ClipTable
 from faceloom.shards.format.clip_shards import LicenceCounts
@@ -63,6 +64,10 @@ class ShardVolume:
     doubtful: Collection[str]
     twins: Mapping[str, Mapping[str, Any]]
     """For each exported clip whose sample now has another id in the dataset, that sample's ``clip_id`` and ``part``."""
+    folder: Path
+    """The folder of the volume's set."""
+    side: ExportSide | None
+    """The side whose clips the set holds, or None for all clips."""
 
 
 def plan_volume(
@@ -77,14 +82,14 @@ def plan_volume(
         The approximate size in bytes of each shard that must be rewritten, whether every exported clip has a slot, and
         the number of clips per source dataset and licence.
     """
-    stored_slots = {slot.clip_id: slot for slot in read_slots(out, volume.number) or ()}
+    stored_slots = {slot.clip_id: slot for slot in read_slots(volume.folder, volume.number) or ()}
     unmatched_slots = dict(stored_slots)
     slots = list[ShardSlot]()
     new_slots = list[ShardSlot]()
 
     # A shard without slots means that the table was lost, so recover them from the tar.
     for shard in sorted(set(volume.shards) - {slot.shard for slot in stored_slots.values()}):
-        with open_shard(out, shard) as (_, entries):
+        with open_shard(volume.folder, shard) as (_, entries):
             for clip_id, clip_entries in entries.items():
                 unmatched_slots.setdefault(
                     clip_id, ShardSlot(clip_id, shard, nbytes=sum(entry.nbytes for entry in clip_entries))
@@ -97,6 +102,10 @@ def plan_volume(
             wanted_slot.texts and old_slot.settled and not old_slot.texts and old_slot.shape != wanted_slot.shape
         ):
             new_slots += [wanted_slot] * bool(wanted_slot.texts)
+            continue
+
+        # A clip of the other set needs its slot only until it has left this tar.
+        if wanted_slot.state == MOVED_STATE and old_slot.settled and not old_slot.texts:
             continue
 
         # A clip that is set aside or waiting keeps its old shape, which is compared when it returns.
@@ -128,7 +137,7 @@ def plan_volume(
     # lack clips.
     slots = [replace(slot, settled=False) if slot.shard in volume.doubtful else slot for slot in slots]
     if set(slots) != set(stored_slots.values()):
-        write_slots(out, volume.number, slots)
+        write_slots(volume.folder, volume.number, slots)
 
     shard_bytes = _sum_bytes_by_shard(slots)
 
@@ -140,16 +149,18 @@ def plan_volume(
     return {shard: shard_bytes[shard] for shard in sorted(outdated_shards)}, admit or not new_slots, origins
 
 
-def commit_volume(out: Path, rewritten: tuple[int, set[str]]) -> None:
-    """Mark a volume's slots as settled after its shards were rewritten, and remove those of clips that are gone.
+def commit_volume(out: Path, folder: Path, rewritten: tuple[int, set[str]]) -> None:
+    """Mark a volume's slots as settled after its shards were rewritten, and remove those of clips that have left.
 
     Lost clips are marked as waiting to be cut again, both in their slots and in the outcomes.
 
     Args:
+        folder: The folder of the volume's set.
         rewritten: The volume's number, and the ids of the clips that were lost or damaged.
     """
     volume, lost_clip_ids = rewritten
-    slots = [replace(slot, settled=True) for slot in read_slots(out, volume) or () if slot.state != GONE_STATE]
+    stored_slots = read_slots(folder, volume) or ()
+    slots = [replace(slot, settled=True) for slot in stored_slots if slot.state not in (GONE_STATE, MOVED_STATE)]
     for part in {slot.part for slot in slots if slot.clip_id in lost_clip_ids}:
         fragment = read_fragment(out, part)
         rows = [
@@ -160,7 +171,7 @@ def commit_volume(out: Path, rewritten: tuple[int, set[str]]) -> None:
         ]
         store_fragment(out, part, pa.Table.from_pylist(rows, fragment.schema))
     write_slots(
-        out,
+        folder,
         volume,
         (replace(slot, state=ClipExportState.WAITING) if slot.clip_id in lost_clip_ids else slot for slot in slots),
     )
@@ -173,7 +184,10 @@ def _iter_wanted_slots(dataset: Path, out: Path, record: ExportRecord, volume: S
         for row in parse_fragment(out, part, io.BytesIO(data)).to_pylist():
             clip_id = row["clip_id"]
             state = read_state(row)
-            if state is ClipExportState.EXPORTED:
+            if state is ClipExportState.EXPORTED and (side := row.get(SIDE_COLUMN)) != volume.side:
+                # A clip that has just been cut has no side yet, and waits in its loose files.
+                yield ShardSlot(clip_id, "", MOVED_STATE if side else ClipExportState.WAITING, part)
+            elif state is ClipExportState.EXPORTED:
                 # If the dataset has given the sample a new id, its person and licence are found under that.
                 sample_labels = labels.get(volume.twins.get(clip_id, row)["clip_id"], {})
                 slot = ShardSlot(

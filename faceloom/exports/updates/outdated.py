@@ -110,6 +110,7 @@ def _build_export_command(dataset: Path, base: DatasetRecord, out: Path, record:
         "--where": record.where,
         "--control": ",".join(record.control) or None,
         "--silent-share": record.silent_share,
+        "--hold-out-people": record.hold_out_people,
         "--pairs": record.pairs and "YOUR_PAIRS",
         **({**record.selection.limits, "--seed": record.selection.seed} if record.selection else {}),
     }

@@ -13,6 +13,7 @@ This module uses these terms:
 - A sample is *dropped* if a reviewer has rejected it. A *worse copy* is a near-duplicate of a better sample.
 - The *chosen* clips are those that the export's condition (``--where``) and selection (caps and ``--take``) include.
 - A clip is *unfit* if the trainer cannot use it. The *run* is the later step that cuts the clips.
+- With ``--hold-out-people``, the *split* gives each clip a *side*: training or validation.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
@@ -29,13 +30,15 @@ import pyarrow.compute as pc
 from faceloom.arrow.id_index import is_among
 from faceloom.exports.clip_files import list_files
 from faceloom.exports.clip_ids import ClipIds
-from faceloom.exports.outcomes import STATE_COLUMNS, committed_parts, drivers_of, open_fragments
+from faceloom.exports.outcomes import SIDE_COLUMN, STATE_COLUMNS, committed_parts, drivers_of, open_fragments
 from faceloom.exports.record import EXPORT_REVISION, ExportRecord
 from faceloom.exports.reference_origins import REFERENCE_KINDS, has_origins
 from faceloom.exports.references.samples import ChosenClipsByPart, group_by_licence
 from faceloom.exports.selection.left_out import SCHEMA, ExportExclusions
 from faceloom.exports.selection.silence import find_surplus
+from faceloom.exports.split import ExportSplit
 from faceloom.exports.states import (
+    NO_SIDE_MESSAGE,
     SET_ASIDE_STATES,
     STATES_WITH_FILES,
     UNCHOSEN_MESSAGE,
@@ -60,7 +63,7 @@ Scope = Literal["takedowns", "review", "all", "run"]
 """Which changes of the dataset are applied to the clips that are already exported.
 
 - ``takedowns``: Only removed footage, and the samples that are withheld because they may show a removed person.
-- ``review``: Also dropped samples and changed captions.
+- ``review``: Also dropped samples, changed captions and changed sides.
 - ``all``: Also near-duplicates and the choice of people. This is for a caller that can cut the clips that take their
   place.
 - ``run``: Like ``all``, for use while clips are being cut. The dataset's samples and captions are assumed to be
@@ -68,7 +71,7 @@ Scope = Literal["takedowns", "review", "all", "run"]
 """
 _LENDER_COLUMNS = [f"{kind}_sample" for kind in REFERENCE_KINDS]
 """The columns that name the samples from which a clip has its reference image and voice."""
-_FRAGMENT_COLUMNS = ["clip_id", "source_key", "outcome", "stage", "error", "message", *_LENDER_COLUMNS]
+_FRAGMENT_COLUMNS = ["clip_id", "source_key", "outcome", "stage", "error", "message", SIDE_COLUMN, *_LENDER_COLUMNS]
 _Row = dict[str, Any]
 
 
@@ -101,7 +104,9 @@ class ExportUpdatePlan:
         parts: The committed parts, without the stale ones.
         chosen: The ids of the clips that the export's condition or selection includes, or None if no such list is known.
         left_out: The reason for each sample that the export leaves out.
-        actions: The action for each clip that needs one, by part and clip id.
+        actions: The action for each clip that needs one, by part and clip id. A part in which only sides change has
+            an empty entry.
+        split: The side of each sample, or None if the sides stay as they are.
     """
 
     scope: Scope
@@ -126,6 +131,7 @@ class ExportUpdatePlan:
     """The parts whose prompts may be outdated."""
     settled: int = 0
     """The number of remaining rows, left-out and failed ones included, that do not wait to be cut after the actions."""
+    split: ExportSplit | None = None
 
     @property
     def complete_parts(self) -> frozenset[int]:
@@ -150,6 +156,7 @@ def plan_changes(
     stale: Collection[int] = (),
     *,
     looks: bool = False,
+    split: ExportSplit | None = None,
 ) -> ExportUpdatePlan:
     """Compare the export ``out`` with its dataset, and return the changes that would bring it up to date.
 
@@ -158,11 +165,15 @@ def plan_changes(
         chosen: The ids of the chosen clips of each part, if the export has a condition or a selection and they are known.
         stale: The parts that were cut from blocks which the dataset no longer has.
         looks: Check that exported clips have their files, instead of trusting the rows. This is ignored for tar shards.
+        split: The side of each sample, if the export holds people out. Without it, its clips keep their sides, and none
+            is restored.
 
     Raises:
         UserError: If a table is damaged.
     """
-    return _UpdatePlanner(dataset, out, record, scope, chosen, stale).plan(looks=looks and not record.target.packed)
+    return _UpdatePlanner(dataset, out, record, scope, chosen, stale, split).plan(
+        looks=looks and not record.target.packed
+    )
 
 
 class _UpdatePlanner:
@@ -179,6 +190,7 @@ class _UpdatePlanner:
         scope: Scope,
         chosen: ChosenClipsByPart,
         stale: Collection[int],
+        split: ExportSplit | None,
     ) -> None:
         self._dataset = dataset
         self._out = out
@@ -186,6 +198,7 @@ class _UpdatePlanner:
         self._target = record.target
         self._scope = scope
         self._chosen = chosen
+        self._split = split
         self._base = DatasetRecord.load(dataset)
         committed = committed_parts(out, max([self._base.manifest.blocks, *(part + 1 for part in stale)]))
         self._stale = sorted(set(committed) & set(stale))
@@ -212,6 +225,7 @@ class _UpdatePlanner:
             looks: Check that exported clips have their files.
         """
         changes = ExportUpdatePlan(self._scope, self._base, self._parts, self._chosen_ids, self._left_out, self._stale)
+        changes.split = self._split
         has_clips = cache(
             lambda: any("exported" in self._read_fragment(part)["outcome"].to_pylist() for part in self._parts)
         )
@@ -250,7 +264,8 @@ class _UpdatePlanner:
                     _record_action(changes, part, row, ClipExportState.EXPORTED, ClipUpdateAction.MEND, has_clips)
 
     def _find_exclusions(self) -> ExportExclusions:
-        """Return the samples that the dataset leaves out, apart from the near-duplicates that the export needs.
+        """Return the samples that the dataset leaves out, apart from the near-duplicates that the export needs, and those
+        that are on neither side of the split.
 
         A worse copy is needed if its better clip is not chosen, has failed or is unfit for the trainer.
         """
@@ -270,7 +285,13 @@ class _UpdatePlanner:
             ClipExportState.DROPPED,
             ClipExportState.UNWANTED,
         )
-        return ExportExclusions(pa.table([rows["clip_id"], rows["part"], states, rows["reason"]], SCHEMA))
+        exclusions = pa.table([rows["clip_id"], rows["part"], states, rows["reason"]], SCHEMA)
+        if self._split is not None:
+            excluded = self._split.excluded
+            reason = (pa.repeat(str(cell), len(excluded)) for cell in (ClipExportState.UNWANTED, NO_SIDE_MESSAGE))
+            other_rows = exclusions.filter(pc.invert(is_among(exclusions["clip_id"], excluded["clip_id"])))
+            exclusions = pa.concat_tables([other_rows, pa.table([*excluded.columns, *reason], SCHEMA)])
+        return ExportExclusions(exclusions)
 
     def _limit_silence(self, max_fraction: float) -> None:
         """Leave out the clips of silent or listening people that exceed the maximum fraction.
@@ -358,6 +379,7 @@ class _UpdatePlanner:
         ids_to_inspect = row_ids if looks else [*erased_ids, *unchosen_ids, *bereft_ids, *borrower_ids, *left_out]
         changes.settled += len(row_ids - erased_ids - unchosen_ids)
         is_untraced = self._is_untraced(fragment)
+        lacks_split = self._target.holds_out and self._split is None
         for row in _list_rows_to_inspect(fragment, ids_to_inspect):
             clip_id = row["clip_id"]
             state = read_state(row)
@@ -369,6 +391,9 @@ class _UpdatePlanner:
 
             if clip_id in erased_ids or (clip_id in unchosen_ids and state not in STATES_WITH_FILES):
                 action: ClipUpdateAction | None = ClipUpdateAction.FORGET
+            elif lacks_split and state is not ClipExportState.EXPORTED and clip_id not in bereft_ids:
+                # The clip's person may have changed sides while it was left out, so it cannot come back yet.
+                action = None
             elif state not in STATES_WITH_FILES:
                 action = _choose_action_without_files(row, state, reason, is_untraced=is_untraced)
             elif clip_id in bereft_ids and state is not ClipExportState.BEREFT:
@@ -383,11 +408,22 @@ class _UpdatePlanner:
             _record_action(changes, part, row, state, action, has_clips)
 
         changes.erased |= erased_ids
+        if self._has_outdated_sides(part, fragment):
+            changes.actions.setdefault(part, {})
 
         # A wanted clip without a row must be cut. If the export has a condition or a selection but the choice is not
         # known, such a clip may simply not be chosen.
         if wanted_ids - row_ids and (self._chosen is not None or not (self._record.where or self._record.selection)):
             changes.lacking.add(part)
+
+    def _has_outdated_sides(self, part: int, fragment: pa.Table) -> bool:
+        """Return whether a row of a fragment lacks the side that the split gives its clip."""
+        if self._split is None:
+            return False
+        sides = self._split.get_part_sides(part)
+        stored_sides = fragment[SIDE_COLUMN] if SIDE_COLUMN in fragment.column_names else pa.nulls(len(fragment))
+        pairs = zip(fragment["clip_id"].to_pylist(), stored_sides.to_pylist(), strict=True)
+        return any(sides.get(clip_id, side) != side for clip_id, side in pairs)
 
     def _choose_action_for_wanted(
         self, row: _Row, state: ClipExportState, *, has_invalid_reference: bool, looks: bool
@@ -430,7 +466,7 @@ class _UpdatePlanner:
             return False
         if self._scope == "takedowns":
             return clip_id in self._withheld_ids
-        return self._scope != "review" or reason.state is ClipExportState.DROPPED
+        return self._scope != "review" or reason.state is ClipExportState.DROPPED or reason.message == NO_SIDE_MESSAGE
 
     def _find_bereft(self, stored_samples: pa.Table | None, fragment: pa.Table, erased_ids: set[str]) -> Iterator[str]:
         """Yield the ids of the clips whose reference image, voice or paired video may come from footage that the
@@ -463,7 +499,7 @@ class _UpdatePlanner:
         """Yield the ids of the clips whose reference image or voice may come from a sample that the export must no
         longer include.
 
-        Such a lender is left out or not chosen, or has another licence than the clip.
+        Such a lender is left out or not chosen, or has another licence or side than the clip.
         """
         for clip_id, lender_id in _iter_loans(fragment):
             is_unchosen = self._chosen_ids is not None and lender_id not in self._chosen_ids
@@ -471,6 +507,7 @@ class _UpdatePlanner:
                 lender_id in self._hidden_clip_ids
                 or is_unchosen
                 or self._licence_groups.get(lender_id) != self._licence_groups.get(clip_id)
+                or (self._split is not None and not self._split.can_lend(lender_id, clip_id))
             ):
                 yield clip_id
 

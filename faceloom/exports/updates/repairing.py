@@ -12,6 +12,7 @@ from faceloom.exports.plan import sync_with_dataset
 from faceloom.exports.record import read_record
 from faceloom.exports.storage import back_up_edited_file, read_bytes_if_exists
 from faceloom.exports.tars.check import find_faulty_files
+from faceloom.exports.tars.contents import locate_sets
 from faceloom.exports.updates.report import ExportChanges
 from faceloom.runtime.jobs.lease import Lease
 from faceloom.runtime.jobs.lease_file import lease_path
@@ -33,25 +34,30 @@ def repair_export(dataset: Path, out: Path) -> ExportChanges:
     """
     with Lease(lease_path(out), "export"):
         backups = []
-        if not read_record(out).target.packed:
+        if not (target := read_record(out).target).packed:
             altered_files = _find_altered_files(dataset, out)
             # Back them up, because damage cannot be distinguished from the user's retouching.
             backups = [back_up_edited_file(out, file) for file in altered_files]
             remove_files(altered_files)
-        elif shard_list := find_clip_shards(out):
-            # It is enough to unlist a faulty tar, because packing then checks each of its clips. `volumes` holds the
-            # hashes by which packing finds what has changed, so it is cleared too.
-            intact_shards = tuple(shard for shard in shard_list.shards if not find_faulty_files(out, shard))
-            if intact_shards != shard_list.shards:
-                shard_list.model_copy(update={"shards": intact_shards, "volumes": {}, "complete": False}).write(
-                    out / SHARDS_NAME
-                )
+        else:
+            for folder in locate_sets(out, holds_out=target.holds_out).values():
+                _unlist_faulty_shards(folder)
 
         # The scope "review" applies takedowns, drops and captions. `looks` checks that each exported clip has its
         # files, and so finds those that were just deleted.
         applied_changes = sync_with_dataset(dataset, out, "review", looks=True)
     applied_changes.copies += backups
     return applied_changes
+
+
+def _unlist_faulty_shards(folder: Path) -> None:
+    """Remove the missing and damaged tars from the ``shards.json`` in a folder, so that packing checks their clips."""
+    if shard_list := find_clip_shards(folder):
+        # `volumes` holds the hashes by which packing finds what has changed, so it is cleared too.
+        intact_shards = tuple(shard for shard in shard_list.shards if not find_faulty_files(folder, shard))
+        if intact_shards != shard_list.shards:
+            changes = {"shards": intact_shards, "volumes": {}, "complete": False}
+            shard_list.model_copy(update=changes).write(folder / SHARDS_NAME)
 
 
 def _find_altered_files(dataset: Path, out: Path) -> list[Path]:

@@ -46,6 +46,10 @@ class ExportChanges:
     """
     unexplained: list[str] = field(default_factory=list)
     """The ids in the names of files that :func:`remove_strays` has left alone, because the dataset does not know them."""
+    changed_sides: int = 0
+    """The number of exported clips that have moved between validation and training."""
+    split_notes: list[str] = field(default_factory=list)
+    """Messages on how ``--hold-out-people`` has split the samples."""
 
     def format_summary(self, num_cut: int = 0, num_removed: int = 0) -> str:
         """Return a summary such as "3 clips moved to dropped/, 1 restored", or "" if nothing has changed.
@@ -56,6 +60,7 @@ class ExportChanges:
         """
         clip_counts = {"moved to dropped/": self.set_aside, "restored": self.brought_back, "cut": num_cut}
         clip_counts["removed"] = self.removed + num_removed
+        clip_counts["moved between validation and training"] = self.changed_sides
         phrases: list[str] = []
         for label, count in clip_counts.items():
             if count:
@@ -66,6 +71,7 @@ class ExportChanges:
 
     def iter_notes(self, target: Target) -> Iterator[str]:
         """Yield a note for each thing that is left for the user to do."""
+        yield from self.split_notes
         if self.unknown:
             yield (
                 f"note: the dataset no longer has the samples of {pluralize(self.unknown, 'clip')}; the files "

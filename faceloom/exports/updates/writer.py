@@ -25,6 +25,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from faceloom.arrow.changed_columns import with_columns
 from faceloom.exports.clip_files import (
     mark_files_dirty,
     recover_dirty_files,
@@ -33,6 +34,7 @@ from faceloom.exports.clip_files import (
 )
 from faceloom.exports.mirror import OUTCOMES, update_catalogue
 from faceloom.exports.outcomes import (
+    SIDE_COLUMN,
     drivers_of,
     list_clips,
     read_outcome_fragments,
@@ -51,6 +53,7 @@ from faceloom.exports.states import (
     UNCHOSEN_MESSAGE,
     ClipExportState,
     ExportExclusionReason,
+    ExportSide,
     read_state,
 )
 from faceloom.exports.targets.dataset_toml import is_legacy_dataset_toml
@@ -99,6 +102,27 @@ def apply_changes(
         return _UpdateWriter(dataset, out, record, changes, looks).apply(relist)
     except OSError as error:
         raise make_write_error(out, error) from None
+
+
+def write_trainer_lists(
+    out: Path, record: ExportRecord, parts: Sequence[int], *, unchanged: bool = False, keep_listing: bool = False
+) -> list[Path]:
+    """Write the trainer's lists and configurations from the rows of these parts, and return the backups of edited files.
+
+    Args:
+        unchanged: Whether the clips are the same as when ``dataset.toml`` was last written.
+        keep_listing: Leave the trainer's lists of clips as they are, with any edits by the user.
+    """
+    target = record.target
+    return write_all_lists(
+        out,
+        target,
+        record.lengths,
+        list_clips(out, parts, ExportSide.TRAINING if target.holds_out else None),
+        unchanged,
+        keep_listing=keep_listing,
+        held_out_clips=list_clips(out, parts, ExportSide.VALIDATION),
+    )
 
 
 class _UpdateWriter:
@@ -234,15 +258,9 @@ class _UpdateWriter:
             self._stored_record = record
 
     def _write_lists(self, *, unchanged: bool = False, keep_listing: bool = False) -> None:
-        """Write the trainer's lists and configurations from the rows.
-
-        Args:
-            unchanged: Whether the clips are the same as when ``dataset.toml`` was last written.
-            keep_listing: Leave the trainer's lists of clips as they are, with any edits by the user.
-        """
-        clips = list_clips(self._out, self._changes.parts)
-        self._followed.copies += write_all_lists(
-            self._out, self._target, self._record.lengths, clips, unchanged, keep_listing=keep_listing
+        """Call :func:`write_trainer_lists`, and note the backups that it makes."""
+        self._followed.copies += write_trainer_lists(
+            self._out, self._record, self._changes.parts, unchanged=unchanged, keep_listing=keep_listing
         )
 
     def _discard_stale_parts(self) -> None:
@@ -372,6 +390,8 @@ class _UpdateWriter:
         left_out = self._changes.left_out.get_part_reasons(part)
         rows = (self._change_row(row, actions.get(row["clip_id"]), left_out) for row in fragment.to_pylist())
         new_fragment = pa.Table.from_pylist([*filter(None, rows)], fragment.schema)
+        if self._changes.split is not None:
+            new_fragment = self._set_sides(new_fragment, self._changes.split.get_part_sides(part))
 
         # The drivers are the paired videos by clip id. They are None for a fragment of a released version, which did
         # not record them.
@@ -382,6 +402,18 @@ class _UpdateWriter:
         return with_drivers(
             new_fragment, {clip_id: path for clip_id, path in (drivers or {}).items() if clip_id not in bereft_ids}
         )
+
+    def _set_sides(self, fragment: pa.Table, sides: Mapping[str, ExportSide]) -> pa.Table:
+        """Return a fragment with these sides of its clips, and count the exported clips that change sides.
+
+        A clip that is not among them keeps its side, which says where its person belongs if it is wanted again.
+        """
+        new_sides = []
+        for row in fragment.to_pylist():
+            old_side = row.get(SIDE_COLUMN)
+            new_sides.append(side := sides.get(row["clip_id"], old_side))
+            self._followed.changed_sides += row["outcome"] == "exported" and old_side not in (None, side)
+        return with_columns(fragment, **{SIDE_COLUMN: pa.array(new_sides, pa.string())})
 
     def _change_row(
         self, row: _Row, action: ClipUpdateAction | None, left_out: Mapping[str, ExportExclusionReason]
