@@ -188,10 +188,10 @@ def test_merged_people_are_on_one_side_without_being_cut_again(tmp_path, cast, t
 def test_nobody_changes_sides_when_the_other_side_is_taken_down(tmp_path, cast, trainer, is_training_removed):
     dataset, anna, bob = cast
     export(dataset, trainer, hold_out_people=0.4, **OPTIONS[trainer])
-    take([dataset], Request(sources=("a", "c") if is_training_removed else ("b",)))
+    take([dataset], Request(sources=("a", "c") if is_training_removed else ("b", "c")))
     follow_takedowns(dataset, out := tmp_path / "out")
-    expected = (set(), ids(*bob)) if is_training_removed else (ids(*anna), set())
-    assert read_sides(out) == expected
+    expected = (set(), ids(*bob)) if is_training_removed else (ids(*anna[:3]), set())
+    assert all(map(set.issubset, read_sides(out), expected, strict=True))  # Some clips wait for other references.
     assert "no sample is left for" in export(dataset, trainer, **OPTIONS[trainer])[1]
     assert read_sides(out) == expected
 
@@ -205,6 +205,7 @@ def test_a_lookalike_stays_out_of_training_through_a_takedown_and_drops(tmp_path
     write_people(dataset, [anna[0], anna[2], anna[3], *bob])
     mark_as_lookalike(dataset, anna[2], "bob")
     sync_with_dataset(dataset, out, "review")
+    follow_takedowns(dataset, out)  # It does not split the people, and must not take the clip for a wanted one.
     assert anna[2].id not in set.union(*read_sides(out))
 
     take([dataset], Request(sources=("c",)))
