@@ -160,6 +160,13 @@ BLINK_BLENDSHAPES = (LEFT_EYE.blink, RIGHT_EYE.blink)
 SMILE_BLENDSHAPES = tuple(find_blendshapes("mouthSmile"))
 JAW_OPEN_BLENDSHAPE = BLENDSHAPE_NAMES.index("jawOpen")
 
+UPPER_FACE = (
+    *(*RIGHT_EYE.corners, *LEFT_EYE.corners, *NOSE_BRIDGE, *NOSE_SIDES, 6, 195),
+    *(FOREHEAD, 151, 9, 67, 297, 21, 251),  # forehead
+    *(116, 345, 117, 346, 50, 280, RIGHT_EAR, LEFT_EAR, 127, 356),  # cheekbones and temples
+)
+"""Points all over the upper half of the face that neither speech nor blinks move much."""
+
 IBUG_68 = (
     *(127, 234, 93, 132, 58, 136, 150, 176, CHIN, 400, 379, 365, 288, 361, 323, 454, 356),  # jaw
     *BROWS,

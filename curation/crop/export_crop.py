@@ -10,7 +10,7 @@ In the settings, a *window* is a range of frames that can become a sample, and a
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import astuple, dataclass, replace
 from functools import cached_property
 from typing import Annotated, Literal, NamedTuple
 
@@ -49,8 +49,8 @@ HEADROOM_FRACTION = 0.1
 """The room above a small head, as a fraction of the crop's height."""
 _CORE_MARGINS = (-0.15, -0.3, 0.15, 0.1)
 """The offsets from the face's box to the box that no crop should cut: x0, y0, x1, y1 in face widths and heights."""
-_FACE_REGION_MARGIN = 0.12
-"""How far the region that a lip-sync model sees may reach beyond the face's box on each side, in face heights."""
+_FACE_REGION_MARGINS = (-0.15, -0.12, 0.15, 0.22)
+"""The offsets from the face's box to the region that a lip-sync model may see: x0, y0, x1, y1 in face heights."""
 MIN_WHOLE_FRACTION = 0.98
 """A crop counts as showing a face or head whole if it shows at least this fraction of it."""
 
@@ -247,16 +247,15 @@ def measure_face_in_crop(crop: CropWindow, subject: CropSubject) -> dict[str, fl
 
 def find_face_region(subject: CropSubject, crop: CropWindow) -> CropWindow:
     """Return ``crop`` narrowed to the part of the source that a crop which follows the face shows at any time."""
-    face = subject.place.face
-    margin = _FACE_REGION_MARGIN * subject.face_px
-    box = _clip_to_region(Box(face.x0 - margin, face.y0 - margin, face.x1 + margin, face.y1 + margin), subject.content)
+    sides = np.add(astuple(subject.place.face), np.multiply(_FACE_REGION_MARGINS, subject.face_px))
+    box = _clip_to_region(Box(*sides.tolist()), subject.content)
     x = round(box.x0)
     width = max(1, round(box.width))
     return replace(crop, x=x, y=round(box.y0), w=width, h=max(1, round(box.height)), columns=(x, x + width))
 
 
 def measure_face_upscale(subject: CropSubject, size: tuple[int, int], face_share: float) -> float:
-    """Return the vertical enlargement of a clip of this size in which the face fills ``face_share`` of the height."""
+    """Return the enlargement of a clip of this size in which the face fills ``face_share`` of the height."""
     return size[1] * face_share / subject.face_px
 
 

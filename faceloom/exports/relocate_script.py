@@ -33,7 +33,10 @@ _OWN = re.compile(
     r"|(train|validation)\.txt)(/|$)"
 )
 _UTF8 = "utf-8", "surrogateescape"
-_DATA_KEYS = "(?:video|image|control|cache)_directory|video_jsonl_file|(?:folder_)?path|dataset|preprocessed_data_root|train_fileslist"
+_DATA_KEYS = (
+    "(?:video|image|control|cache)_directory|video_jsonl_file|(?:folder_)?path|dataset|preprocessed_data_root"
+    "|train_fileslist"
+)
 
 
 def quote(path: "str | Path") -> str:

@@ -26,10 +26,10 @@ from faceloom.curation.selection.sizing import frame_subject
 from faceloom.curation.stored_settings import store_config
 from faceloom.errors import UserError
 from faceloom.exports.checks.run import check
+from faceloom.exports.clips.steadying import LandmarkSteadier
 from faceloom.exports.plan import prepare
 from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.contents import TrainerListEntry
-from faceloom.exports.targets.face_crop import smooth_track
 from faceloom.exports.targets.lists import write_all_lists
 from faceloom.exports.targets.target import CAPTION
 from faceloom.landmarks.landmarker import Box, Landmarker, landmarker_file
@@ -173,12 +173,18 @@ def test_musetalks_boxes_and_landmarks_are_on_the_face_and_large_enough(exports)
         assert np.abs(landmarks[index, [8, 30, 36, 45, 48, 54]] - found).max() < 10
 
 
-def test_smoothing_removes_noise_and_keeps_steady_motion_at_uneven_times():
-    times_s = np.round(np.arange(200) * 30 / 25) / 30
-    line = (300 * times_s)[:, None]
-    noise = np.random.default_rng(0).normal(size=line.shape)
-    np.testing.assert_allclose(smooth_track(line, times_s, 0.06), line, atol=1e-6)
-    assert np.diff(smooth_track(noise, times_s, 0.06), axis=0).std() < 0.2 * np.diff(noise, axis=0).std()
+def test_steadying_removes_the_landmarks_noise_and_follows_a_shaking_camera():
+    image, points = load_portrait()
+    random = np.random.default_rng(0)
+    shakes = random.uniform(-6, 6, (40, 1, 2))
+    measured = points + shakes + random.normal(0, 1, shakes.shape)
+    steadier = LandmarkSteadier()
+    for index, shake in enumerate(shakes):
+        frame = cv2.warpAffine(image, np.hstack([np.eye(2), shake.T]), SOURCE_SIZE, flags=cv2.INTER_CUBIC)
+        steadier.add(index, frame, None if index == 20 else measured[index])
+    errors = steadier.steady(measured) - points - shakes
+    assert np.abs(errors).max() < 2.5
+    assert np.median(np.abs(np.diff(errors, axis=0))) < 0.2 * np.median(np.abs(np.diff(measured - shakes, axis=0)))
 
 
 def frame_face(trainer, face_px, size=None, **around):
@@ -202,7 +208,7 @@ def test_the_size_and_the_limit_on_upscaling_follow_the_face():
 @pytest.mark.parametrize(("kind", "rule"), [("overlays", "overlay"), ("large", "other_face")])
 def test_only_what_reaches_the_face_region_rejects_it(trainer, kind, rule):
     # The face spans x from 800 to 1120, and y from 300 to 700. No crop of the head can avoid these boxes.
-    beside = [Box(400, 150, 745, 900), Box(1175, 150, 1500, 900)]
+    beside = [Box(400, 150, 735, 900), Box(1185, 150, 1500, 900)]
     assert frame_face(trainer, 400, **{kind: beside})[1] is None
     assert frame_face("videox-fun:flashhead", 400, **{kind: beside})[1] is not None
     assert frame_face(trainer, 400, **{kind: [Box(700, 660, 1200, 760)]})[1] == rule

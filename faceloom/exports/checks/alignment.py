@@ -58,7 +58,7 @@ def _measure_displacement(frame: np.ndarray, face_crop: FaceCrop) -> float:
     points = faces[0].points[None, :, :2] * padded.shape[1::-1] - (left, top)
 
     # An aligned frame may be stretched. Undo that, because the transform is fitted to an undistorted face.
-    stretch = np.linalg.norm(face_crop.fit(points, np.zeros(1), (width, height))[0, :, :2], axis=1)
+    stretch = np.linalg.norm(face_crop.fit(points, (width, height))[0, :, :2], axis=1)
     undistorted = points / stretch
-    aligned = transform_points(undistorted, face_crop.fit(undistorted, np.zeros(1), (width, height)))
+    aligned = transform_points(undistorted, face_crop.fit(undistorted, (width, height)))
     return float(np.linalg.norm((aligned - points) / (width, height), axis=-1).mean())

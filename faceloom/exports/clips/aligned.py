@@ -15,6 +15,7 @@ import numpy as np
 from faceloom.curation.crop.planes import Picture
 from faceloom.curation.crop.window import CropWindow
 from faceloom.exports.clips.landmarks import FACE_LOST_REASON, ClipFaceTracker
+from faceloom.exports.clips.steadying import LandmarkSteadier
 from faceloom.exports.clips.takes import ClipCutSpec
 from faceloom.exports.targets.face_crop import transform_points
 from faceloom.exports.targets.sizes import Size
@@ -37,8 +38,8 @@ _CHROMA_CENTRES = np.array([[2, 0, 0.5], [0, 2, 1], [0, 0, 1]])
 """Maps the index of a left-sited 4:2:0 chroma sample to its position."""
 
 
-def track_face(spec: ClipCutSpec, fps: int, *, even: bool) -> np.ndarray:
-    """Return the landmarks of the clip's person in each frame, ``[T, 478, 2]`` in source px.
+def track_face(spec: ClipCutSpec, fps: int, *, even: bool) -> tuple[np.ndarray, np.ndarray]:
+    """Return the landmarks of the clip's person as measured, and without jitter. Each is ``[T, 478, 2]`` in source px.
 
     Args:
         even: Whether the clip's frames are interpolated.
@@ -54,12 +55,16 @@ def track_face(spec: ClipCutSpec, fps: int, *, even: bool) -> np.ndarray:
     crop = _make_window(spec, corners, _TRACKED_HEIGHT_PX / stored.h)
     spec = replace(spec, crop=crop)
     tracker = ClipFaceTracker(spec, fps, in_full=False)
+    steadier = LandmarkSteadier()
     for index, (picture, _) in enumerate(spec.read(fps, even=even, quick=True, needs_rgb=False)):
         tracker.add(index, picture)
-    points = tracker.finish().points[..., :2]
+        steadier.add(index, picture, tracker.get_points_px(index))
+    points = tracker.finish().points[..., :2] * np.array(crop.size, np.float32)
     if np.isnan(points).any():
         raise UnfitError(FACE_LOST_REASON)
-    return np.asarray(points * np.array([crop.w, crop.h], np.float32) + np.array([crop.x, crop.y], np.float32))
+    scale = np.array([crop.w / crop.size[0], crop.h / crop.size[1]], np.float32)
+    corner = np.array([crop.x, crop.y], np.float32)
+    return points * scale + corner, steadier.steady(points) * scale + corner
 
 
 def read_warped_frames(spec: ClipCutSpec, transforms: np.ndarray, fps: int, *, even: bool) -> Iterator[Picture]:

@@ -650,9 +650,8 @@ class ClipCutter:
         """Encode a clip that follows the face, and write its ``meta`` file if the trainer reads one."""
         target = self.target
         even = self._interpolates_frames
-        points = track_face(spec, target.fps, even=even)
-        times_s = np.arange(spec.frames) / target.fps if even else spec.probed.pts_s[spec.shown]
-        transforms = face_crop.fit(points, times_s, spec.crop.size)
+        points, steady_points = track_face(spec, target.fps, even=even)
+        transforms = face_crop.fit(steady_points, spec.crop.size)
         with self._open_video_writer("video", spec.kept, audio_track) as writer:
             for picture in read_warped_frames(spec, transforms, target.fps, even=even):
                 writer.add(picture)

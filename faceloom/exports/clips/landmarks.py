@@ -91,6 +91,11 @@ class ClipFaceTracker:
         while index >= self._sample_start and self._pending_frames:
             self._measure_frame(*self._pending_frames.pop())
 
+    def get_points_px(self, index: int) -> np.ndarray | None:
+        """Return a frame's landmarks ``[478, 2]`` in px of the crop, or None if no face has been found in it so far."""
+        face = self._faces.get(index)
+        return None if face is None else face.points[:, :2] * self._take.crop.size
+
     def _measure_frame(self, index: int, picture: Picture) -> None:
         """Find the face in one frame and store it, starting from the nearest frame in which it has been found."""
         if not isinstance(picture, np.ndarray):

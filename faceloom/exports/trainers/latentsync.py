@@ -15,7 +15,7 @@ import numpy as np
 
 from faceloom.exports.relocate_script import quote
 from faceloom.exports.targets.contents import README, TRAIN_YAML, ExportContents
-from faceloom.exports.targets.face_crop import FaceCrop, smooth_track
+from faceloom.exports.targets.face_crop import FaceCrop
 from faceloom.exports.targets.loader import Loader
 from faceloom.exports.targets.readme import describe_disk, describe_run, format_code_block
 from faceloom.exports.targets.rows import Fault, Row
@@ -30,8 +30,6 @@ _ANCHORS = np.array([17 + 20j, 58 + 20j, 37.5 + 40j])
 """The places of the eyebrows and the nose on the canvas, as x + iy."""
 _ANCHOR_LANDMARKS = BROWS[:5], BROWS[5:], (*NOSE_BRIDGE[2:], *NOSE_SIDES)
 """The landmarks whose mean goes to each anchor. The trainer averages InsightFace's points at these places."""
-_SMOOTHING_S = 0.06
-"""The standard deviation of the smoothing over time."""
 _MIN_FRAMES = 50
 """The shortest video that every configuration reads. The U-Net needs 48 frames, and the longest SyncNet 50."""
 _LISTING = "train.txt"
@@ -41,10 +39,9 @@ _EMBEDDING_CACHE = "cache/embeds"
 _SKIPS_EFFECT = "draws another video, and hangs if no video is valid"
 
 
-def _fit_alignment(points: np.ndarray, times_s: np.ndarray, size: Size) -> np.ndarray:
+def _fit_alignment(points: np.ndarray, size: Size) -> np.ndarray:
     """Return the transforms ``[T, 2, 3]`` that align the landmarks ``[T, 478, 2]``."""
     centres = np.stack([points[:, list(group)].mean(axis=1) @ (1, 1j) for group in _ANCHOR_LANDMARKS], axis=1)
-    centres = smooth_track(centres, times_s, _SMOOTHING_S)
     source = centres - centres.mean(axis=1, keepdims=True)
     target = _ANCHORS - _ANCHORS.mean()
 

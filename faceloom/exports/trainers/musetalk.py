@@ -14,7 +14,7 @@ from pathlib import Path
 import numpy as np
 
 from faceloom.exports.targets.contents import ExportContents
-from faceloom.exports.targets.face_crop import FaceCrop, smooth_track
+from faceloom.exports.targets.face_crop import FaceCrop
 from faceloom.exports.targets.loader import AT_START, ON_ROW, Loader
 from faceloom.exports.targets.readme import describe_disk, describe_run, format_code_block
 from faceloom.exports.targets.rows import Fault, Row
@@ -37,8 +37,6 @@ _FACE_SIZE_PX = 216, 320
 """The face's box is scaled to fit into this width and height. That leaves room for the margin of up to 20 px that stage 2
 adds below the chin.
 """
-_SMOOTHING_S = 0.1
-"""The standard deviation with which the crop's motion is smoothed."""
 _BOX_CENTRE_LANDMARK = 29
 """The landmark on the bridge of the nose that is halfway between the top and the bottom of the face's box."""
 _SKIPS_EFFECT = "draws another video, and stops if 200 in a row fail"
@@ -51,9 +49,9 @@ def _compute_boxes(landmarks: np.ndarray) -> np.ndarray:
     return np.stack([x.min(axis=1), 2 * y[:, _BOX_CENTRE_LANDMARK] - bottom, x.max(axis=1), bottom], axis=1)
 
 
-def _fit_crop(points: np.ndarray, times_s: np.ndarray, size: Size) -> np.ndarray:
+def _fit_crop(points: np.ndarray, size: Size) -> np.ndarray:
     """Return the transforms ``[T, 2, 3]`` that centre and scale the face with the landmarks ``[T, 478, 2]``."""
-    boxes = smooth_track(_compute_boxes(points[:, list(IBUG_68)]), times_s, _SMOOTHING_S)
+    boxes = _compute_boxes(points[:, list(IBUG_68)])
     scales = (_FACE_SIZE_PX / (boxes[:, 2:] - boxes[:, :2])).min(axis=1)
     shifts = np.divide(size, 2) - scales[:, None] * (boxes[:, :2] + boxes[:, 2:]) / 2
     return np.concatenate([scales[:, None, None] * np.eye(2), shifts[..., None]], axis=2)
