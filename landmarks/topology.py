@@ -107,8 +107,8 @@ NOSE_WINGS = (98, 327)
 """The lower outer edge of each nostril."""
 NOSE_SIDES = (129, 358)
 """The outermost point on each side of the nose."""
-NOSE_BRIDGE = (168, 197, 5, NOSE_TIP)
-"""Four points along the nose, from between the eyes to its tip."""
+NOSE_BRIDGE = (168, 6, 197, 195, 5, NOSE_TIP)
+"""The points along the nose, from between the eyes to its tip."""
 
 FOREHEAD = 10
 """The top of the forehead, which is the highest point of the mesh."""
@@ -161,7 +161,7 @@ SMILE_BLENDSHAPES = tuple(find_blendshapes("mouthSmile"))
 JAW_OPEN_BLENDSHAPE = BLENDSHAPE_NAMES.index("jawOpen")
 
 UPPER_FACE = (
-    *(*RIGHT_EYE.corners, *LEFT_EYE.corners, *NOSE_BRIDGE, *NOSE_SIDES, 6, 195),
+    *(*RIGHT_EYE.corners, *LEFT_EYE.corners, *NOSE_BRIDGE, *NOSE_SIDES),
     *(FOREHEAD, 151, 9, 67, 297, 21, 251),  # forehead
     *(116, 345, 117, 346, 50, 280, RIGHT_EAR, LEFT_EAR, 127, 356),  # cheekbones and temples
 )
@@ -170,7 +170,7 @@ UPPER_FACE = (
 IBUG_68 = (
     *(127, 234, 93, 132, 58, 136, 150, 176, CHIN, 400, 379, 365, 288, 361, 323, 454, 356),  # jaw
     *BROWS,
-    *NOSE_BRIDGE,
+    *(168, 197, 195, NOSE_TIP),  # bridge of the nose
     *(75, 97, NOSE_BASE, 326, 305),  # nostrils
     *(33, 160, 158, 133, 153, 144, 362, 385, 387, 263, 373, 380),  # eyes
     *(61, 39, 37, 0, 267, 269, 291, 405, 314, 17, 84, 181),  # outer edge of the lips

@@ -28,7 +28,7 @@ _CANVAS = 75, 100
 """The width and height of the canvas."""
 _ANCHORS = np.array([17 + 20j, 58 + 20j, 37.5 + 40j])
 """The places of the eyebrows and the nose on the canvas, as x + iy."""
-_ANCHOR_LANDMARKS = BROWS[:5], BROWS[5:], (*NOSE_BRIDGE[2:], *NOSE_SIDES)
+_ANCHOR_LANDMARKS = BROWS[:5], BROWS[5:], (*NOSE_BRIDGE[-2:], *NOSE_SIDES)
 """The landmarks whose mean goes to each anchor. The trainer averages InsightFace's points at these places."""
 _MIN_FRAMES = 50
 """The shortest video that every configuration reads. The U-Net needs 48 frames, and the longest SyncNet 50."""
