@@ -29,7 +29,22 @@ PACKAGES = (
         "audioread==3.1.0",
     ),
     *("lazy_loader==0.6", "numba==0.68.1", "llvmlite==0.50.0", "decorator==5.3.2", "joblib==1.6.0", "cffi==2.1.1"),
+    *("numpy==2.5.5", "pooch==1.9.0"),  # Numba refuses a later NumPy.
+    *("standard-aifc==3.13.0", "standard-chunk==3.13.0", "standard-sunau==3.13.0", "audioop-lts==0.3.1"),
 )
+# The joins of the repeated recording must not count as cuts or as a loop.
+REPEATED_SPEECH = (
+    *(*SMALL_FACES, "edits.find=false", "edits.replays=false", "run.face.workers=1"),
+    *("continuity.min_lasting_ratio=0", "continuity.min_sudden_ratio=0"),
+)
+
+
+def install(folder, packages):
+    """Install packages into a folder, and return the environment of a process that can import them."""
+    online = {name: value for name, value in os.environ.items() if not name.startswith("PIP_")}
+    pip = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--no-compile", "--target", str(folder)]
+    subprocess.run([*pip, *packages], env=online, check=True, timeout=600)
+    return online | {"PYTHONPATH": str(folder)}
 
 
 @pytest.fixture(scope="module")
@@ -37,17 +52,12 @@ def load(tmp_path_factory):
     """A function that reads an export with one of the trainer's dataset classes, and returns what each draw held."""
     if not (checkout := os.environ.get("VIDEOX_FUN")):
         pytest.skip("set VIDEOX_FUN to a checkout of VideoX-Fun")
-    folder = tmp_path_factory.mktemp("packages")
-    online = {name: value for name, value in os.environ.items() if not name.startswith("PIP_")}
-    install = [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--no-compile", "--target", str(folder)]
-    subprocess.run([*install, *PACKAGES], env=online, check=True, timeout=600)
+    environment = install(tmp_path_factory.mktemp("packages"), PACKAGES)
 
     def load(class_name, printed):
         program = Path(__file__).with_name("videox_fun_loading.py")
         line = [sys.executable, "-P", "-B", program, checkout, class_name, *printed]
-        done = subprocess.run(
-            line, env=online | {"PYTHONPATH": str(folder)}, capture_output=True, text=True, timeout=900
-        )
+        done = subprocess.run(line, env=environment, capture_output=True, text=True, timeout=900)
         assert done.returncode == 0, done.stderr
         return json.loads(done.stdout.splitlines()[-1])
 
@@ -74,12 +84,9 @@ def footage(tmp_path_factory):
 def test_the_loader_draws_from_every_take_with_real_motion_frames(
     model, class_name, frames, fps, load, footage, tmp_path
 ):
-    # The joins of the repeated recording must not count as cuts or as a loop.
-    settings = (*SMALL_FACES, "edits.find=false", "edits.replays=false", "run.face.workers=1")
-    settings += ("continuity.min_lasting_ratio=0", "continuity.min_sudden_ratio=0")
     told = faceloom(
         *("build", footage, "--out", tmp_path / "my takes", "--for", f"videox-fun:{model}", "--size", "128x128"),
-        *(word for setting in settings for word in ("--set", setting)),
+        *(word for setting in REPEATED_SPEECH for word in ("--set", setting)),
         environment={"COLUMNS": "2000"},
     ).stdout
     (line,) = [line.partition("for the trainer: ")[2] for line in told.splitlines() if "for the trainer: " in line]

@@ -48,7 +48,7 @@ from tests.duplicates.test_best_copies import built, ids, video
 from tests.exports import test_copies, test_exports, test_references
 from tests.exports.test_references import InProcess, Sample, dataset_of, export
 from tests.exports.test_takedown import two_people
-from tests.exports.writing import follow_takedowns
+from tests.exports.writing import adapt_to_face_crop, follow_takedowns
 from tests.takedown.test_takedown import take, texts
 
 footage, _no_skeletons = test_references.footage, test_references._no_skeletons
@@ -138,12 +138,14 @@ def three(root, footage, trainer="musubi", frames=9):
 
 
 @pytest.mark.parametrize("trainer", [name for name, target in TARGETS.items() if not (target.paired or target.packed)])
-def test_every_target_follows_without_cutting(tmp_path, footage, cut, trainer):
+@pytest.mark.usefixtures("_imagined_face")
+def test_every_target_follows_without_cutting(tmp_path, footage, cut, trainer, monkeypatch):
     target, (one, other) = TARGETS[trainer], (Sample("a", 2), Sample("b"))
     dataset, out = speaking(tmp_path, footage, [one, other], with_people=False), tmp_path / "out"
-    frames = next(each for each in count(17) if target.takes(each))
     record = DatasetRecord.load(dataset)  # some trainers take only one size
     record.model_copy(update={"config": record.config | {"export": {"sizes": [test_references.WIDE]}}}).save(dataset)
+    adapt_to_face_crop(dataset, trainer, monkeypatch)
+    frames = next(each for each in count(17) if TARGETS[trainer].takes(each))
     export(dataset, trainer, frames)
     for part in target.parts & {"pose", "points"}:
         for each in (one, other):
@@ -163,7 +165,10 @@ def test_every_target_follows_without_cutting(tmp_path, footage, cut, trainer):
         "ltx2": f'{ONE_LINE}. The person says: "{words}"',
         "h3": f"{ONE_LINE}. The person (S1) says: <d>[English] {words}</d>",
     }
-    assert prompts(out) == {one.id: expected[target.speech]}
+    if "caption" in target.parts:
+        assert prompts(out) == {one.id: expected[target.speech]}
+    else:
+        assert (one.id in (out / target.listing).read_text(), "$HOME" in for_trainer(out)) == (True, False)
     assert update_export(dataset, out) == ["the export was already up to date"]
 
     undo(dataset, made)

@@ -234,6 +234,17 @@ def test_face_crops_and_ordinary_crops_are_never_mistaken_for_each_other(exports
     assert (crops.sizes[0], crops.framing) == ((832, 480), "auto")
 
 
+def test_a_dataset_for_another_trainer_is_judged_again_on_its_faces(tmp_path):
+    dataset, _ = film_take(tmp_path, LATENTSYNC, 3)
+    config = BuildRecipe("videox-fun:flashhead", overrides=["crop.max_upscale=3"]).make_config()
+    DatasetRecord.load(dataset).model_copy(update={"config": store_config(config)}).save(dataset)
+    (outcome,), _ = export(dataset, tmp_path / "a", LATENTSYNC)
+    assert (outcome["outcome"], outcome["width"]) == ("exported", 256)
+    assert list_faults(tmp_path / "a", LATENTSYNC, repeats=True) == ""
+    (outcome,), _ = export(dataset, tmp_path / "b", LATENTSYNC, size="512x512")
+    assert outcome["message"].startswith("upscale")
+
+
 @pytest.mark.parametrize("trainer", BOTH)
 def test_a_build_resumes_and_its_recipe_is_recovered(exports, trainer):
     config = BuildRecipe(trainer).make_config()

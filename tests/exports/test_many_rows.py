@@ -17,6 +17,8 @@ CLIP, PROMPT = "0123456789abcdef", '{0} {1} %s "é" \\ud800 \n\0\u2028'
 def test_a_listed_row_is_the_targets(tmp_path, name):
     write_lists(tmp_path, target := replace(TARGETS[name], digits=3), 17, [(CLIP, PROMPT)])
     line = json.dumps(target.row(CLIP, PROMPT), ensure_ascii=False).replace("\u2028", "\\u2028")
+    if target.trainer.text_list:
+        line = {"latentsync": f"{tmp_path}/clips/012/{CLIP}.mp4", "musetalk": f"012/{CLIP}.json"}[name]
     assert line in (tmp_path / target.listing).read_text().splitlines()
 
 

@@ -94,7 +94,8 @@ def test_a_flash_and_a_click_land_on_the_same_frame_at_the_end_of_a_long_take(tm
 def correct_speech(folder, trainer, late_s):
     """By how many seconds a build advances the audio of a real speech that was delayed by ``late_s``."""
     film(path := folder / f"{late_s}.mp4", *speech(late_s))
-    config = BuildRecipe(trainer, "take", "128x128", overrides=SMALL_FACES).make_config()
+    size, limits = (None, ["crop.max_upscale=8"]) if TARGETS[trainer].face_crop else ("128x128", [])
+    config = BuildRecipe(trainer, "take", size, overrides=[*SMALL_FACES, *limits]).make_config()
     ((decision, draft),) = FaceWork(config).decide(Clip("set", "talk", str(path)))
     assert draft is not None, decision.outcome
     return get_sound_start_s(draft.meta) - draft.meta["pts_s"][0]
@@ -106,7 +107,8 @@ def test_real_speech_that_is_out_of_sync_ends_within_one_frame(tmp_path):
     assert 1 / 25 < own_s < 0.08
     assert correct_speech(tmp_path, "folder", 0.0) == 0
     # The delay of 0.1 s ends just beyond the range of offsets that the estimate prefers.
-    for trainer, late_s in ((INFINITETALK, 0.2), (FLASHHEAD, -0.2), (FLASHHEAD, 0.1), ("folder", 0.2)):
+    cases = (INFINITETALK, 0.2), (FLASHHEAD, -0.2), (FLASHHEAD, 0.1), ("folder", 0.2), ("latentsync", 0.2)
+    for trainer, late_s in cases:
         assert correct_speech(tmp_path, trainer, late_s) == pytest.approx(own_s + late_s, abs=0.5 / 25)
 
 

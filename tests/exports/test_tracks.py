@@ -11,6 +11,7 @@ from faceloom.exports.registry import TARGETS
 from faceloom.shards.dataset import DatasetRecord
 from tests import videos
 from tests.exports.test_exports import CROP, HEIGHT, WIDTH, dataset_of, export, phone
+from tests.exports.writing import adapt_to_face_crop
 
 SIZE = (384, 256)
 HEARD = [name for name, target in TARGETS.items() if target.hears or name == "folder"]
@@ -67,13 +68,16 @@ def flashes_and_beeps(out, target, clip_id):
     return np.flatnonzero(np.diff(white)) + 1, begin + beeps / rate * target.fps
 
 
+@pytest.mark.usefixtures("_imagined_face")
 @pytest.mark.parametrize("rate", RATES)
 def test_flashes_and_beeps_agree_within_a_frame_in_every_target_with_audio(tmp_path, monkeypatch, rate):
     monkeypatch.setattr("faceloom.exports.clips.cutting.has_skeleton", lambda _: False)
     monkeypatch.setattr("faceloom.exports.clips.cutting.ClipCutter._write_reference", lambda *_: None)
     dataset = flashing(tmp_path, RATES[rate])
     for number, name in enumerate(HEARD):
-        (row,), _ = export(dataset, tmp_path / f"{number}", name)
+        adapt_to_face_crop(dataset, name, monkeypatch)
+        # By default, S2V refuses samples that are too short for motion frames.
+        (row,), _ = export(dataset, tmp_path / f"{number}", name, frames=64 if name == "videox-fun:s2v" else None)
         assert (row["outcome"], row["width"], row["height"]) == ("exported", *SIZE), (name, row)
         flashes, beeps = flashes_and_beeps(tmp_path / f"{number}", TARGETS[name], row["clip_id"])
         assert len(flashes) == len(beeps) >= 1, name

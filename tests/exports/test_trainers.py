@@ -69,7 +69,10 @@ def test_a_recipe_states_its_memory_follows_the_export_and_saves_on_the_way(trai
         )
         assert re.search(rf"(max_train_steps|max_steps| steps)[ =:]+{steps}\b|num_epochs {epochs}\b", run)
         assert int(
-            re.search(r"(?:save_every\w*|save_steps|checkpointing_steps|ckpt_every_steps|interval)[ =:]+(\d+)", run)[1]
+            re.search(
+                r"(?:save_every\w*|save_steps|checkpointing_steps|ckpt_every_steps|save_ckpt_steps|interval)[ =:]+(\d+)",
+                run,
+            )[1]
         ) <= (steps / 10 if trainer == "videox-fun" else 200)
         assert re.search(r"## GPU memory\n\n.*(an estimate|trainer's authors|unknown)", readme)
         assert "resume" in readme

@@ -1,9 +1,13 @@
 """Write parts of an export without running one."""
 
+from dataclasses import replace
+
 from faceloom.exports.plan import sync_with_dataset
+from faceloom.exports.registry import TARGETS
 from faceloom.exports.targets.contents import TrainerListEntry
 from faceloom.exports.targets.frames import parse_frames
 from faceloom.exports.targets.lists import write_all_lists
+from faceloom.shards.dataset import DatasetRecord
 from faceloom.storage.location import location
 
 
@@ -34,3 +38,18 @@ def follow_takedowns(dataset, out):
     """Apply the dataset's takedowns to an export. Return the number of clips that were removed or must be cut again."""
     changes = sync_with_dataset(location(dataset), location(out), "takedowns")
     return changes.removed + changes.mending
+
+
+def adapt_to_face_crop(dataset, trainer, monkeypatch):
+    """Make a dataset's stored crops count as chosen for a trainer, whether or not its clips follow the face.
+
+    A trainer whose clips do also accepts the dataset's size and short samples from then on.
+    """
+    record = DatasetRecord.load(dataset)
+    sizes = record.config["export"]["sizes"]
+    export = {"sizes": sizes}
+    if face_crop := TARGETS[trainer].face_crop:
+        export |= {"face_share": face_crop.share, "framing": "close"}
+        presets = {"stored": tuple(map(tuple, sizes))}
+        monkeypatch.setitem(TARGETS, trainer, replace(TARGETS[trainer], sizes=presets, fewest=1, usual=50, min_take=50))
+    record.model_copy(update={"config": record.config | {"export": export}}).save(dataset)

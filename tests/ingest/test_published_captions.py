@@ -296,11 +296,13 @@ def test_each_export_is_read_back_with_its_captions(here, target):
                 target=target, output_path=lambda part, kept: out / target.file(part, kept.clip_id)
             )
             ClipCutter.write_caption(cutter, SimpleNamespace(clip_id=clip, caption=prompt), {})
-            expected[target.file("video", clip)] = prompt
+            if "caption" in target.parts:
+                expected[target.file("video", clip)] = prompt
     write_lists(out, target, target.usual_frames, prompts.items())
     texts, told = here.read({})
     assert here.captions == expected
-    assert ("control, mask, pose or face video" in told) == (None in texts)
+    num_without_caption = len(prompts) - len(expected)
+    assert ("control, mask, pose or face video" in told) == (texts.count(None) > num_without_caption)
 
 
 @pytest.mark.parametrize("place", ["a.txt", "a.json", "metadata.jsonl", "list.jsonl"])
