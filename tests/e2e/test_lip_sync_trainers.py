@@ -72,7 +72,7 @@ def list_draws(draws, export):
 @pytest.mark.parametrize("trainer", ["latentsync"])
 def test_latentsync_loads_every_clip_in_every_configuration_and_its_mask_fits(export, report):
     assert list_draws(report("latentsync"), export) == {
-        *((stage, 16, 3, 256, 256) for stage in ("stage1", "stage1_512")),
+        *((stage, 16, 3, 256, 256, 0) for stage in ("stage1", "stage1_512")),  # These have an empty spectrogram.
         *((stage, 16, 3, 256, 256, 1, 80, 52) for stage in ("stage2", "stage2_512", "stage2_efficient")),
         *((f"syncnet_16_{name}", 16, 3, 256, 256, 1, 80, 52) for name in ("latent", "pixel", "pixel_attn")),
         ("syncnet_25_pixel", 25, 3, 256, 256, 1, 80, 80),
