@@ -51,7 +51,8 @@ def _measure_displacement(frame: np.ndarray, face_crop: FaceCrop) -> float:
     is no face.
     """
     height, width = frame.shape[:2]
-    left, top = round(_BORDER * width), round(_BORDER * height)
+    left = round(_BORDER * width)
+    top = round(_BORDER * height)
     padded = np.pad(frame, ((top, top), (left, left), (0, 0)), constant_values=127)
     if not (faces := _load_landmarker().faces(padded, (0, 0, padded.shape[1], len(padded)))):
         return np.inf

@@ -53,7 +53,8 @@ class LandmarkSteadier:
         matrix, _ = cv2.estimateAffinePartial2D(previous_points, tracked, method=cv2.LMEDS)
         if matrix is not None:
             factor, _, shift = matrix[0] + 1j * matrix[1]
-            before, after = previous_points @ (1, 1j), points @ (1, 1j)
+            before = previous_points @ (1, 1j)
+            after = points @ (1, 1j)
             if np.abs(factor * before + shift - after).mean() <= _MAX_DISAGREEMENT * after.std():
                 self._steps[index] = factor, shift
 
