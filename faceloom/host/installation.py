@@ -21,9 +21,13 @@ from faceloom.host.system_libraries import missing_library
 
 _MIN_DRIVER_BY_CUDA = {11: 450, 12: 525, 13: 580}
 """The oldest NVIDIA driver for each major version of CUDA (docs.nvidia.com/deploy/cuda-compatibility)."""
-_TESTED_VERSIONS = {"torch": "2.14.1", "torchvision": "0.29.1"}
-_TORCH_BUILDS = ("cu130", _MIN_DRIVER_BY_CUDA[13], range(75, 130)), ("cu126", _MIN_DRIVER_BY_CUDA[12], range(50, 100))
-"""The x86-64 builds of the tested torch version: each one's name, oldest driver, and supported compute capabilities.
+_TESTED_VERSIONS = {"torch": "2.16.0", "torchvision": "0.29.2"}
+_LAST_CUDA_12_VERSIONS = {"torch": "2.14.1", "torchvision": "0.29.1"}
+_TORCH_BUILDS = (
+    ("cu132", _TESTED_VERSIONS, _MIN_DRIVER_BY_CUDA[13], range(75, 130)),
+    ("cu126", _LAST_CUDA_12_VERSIONS, _MIN_DRIVER_BY_CUDA[12], range(50, 100)),
+)
+"""The x86-64 builds of torch to recommend: each one's name, versions, oldest driver, and supported compute capabilities.
 
 The capabilities come from ``PYTORCH_RELEASES_CODE_CC`` in ``torch.cuda``.
 """
@@ -113,9 +117,9 @@ def _recommend_torch_build(driver: float, capabilities: Sequence[int]) -> str:
     """Return the command that installs a torch build for this major driver version and these GPUs, or else advice to
     update.
     """
-    for build, min_driver, supported in _TORCH_BUILDS:
+    for build, versions, min_driver, supported in _TORCH_BUILDS:
         if driver >= min_driver and all(capability in supported for capability in capabilities):
-            wheels = " ".join(f"{name}=={release}+{build}" for name, release in _TESTED_VERSIONS.items())
+            wheels = " ".join(f"{name}=={release}+{build}" for name, release in versions.items())
             return f"run: pip install {wheels} --index-url https://download.pytorch.org/whl/{build}"
     return f"update the driver to {_MIN_DRIVER_BY_CUDA[13]} or newer, and see https://pytorch.org/get-started/locally"
 
