@@ -43,7 +43,7 @@ def bfloat16_bits(values: np.ndarray) -> np.ndarray:
     # A bfloat16 is the upper half of a float32. Adding just under half of its last place rounds to the nearest, and
     # adding its lowest bit as well rounds a tie up only if that bit is odd.
     tie_breaker = (bits >> 16) & 1
-    return ((bits + np.uint32(0x7FFF) + tie_breaker) >> 16).astype(np.uint16)
+    return np.asarray((bits + np.uint32(0x7FFF) + tie_breaker) >> 16, np.uint16)
 
 
 def bfloat16_values(bits: np.ndarray) -> np.ndarray:
